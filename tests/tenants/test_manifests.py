@@ -106,9 +106,10 @@ class Manifests(Changing):
         self.clustered()
         self.check_every_field()
         self.save(bucket(versioning=True), secret())
-        options = {"CAIRN_MANIFEST": "bucket.yaml", "wait": False}
+        options = {"CAIRN_MANIFEST": "bucket.yaml", "CAIRN_BUCKETS": "photos,media:public", "wait": False}
         others = [self.clustered_gateway(name, **options) for name in ["second", "third"]]
         assert all(other.wait_until_started() for other in others)
+        assert self.gateway.admin("bucket show media")["public"]
         assert self.writes(FIXED) and self.s3.get_bucket_versioning(Bucket="photos")["Status"] == "Enabled"
         self.admin("key delete app")
         assert "never creates a key again" in others[0].run(APPLY).stdout

@@ -11,6 +11,7 @@ mod declared;
 mod export;
 mod key_files;
 mod keys;
+mod list;
 mod outcome;
 mod placeholders;
 mod read;
@@ -21,6 +22,7 @@ mod yaml;
 use cairn_types::BucketName;
 
 pub use self::export::{Export, export};
+pub use self::list::BucketList;
 pub use self::outcome::{Action, Change, Outcome};
 pub use self::read::{Checks, Manifests, Source, parse, read, read_at_start};
 pub use self::run::{Mode, apply};
@@ -44,6 +46,8 @@ pub struct Manifest {
     pub tenant: String,
     /// The bucket's name.
     pub name: BucketName,
+    /// The option whose [`BucketList`] has the bucket. Such a manifest has no file that a message could refer to.
+    pub list: Option<String>,
     spec: BucketSpec,
     skips_default_key: bool,
     not_exported: std::collections::BTreeSet<String>,
@@ -69,6 +73,10 @@ impl Manifest {
     /// From now on, a run only reports whether the bucket is still deleted. An administrator may create it from a newer file.
     pub fn stop_creating(&mut self) {
         self.refused.bucket = true;
+    }
+
+    fn is_public(&self) -> bool {
+        self.spec.public.as_ref().is_some_and(|public| !public.prefixes.is_empty())
     }
 
     /// Whether a run neither issues nor deletes a key of this user, because of an annotation.

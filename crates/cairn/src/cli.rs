@@ -31,6 +31,7 @@ use crate::data_directory::{DEFAULT_PATH, parse_zone};
 
 use crate::limits::{LimitOptions, days};
 use crate::logging::LogFormat;
+use crate::manifests::options::DeclaredOptions;
 use crate::master_key::command::MasterKeyOptions;
 use crate::master_key::options::VaultOptions;
 use crate::oidc::OidcOptions;
@@ -41,7 +42,7 @@ use crate::promotion_gate::PromotionGateCommand;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
 
-const STORE: &str = "Store";
+pub(crate) const STORE: &str = "Store";
 const S3: &str = "S3 endpoint";
 const CACHES: &str = "Caches and the embedded catalog";
 const BACKGROUND: &str = "Background jobs";
@@ -124,18 +125,8 @@ pub struct ServeOptions {
     /// A zone and its directory, such as a disk. Give all three or none
     #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone, help_heading = STORE)]
     pub zones: Vec<(ZoneName, PathBuf)>,
-    /// File or directory with Bucket manifests, whose buckets are created
-    ///
-    /// The gateway creates the missing buckets and keys at startup, before it reports ready. It changes no existing bucket;
-    /// `cairn admin apply` does.
-    #[arg(id = "manifest", long = "manifest", env = "CAIRN_MANIFEST", value_name = "PATH", help_heading = STORE)]
-    pub manifest: Option<PathBuf>,
-    /// Directory for the keys that are generated for those manifests
-    ///
-    /// The default is `credentials` in the data directory.
-    #[arg(id = "credentials_dir", long = "credentials-dir", env = "CAIRN_CREDENTIALS_DIR", value_name = "DIR")]
-    #[arg(help_heading = STORE, hide_short_help = true)]
-    pub credentials_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub declared: DeclaredOptions,
     /// The zone that this gateway runs in and reads from first
     #[arg(id = "own_zone", long = "own-zone", env = "CAIRN_OWN_ZONE", value_name = "NAME", help_heading = STORE)]
     #[arg(hide_short_help = true)]
@@ -479,6 +470,7 @@ impl ServeOptions {
         self.sources.require(&crate::cloudnativepg::REQUIREMENTS)?;
         self.sources.require(&crate::placement::kubernetes::REQUIREMENTS)?;
         self.sources.require(&crate::master_key::options::REQUIREMENTS)?;
+        self.declared.bucket_list(&self.sources)?;
         let is_api_domain = |domain: &&String| self.domains.iter().any(|api| !api.is_empty() && api.eq_ignore_ascii_case(domain));
         if let Some(domain) = self.website_domains.iter().find(is_api_domain) {
             let (api, website) = (self.sources.name("s3.domains"), self.sources.name("s3.website_domains"));

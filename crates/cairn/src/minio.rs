@@ -47,8 +47,8 @@ const EQUIVALENTS: [Equivalent; 9] = [
     },
     Equivalent {
         of_minio: &["MINIO_DEFAULT_BUCKETS"],
-        id: "manifest",
-        step: "Declare the buckets in a manifest, and set CAIRN_MANIFEST to its path",
+        id: "buckets",
+        step: "Set CAIRN_BUCKETS to the same list. There, public allows only downloads",
     },
 ];
 
@@ -67,6 +67,12 @@ pub fn warn_of_variables(options: &ServeOptions) {
     for equivalent in EQUIVALENTS.iter().filter(|equivalent| !options.sources.is_set(equivalent.id)) {
         warn(equivalent.of_minio.iter().map(ToString::to_string).collect(), equivalent.step);
     }
+    // No option replaces this one.
+    warn(
+        vec!["MINIO_API_CORS_ALLOW_ORIGIN".to_owned()],
+        "Each bucket has its own CORS rules, and allows no other origin without them. Set spec.cors in a manifest, or run \
+         `cairn admin bucket set BUCKET --cors FILE`",
+    );
 }
 
 /// Refuses to create a store among MinIO's files, where clients would find it empty. An existing store gets only a warning.

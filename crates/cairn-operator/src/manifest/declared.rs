@@ -73,7 +73,7 @@ impl<'a> Declared<'a> {
     }
 
     /// Explains why a start must not create the bucket, if it or its tenant was deleted.
-    pub async fn deletion(&mut self) -> GatewayResult<Option<&'static str>> {
+    pub async fn deletion(&mut self) -> GatewayResult<Option<String>> {
         if self.has_bucket().await? {
             return Ok(None);
         }
@@ -88,12 +88,16 @@ impl<'a> Declared<'a> {
         }
         self.was_deleted = had_bucket;
         let had_tenant = had_bucket || self.stored.as_ref().is_some_and(|stored| stored.had_tenant);
+        let (declaration, create) = match &self.manifest.list {
+            Some(option) => (format!("it from {option}"), format!("`cairn admin bucket create {}`", self.manifest.name)),
+            None => ("its manifest".to_owned(), "`cairn admin apply -f FILE`".to_owned()),
+        };
         Ok(if is_in_trash {
-            Some("the bucket is in the trash. Restore it (see `cairn admin trash list`), or remove its manifest")
+            Some(format!("the bucket is in the trash. Restore it (see `cairn admin trash list`), or remove {declaration}"))
         } else if had_tenant && !has_tenant {
-            Some("the tenant was deleted. To create it again, run `cairn admin apply -f FILE`")
+            Some(format!("the tenant was deleted. To create it again, run {create}"))
         } else {
-            had_bucket.then_some("the bucket was deleted. To create it again, run `cairn admin apply -f FILE`")
+            had_bucket.then(|| format!("the bucket was deleted. To create it again, run {create}"))
         })
     }
 

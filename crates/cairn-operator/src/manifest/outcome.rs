@@ -26,7 +26,10 @@ pub struct Outcome {
     pub undeclared: Vec<String>,
     /// Why the manifest was not applied, or only in part.
     pub errors: Vec<String>,
-    /// What a start has not created, although it is missing, and why.
+    /// What a start calls the manifest, such as `manifest of default/photos`.
+    #[serde(skip)]
+    pub declaration: String,
+    /// What a start has not created although it is missing, or has left public, and why.
     #[serde(skip)]
     pub skipped: Vec<String>,
     /// Whether a start has skipped the bucket, because it or its tenant was deleted.
@@ -108,8 +111,13 @@ impl fmt::Display for Change {
 impl Outcome {
     pub(super) fn of(manifest: &Manifest) -> Self {
         let tenant = manifest.tenant.clone();
+        let declaration = match &manifest.list {
+            Some(option) => format!("entry {} of {option}", manifest.name),
+            None => format!("manifest of {tenant}/{}", manifest.name),
+        };
         Self {
             tenant,
+            declaration,
             bucket: manifest.name.to_string(),
             changes: Vec::new(),
             notes: Vec::new(),

@@ -365,6 +365,7 @@ impl Reader<'_> {
         let value = Manifest {
             tenant: id.tenant.clone(),
             name,
+            list: None,
             spec,
             skips_default_key,
             not_exported,

@@ -16,7 +16,7 @@ use super::keys::{DESCRIPTION_START, Keys, holder};
 use super::outcome::{Action, Change, Outcome};
 use super::{CONCURRENCY, Manifest, key_files};
 use crate::configuration::Target;
-use crate::gateway::{Gateway, GatewayError, GatewayResult, Key};
+use crate::gateway::{Field, Gateway, GatewayError, GatewayResult, Key};
 use crate::operator::Failure;
 use crate::secrets::Endpoint;
 
@@ -167,7 +167,7 @@ impl Run<'_> {
         let deletion = if self.mode == Mode::CreateMissing { declared.deletion().await? } else { None };
         let mut result = Ok(());
         if let Some(cause) = deletion {
-            outcome.skip(cause);
+            outcome.skip(&cause);
             outcome.is_deleted = true;
         } else if !manifest.refused.bucket {
             result = Box::pin(self.reconcile(manifest, tenant, &mut declared, outcome)).await;
@@ -197,7 +197,11 @@ impl Run<'_> {
         let plan = Plan::new(target, manifest, found, self.mode).await?;
         if self.mode == Mode::CreateMissing && !plan.is_unfinished() {
             let fields: Vec<_> = plan.changes.iter().map(|change| change.subject.as_str()).collect();
-            if !fields.is_empty() {
+            if manifest.list.is_some() {
+                if fields.contains(&Field::Public.name()) {
+                    report_other_access(manifest, outcome);
+                }
+            } else if !fields.is_empty() {
                 outcome.note(&format!(
                     "the bucket differs from the manifest in {}. See `cairn admin apply -f FILE`",
                     fields.join(", ")
@@ -241,5 +245,20 @@ impl Run<'_> {
             Ok(_) | Err(GatewayError::Exists(_)) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+}
+
+/// Reports an existing bucket whose public prefixes are not those of its entry in a list.
+fn report_other_access(manifest: &Manifest, outcome: &mut Outcome) {
+    let name = &manifest.name;
+    if manifest.is_public() {
+        // An administrator may have made it private on purpose.
+        outcome.note(&format!(
+            "a start changes no existing bucket. To make all of it public, run `cairn admin bucket publish {name} --all`"
+        ));
+    } else {
+        outcome.skip(&format!(
+            "the bucket is still public, and a start does not change it. Run `cairn admin bucket make-private {name}`"
+        ));
     }
 }

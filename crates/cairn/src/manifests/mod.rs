@@ -1,6 +1,7 @@
 //! Connects `cairn_operator::manifest` to the commands and to a starting gateway.
 
 pub mod command;
+pub mod options;
 pub mod startup;
 
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Creates the missing buckets and keys of `--manifest` while a gateway starts. It is a client of the gateway's admin socket.
+//! Creates the missing buckets and keys of `--manifest` and `--buckets` at startup. It is a client of the gateway's admin socket.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use cairn_admin_server::Admin;
 use cairn_engines::ServeError;
 use cairn_jobs::spawn_essential;
 use cairn_operator::Gateway;
-use cairn_operator::manifest::{self, Change, Manifest, Mode, Outcome};
+use cairn_operator::manifest::{self, Change, Manifest, Manifests, Mode, Outcome};
 use tokio::sync::watch;
 
 use super::{CHECKS, credentials_directory};
@@ -45,9 +45,20 @@ pub struct Startup {
 impl Startup {
     /// Reads the files before the store opens. A file that no release has accepted ends the start.
     pub fn read(options: &ServeOptions) -> Result<Option<Self>, ServeError> {
-        let Some(path) = options.manifest.as_ref().filter(|_| !options.test_backup) else { return Ok(None) };
-        let manifests = manifest::read_at_start(path, CHECKS)
-            .map_err(|errors| ServeError(format!("{}: {}", options.sources.name("manifest"), errors.join("\n"))))?;
+        if options.test_backup {
+            return Ok(None);
+        }
+        let mut manifests = match &options.declared.manifest {
+            Some(path) => manifest::read_at_start(path, CHECKS)
+                .map_err(|errors| ServeError(format!("{}: {}", options.sources.name("manifest"), errors.join("\n"))))?,
+            None => Manifests::default(),
+        };
+        let (list, option) =
+            (options.declared.bucket_list(&options.sources).map_err(ServeError)?, options.sources.name("buckets"));
+        list.add_to(&mut manifests, option, CHECKS).map_err(|error| ServeError(format!("{option}: {error}")))?;
+        if manifests.buckets.is_empty() && manifests.refusals.is_empty() {
+            return Ok(None);
+        }
         for warning in manifests.warnings {
             tracing::warn!("{warning}");
         }
@@ -56,7 +67,7 @@ impl Startup {
         for refusal in &refusals {
             tracing::warn!("{refusal}");
         }
-        let directory = options.credentials_dir.clone();
+        let directory = options.declared.credentials_dir.clone();
         Ok(Some(Self {
             pending: manifests.buckets,
             refusals,
@@ -106,8 +117,7 @@ impl Startup {
         let mut failed = pending.len();
         let report = |outcome: Outcome| {
             self.log(&outcome);
-            let finding =
-                |cause| format!("The manifest of {}/{} was not applied in full: {cause}", outcome.tenant, outcome.bucket);
+            let finding = |cause| format!("The {} was not applied in full: {cause}", outcome.declaration);
             findings.extend(outcome.errors.iter().chain(&outcome.skipped).map(finding));
             if outcome.is_deleted {
                 deleted.insert([outcome.tenant.clone(), outcome.bucket.clone()]);
@@ -134,16 +144,16 @@ impl Startup {
     }
 
     fn log(&mut self, outcome: &Outcome) {
-        let bucket = format!("{}/{}", outcome.tenant, outcome.bucket);
+        let declaration = &outcome.declaration;
         if !outcome.changes.is_empty() && outcome.errors.is_empty() {
             let changes: Vec<_> = outcome.changes.iter().map(Change::summary).collect();
-            self.log_format.announce(&format!("Created from the manifest of {bucket}: {}", changes.join(", ")));
+            self.log_format.announce(&format!("Created from the {declaration}: {}", changes.join(", ")));
         }
         for note in outcome.notes.iter().chain(&outcome.warnings).chain(&outcome.skipped) {
-            self.warn(format!("the manifest of {bucket}: {note}"));
+            self.warn(format!("the {declaration}: {note}"));
         }
         for error in &outcome.errors {
-            self.warn(format!("cannot apply the manifest of {bucket}, and will retry: {error}"));
+            self.warn(format!("cannot apply the {declaration}, and will retry: {error}"));
         }
     }
 

@@ -67,11 +67,17 @@ fn variables_of_minio_get_a_warning_without_their_values() {
         ("MINIO_DOMAIN", "s3.example"),
         ("CAIRN_DOMAIN", "s3.example"),
         ("MINIO_REGION", "eu"),
+        ("MINIO_DEFAULT_BUCKETS", "the-bucket"),
+        ("MINIO_API_CORS_ALLOW_ORIGIN", "*"),
         ("CAIRN_DATA", "elsewhere"),
     ];
     let service = Service::start_with::<&str>(&[], &variables);
     service.wait_for_log("--data overrides CAIRN_DATA");
-    let log = service.wait_for_log("Cairn ignores MINIO_REGION. Set CAIRN_REGION.");
+    let log = service.wait_for_log("Cairn ignores MINIO_API_CORS_ALLOW_ORIGIN.");
+    assert_contains(
+        &log,
+        &["Cairn ignores MINIO_REGION. Set CAIRN_REGION.", "MINIO_DEFAULT_BUCKETS. Set CAIRN_BUCKETS", "--cors FILE"],
+    );
     assert_contains(&log, &["MINIO_ROOT_USER and MINIO_ROOT_PASSWORD and MINIO_ACCESS_KEY_FILE", "set CAIRN_ROOT_ACCESS_KEY_ID"]);
     assert!(!["the-user", "the-password", "MINIO_DOMAIN"].iter().any(|text| log.contains(text)), "{log}");
 }

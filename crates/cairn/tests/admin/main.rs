@@ -6,6 +6,7 @@ mod audit;
 mod audit_log;
 mod backup;
 mod broken_log;
+mod bucket_list;
 mod certificates;
 mod command_line;
 #[path = "../common/mod.rs"]
