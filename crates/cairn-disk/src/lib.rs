@@ -141,3 +141,7 @@ pub trait File: Send + Sync {
     /// The file's current metadata. `links` is 0 if it was deleted (L6).
     fn metadata(&self) -> BoxFuture<'_, io::Result<Metadata>>;
 }
+
+// `cargo install --git` does not read `.cargo/config.toml`, which stops the other builds sooner.
+#[cfg(not(target_os = "linux"))]
+compile_error!("Cairn builds only for Linux. On this system, run it in a container. See docs/getting-started/compose-and-ci.md");
