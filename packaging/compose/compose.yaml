@@ -7,6 +7,8 @@ services:
     environment:
       CAIRN_ROOT_ACCESS_KEY_ID: ${CAIRN_ROOT_ACCESS_KEY_ID:?choose an ID for the root key and put it in .env}
       CAIRN_ROOT_SECRET_ACCESS_KEY: ${CAIRN_ROOT_SECRET_ACCESS_KEY:?generate a secret for the root key and put it in .env}
+      # More buckets, such as reports,media:public.
+      CAIRN_BUCKETS: ${CAIRN_BUCKETS:-}
       CAIRN_MANIFEST: /etc/cairn/buckets
       # Remove this if you publish the console on another address than 127.0.0.1.
       CAIRN_CONSOLE_PUBLISHED_ON_LOCALHOST: "true"
@@ -15,7 +17,8 @@ services:
       - 127.0.0.1:9002:9002 # the console
     volumes:
       - data:/data
-      - ./buckets:/etc/cairn/buckets:ro
+      # With SELinux, z lets containers read the directory.
+      - ./buckets:/etc/cairn/buckets:ro,z
     read_only: true
     # An image in the OCI format has no health check of its own.
     healthcheck:

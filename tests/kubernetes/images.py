@@ -96,13 +96,13 @@ class Image:
 
 
 def cairn(binary: Path, tag: str) -> Path:
-    """Follows the Containerfile, without its licences and defaults. A binary that is not static also gets its libraries."""
+    """Follows the Dockerfile, without its licences and defaults. A binary that is not static also gets its libraries."""
     image, config = Image(), {}
     sources = {"cairn": binary, "ca-certificates.crt": Path("/etc/ssl/certs/ca-certificates.crt")}
-    for line in (REPOSITORY / "Containerfile").read_text().splitlines():
+    for line in (REPOSITORY / "Dockerfile").read_text().splitlines():
         match line.split():
-            case ["COPY", source, target] if source != "copyright":
-                image.add(sources[source], target)
+            case ["COPY", "--from=files", source, target] if source != "/files/copyright":
+                image.add(sources[Path(source).name], target)
             case ["USER", user]:
                 config["User"] = user
             case ["ENTRYPOINT", *words]:

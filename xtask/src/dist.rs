@@ -3,7 +3,6 @@
 
 pub mod architecture;
 mod archives;
-mod licences;
 mod profile;
 
 use std::path::{Path, PathBuf};
@@ -152,7 +151,8 @@ pub fn install(
         write(&share.join(path), capture(architecture.command(&cairn).args(["completion", shell]))?)?;
     }
     let documents = share.join("doc/cairn");
-    write(&documents.join("copyright"), licences::text(context.workspace, architecture)?)?;
+    let mut copyright = Command::new(context.workspace.root().join("packaging/copyright.sh"));
+    write(&documents.join("copyright"), capture(copyright.arg(architecture.triple()))?)?;
     for file in [
         "README.md",
         "CHANGELOG.md",

@@ -1,6 +1,7 @@
 //! `cargo xtask image`: builds Cairn as a static binary, and a container image that holds only that binary and CA certificates.
 
 mod compose;
+pub mod from_source;
 mod podman;
 pub mod suite;
 
@@ -40,9 +41,8 @@ pub fn run(workspace: &Workspace) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// A buildah command that keeps its storage below `target`.
-fn buildah(context: &Context<'_>) -> Command {
-    let kept = context.workspace.target().join("image").join("buildah");
+/// A buildah command that keeps its storage in the directory `kept`.
+fn buildah(context: &Context<'_>, kept: &Path) -> Command {
     let mut command = Command::new(BUILDAH.program(&context.workspace.tools()));
     // The vfs driver works on any file system, and chroot isolation needs no container runtime.
     command.args(["--storage-driver", "vfs", "--root"]).arg(kept.join("root")).arg("--runroot").arg(kept.join("run"));
@@ -63,23 +63,24 @@ fn build_alone(context: &mut Context<'_>, binary: Option<&Path>) -> anyhow::Resu
 
 /// Builds the image from a prefix that [`dist::install`] has filled, and writes its archives.
 pub fn build(context: &mut Context<'_>, architecture: Architecture, prefix: &Path, archives: &Archives) -> anyhow::Result<()> {
-    let copied = context.workspace.target().join("image").join("copied");
+    let directory = context.workspace.target().join("image");
+    let (storage, stage) = (directory.join("buildah"), directory.join("stage"));
+    let copied = stage.join("files");
     fresh_directory(&copied)?;
     let files = [prefix.join("bin/cairn"), prefix.join("share/doc/cairn/copyright"), AUTHORITIES.into()];
     capture(Command::new("cp").arg("--preserve=mode").args(files).arg(&copied))?;
     // A container that runs as another user may have a volume below this directory.
     capture(Command::new("mkdir").arg("--mode=755").arg(copied.join("data")))?;
-    let mut command = buildah(context);
-    command
-        .args(["build", "--format", "docker", "--arch", architecture.package_name(), "--tag", NAME, "--file"])
-        .arg(context.workspace.root().join("Containerfile"))
-        .arg(&copied);
-    context.run(&mut command)?;
+    let mut command = buildah(context, &storage);
+    command.args(["build", "--format", "docker", "--arch", architecture.package_name(), "--tag", NAME]);
+    // The directory replaces the stage that compiles, so the build needs no base image.
+    command.arg(format!("--build-context=files={}", stage.display()));
+    context.run(command.arg("--file").arg(context.workspace.root().join("Dockerfile")).arg(&stage))?;
     for (transport, archive) in [("oci-archive", &archives.oci), ("docker-archive", &archives.docker)] {
         if archive.exists() {
             std::fs::remove_file(archive)?;
         }
-        let mut command = buildah(context);
+        let mut command = buildah(context, &storage);
         context.run(command.args(["push", NAME, &format!("{transport}:{}:{NAME}", archive.display())]))?;
     }
     Ok(())

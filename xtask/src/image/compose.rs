@@ -1,5 +1,6 @@
 //! Reads the Compose file through `docker compose config`, and turns its service into the arguments of `podman run`.
 
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, bail};
@@ -9,10 +10,10 @@ use crate::process::capture;
 use crate::provision::DOCKER_COMPOSE;
 use crate::workspace::Workspace;
 
-/// The service `cairn` with these variables.
-pub fn service(workspace: &Workspace, variables: &[(&str, &str)]) -> anyhow::Result<Value> {
+/// The service `cairn` of the Compose file in `directory`, with these variables.
+pub fn service(workspace: &Workspace, directory: &Path, variables: &[(&str, &str)]) -> anyhow::Result<Value> {
     let mut command = Command::new(DOCKER_COMPOSE.program(&workspace.tools()));
-    command.env_clear().envs(variables.iter().copied()).current_dir(workspace.root().join("packaging/compose"));
+    command.env_clear().envs(variables.iter().copied()).current_dir(directory);
     // A developer may keep a key in `.env` there.
     command.args(["--env-file", "/dev/null", "config", "--format", "json"]);
     Ok(serde_json::from_str::<Value>(&capture(&mut command)?)?["services"]["cairn"].take())
@@ -31,7 +32,7 @@ pub fn run_arguments(service: &Value) -> anyhow::Result<Vec<String>> {
     let mut arguments = Vec::new();
     for (key, value) in service.as_object().context("the Compose file has no service cairn")? {
         match key.as_str() {
-            "image" | "networks" => {}
+            "image" | "build" | "pull_policy" | "networks" => {}
             _ if value.is_null() => {}
             "environment" => {
                 let variables = value.as_object().into_iter().flatten();
@@ -43,7 +44,8 @@ pub fn run_arguments(service: &Value) -> anyhow::Result<Vec<String>> {
             ),
             "volumes" => arguments.extend(items(value).map(|volume| {
                 let mode = if volume["read_only"] == true { "ro" } else { "rw" };
-                format!("--volume={}:{}:{mode}", text(&volume["source"]), text(&volume["target"]))
+                let label = volume["bind"]["selinux"].as_str().map(|label| format!(",{label}")).unwrap_or_default();
+                format!("--volume={}:{}:{mode}{label}", text(&volume["source"]), text(&volume["target"]))
             })),
             "read_only" => arguments.push(format!("--read-only={value}")),
             "healthcheck" => arguments.extend([
@@ -73,5 +75,12 @@ mod tests {
     fn the_compose_file_names_the_image_of_this_version() {
         let file = include_str!("../../../packaging/compose/compose.yaml");
         assert!(file.contains(&format!("image: {}\n", crate::image::NAME)));
+    }
+
+    #[test]
+    fn each_directory_of_the_host_gets_a_label_for_selinux() {
+        let file = include_str!("../../../packaging/compose/compose.yaml");
+        let mounts: Vec<_> = file.lines().filter(|line| line.trim_start().starts_with("- ./")).collect();
+        assert!(!mounts.is_empty() && mounts.iter().all(|mount| mount.ends_with(":ro,z")), "{mounts:?}");
     }
 }

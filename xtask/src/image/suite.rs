@@ -21,6 +21,7 @@ pub const TOOLS: &[&Tool] = &[&NAMESPACES, &BUILDAH, &PODMAN, &DOCKER_COMPOSE, &
 /// The user ID in the image.
 const USER: u32 = 65532;
 const CONSOLE_PORT: u16 = 9002;
+const COMPOSE_DIRECTORY: &str = "packaging/compose";
 
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     let Archives { oci, docker } = build_alone(context, dist::binary_to_test().as_deref())?;
@@ -41,7 +42,7 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     context.check("a bind mount of root or of MinIO gets the next step", |_| with_unusable_mount(&podman))
 }
 
-fn contains(text: &str, part: &str) -> anyhow::Result<()> {
+pub(super) fn contains(text: &str, part: &str) -> anyhow::Result<()> {
     ensure!(text.contains(part), "{part:?} is missing in: {text}");
     Ok(())
 }
@@ -54,17 +55,26 @@ fn failure<T>(result: anyhow::Result<T>) -> anyhow::Result<String> {
 fn needs_credentials(workspace: &Workspace) -> anyhow::Result<()> {
     let names = ["CAIRN_ROOT_ACCESS_KEY_ID", "CAIRN_ROOT_SECRET_ACCESS_KEY"];
     for (given, missing) in names.into_iter().zip(names.into_iter().rev()) {
-        contains(&failure(compose::service(workspace, &[(given, "any")]))?, missing)?;
+        for directory in [".", COMPOSE_DIRECTORY] {
+            contains(&failure(compose::service(workspace, &workspace.root().join(directory), &[(given, "any")]))?, missing)?;
+        }
     }
     Ok(())
 }
 
-struct Key {
-    id: String,
-    secret: String,
+pub(super) struct Key {
+    pub id: String,
+    pub secret: String,
 }
 
-fn aws(workspace: &Workspace, podman: &Podman, key: &Key, line: &str) -> Command {
+impl Key {
+    /// The variables that make it the root key.
+    pub fn variables(&self) -> [(&str, &str); 2] {
+        [("CAIRN_ROOT_ACCESS_KEY_ID", &self.id), ("CAIRN_ROOT_SECRET_ACCESS_KEY", &self.secret)]
+    }
+}
+
+pub(super) fn aws(workspace: &Workspace, podman: &Podman, key: &Key, line: &str) -> Command {
     let mut command = podman.on_host(AWS_CLI_1.program(&workspace.tools()));
     command.env("AWS_ACCESS_KEY_ID", key.id.trim()).env("AWS_SECRET_ACCESS_KEY", key.secret.trim());
     command.env("AWS_DEFAULT_REGION", "us-east-1").env("AWS_EC2_METADATA_DISABLED", "true");
@@ -74,8 +84,8 @@ fn aws(workspace: &Workspace, podman: &Podman, key: &Key, line: &str) -> Command
 
 fn with_compose_file(workspace: &Workspace, podman: &Podman) -> anyhow::Result<()> {
     let root = Key { id: "developer".to_owned(), secret: random_token() };
-    let variables = [("CAIRN_ROOT_ACCESS_KEY_ID", root.id.as_str()), ("CAIRN_ROOT_SECRET_ACCESS_KEY", root.secret.as_str())];
-    let arguments = compose::run_arguments(&compose::service(workspace, &variables)?)?;
+    let service = compose::service(workspace, &workspace.root().join(COMPOSE_DIRECTORY), &root.variables())?;
+    let arguments = compose::run_arguments(&service)?;
     podman.start(&arguments)?;
     capture_with_input(&mut aws(workspace, podman, &root, "s3 cp - s3://uploads/hello.txt"), "Hello, Cairn")?;
     contains(&podman.exec("cairn admin bucket list")?, "uploads")?;

@@ -468,6 +468,10 @@ pub const NGINX: Tool = Tool { name: "nginx", recipe: Recipe::DebianFiles { pack
 pub const BUILDAH: Tool =
     Tool { name: "buildah", recipe: Recipe::Debian { packages: &["buildah"], program: "/usr/bin/buildah" } };
 
+/// Makes a Debian system for a base image.
+pub const MMDEBSTRAP: Tool =
+    Tool { name: "mmdebstrap", recipe: Recipe::Debian { packages: &["mmdebstrap"], program: "/usr/bin/mmdebstrap" } };
+
 /// Podman, with the runtime and the network plugins that it needs to publish ports.
 pub const PODMAN: Tool = Tool {
     name: "podman",

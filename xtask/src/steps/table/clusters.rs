@@ -271,7 +271,7 @@ pub const STEPS: &[Step] = &[
         paths: &[
             "charts/cairn/",
             "crates/cairn-operator/src/",
-            "Containerfile",
+            "Dockerfile",
             "docs/operations/kubernetes-backup.md",
             "docs/operations/recover-kubernetes.md",
             "tests/kubernetes/",

@@ -14,6 +14,17 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "image-from-source",
+        what: "Buildah builds the Dockerfile in a clone of the last commit, and the image serves the buckets of CAIRN_BUCKETS",
+        tier: Tier::Release,
+        needs: image::from_source::TOOLS,
+        needs_build: false,
+        seconds: 1000,
+        cpu_seconds: 1800,
+        run: image::from_source::run,
+        ..SUITE
+    },
+    Step {
         name: "packages",
         what: "the tarball, and the Debian package under systemd, install as documented and pass the README's tour",
         tier: Tier::Release,
