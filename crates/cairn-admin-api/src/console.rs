@@ -4,10 +4,18 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
-    // The link's session has the authority of the token that requested it.
+    // The tenant is in the query, because earlier releases ignore a field of this body and would issue a link to the whole store.
     /// Create a one-time link that signs a browser in to the console as an administrator.
-    CreateConsoleLink body(Empty) -> ConsoleLink, outage: Unaffected
-        = post("/v1/console-links", "create a console link").fails(&[NotFound]).for_tenant(Selector::None);
+    CreateConsoleLink query(LinkScope) body(Empty) -> ConsoleLink, outage: Unaffected
+        = post("/v1/console-links", "create a console link").fails(&[NotFound]).for_tenant(Selector::Query);
+}
+
+/// What the session of a link administers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct LinkScope {
+    /// Confines the session to this tenant, as its administrator. If absent, the session has the caller's own authority.
+    pub tenant: Option<String>,
 }
 
 /// A link that signs one browser in to the console as an administrator.

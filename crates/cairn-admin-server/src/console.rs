@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 
 use axum::body::Body;
 use cairn_admin_api::{FailureCode, endpoints};
+use cairn_store::directory::find_tenant;
 use http::Request;
 
 use crate::caller::{Caller, Credential};
@@ -34,7 +35,7 @@ pub enum LinkHolder {
 /// The owner of a session that the console has verified.
 #[derive(Debug, Clone)]
 pub enum Viewer {
-    /// The holder of a link or a token, by name.
+    /// The holder of a link or a token, by name. A name that ends with `@TENANT` is confined to that tenant.
     Administrator(String),
     /// A person who has used single sign-on.
     Person {
@@ -71,10 +72,15 @@ pub async fn page_turn(admin: &Admin, from: SocketAddr, viewer: &Viewer) -> crat
 }
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(async |context, endpoints::CreateConsoleLink(_)| {
+    routes.on(async |context, endpoints::CreateConsoleLink(scope, _)| {
         let issuer = context.admin.console.get().and_then(Weak::upgrade).ok_or_else(|| {
             ApiError::not_found("this gateway does not serve the console; start it with --console-listen and a free port")
         })?;
+        // A confined caller's request always names their own tenant, and their link stays bound to their token.
+        let tenant = match scope.tenant.filter(|_| !context.caller.is_confined()) {
+            Some(name) => Some(find_tenant(&context.database()?.store, Some(&name)).await?.name.to_string()),
+            None => None,
+        };
         let holder = match context.caller {
             Caller::Local { uid, .. } => LinkHolder::Local(uid),
             Caller::Network { credential: Credential::Certificate(shown), .. } => LinkHolder::Certificate(shown),
@@ -83,6 +89,6 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 return Err(ApiError::new(FailureCode::Forbidden, "a link would outlast a session of single sign-on"));
             }
         };
-        issuer.issue(holder).await.map_err(ApiError::unavailable)
+        issuer.issue(holder, tenant).await.map_err(ApiError::unavailable)
     })
 }

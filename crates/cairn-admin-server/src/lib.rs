@@ -124,8 +124,8 @@ impl Database {
 
 /// Issues the console's sign-in links.
 pub trait LinkIssuer: Send + Sync {
-    /// Issues a link that ends with its holder's credential.
-    fn issue(&self, holder: console::LinkHolder) -> BoxFuture<'_, Result<ConsoleLink, String>>;
+    /// Issues a link that ends with its holder's credential. `tenant` confines the link of a store administrator.
+    fn issue(&self, holder: console::LinkHolder, tenant: Option<String>) -> BoxFuture<'_, Result<ConsoleLink, String>>;
 }
 
 /// Describes what would keep the store from surviving the loss of a zone. It gets the numbers of the unavailable databases.

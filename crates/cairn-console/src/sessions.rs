@@ -19,6 +19,8 @@ use crate::sso::person::Person;
 const NOTE: Note<Vec<Record>> = CONSOLE_SESSIONS.json();
 pub const SESSION_SECONDS: u64 = 8 * 3600;
 pub const LINK_SECONDS: u64 = 5 * 60;
+/// The start of the name from [`Owner::of_tenant_link`].
+pub const TENANT_LINK: &str = "link of ";
 /// How far ahead the clock of the gateway that wrote a record may be.
 const CLOCK_SKEW_SECONDS: u64 = cairn_s3::auth::CLOCK_SKEW_SECONDS_MAX;
 const RECORDS_PER_OWNER_MAX: usize = 32;
@@ -40,13 +42,19 @@ pub enum Owner {
     Key(String),
     /// An admin token's name.
     Token(String),
-    /// A description of an administrator who requested a link without a token.
+    /// A description of an administrator who requested a link without a token, or the name from [`Owner::of_tenant_link`].
     Caller(String),
     /// A person who has used single sign-on.
     Person(Person),
 }
 
 impl Owner {
+    /// The holder of a link that a store administrator has requested for a tenant. Like a token's name, `@TENANT` confines them.
+    pub fn of_tenant_link(issuer: &Self, tenant: &str) -> Self {
+        let kind = if matches!(issuer, Self::Token(_)) { "token " } else { "" };
+        Self::Caller(format!("{TENANT_LINK}{kind}{}@{tenant}", issuer.name()))
+    }
+
     /// The name in logs and pages.
     pub fn name(&self) -> &str {
         match self {
@@ -62,9 +70,8 @@ impl Owner {
     fn shard(&self) -> u8 {
         match self {
             Self::Key(_) => shard(&KEY_SHARDS, self.name()),
-            Self::Caller(_) => ADMIN_SHARD,
-            Self::Token(name) if cairn_admin_api::tokens::tenant_of(name).is_none() => ADMIN_SHARD,
-            Self::Token(_) | Self::Person(_) => shard(&PEOPLE_SHARDS, self.name()),
+            Self::Token(name) | Self::Caller(name) if cairn_admin_api::tokens::tenant_of(name).is_none() => ADMIN_SHARD,
+            Self::Token(_) | Self::Caller(_) | Self::Person(_) => shard(&PEOPLE_SHARDS, self.name()),
         }
     }
 }

@@ -10,7 +10,7 @@ use cairn_s3::SourceAddress;
 use cairn_s3::http::service::CONSOLE_COOKIE;
 use cairn_store::api::AccessKey;
 use cairn_store::directory::session_grants;
-use cairn_types::WallTime;
+use cairn_types::{TenantId, WallTime};
 use futures::future::BoxFuture;
 use http::StatusCode;
 use http::header::{COOKIE, SET_COOKIE};
@@ -121,7 +121,9 @@ impl Identity {
         let name = self.owner.name().to_owned();
         let person = if let Owner::Person(person) = self.owner { Some(person) } else { None };
         let tenant = authority.as_ref().and_then(Authority::tenant).map(str::to_owned);
-        values! { name, role, tenant, person, has_key: self.key.is_some() }
+        // The holder of such a key is usually a customer, who cannot run commands on the server.
+        let is_customer = self.key.as_ref().is_some_and(|key| key.tenant != TenantId::DEFAULT);
+        values! { name, role, tenant, person, is_customer, has_key: self.key.is_some() }
     }
 
     /// The first page after signing in.
@@ -294,10 +296,10 @@ async fn by_link(visit: &Visit) -> Outcome<Identity> {
         && record.has_credential(ticket, &identity.credential)
         && console.sessions.remove(database, ticket).await?
     {
-        // Only the link's record knows the CA and the expiry of a certificate.
+        // Only the link's record knows the CA and the expiry of a certificate, or the token that requested a tenant's link.
         return Ok(if record.basis.anchor.is_some() { Identity { basis: record.basis, ..identity } } else { identity });
     }
-    Err(refuse(visit, "This link has expired or was already used. Run \"cairn admin console\" for a new one."))
+    Err(refuse(visit, "This link has expired or was already used. A store administrator can make a new one."))
 }
 
 /// Refuses a source whose sign-ins have failed too often.
@@ -350,7 +352,16 @@ impl Console {
             Owner::Token(name) => {
                 Ok(self.tokens().await?.and_then(|tokens| tokens.hash_of(name)).map(|hash| Identity::of_token(name, hash)))
             }
-            Owner::Caller(_) => Ok(Some(Identity::without_key(owner))),
+            Owner::Caller(name) => {
+                let Some(name) = cairn_admin_api::tokens::tenant_of(name) else { return Ok(Some(Identity::without_key(owner))) };
+                let Some(tenant) = self.settings.admin.database()?.directory.tenant_by_name(&name).await? else {
+                    return Ok(None);
+                };
+                // The credential tells the tenant from a later one of the same name. Earlier releases expect none, and so refuse it.
+                let credential = format!("tenant {} {}", tenant.id.0, tenant.created_ms).into_bytes();
+                let basis = Basis { tenant: Some(name), ..Basis::default() };
+                Ok(Some(Identity { credential, basis, ..Identity::without_key(owner) }))
+            }
             Owner::Person(Person { id, membership, .. }) => {
                 let Some(sso) = &self.settings.sso else { return Ok(None) };
                 let mut identity = if let Some((_, access)) = membership {
@@ -373,8 +384,8 @@ impl Console {
         self.sessions.create(self.settings.admin.database()?, new, self.now()).await
     }
 
-    async fn link(&self, holder: LinkHolder) -> Outcome<ConsoleLink> {
-        let identity = match holder {
+    async fn link(&self, holder: LinkHolder, tenant: Option<String>) -> Outcome<ConsoleLink> {
+        let mut identity = match holder {
             LinkHolder::Local(uid) => Identity::without_key(Owner::Caller(format!("uid {uid}"))),
             LinkHolder::Token(name) => {
                 self.identity(Owner::Token(name)).await?.ok_or_else(|| Problem::forbidden("the token was removed"))?
@@ -388,6 +399,12 @@ impl Console {
                 Identity { basis, ..Identity::without_key(owner) }
             }
         };
+        if let Some(tenant) = tenant {
+            let confined = self.identity(Owner::of_tenant_link(&identity.owner, &tenant)).await?;
+            let confined = confined.ok_or_else(|| Problem::forbidden("the tenant was deleted"))?;
+            // The link also ends with the credential that has requested it.
+            identity = Identity { basis: Basis { tenant: Some(tenant), ..identity.basis }, ..confined };
+        }
         let ticket = self.store_record(&identity, None).await?;
         let url = format!("{}{}#{ticket}", self.settings.url, Realm::Admin.sign_in_page());
         Ok(ConsoleLink { url, expires_in_seconds: LINK_SECONDS })
@@ -395,7 +412,7 @@ impl Console {
 }
 
 impl LinkIssuer for Console {
-    fn issue(&self, holder: LinkHolder) -> BoxFuture<'_, Result<ConsoleLink, String>> {
-        Box::pin(async move { self.link(holder).await.map_err(|problem| problem.message) })
+    fn issue(&self, holder: LinkHolder, tenant: Option<String>) -> BoxFuture<'_, Result<ConsoleLink, String>> {
+        Box::pin(async move { self.link(holder, tenant).await.map_err(|problem| problem.message) })
     }
 }

@@ -136,6 +136,7 @@ pub fn commands(viewer: &Value, tenant: Option<&str>, text: &str) -> String {
 fn administrator(logged: &str) -> String {
     let name = logged.strip_prefix("token console:").unwrap_or(logged);
     match name.split_once(' ') {
+        _ if name.starts_with(crate::sessions::TENANT_LINK) => "sign-in link".to_owned(),
         Some(("uid", "0")) => "root on the server".to_owned(),
         Some(("uid", id)) => format!("user {id} on the server"),
         Some(("certificate", fingerprint)) => format!("certificate {fingerprint:.12}"),

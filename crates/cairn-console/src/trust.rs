@@ -13,12 +13,13 @@ use parking_lot::Mutex;
 
 use crate::Console;
 use crate::reply::{Outcome, Problem};
-use crate::sessions::{Owner, Record};
+use crate::sessions::{Owner, Record, TENANT_LINK};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The anchors of records from release 0.6.0, which stores none. Its sessions of certificates cannot be verified.
+/// The anchors of records from release 0.6.0, which stores none. Its sessions of certificates cannot be verified, and neither
+/// can a tenant's link that has lost its anchor.
 const ANY_PROVIDER: &str = "provider";
-const UNKNOWN_CA: &str = "ca";
+const UNKNOWN: &str = "unknown";
 
 type Anchors = BTreeSet<String>;
 
@@ -48,7 +49,7 @@ fn anchor_of(record: &Record) -> Option<String> {
     record.basis.anchor.clone().or_else(|| match &record.owner {
         Owner::Token(name) => Some(any_token_anchor(name)),
         Owner::Person(_) => Some(ANY_PROVIDER.to_owned()),
-        Owner::Caller(name) if name.starts_with("certificate ") => Some(UNKNOWN_CA.to_owned()),
+        Owner::Caller(name) if !name.trim_start_matches(TENANT_LINK).starts_with("uid ") => Some(UNKNOWN.to_owned()),
         Owner::Caller(_) | Owner::Key(_) => None,
     })
 }
@@ -166,6 +167,9 @@ mod tests {
             (r#"{"Token":"removed"}"#, true),
             (r#"{"Caller":"certificate c0ffee"}"#, true),
             (r#"{"Caller":"uid 0"}"#, false),
+            (r#"{"Caller":"link of token kept@acme"}"#, true),
+            (r#"{"Caller":"link of certificate c0ffee@acme"}"#, true),
+            (r#"{"Caller":"link of uid 0@acme"}"#, false),
             (r#"{"Key":"k"}"#, false),
         ] {
             let text = format!(r#"{{"id":"1f","owner":{owner},"credential":"2e","proof":null,"expires":9}}"#);

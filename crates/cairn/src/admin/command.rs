@@ -101,7 +101,11 @@ pub enum AdminCommand {
     #[command(subcommand)]
     Catalog(catalog::CatalogCommand),
     /// Print a one-time link that signs you in to the web console as an administrator
-    Console,
+    Console {
+        /// Make the link for an administrator of only this tenant, such as a customer [default: your own authority]
+        #[arg(long)]
+        tenant: Option<String>,
+    },
     /// Create, disable and delete the access keys of S3 clients
     #[command(subcommand)]
     Key(key::KeyCommand),
@@ -337,7 +341,7 @@ async fn dispatch(options: AdminOptions, output: Output) -> ClientResult<ExitCod
             adopt::run(&data, &options.zones(&data, &file_zones), &names, options.confirmation.apply, output).await
         }
         AdminCommand::Catalog(command) => catalog::run(&client, output, command).await,
-        AdminCommand::Console => console::run(&client, output).await,
+        AdminCommand::Console { tenant } => console::run(&client, output, tenant).await,
         AdminCommand::Tenant(command) => tenant::run(&client, output, command).await,
         AdminCommand::Account(command) => account::run(&client, output, command).await,
         AdminCommand::Bucket(command) => bucket::run(&client, output, command).await,
