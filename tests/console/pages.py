@@ -80,8 +80,8 @@ class Gateway(harness.Gateway):
         with ThreadPoolExecutor(8) as pool:
             list(pool.map(lambda key: s3.put_object(Bucket=bucket, Key=key, Body=body), keys))
 
-    def administrator(self) -> "Session":
-        return Session(self, {"link": self.admin("console")["url"].split("#")[1]})
+    def administrator(self, *options: str) -> "Session":
+        return Session(self, {"link": self.admin("console", *options)["url"].split("#")[1]})
 
     def tenant(self, name: str, *buckets: str) -> None:
         self.admin("tenant", "create", name)
@@ -225,10 +225,10 @@ class BrowserTest(unittest.TestCase):
         with self.page.expect_navigation():
             self.page.keyboard.press("Enter")
 
-    def sign_in_as_administrator(self) -> str:
-        link = self.gateway.admin("console")["url"]
+    def sign_in_as_administrator(self, tenant: str | None = None) -> str:
+        link = self.gateway.admin("console", *([f"--tenant={tenant}"] if tenant else []))["url"]
         self.page.goto(link, wait_until="commit")
-        self.page.wait_for_url("**/admin")
+        self.page.wait_for_url("**/admin/buckets" if tenant else "**/admin")
         return link
 
     def front(self) -> Locator:
@@ -294,9 +294,10 @@ class BrowserTest(unittest.TestCase):
         with self.page.expect_navigation():
             self.page.get_by_role("link", name=name, exact=True).click()
 
-    def open_tab(self, name: str) -> None:
-        with self.page.expect_navigation():
-            self.page.get_by_role("navigation", name="Bucket").get_by_role("link", name=name, exact=True).click()
+    def open_tab(self, name: str, section: str | None = None) -> None:
+        for menu, link in [("Bucket", name), *([(name, section)] if section else [])]:
+            with self.page.expect_navigation():
+                self.page.get_by_role("navigation", name=menu).get_by_role("link", name=link, exact=True).click()
 
     def sees(self, text: str) -> None:
         expect(self.front()).to_contain_text(text, use_inner_text=True)

@@ -144,6 +144,17 @@ class Clustered(BrowserTest):
             )
         self.assertEqual([200, 403, 403, 403], sorted(results))
 
+    def test_a_customer_s_link_and_temporary_key_work_on_every_gateway(self) -> None:
+        first, second = gateways()
+        first.tenant("customer", "files")
+        link = first.admin("console", "--tenant=customer")["url"].split("#")[1]
+        session, url = Session(second, {"link": link}), "/admin/buckets/customer/files"
+        eventually("the bucket opens", lambda: session.send(f"{url}/open", {"access": "write"}).status == 200)
+        session.url = first.url
+        eventually("the key writes on both", lambda: session.send(f"{url}/upload?key=a", {"some": "data"}).status == 200)
+        self.assertEqual("some=data", session.send(f"{url}/content?key=a").text)
+        self.assertEqual([403, 403], [session.send(path).status for path in ["/admin/jobs", "/admin/keys?tenant=default"]])
+
 
 class People(PersonTest):
     @property

@@ -14,8 +14,8 @@ from pages import ROOT, SANDBOX, BrowserTest, Gateway, Session, Webhook, admin_a
 from playwright.sync_api import expect
 
 TOKEN = secrets.token_hex(32)
-TABS = ["Objects", "Folder sizes", "Uploads", "Access", "Lifecycle", "CORS", "Website", "Notifications", "Replication"]
-TABS += ["Settings", "History", "Requests"]
+TABS = ["Objects", "Access", "Lifecycle", "Settings", "Activity"]
+# The sections. Release 0.6.0 had a tab at each of these addresses.
 PATHS = ["", "/sizes", "/uploads", "/access", "/lifecycle", "/cors", "/website", "/notification", "/replication"]
 PATHS += ["/settings", "/history", "/requests"]
 DENY = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::BUCKET/hidden"}
@@ -90,6 +90,15 @@ class Bucket:
         return session.send(found[1] if found else f"{url}/{action}", form).status
 
 
+def declare(bucket: Bucket, spec: dict[str, Any]) -> None:
+    metadata = {"name": bucket.name, "namespace": bucket.tenant}
+    manifest = Path(f"{bucket.name}.yaml")
+    manifest.write_text(
+        json.dumps({"apiVersion": "apps.cozystack.io/v1alpha1", "kind": "Bucket", "metadata": metadata, "spec": spec})
+    )
+    gateway().admin("apply", "-f", str(manifest), "--apply")
+
+
 def both(own: Session, other: Session, name: str) -> dict[str, str]:
     """The headers of a browser that has the session `other` too, whose page shows it as `name`."""
     cookies = f"{own.headers['cookie']}; {other.headers['cookie']}"
@@ -112,6 +121,7 @@ class Authority(unittest.TestCase):
             for path in PATHS:
                 page = session.send(url + path)
                 self.assertEqual((403 if path in refused else 200, TABS), (page.status, tabs(page.text)), url + path)
+                self.assertRegex(html.unescape(page.text), f'href="{url}{path}" aria-current="page"')
                 self.assertEqual(path in refused, "Only an administrator can see this tab" in page.text)
 
     def test_a_store_administrator_and_a_key_change_every_setting_alike(self) -> None:
@@ -142,9 +152,10 @@ class Authority(unittest.TestCase):
             self.assertEqual(action in DELEGATED, expected in bucket.setting(operation), action)
         needs = {path: re.findall(r"<code>s3:(\w+)", session.send(bucket.admin_url + path).text) for path in PATHS[3:10]}
         expected = ["PutBucketPublicAccessBlock", "PutBucketOwnershipControls", "PutBucketNotification"]
-        expected += ["PutReplicationConfiguration", "PutBucketLogging", "DeleteObject"]
+        expected += ["PutReplicationConfiguration", "PutBucketLogging"]
         self.assertEqual(expected, [action for actions in needs.values() for action in actions])
-        self.assertIn("Only a store administrator can change this", session.send(f"{bucket.admin_url}/settings").text)
+        for advice in ["Only a store administrator can change this", "To empty it, open the bucket for writing"]:
+            self.assertIn(advice, session.send(f"{bucket.admin_url}/settings").text)
 
     def test_an_administrator_gets_no_object_without_a_key(self) -> None:
         bucket, elsewhere = Bucket("sealed"), Session(gateway(), ROOT)
@@ -174,7 +185,7 @@ class Authority(unittest.TestCase):
             (reader, foreign.url, both(reader, administrator, "lead@team")),
         ]:
             self.assertEqual(403, session.send(f"{url}/history", None, headers).status)
-            for action in [*CHANGES, "access/publish", "open", "lifecycle/add/preview"]:
+            for action in [*CHANGES, "access/publish", "open", "open?access=write", "lifecycle/add/preview"]:
                 form = CHANGES[action][0] if action in CHANGES else {"prefix": "*"}
                 self.assertIn(session.send(f"{url}/{action}", form, headers).status, [403, 409], action)
         self.assertEqual(before, [foreign.state(), namesake.state()])
@@ -184,7 +195,7 @@ class Authority(unittest.TestCase):
         session, before = Session(gateway(), bucket.reader()), bucket.state()
         for action in CHANGES:
             self.assertEqual(403, bucket.submit(session, bucket.url, action), action)
-        for action in ["access/publish", "access/publish?in=list", "settings/delete", "open"]:
+        for action in ["access/publish", "access/publish?in=list", "settings/delete", "open", "open?access=write"]:
             self.assertEqual(403, session.send(f"{bucket.url}/{action}", {"prefix": "*"}).status, action)
         self.assertEqual(before, bucket.state())
 
@@ -204,9 +215,48 @@ class Authority(unittest.TestCase):
 
     def test_earlier_addresses_lead_to_their_tabs(self) -> None:
         session, url = gateway().administrator(), "/admin/buckets/team/logs"
-        for old, new in [("", ""), ("?prefix=a%2F", "?prefix=a%2F"), ("/sizes", "/sizes"), ("/object?key=a", "/object?key=a")]:
-            response = session.send(f"{url}/objects{old}")
+        pages = ["", "?prefix=a%2F", "/sizes", "/uploads", "/object?key=a", "/content?key=a", "/zip"]
+        for old, new in [*((f"/objects{page}", page) for page in pages), ("?edit=0", "/lifecycle?edit=0")]:
+            response = session.send(url + old)
             self.assertEqual((303, url + new), (response.status, response.headers["location"]))
+
+    def test_only_an_administrator_sees_the_keys_of_a_bucket(self) -> None:
+        bucket, namesake = Bucket("keyed"), Bucket("keyed", "rival")
+        own, unrelated = bucket.reader(), gateway().key("--tenant=team", "--bucket=logs")
+        ids = [key["key"] for key in [own, bucket.owner, unrelated, namesake.reader(), namesake.owner]]
+        for session, url, shown in [
+            (gateway().administrator(), bucket.admin_url, ids[:2]),
+            (Session(gateway(), {"token": TOKEN}), bucket.admin_url, ids[:2]),
+            (Session(gateway(), bucket.owner), bucket.url, []),
+        ]:
+            found = re.findall(r'class="key-id" title="(\w+)"', session.send(f"{url}/access").text)
+            self.assertEqual(shown, [key for key in found if key in ids])
+
+    def test_a_bucket_says_what_manages_it(self) -> None:
+        manual, operated, session = Bucket("manual"), Bucket("operated"), Session(gateway(), {"token": TOKEN})
+        gateway().key("--tenant=team", "--bucket=operated", "--description=Kubernetes team/operated (1234)")
+        declared = Bucket("declared")
+        declare(declared, {})
+        for bucket, expected in [(manual, []), (operated, ["The operator"]), (declared, ["A manifest"])]:
+            for path in PATHS[3:10]:
+                page = session.send(bucket.admin_url + path).text
+                self.assertEqual(expected, re.findall(r">([\w ]+) manages this bucket", page), bucket.name + path)
+        for key, is_told in [(declared.owner, True), (manual.reader(), False)]:
+            self.assertEqual(is_told, "A manifest manages" in Session(gateway(), key).send(f"{declared.url}/access").text)
+
+    def test_a_temporary_key_writes_beside_a_key_that_cannot_see_the_bucket(self) -> None:
+        bucket, administrator = Bucket("beside"), Session(gateway(), {"token": TOKEN})
+        bucket.s3.put_bucket_versioning(Bucket="beside", VersioningConfiguration={"Status": "Enabled"})
+        key = gateway().key("--tenant=team", "--bucket=logs")
+        session, delete = Session(gateway(), key), f"{bucket.url}/object/delete?key=report.txt"
+        headers = both(session, administrator, "lead@team")
+        self.assertEqual(200, session.send(f"{bucket.url}/open", {"access": "write"}, headers).status)
+        self.assertIn('data-versioning="enabled"', session.send(bucket.url, None, headers).text)
+        self.assertEqual(403, session.send(delete, {}, headers | {"x-cairn-other-proof": "planted"}).status)
+        headers["x-cairn-versioning"] = "enabled"
+        self.assertEqual(200, session.send(delete, {}, headers).status)
+        bucket.s3.put_bucket_versioning(Bucket="beside", VersioningConfiguration={"Status": "Suspended"})
+        self.assertEqual(409, session.send(delete, {}, headers).status)
 
     def test_the_history_opens_with_the_latest_entries(self) -> None:
         first, second = Bucket("earlier", "rival"), Bucket("later", "rival")
@@ -230,12 +280,57 @@ class Tabs(BrowserTest):
         with self.page.expect_navigation():
             self.page.keyboard.press("Enter")
 
+    def test_a_customer_s_administrator_uploads_after_one_sign_in(self) -> None:
+        gateway().admin("tenant", "create", "customer")
+        bucket = Bucket("invoices", "customer")
+        declare(bucket, {"locking": True, "public": {"prefixes": ["logos/"]}})
+        self.sign_in_as_administrator("customer")
+        expect(self.row("invoices")).to_contain_text("Object Lock")
+        self.check_page("customer-buckets")
+        self.follow("invoices")
+        self.check_page("customer-closed")
+        self.save("Open read-only")
+        expect(self.button("Upload files")).to_be_disabled()
+        self.check_page("customer-read-only")
+        self.save("Open for writing")
+        self.upload("march.txt", b"paid")
+        self.sees("1 uploaded")
+        self.select("march.txt")
+        self.click("Copy")
+        self.fill({"Destination folder": "archive/"})
+        self.apply("Copy", "invoices/archive/", "B) copied")
+        self.save("Close")
+        self.assertEqual(b"paid", bucket.s3.get_object(Bucket="invoices", Key="archive/march.txt")["Body"].read())
+        self.check_page("customer-writable")
+
+        self.open_tab("Access")
+        self.sees("A manifest manages this bucket")
+        self.check_page("customer-access")
+        for page in [f"{bucket.admin_url}/access", "/admin/keys"]:
+            self.page.goto(page)
+            for width in [375, 1280]:
+                self.page.set_viewport_size({"width": width, "height": 760})
+                key = self.page.locator(".key-id", has_text=bucket.owner["key"])
+                self.assertTrue(key.evaluate("key => key.offsetHeight < 25 && key.scrollWidth <= key.clientWidth"), (page, width))
+        self.page.goto(bucket.admin_url)
+        self.open_tab("Settings", "CORS")
+        self.check_page("customer-cors")
+        self.page.set_viewport_size({"width": 375, "height": 760})
+        for name in TABS:
+            expect(self.page.get_by_role("navigation", name="Bucket").get_by_role("link", name=name)).to_be_in_viewport(ratio=1)
+
+        self.page.context.clear_cookies()
+        self.sign_in("/", bucket.owner)
+        self.click("Menu")
+        self.sees("Ask the store's administrator for a link")
+        self.assertNotIn("cairn admin console", self.page.content())
+
     def test_signing_in_as_both_joins_the_sessions(self) -> None:
         bucket = Bucket("shared")
         self.sign_in_as_administrator()
         self.page.goto(bucket.admin_url)
-        self.sees("Open this bucket to read its objects")
-        self.follow("sign in with an access key")
+        self.sees("Open this bucket to work with its objects")
+        self.page.goto(f"/sign-in?next={bucket.admin_url}")
         self.fill({"Access key ID": bucket.owner["key"], "Secret access key": bucket.owner["secret"]})
         self.save("Sign in")
         self.assertEqual((True, ["report.txt"]), (self.page.url.endswith(bucket.admin_url), self.names()))
@@ -267,7 +362,7 @@ class Tabs(BrowserTest):
         expect(self.page.locator("tbody s")).to_have_text(["Expire objects after 365 days"])
         expect(self.page.get_by_text("is overridden by")).to_have_count(1)
         self.check_page("bucket-reader-lifecycle")
-        for tab in ["Settings", "Access", "History"]:
+        for tab in ["Settings", "Access", "Activity"]:
             self.open_tab(tab)
             expect(self.page.locator("main button:enabled:visible")).to_have_count(0)
             self.check_page(f"bucket-reader-{tab.lower()}")
@@ -282,7 +377,7 @@ class Tabs(BrowserTest):
 
         self.sign_in_as_administrator()
         self.page.goto(bucket.admin_url)
-        for tab in ["Access", "Settings", "History"]:
+        for tab in ["Access", "Settings", "Activity"]:
             self.open_tab(tab)
             self.check_page(f"bucket-administrator-{tab.lower()}")
         self.page.goto("/admin/history?tenant=team")

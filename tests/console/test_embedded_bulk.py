@@ -364,7 +364,7 @@ class Uploads(BrowserTest):
         self.page.wait_for_url(gateway.url + "/")
         self.fill({"Bucket name": "elsew"})
         self.save("Search")
-        for link in ["elsewhere", "Uploads", "Objects"]:
+        for link in ["elsewhere", "Incomplete uploads", "Objects"]:
             self.follow(link)
         self.page.go_back()
         expect(self.row("abandoned")).to_contain_text("2.0 KiB")

@@ -1,4 +1,4 @@
-"""Everyday tasks in one session of an administrator, and the temporary key that opens a bucket (K4, ADR 77)."""
+"""Everyday tasks in one session of an administrator, and the temporary key that opens a bucket (K4, ADR 77, ADR 110)."""
 
 import json
 import unittest
@@ -46,6 +46,56 @@ class TemporaryKeys(unittest.TestCase):
             self.assertEqual([200, 200], [session.send(content).status, session.send(end, {}).status], end)
             self.assertIn(session.send(content).status, [303, 403], end)
             eventually(f"{end} has revoked the key", lambda: keys_of(gateway, "opened") == [])
+
+    def test_writing_is_a_separate_recorded_step_for_one_bucket_and_session(self) -> None:
+        gateway, url = embedded(), "/admin/buckets/default/written"
+        gateway.bucket("written", "a")
+        gateway.bucket("neighbour")
+        # Neither a read-only key nor a key of another bucket uses what a policy allows to everyone.
+        for name in ["written", "neighbour"]:
+            allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:PutObject", "Resource": f"arn:aws:s3:::{name}/*"}
+            deny = allow | {"Effect": "Deny", "Resource": f"arn:aws:s3:::{name}/denied"}
+            gateway.s3.put_bucket_policy(Bucket=name, Policy=json.dumps({"Version": "2012-10-17", "Statement": [allow, deny]}))
+        session, write = gateway.administrator(), {"access": "write"}
+
+        def upload(by: Session = session, name: str = "new", to: str = url) -> int:
+            return by.send(f"{to}/upload?key={name}&replace=on", {"some": "data"}).status
+
+        self.assertEqual([403, 200, 403], [upload(), session.send(f"{url}/open", {}).status, upload()])
+        self.assertEqual(404, session.send(f"{url}/open?access=write").status)
+        self.assertEqual(400, session.send(f"{url}/open", {"access": "administer"}).status)
+        self.assertEqual(401, session.send(f"{url}/open", write, {"x-cairn-proof": ""}).status)
+        self.assertEqual(403, Session(gateway, ROOT).send("/buckets/written/open", write).status)
+        self.assertEqual((403, ["a"]), (upload(), gateway.keys("written")))
+
+        self.assertEqual({"message": "Opened for writing."}, json.loads(session.send(f"{url}/open", write).text))
+        [key] = keys_of(gateway, "written")
+        self.assertEqual([{"scope": "bucket", "bucket": "written", "access": "write"}], key["grants"])
+        gateway.wait_for_log(f"console:uid .*createKey.*{key['accessKeyId']}.*written:write")
+        self.assertIn(f"rite access for the key {key['accessKeyId']}", session.send(f"{url}/history").text)
+        self.assertEqual((200, b"some=data"), (upload(), gateway.read("written", "new")))
+        self.assertEqual(200, session.send(f"{url}/object/delete?key=a", {}).status)
+        elsewhere = url.replace("written", "neighbour")
+        self.assertEqual([403] * 3, [upload(name="denied"), upload(to=elsewhere), upload(gateway.administrator())])
+        for change in ["object/share", "bulk/copy", "bulk/move", "settings/delete"]:
+            form = {"key": "new", "lifetime": "1h", "object": "new", "bucket": "neighbour", "apply": "on"}
+            self.assertEqual(403, session.send(f"{url}/{change}", form).status, change)
+        self.assertEqual([["new"], []], [gateway.keys("written"), gateway.keys("neighbour")])
+
+        for end in [f"{url}/open", f"{url}/close", f"{elsewhere}/open", "/admin/sign-out"]:
+            session.send(f"{url}/open", write)
+            self.assertEqual([200, 200], [upload(), session.send(end, {}).status], end)
+            self.assertIn(upload(), [401, 403], end)
+            eventually(f"{end} has revoked the key", lambda: "'write'" not in str(keys_of(gateway, "written")))
+
+    def test_the_administrator_of_a_read_only_tenant_cannot_write(self) -> None:
+        gateway, url, write = embedded(), "/admin/buckets/overdue/files", {"access": "write"}
+        gateway.tenant("overdue", "files")
+        session = gateway.administrator("--tenant=overdue")
+        self.assertEqual(200, session.send(f"{url}/open", write).status)
+        gateway.admin("tenant", "suspend", "overdue", "--read-only")
+        eventually("the suspension applies", lambda: session.send(f"{url}/upload?key=a&replace=on", write).status == 403)
+        self.assertEqual(403, session.send(f"{url}/open", write).status)
 
     def test_a_key_ends_after_15_minutes_even_if_its_gateway_has_stopped(self) -> None:
         gateway, url = Gateway("expiring", "--console-listen=127.0.0.1:0"), "/admin/buckets/default/brief"
@@ -151,7 +201,7 @@ class Tasks(BrowserTest):
         self.sees("No lifecycle rules")
 
         client.delete_object(Bucket="everyday", Key="logs/a")
-        self.open_tab("History")
+        self.open_tab("Activity")
         expect(self.row("logs/a")).to_contain_text(keys_of(self.gateway, "everyday")[0]["accessKeyId"])
         self.assertNotRegex(self.page.inner_text("body"), r"uid \d")
 
@@ -173,7 +223,7 @@ class Tasks(BrowserTest):
         self.assertEqual(["raw/", "c"], self.names())
         self.follow("Objects")
         expect(self.page.locator("main").get_by_role("button", disabled=False)).to_have_text(
-            ["Close bucket", "Search", "Download ZIP"]
+            ["Close bucket", "Open for writing", "Search", "Download ZIP"]
         )
         self.check_page("open-bucket")
         self.click("Download ZIP")
@@ -195,7 +245,7 @@ class Tasks(BrowserTest):
         gateway.admin("bucket", "set-limit", "watched", "--bytes=1MiB")
         self.sign_in_as_administrator()
         self.page.goto("/admin/buckets/default/watched")
-        self.follow("Requests")
+        self.open_tab("Activity", "Requests")
         self.sees("Watching: 0 requests")
         gateway.s3.list_buckets()
         gateway.read("watched", name)

@@ -65,7 +65,7 @@ class Forms(BrowserTest):
         self.click("Create bucket")
         self.fill({"Name": "fonts"})
         self.save("Create")
-        self.follow("CORS")
+        self.open_tab("Settings", "CORS")
         self.sees("finds this bucket only by its alias")
         self.click("Add rule")
         self.fill({"Origins": "app.example.org"})

@@ -169,7 +169,7 @@ class Objects(BrowserTest):
         self.save("Delete", confirm=True)
         self.sees("No lifecycle rules")
 
-        self.follow("CORS")
+        self.open_tab("Settings", "CORS")
         self.click("Add rule")
         self.fill({"Origins": "https://app.example.org/"})
         self.save("Add")

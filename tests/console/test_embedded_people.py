@@ -82,6 +82,8 @@ class People(PersonTest):
             ("/admin/requests", None, 403),
             ("/admin/requests", {}, 403),
             ("/admin/buckets/lab/results/open", {}, 403),
+            ("/admin/buckets/lab/results/open", {"access": "write"}, 403),
+            ("/buckets/results/open", {"access": "write"}, 403),
             ("/admin/buckets/lab/results/settings", None, 403),
             ("/admin/buckets/lab/results/settings/versioning", {"status": "Enabled"}, 403),
             ("/buckets/results/settings/versioning", {"status": "Enabled"}, 403),

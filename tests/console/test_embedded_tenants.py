@@ -82,7 +82,7 @@ class Tenants(BrowserTest):
         bodies = {"narrowKey": grants, "expireKey": {"seconds": 0}, "setVersioning": {"enabled": True}}
         bodies |= {"rewindBucket": {"to": "1s"}, "createKey": grants, "createBucket": {"name": "created"}}
         bodies |= {"setBucketConfig": {"document": "{}"}, "setPublicPrefixes": {"prefixes": [""]}}
-        bodies |= {"setKeyState": {"enabled": False}, "createEntity": {"name": "created"}}
+        bodies |= {"setKeyState": {"enabled": False}, "createEntity": {"name": "created"}, "rotateKey": {"overlapSeconds": 0}}
         self.gateway.admin("user", "create", "foreign-user", "--tenant=foreign")
         queries, tested = {"getUsage": "from=today", "explainAccess": "bucket=own-data"}, 0
         for template, methods in call("GET", "/v1/openapi.json")[1]["paths"].items():
@@ -92,7 +92,7 @@ class Tenants(BrowserTest):
                 defaultdict(lambda: "any", name=name, accessKeyId=key, id=trashed, kind="cors", entity="foreign-user")
             )
             for method, operation in methods.items():
-                if operation["operationId"] in ["getOpenapi", "createConsoleLink"]:
+                if operation["operationId"] == "getOpenapi":
                     continue
                 body = bodies.get(operation["operationId"], {}) if "requestBody" in operation else None
                 query = queries.get(operation["operationId"], "")

@@ -1,4 +1,4 @@
-//! Opens a bucket's objects to an administrator, through a short-lived read-only key (K4, ADR 77).
+//! Opens a bucket's objects to an administrator, through a short-lived key (K4, ADR 77, ADR 110).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use cairn_store::api::AccessKey;
 
 use super::bucket::ManagedBucket;
 use super::{Administrator, PAGE_SIZE};
-use crate::reply::{Outcome, Reply};
+use crate::reply::{Outcome, Problem, Reply};
 use crate::sign_in;
 
 const KEY_LIFETIME: Duration = Duration::from_mins(15);
@@ -18,13 +18,18 @@ const DESCRIPTION: &str = "Temporary key of an administrator who opened the buck
 const REVOCATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl ManagedBucket<'_> {
-    /// Creates the key, and gives it to the session in place of an earlier one.
+    /// Creates the key, and gives it to the session in place of an earlier one. The admin API decides whether the viewer may.
     pub async fn open(&self) -> Outcome {
         let administrator = self.administrator;
+        let (access, message) = match administrator.visit.fields.typed("access") {
+            None | Some("read") => (Access::Read, "Opened for reading."),
+            Some("write") => (Access::Write, "Opened for writing."),
+            Some(_) => return Err(Problem::invalid("The access must be read or write.")),
+        };
         self.revoke_expired_keys().await?;
         let key = NewKey {
             tenant: Some(self.tenant.to_owned()),
-            grants: vec![Grant { scope: Scope::Bucket, bucket: Some(self.name.to_owned()), access: Access::Read }],
+            grants: vec![Grant { scope: Scope::Bucket, bucket: Some(self.name.to_owned()), access }],
             expires: Some(cairn_config::value::format_duration(KEY_LIFETIME)),
             description: Some(DESCRIPTION.to_owned()),
             ..NewKey::default()
@@ -33,7 +38,7 @@ impl ManagedBucket<'_> {
         administrator.revoke_after(KEY_LIFETIME, id.clone());
         sign_in::attach_key(administrator.visit, self.tenant, self.name, id).await?;
         administrator.revoke_open_key().await;
-        Ok(Reply::done("Opened for reading."))
+        Ok(Reply::done(message))
     }
 
     pub async fn close(&self) -> Outcome {
@@ -61,7 +66,7 @@ impl ManagedBucket<'_> {
 
 impl Administrator<'_> {
     /// The temporary key with which the session has opened this bucket, unless it has ended.
-    pub async fn reader(&self, tenant: &str, bucket: &str) -> Outcome<Option<Arc<AccessKey>>> {
+    pub async fn temporary_key(&self, tenant: &str, bucket: &str) -> Outcome<Option<Arc<AccessKey>>> {
         match self.opened.as_ref().filter(|opened| opened.is(tenant, bucket)) {
             Some(opened) => sign_in::attached_key(self.visit, opened).await,
             None => Ok(None),

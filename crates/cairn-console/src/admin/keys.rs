@@ -5,6 +5,7 @@ use cairn_admin_server::Authority;
 use serde::Deserialize;
 use serde::de::value::{self, StrDeserializer};
 
+use super::bucket::ManagedBucket;
 use super::{Administrator, buckets_of};
 use crate::reply::{Outcome, Problem, Reply};
 use crate::values::{Values, values};
@@ -12,6 +13,8 @@ use crate::visit::Fields;
 
 /// The most buckets that a form offers. The name of any other can be typed.
 const CHOICES_MAX: u32 = 1000;
+/// The most keys that a bucket's page shows.
+const OF_BUCKET_MAX: usize = 20;
 
 /// The `NAMESPACE/NAME` of the Bucket resource that a key belongs to. The operator stores it in the description.
 pub fn resource(key: &Key) -> Option<&str> {
@@ -29,6 +32,17 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let (keys, pager) = administrator.search(move || endpoints::ListKeys(filter.clone()), text).await?;
     let bucket_names = bucket_names(administrator).await;
     administrator.with_tenants(values! { rows: keys.into_iter().map(row).collect::<Vec<_>>(), bucket_names, ..pager }).await
+}
+
+/// The keys whose grants cover a bucket. Those that name it come before those of the whole tenant.
+pub async fn of_bucket(bucket: &ManagedBucket<'_>) -> Outcome<impl Values + use<>> {
+    let filter = KeyFilter { tenant: Some(bucket.tenant.to_owned()), ..KeyFilter::default() };
+    let mut keys = bucket.administrator.all(endpoints::ListKeys(filter)).await?;
+    let names_it = |key: &Key| key.grants.iter().any(|grant| grant.bucket.as_deref() == Some(bucket.name));
+    keys.retain(|key| names_it(key) || key.grants.iter().any(|grant| grant.scope != Scope::Bucket));
+    keys.sort_by_key(|key| !names_it(key));
+    let omitted = keys.len().saturating_sub(OF_BUCKET_MAX);
+    Ok(values! { rows: keys.into_iter().take(OF_BUCKET_MAX).map(row).collect::<Vec<_>>(), omitted })
 }
 
 /// It never fails, because keys must be revocable while the buckets cannot be listed.

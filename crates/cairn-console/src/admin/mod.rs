@@ -7,7 +7,7 @@ mod changes;
 pub mod deletions;
 mod entities;
 mod history;
-mod keys;
+pub mod keys;
 mod limits;
 pub mod requests;
 pub mod safety;

@@ -1,4 +1,4 @@
-//! The tab Access: public prefixes, the bucket policy, Block Public Access and Object Ownership.
+//! The tab Access: public prefixes, keys, the bucket policy, Block Public Access and Object Ownership.
 //!
 //! A key publishes a prefix with one statement in the policy. An administrator uses the admin API's list of public prefixes.
 
@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::backend::{BLOCK, BLOCK_SWITCHES, Change, OWNERSHIP, POLICY};
 use super::{BucketPage, prefix};
+use crate::admin::keys;
 use crate::reply::{Outcome, Problem, Reply};
 use crate::revision;
 use crate::user::public_name;
@@ -27,8 +28,12 @@ pub async fn page(page: &BucketPage<'_>) -> Outcome<impl Values> {
         Some(found) => database.policy_warnings(found).await?,
         None => Vec::new(),
     };
+    let keys = match &page.admin {
+        Some(admin) => Some(keys::of_bucket(admin).await?),
+        None => None,
+    };
     Ok(values! {
-        revision: revision::of(&text), policy: text, warnings, published, administered,
+        revision: revision::of(&text), policy: text, keys, warnings, published, administered,
         block: page.form(&BLOCK).await, ownership: page.form(&OWNERSHIP).await,
         restricted: facts.is_some_and(|facts| facts.block.restrict_public_buckets),
         has_acls: facts.is_some_and(|facts| facts.acls_enabled() == Ok(true)),

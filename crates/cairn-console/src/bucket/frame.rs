@@ -1,8 +1,9 @@
-//! What all tabs of a bucket share: its heading, and what the session lacks for each tab.
+//! What all tabs of a bucket share: its heading, what manages it, and what the session lacks for each section.
 
 use cairn_policy::Action;
 use cairn_s3::auth::authorizer::bucket_facts;
 use cairn_store::api::{Bucket, PublicAccessBlock, Versioning};
+use cairn_types::records::AppliedFieldsRecord;
 
 use super::BucketPage;
 use super::backend::{self, Setting};
@@ -13,33 +14,76 @@ use crate::values::{Values, values};
 /// What the holder of a key lacks for an administrator's tab or control. Any other lack is the name of an S3 action.
 const ADMINISTRATOR: &str = "administrator";
 
-/// What a tab shows, which decides who may open it.
+/// What a section shows, which decides who may open it.
 enum Content {
     Objects(Action),
     Setting(&'static Setting),
     Activity,
 }
 
-struct Tab {
+/// One page under a tab.
+struct Section {
+    /// The part of its address after the bucket's name.
     segment: &'static str,
     label: &'static str,
     content: Content,
 }
 
-static TABS: [Tab; 12] = [
-    Tab { segment: "", label: "Objects", content: Content::Objects(Action::ListBucket) },
-    Tab { segment: "sizes", label: "Folder sizes", content: Content::Objects(Action::ListBucketVersions) },
-    Tab { segment: "uploads", label: "Uploads", content: Content::Objects(Action::ListBucketMultipartUploads) },
-    Tab { segment: "access", label: "Access", content: Content::Setting(&backend::POLICY) },
-    Tab { segment: "lifecycle", label: "Lifecycle", content: Content::Setting(&backend::LIFECYCLE) },
-    Tab { segment: "cors", label: "CORS", content: Content::Setting(&backend::CORS) },
-    Tab { segment: "website", label: "Website", content: Content::Setting(&backend::WEBSITE) },
-    Tab { segment: "notification", label: "Notifications", content: Content::Setting(&backend::NOTIFICATION) },
-    Tab { segment: "replication", label: "Replication", content: Content::Setting(&backend::REPLICATION) },
-    Tab { segment: "settings", label: "Settings", content: Content::Setting(&backend::VERSIONING) },
-    Tab { segment: "history", label: "History", content: Content::Activity },
-    Tab { segment: "requests", label: "Requests", content: Content::Activity },
+struct Tab {
+    label: &'static str,
+    /// The tab leads to the first one.
+    sections: &'static [Section],
+}
+
+static TABS: [Tab; 5] = [
+    Tab {
+        label: "Objects",
+        sections: &[
+            Section { segment: "", label: "Browse", content: Content::Objects(Action::ListBucket) },
+            Section { segment: "sizes", label: "Folder sizes", content: Content::Objects(Action::ListBucketVersions) },
+            Section {
+                segment: "uploads",
+                label: "Incomplete uploads",
+                content: Content::Objects(Action::ListBucketMultipartUploads),
+            },
+        ],
+    },
+    Tab {
+        label: "Access",
+        sections: &[Section { segment: "access", label: "Access", content: Content::Setting(&backend::POLICY) }],
+    },
+    Tab {
+        label: "Lifecycle",
+        sections: &[Section { segment: "lifecycle", label: "Lifecycle", content: Content::Setting(&backend::LIFECYCLE) }],
+    },
+    Tab {
+        label: "Settings",
+        sections: &[
+            Section { segment: "settings", label: "General", content: Content::Setting(&backend::VERSIONING) },
+            Section { segment: "cors", label: "CORS", content: Content::Setting(&backend::CORS) },
+            Section { segment: "website", label: "Website", content: Content::Setting(&backend::WEBSITE) },
+            Section { segment: "notification", label: "Notifications", content: Content::Setting(&backend::NOTIFICATION) },
+            Section { segment: "replication", label: "Replication", content: Content::Setting(&backend::REPLICATION) },
+        ],
+    },
+    Tab {
+        label: "Activity",
+        sections: &[
+            Section { segment: "history", label: "History", content: Content::Activity },
+            Section { segment: "requests", label: "Requests", content: Content::Activity },
+        ],
+    },
 ];
+
+/// What may undo a change of the bucket's settings.
+#[derive(Default, serde::Serialize, schemars::JsonSchema)]
+struct Managers {
+    has_manifest: bool,
+    /// The operator's Bucket resource, which only an administrator can learn.
+    resource: Option<String>,
+    /// Whether the operator may have such a resource.
+    is_namespace: bool,
+}
 
 fn versioning(bucket: &Bucket) -> &'static str {
     match bucket.versioning {
@@ -101,35 +145,54 @@ impl BucketPage<'_> {
         })
     }
 
+    /// A key learns the managers only beside a setting that it may read.
+    async fn managers(&self, content: &Content) -> Outcome<Managers> {
+        let known = match content {
+            Content::Setting(setting) => self.known(setting.read),
+            Content::Objects(_) | Content::Activity => self.admin.as_ref().map(|admin| &*admin.stored),
+        };
+        let Some(bucket) = known else { return Ok(Managers::default()) };
+        let directory = &self.visit.database()?.directory;
+        let Some(tenant) = directory.tenant(bucket.tenant).await? else { return Ok(Managers::default()) };
+        // Release 0.6.0 has recorded only the applied fields, and a manifest without a configuration has none.
+        let has_manifest = matches!(bucket.config.get::<AppliedFieldsRecord>(), Ok(Some(_)))
+            || directory.declared_bucket(&tenant.name, &bucket.name).await?.users.is_some();
+        Ok(match &self.admin {
+            Some(admin) => Managers { has_manifest, resource: admin.resource().await?, is_namespace: false },
+            None => Managers { has_manifest, resource: None, is_namespace: tenant.uid.is_some() },
+        })
+    }
+
     /// The values of `bucket/page.html`. `segment` is the first one after the bucket's name.
     pub(super) async fn frame(&self, segment: &str) -> Outcome<impl Values + use<>> {
-        let current = TABS.iter().find(|tab| tab.segment == segment).unwrap_or(&TABS[0]);
-        let describe = |tab: &'static Tab| {
-            let url = if tab.segment.is_empty() { self.url.clone() } else { format!("{}/{}", self.url, tab.segment) };
-            let shows_objects = matches!(tab.content, Content::Objects(_));
-            values! { url, label: tab.label, lacks: self.lacks_for(&tab.content), shows_objects }
+        let find = |tab: &'static Tab| Some((tab, tab.sections.iter().find(|section| section.segment == segment)?));
+        let (tab, section) = TABS.iter().find_map(find).unwrap_or((&TABS[0], &TABS[0].sections[0]));
+        let url = |section: &Section| match section.segment {
+            "" => self.url.clone(),
+            segment => format!("{}/{segment}", self.url),
         };
-        let mut resource = None;
-        let mut is_namespace = false;
-        // The operator reverts changes of settings. Only an administrator can learn whether it manages this bucket.
-        match (&current.content, &self.admin, &self.key) {
-            (Content::Setting(_), Some(admin), _) => resource = admin.resource().await?,
-            (Content::Setting(_), None, Some(key)) => {
-                let tenant = self.visit.database()?.directory.tenant(key.user.key.tenant).await;
-                is_namespace = tenant.ok().flatten().is_some_and(|tenant| tenant.uid.is_some());
-            }
-            _ => {}
-        }
-        let open_until = self.reader.as_ref().and_then(|reader| reader.key.expires).map(|time| crate::iso8601(time.0 / 1000));
+        let describe_tab = |each: &'static Tab| {
+            let is_locked = each.sections.iter().all(|section| self.lacks_for(&section.content).is_some());
+            values! { url: url(&each.sections[0]), label: each.label, is_locked, is_current: each.label == tab.label }
+        };
+        let describe = |each: &'static Section| {
+            let (shows_objects, shows_setting) =
+                (matches!(each.content, Content::Objects(_)), matches!(each.content, Content::Setting(_)));
+            values! { url: url(each), label: each.label, lacks: self.lacks_for(&each.content), shows_objects, shows_setting }
+        };
+        let expires = self.temporary.as_ref().and_then(|temporary| temporary.key.expires);
         let session = values! {
-            has_key: self.key.is_some(), administers: self.admin.is_some(), open_until, here: describe(current).url,
+            has_key: self.key.is_some(), administers: self.admin.is_some(), here: url(section),
             administers_store: self.admin.as_ref().is_some_and(ManagedBucket::administers_store),
+            open_until: expires.map(|time| crate::iso8601(time.0 / 1000)), is_open_for_writing: self.is_open_for_writing(),
         };
+        // `User::bucket` compares it with what the key can see.
+        let writer = self.writer().await.ok();
+        let assumed_versioning = writer.as_ref().and_then(|key| key.allowed(Action::GetBucketVersioning)).map(versioning);
         Ok(values! {
-            bucket: self.summary().await?, tabs: TABS.iter().map(describe).collect::<Vec<_>>(), tab: describe(current),
-            session, resource, is_namespace,
-            // `User::bucket` compares it with what the key can see.
-            assumed_versioning: self.key.as_ref().and_then(|key| key.allowed(Action::GetBucketVersioning)).map(versioning),
+            bucket: self.summary().await?, managers: self.managers(&section.content).await?, session, assumed_versioning,
+            tabs: TABS.iter().map(describe_tab).collect::<Vec<_>>(), tab: describe_tab(tab),
+            sections: tab.sections.iter().map(describe).collect::<Vec<_>>(), section: describe(section),
         })
     }
 }

@@ -71,8 +71,8 @@ pub struct BucketPage<'a> {
     key: Option<InBucket<'a>>,
     /// Set if the admin API has shown the bucket to the browser's administrator.
     admin: Option<ManagedBucket<'a>>,
-    /// The temporary key with which that administrator has opened the bucket (ADR 77).
-    reader: Option<User<'a>>,
+    /// The temporary key with which that administrator has opened the bucket (ADR 77, ADR 110).
+    temporary: Option<User<'a>>,
 }
 
 /// Serves a request. `data` is the unread body of an upload.
@@ -90,6 +90,7 @@ pub async fn route(
     let segments = match rest {
         // The routes that an administrator's bucket had in earlier releases.
         ["objects", tab @ ..] if visit.is_get() => return Ok(moved(visit, &url, tab)),
+        [] if visit.is_get() && visit.fields.has("edit") => return Ok(moved(visit, &url, &["lifecycle"])),
         ["objects", step @ ..] => step,
         ["publish"] => &["access", "publish"],
         ["unpublish"] => &["access", "unpublish"],
@@ -99,17 +100,22 @@ pub async fn route(
     let tenant = tenant.or(own_tenant.as_deref()).unwrap_or_default();
     let user = user.filter(|_| own_tenant.as_deref() == Some(tenant)).map(|user| User { base: base.clone(), ..user });
     let administrator = administrator.filter(|administrator| realm == Realm::Admin || administrator.administers(tenant));
-    let mut page = BucketPage { visit, realm, tenant, name, url, key: None, admin: None, reader: None };
-    if let Some(user) = &user {
-        page.key = joined(user.bucket(name).await, realm == Realm::Key)?;
-    }
+    let mut page = BucketPage { visit, realm, tenant, name, url, key: None, admin: None, temporary: None };
     if let Some(administrator) = &administrator {
-        page.reader = administrator.reader(tenant, name).await?.map(|key| User { visit, key, base, is_temporary: true });
+        let key = administrator.temporary_key(tenant, name).await?;
+        page.temporary = key.map(|key| User { visit, key, base, is_temporary: true });
+    }
+    if let Some(user) = &user {
+        // What the page has assumed about versioning is checked with the key that changes objects.
+        let found = if page.is_open_for_writing() { user.find_bucket(name).await } else { user.bucket(name).await };
+        page.key = joined(found, realm == Realm::Key)?;
     }
     match (visit.is_get(), segments, data) {
-        (_, _, Some(data)) => return upload::data(page.writer()?, data).await,
+        (_, _, Some(data)) => return upload::data(&page.writer().await?, data).await,
         (true, ["content" | "zip"], _) | (false, ["search"] | ["bulk", "zip"], _) => return Box::pin(page.read(segments)).await,
-        (false, ["folder" | "bulk" | "upload" | "object", ..], _) => return Box::pin(page.writer()?.route(segments)).await,
+        // A share link would outlive the administrator's session.
+        (false, ["object", "share"], _) => return Box::pin(page.own_key()?.route(segments)).await,
+        (false, ["folder" | "bulk" | "upload" | "object", ..], _) => return Box::pin(page.writer().await?.route(segments)).await,
         _ => {}
     }
     if let Some(administrator) = &administrator {
@@ -144,7 +150,7 @@ impl<'a> BucketPage<'a> {
             url: key.url(),
             key: Some(key),
             admin: None,
-            reader: None,
+            temporary: None,
         }
     }
 
@@ -202,10 +208,10 @@ impl<'a> BucketPage<'a> {
         }
     }
 
-    /// Serves a request that only reads objects. No other request gets the temporary key (ADR 77).
+    /// Serves a request that only reads objects.
     async fn read(&self, segments: &[&str]) -> Outcome {
-        match (&self.reader, &self.key) {
-            (Some(reader), _) => reader.bucket(self.name).await?.route(segments).await,
+        match (&self.temporary, &self.key) {
+            (Some(temporary), _) => temporary.bucket(self.name).await?.route(segments).await,
             (None, Some(key)) => key.route(segments).await,
             (None, None) => Err(Problem::forbidden(
                 "This bucket is not open, or its temporary key has ended. Reload its page and open it again.",
@@ -213,8 +219,21 @@ impl<'a> BucketPage<'a> {
         }
     }
 
-    fn writer(&self) -> Outcome<&InBucket<'a>> {
-        let message = "Changing or sharing objects needs an access key of this tenant. Sign in with one, and reload the page.";
+    fn is_open_for_writing(&self) -> bool {
+        self.temporary.as_ref().is_some_and(User::writes)
+    }
+
+    /// The key that changes objects. A temporary key that only reads never does, even if a policy would allow it (ADR 110).
+    async fn writer(&self) -> Outcome<InBucket<'_>> {
+        if let Some(temporary) = self.temporary.as_ref().filter(|temporary| temporary.writes()) {
+            return temporary.bucket(self.name).await;
+        }
+        let message = "This bucket is not open for writing, or its temporary key has ended. Reload its page and open it again.";
+        self.key.clone().ok_or_else(|| Problem::forbidden(message))
+    }
+
+    fn own_key(&self) -> Outcome<&InBucket<'a>> {
+        let message = "This needs an access key of this tenant. Sign in with one, and reload the page.";
         self.key.as_ref().ok_or_else(|| Problem::forbidden(message))
     }
 
@@ -224,7 +243,7 @@ impl<'a> BucketPage<'a> {
 
     /// Whether an administrator must open the bucket to see its objects.
     fn is_closed(&self) -> bool {
-        self.admin.is_some() && self.reader.is_none() && !self.key.as_ref().is_some_and(InBucket::browses)
+        self.admin.is_some() && self.temporary.is_none() && !self.key.as_ref().is_some_and(InBucket::browses)
     }
 }
 

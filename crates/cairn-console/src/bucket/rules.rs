@@ -221,7 +221,8 @@ pub async fn preview_lifecycle(page: &BucketPage<'_>, action: &str) -> Outcome<i
     cairn_s3::operation::parse_lifecycle(document.as_bytes())?;
     let database = page.visit.database()?;
     // The admin API's errors can name servers.
-    let tenant = TenantNames::default().name(&database.store, page.writer()?.user.key.tenant).await.map_err(Problem::internal)?;
+    let tenant =
+        TenantNames::default().name(&database.store, page.own_key()?.user.key.tenant).await.map_err(Problem::internal)?;
     let step = |request| {
         cairn_admin_server::console::preview_lifecycle(database, Some(&tenant), page.name, request).map_err(Problem::internal)
     };

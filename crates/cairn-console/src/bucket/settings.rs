@@ -21,11 +21,12 @@ pub async fn page(page: &BucketPage<'_>) -> Outcome<impl Values> {
         Some(found) => page.visit.database()?.server_logs.warnings_of(found).await,
         None => Vec::new(),
     };
+    let may_empty = page.writer().await.is_ok_and(|writer| writer.offers(Action::DeleteObject, ""));
     Ok(values! {
         warnings, encryption: page.form(&ENCRYPTION).await, lock: page.form(&OBJECT_LOCK).await,
         logging: page.form(&LOGGING).await, administered: page.admin.as_ref().map(ManagedBucket::details),
         lacks: values! {
-            versioning: page.lacks(&VERSIONING), empty: page.key_lacks(Action::DeleteObject),
+            versioning: page.lacks(&VERSIONING), empty: (!may_empty).then(|| Action::DeleteObject.name()),
             delete: page.key_lacks(Action::DeleteBucket),
         },
     })
@@ -50,7 +51,7 @@ pub async fn change(page: &BucketPage<'_>, action: &str) -> Outcome {
             Ok(Reply::done("Object Lock saved."))
         }
         "logging" => set_logging(page).await.map(|()| Reply::done("Access logs saved.")),
-        "delete" => page.writer()?.request(Method::DELETE).bytes().await.map(|_| Reply::done_at("/", "Bucket deleted.")),
+        "delete" => page.own_key()?.request(Method::DELETE).bytes().await.map(|_| Reply::done_at("/", "Bucket deleted.")),
         _ => Err(Problem::no_page()),
     }
 }

@@ -26,7 +26,7 @@ use cairn_s3_wire::client::Request;
 use cairn_s3_wire::sigv4;
 use cairn_s3_wire::xml::Element;
 use cairn_store::api::{AccessKey, Bucket, PublicAccessBlock, StoreSettings as _, Versioning};
-use cairn_types::BucketName;
+use cairn_types::{BucketName, records};
 use http::{HeaderMap, Method};
 
 use self::s3::S3Request;
@@ -73,7 +73,13 @@ impl<'v> User<'v> {
         }
     }
 
-    async fn find_bucket<'a>(&'a self, name: &'a str) -> Outcome<InBucket<'a>> {
+    /// Whether a grant of the key allows changes of objects.
+    pub fn writes(&self) -> bool {
+        self.key.grants.iter().any(|grant| grant.access != records::Access::Read)
+    }
+
+    /// Finds a bucket, whatever the request's page has assumed about it.
+    pub async fn find_bucket<'a>(&'a self, name: &'a str) -> Outcome<InBucket<'a>> {
         if !BucketName::is_valid(name) {
             return Err(Problem::invalid(
                 "A bucket name has 3 to 63 lower-case letters, digits, hyphens and dots, and starts and ends with a letter or digit.",
@@ -226,7 +232,7 @@ impl InBucket<'_> {
 
     /// Whether a page offers an action. The S3 service decides again when the user performs it.
     pub fn offers(&self, action: Action, key: &str) -> bool {
-        (!self.user.is_temporary || action.access() == Access::Read)
+        (!self.user.is_temporary || self.user.writes() || action.access() == Access::Read)
             && !matches!(self.decide(Some(&self.user.key), action, key), Decision::Deny(_))
     }
 

@@ -121,14 +121,28 @@ impl Credentials {
         service.stop_and_restart_with(&self.arguments.iter().map(String::as_str).collect::<Vec<_>>())
     }
 
-    fn link(&self, service: &Service, ca: usize) -> Value {
-        let client = self.cas[ca].issue("alice", Kind::Client);
+    fn link_command(&self, service: &Service, options: &[&str]) -> std::process::Command {
         let mut command = cairn(self.directory.path());
         command.args(["admin", "--json", "--admin-endpoint", &format!("https://{}", service.network.unwrap()), "console"]);
-        command.arg("--ca-cert").arg(&self.cas[0].file).arg("--client-cert").arg(client.certificate);
-        let outcome = Outcome::of(command.arg("--client-key").arg(client.key));
-        serde_json::from_str(&outcome.output).unwrap_or_else(|_| panic!("{outcome:?}"))
+        command.args(options).arg("--ca-cert").arg(&self.cas[0].file);
+        command
     }
+
+    fn link(&self, service: &Service, ca: usize, options: &[&str]) -> Value {
+        let client = self.cas[ca].issue("alice", Kind::Client);
+        let mut command = self.link_command(service, options);
+        printed(&Outcome::of(command.arg("--client-cert").arg(client.certificate).arg("--client-key").arg(client.key)))
+    }
+
+    fn link_of_token(&self, service: &Service, token: &str, tenant: &str) -> Outcome {
+        self.write("own-token", token);
+        let mut command = self.link_command(service, &["--tenant", tenant]);
+        Outcome::of(command.arg("--token-file").arg(self.directory.path().join("own-token")))
+    }
+}
+
+fn printed(outcome: &Outcome) -> Value {
+    serde_json::from_str(&outcome.output).unwrap_or_else(|_| panic!("{outcome:?}"))
 }
 
 #[tokio::test]
@@ -166,28 +180,101 @@ async fn a_session_does_not_return_with_its_token_or_ca() {
     service.text("tenant create acme");
     let kept = [
         Session::of_token(&service, OTHER_TOKEN).await,
-        Session::of_link(&service, &credentials.link(&service, 0)).await,
+        Session::of_link(&service, &credentials.link(&service, 0, &[])).await,
         Session::of_link(&service, &service.json("console")).await,
+        Session::of_link(&service, &service.json("console --tenant acme")).await,
+        Session::of_link(&service, &printed(&credentials.link_of_token(&service, OTHER_TOKEN, "acme"))).await,
     ];
     for restarts in [false, true] {
         let ended = [
             Session::of_token(&service, TOKEN).await,
             Session::of_token(&service, TENANT_TOKEN).await,
-            Session::of_link(&service, &credentials.link(&service, 1)).await,
+            Session::of_link(&service, &credentials.link(&service, 1, &[])).await,
+            Session::of_link(&service, &credentials.link(&service, 1, &["--tenant", "acme"])).await,
+            Session::of_link(&service, &printed(&credentials.link_of_token(&service, TOKEN, "acme"))).await,
+            Session::of_link(&service, &printed(&credentials.link_of_token(&service, TENANT_TOKEN, "acme"))).await,
         ];
-        let unused = link_form(&credentials.link(&service, 1));
-        assert_eq!(statuses(&service, &ended.each_ref()).await, [200; 3]);
+        let unused = link_form(&credentials.link(&service, 1, &[]));
+        assert_eq!(statuses(&service, &ended.each_ref()).await, [200; 6]);
         let change = |write: fn(&Credentials), service: Service| {
             write(&credentials);
             if restarts { credentials.restart(service) } else { service }
         };
         service = change(Credentials::accept_fewer, service);
-        // The request of one session waits until the gateway has ended all three.
+        // The request of one session waits until the gateway has ended them all.
         assert_eq!(statuses(&service, &[&ended[2]]).await, [303]);
         service = change(Credentials::accept_all, service);
-        assert_eq!(statuses(&service, &ended.each_ref()).await, [303; 3], "restarts: {restarts}");
+        assert_eq!(statuses(&service, &ended.each_ref()).await, [303; 6], "restarts: {restarts}");
         assert_eq!(Session::default().send(&service, "POST", "/admin/sign-in", &unused).await.status, 403);
-        assert_eq!(statuses(&service, &kept.each_ref()).await, [200; 3]);
+        assert_eq!(statuses(&service, &kept.each_ref()).await, [200; 5]);
+    }
+}
+
+/// K4, ADR 110.
+#[tokio::test]
+async fn a_tenants_link_has_the_authority_of_its_administrators_token() {
+    let credentials = Credentials::new();
+    let service = Service::start_with(&credentials.arguments, &[]);
+    for command in
+        ["tenant create acme", "tenant create rival", "bucket create own --tenant acme", "bucket create far --tenant rival"]
+    {
+        service.text(command);
+    }
+    let sessions = [
+        Session::of_token(&service, TENANT_TOKEN).await,
+        Session::of_link(&service, &service.json("console --tenant acme")).await,
+        Session::of_link(&service, &printed(&credentials.link_of_token(&service, TOKEN, "acme"))).await,
+        Session::of_link(&service, &credentials.link(&service, 0, &["--tenant", "acme"])).await,
+    ];
+    for (method, page, form, status) in [
+        ("GET", "/admin", "", 303),
+        ("GET", "/admin/buckets/acme/own/access", "", 200),
+        ("POST", "/admin/keys?tenant=acme", "buckets=own&access=write", 200),
+        ("POST", "/admin/buckets/acme/own/open", "access=write", 200),
+        ("POST", "/admin/buckets/acme/own/upload?key=new&replace=on", "data", 200),
+        ("GET", "/admin/jobs", "", 403),
+        ("GET", "/admin/tenants", "", 404),
+        ("GET", "/admin/keys?tenant=default", "", 403),
+        ("GET", "/admin/buckets/rival/far", "", 403),
+        ("POST", "/admin/keys?tenant=rival", "buckets=*&access=read", 403),
+        ("POST", "/admin/buckets/rival/far/open", "access=write", 403),
+        ("POST", "/admin/buckets/rival/far/upload?key=new", "data", 403),
+        ("POST", "/admin/buckets/quota?tenant=acme&id=own", "objects=9", 403),
+        ("POST", "/admin/tenants", "name=more", 403),
+    ] {
+        for (number, session) in sessions.iter().enumerate() {
+            assert_eq!(session.send(&service, method, page, form).await.status, status, "session {number}: {method} {page}");
+        }
+    }
+    assert_contains(&service.wait_for_log("console:link of token one@acme"), &["console:link of uid ", "createConsoleLink"]);
+
+    let refused = credentials.link_of_token(&service, TENANT_TOKEN, "rival");
+    assert_contains(&(refused.output + &refused.error), &["you have access only to the tenant acme"]);
+}
+
+/// K4, ADR 110.
+#[tokio::test]
+async fn a_tenants_link_needs_no_admin_api_and_ends_with_its_tenant() {
+    let service = Service::start_with(&[CONSOLE], &[]);
+    // An unset variable in a script must not give a link to the whole store.
+    for command in ["console --tenant acme", "console --tenant="] {
+        let outcome = service.run(command);
+        assert!(outcome.output.is_empty() && outcome.error.contains("tenant"), "{outcome:?}");
+    }
+    service.text("tenant create acme");
+    for (commands, expected) in [
+        (["tenant suspend acme --read-only", "tenant resume acme"], (200, 200)),
+        (["tenant suspend acme", "tenant resume acme"], (303, 403)),
+        (["tenant delete acme", "tenant create acme"], (303, 403)),
+    ] {
+        let session = Session::of_link(&service, &service.json("console --tenant acme")).await;
+        let unused = link_form(&service.json("console --tenant acme"));
+        for command in commands {
+            service.text(command);
+        }
+        let sign_in = Session::default().send(&service, "POST", "/admin/sign-in", &unused).await.status;
+        assert_eq!((statuses(&service, &[&session]).await[0], sign_in), expected, "{commands:?}");
+        assert_eq!(Session::default().send(&service, "POST", "/admin/sign-in", &unused).await.status, 403);
     }
 }
 

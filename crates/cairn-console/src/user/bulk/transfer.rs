@@ -45,6 +45,9 @@ impl<'a> Destination<'a> {
             }
             _ => return Ok(None),
         };
+        if source.user.is_temporary && name != source.name {
+            return Err(Problem::forbidden("The temporary key works only in this bucket. Sign in with an access key for both."));
+        }
         let bucket = source.user.find_bucket(name).await?;
         if bucket.request(Method::HEAD).send().await.is_err_and(|problem| problem.status == StatusCode::NOT_FOUND) {
             return Err(Problem::new(StatusCode::NOT_FOUND, format!("There is no bucket named {name}.")));
