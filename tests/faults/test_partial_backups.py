@@ -5,6 +5,7 @@ import subprocess
 
 from faults.embedded import MIB, SMALL, Faults, Store, content, records
 from harness import BUCKET, ZONES, eventually
+from harness.settings import LONG
 
 PARTIAL = 3
 
@@ -87,6 +88,8 @@ class Backups(Faults):
         store = Store(self).start()
         store.put("early", size=9_000)
         self.backup(store, "create backup", 0)
+        # While the backup reads these, Cairn begins to replace the corrupt catalog from which the backup has its snapshot.
+        store.put("between", 2500 if LONG else 0, 16_000)
         store.put("small", 4, 9_000)
         # A rebuild moves the bodies from the log to the catalog's files.
         for zone in ZONES:

@@ -43,7 +43,7 @@ pub(super) struct WrittenRows {
 pub(super) struct RowWriter<'a> {
     run: &'a BackupRun,
     store: &'a Store,
-    /// `None` once a read of it has hung.
+    /// `None` once it is released, or a read of it has hung.
     snapshot: Option<Box<dyn Snapshot>>,
     file: Records,
     bodies: Bodies,
@@ -70,8 +70,10 @@ impl<'a> RowWriter<'a> {
                 result => result?,
             }
         }
-        writer.write_absent_bodies().await?;
+        let unreadable = writer.write_absent_bodies().await?;
+        // A zone cannot reopen its key-value store while the snapshot is held, and the next step waits for every zone.
         writer.snapshot = None;
+        writer.write_from_any_zone(&unreadable).await?;
         writer.keep_earlier_bodies().await?;
         run.directory.publish(writer.file.finish().await?).await?;
         Ok(writer.written)
@@ -129,21 +131,33 @@ impl<'a> RowWriter<'a> {
         if page.rows.is_empty() { Ok(()) } else { self.file.append(vec![page.encode()]).await }
     }
 
-    /// Reads the referenced bodies that the scan of their table has not returned, one by one.
-    async fn write_absent_bodies(&mut self) -> BackupResult<()> {
+    /// Reads the referenced bodies that the scan of their table has not returned, one by one. Returns the unreadable ones.
+    async fn write_absent_bodies(&mut self) -> BackupResult<Vec<InlineId>> {
         let absent: Vec<InlineId> = self.bodies.absent.keys().copied().collect();
+        let mut unreadable = Vec::new();
         for ids in absent.chunks(BODIES_MAX) {
             let keys: Vec<Bytes> = ids.iter().map(|id| tables::inline_key(*id)).collect();
             let found =
                 self.read(move |snapshot| keys.iter().map(|key| snapshot.get(tables::INLINE, key).ok()).collect::<Vec<_>>());
             let mut rows = Vec::new();
             for (&id, found) in ids.iter().zip(found.await?) {
-                let body = match found {
+                match found {
+                    Some(Some(body)) => rows.push((tables::inline_key(id), body)),
                     // Only the acceptance of its loss deletes a referenced body (B15).
-                    Some(body) => body.ok_or(Gap::Accepted),
-                    None => self.body_of_any_zone(id).await?,
-                };
-                match body {
+                    Some(None) => self.written.shortfall.gaps.extend([(Data::Body(id), Gap::Accepted)]),
+                    None => unreadable.push(id),
+                }
+            }
+            self.append(tables::INLINE, rows).await?;
+        }
+        Ok(unreadable)
+    }
+
+    async fn write_from_any_zone(&mut self, unreadable: &[InlineId]) -> BackupResult<()> {
+        for ids in unreadable.chunks(BODIES_MAX) {
+            let mut rows = Vec::new();
+            for &id in ids {
+                match self.body_of_any_zone(id).await? {
                     Ok(body) => rows.push((tables::inline_key(id), body)),
                     Err(gap) => self.written.shortfall.gaps.extend([(Data::Body(id), gap)]),
                 }
