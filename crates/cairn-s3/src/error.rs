@@ -239,6 +239,12 @@ impl S3Error {
         self
     }
 
+    /// Appends sentences to the message.
+    pub(crate) fn with_note(mut self, note: &str) -> Self {
+        self.0.message = format!("{}. {note}", self.0.message.trim_end_matches('.')).into();
+        self
+    }
+
     pub(crate) fn ended_key(&self) -> Option<EndedKey> {
         self.0.ended_key
     }

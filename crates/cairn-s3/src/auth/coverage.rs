@@ -9,13 +9,16 @@ use crate::error::{S3Error, S3Result, code};
 const OVERRIDES: [(&str, &str); 3] =
     [("if-range", "range"), ("if-match", "if-unmodified-since"), ("if-none-match", "if-modified-since")];
 
+/// The header that `CloudFront` adds to each request for its origin, after the client has signed. Cairn does not read it.
+pub(super) const CLOUDFRONT_ID: &str = "x-amz-cf-id";
+
 /// Rejects a request unless the signature covers `host`, every `x-amz-*` header, and every header that overrides a signed one.
 pub fn require_signed(headers: &HeaderMap, signed_headers: &str) -> S3Result<()> {
     let names = sorted_names(headers, signed_headers)?;
     let is_signed = |name: &str| names.binary_search(&name).is_ok();
     // The payload hash is always signed, even if its header is not listed.
     let must_be_signed = |name: &HeaderName| {
-        (name.as_str().starts_with("x-amz-") && name != "x-amz-content-sha256")
+        (name.as_str().starts_with("x-amz-") && name != "x-amz-content-sha256" && name != CLOUDFRONT_ID)
             || name == HOST
             || OVERRIDES.iter().any(|(own, other)| name == own && is_signed(other))
     };

@@ -12,6 +12,7 @@ use http::{HeaderMap, HeaderName};
 use sha1::Sha1;
 use subtle::ConstantTimeEq;
 
+use super::coverage::CLOUDFRONT_ID;
 use super::mismatch::{Mismatch, SearchBudget};
 use super::request::{
     Authenticated, CLOCK_SKEW_SECONDS_MAX, EXPIRES_SECONDS_MAX, PayloadMode, Request, check_clock_skew, missing_date,
@@ -281,7 +282,7 @@ fn signed_paths(request: &Request<'_>) -> Vec<String> {
 }
 
 fn amazon_headers(headers: &HeaderMap, query: &Query<'_>) -> Vec<String> {
-    let sent = headers.keys().map(http::HeaderName::as_str);
+    let sent = headers.keys().map(http::HeaderName::as_str).filter(|name| *name != CLOUDFRONT_ID);
     let mut names: Vec<String> =
         sent.chain(query.iter().map(|(name, _)| name)).filter(|name| name.starts_with("x-amz-")).map(str::to_owned).collect();
     names.sort();

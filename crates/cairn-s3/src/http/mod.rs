@@ -1,5 +1,6 @@
 //! The HTTP layer: connections, limits, request parsing and responses.
 
+pub(crate) mod addressing;
 pub mod admission;
 pub mod client;
 pub mod condition;

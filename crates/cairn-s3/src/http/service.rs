@@ -19,6 +19,7 @@ use http::{HeaderName, HeaderValue, Method, Request, StatusCode, Version, reques
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use super::addressing::UnknownHost;
 use super::admission::{Admission, AdmissionLimits, Party, RequestPermit};
 use super::control;
 use super::cors;
@@ -266,7 +267,12 @@ impl Shared {
     ) -> (Option<RequestPermit>, S3Result<S3Response>) {
         match self.admit(parts, info.client.address, !inbound.is_at_end()).await {
             Ok(permit) => {
-                let outcome = self.handle(parts, inbound, &permit, info, cors_bucket, request_id).await;
+                let mut outcome = self.handle(parts, inbound, &permit, info, cors_bucket, request_id).await;
+                if let Err(error) = &outcome
+                    && let Some(host) = UnknownHost::of(parts, info)
+                {
+                    outcome = Err(Box::pin(host.explain(self, parts, info.key.as_deref(), error.clone())).await);
+                }
                 let outcome = outcome.map_err(|error| self.check_slow_down(&permit, error));
                 permit.wait_for_turn().await;
                 (Some(permit), self.charge_late(parts, info, outcome).await)

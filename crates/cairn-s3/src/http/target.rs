@@ -95,6 +95,8 @@ pub fn custom_domain_name(host: &str) -> Option<String> {
 /// A parsed `x-amz-copy-source`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopySource {
+    /// The host and port, if the client named the source with a URL.
+    pub authority: Option<String>,
     /// The source bucket's name.
     pub bucket: String,
     /// The source key.
@@ -103,7 +105,8 @@ pub struct CopySource {
     pub version_id: Option<String>,
 }
 
-/// Parses `x-amz-copy-source`: `[/]BUCKET/KEY[?versionId=ID]`. Unlike in a path, `+` is a space (AWS, `CopyObject`).
+/// Parses `x-amz-copy-source`: `[/]BUCKET/KEY[?versionId=ID]`, or the same as a path-style URL. Unlike in a path, `+` is a space
+/// (AWS, `CopyObject`).
 pub fn parse_copy_source(value: &[u8]) -> S3Result<CopySource> {
     let text = &*latin1::decode_unless_utf8(value);
     let invalid = |message: &'static str| S3Error::invalid_argument("x-amz-copy-source", text, message);
@@ -114,7 +117,9 @@ pub fn parse_copy_source(value: &[u8]) -> S3Result<CopySource> {
     };
     let decode = |text| percent::decode_query(text).map_err(|_| invalid("Invalid copy source encoding"));
     let path = decode(path)?;
-    let path = path.strip_prefix('/').unwrap_or(&path);
+    let url = ["http://", "https://"].iter().find_map(|scheme| path.strip_prefix(scheme)?.split_once('/'));
+    let authority = url.map(|(authority, _)| authority.to_owned());
+    let path = url.map_or_else(|| path.strip_prefix('/').unwrap_or(&path), |(_, path)| path);
     let (bucket, key) = path.split_once('/').ok_or_else(|| invalid("Invalid copy source object key"))?;
     if bucket.is_empty() {
         return Err(invalid("Invalid copy source bucket name"));
@@ -124,7 +129,7 @@ pub fn parse_copy_source(value: &[u8]) -> S3Result<CopySource> {
         InvalidObjectKey::TooLong { length } => too_long(length),
     })?;
     let version_id = version_id.map(|version| decode(version).map(std::borrow::Cow::into_owned)).transpose()?;
-    Ok(CopySource { bucket: bucket.to_owned(), key, version_id })
+    Ok(CopySource { authority, bucket: bucket.to_owned(), key, version_id })
 }
 
 #[cfg(test)]

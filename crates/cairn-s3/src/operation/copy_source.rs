@@ -22,8 +22,9 @@ use super::{S3Call, parse_version_id};
 use crate::auth::authorizer::{self, AccessRequest, Action};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::condition::{COPY_SOURCE_CONDITIONS, PreconditionResult, evaluate_read, precondition_failed};
+use crate::http::endpoint::host;
 use crate::http::response;
-use crate::http::target::{self, parse_copy_source};
+use crate::http::target::{self, parse_copy_source, parse_target};
 
 /// How many times a copy is attempted if its source changes concurrently.
 pub(super) const ATTEMPTS: u32 = 3;
@@ -57,6 +58,13 @@ fn read_action(version_id: Option<VersionId>) -> Action {
     if version_id.is_some() { Action::GetObjectVersion } else { Action::GetObject }
 }
 
+/// Whether the request is path-style and has this host. Any other URL could name an object of another store, or have its bucket
+/// in the host, and Cairn would then copy the wrong object.
+fn is_own_endpoint(call: &S3Call<'_>, authority: &str) -> bool {
+    let is_path_style = parse_target(None, call.parts.uri.path()).is_ok_and(|target| target.key == call.key);
+    is_path_style && host(call.parts).is_some_and(|own| own.eq_ignore_ascii_case(authority))
+}
+
 fn values_of(name: &target::CopySource) -> Values {
     Values { version_id: name.version_id.clone(), ..Values::default() }
 }
@@ -65,9 +73,15 @@ impl SourceObject {
     /// Parses `x-amz-copy-source`, looks up its bucket and authorizes the read. `recorded` gets it for the request's record.
     pub(super) async fn find(call: &S3Call<'_>, target: &Bucket, recorded: &mut Option<CopySource>) -> S3Result<Self> {
         let name = parse_copy_source(call.header("x-amz-copy-source").unwrap_or_default())?;
-        if !BucketName::is_valid(&name.bucket) {
+        let invalid = |message| {
             let shown = String::from_utf8_lossy(call.header("x-amz-copy-source").unwrap_or_default());
-            return Err(S3Error::invalid_argument("x-amz-copy-source", shown, "Invalid copy source bucket name"));
+            S3Error::invalid_argument("x-amz-copy-source", shown, message)
+        };
+        if name.authority.as_deref().is_some_and(|authority| !is_own_endpoint(call, authority)) {
+            return Err(invalid("A copy source must be BUCKET/KEY, or a path-style URL of the request's own endpoint."));
+        }
+        if !BucketName::is_valid(&name.bucket) {
+            return Err(invalid("Invalid copy source bucket name"));
         }
         let version_id = name.version_id.as_deref().map(|text| parse_version_id(text, None)).transpose()?;
         let Some(bucket) = call.find_bucket(&name.bucket).await? else {

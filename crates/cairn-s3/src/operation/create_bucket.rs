@@ -44,6 +44,9 @@ pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Resu
     call.authorization.body.get_or_init(|| Values { location: location.clone(), ..Values::default() });
     admit(call).await?;
     info.bill.charge(call.shared, call.access_key()).await?;
+    // Terraform relies on the answer of the region that it asks for, whatever the store's region is.
+    let regions = [Some(&*call.shared.config.region), location.as_deref().filter(|name| *name != "US"), signed_region(call)];
+    let is_legacy = regions.into_iter().flatten().all(|region| region == LEGACY_REGION);
     if let Some(location) = location.filter(|location| !is_accepted_location(call, location)) {
         // AWS returns a different error in us-east-1 than in other regions.
         if call.shared.config.region != LEGACY_REGION {
@@ -81,8 +84,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Resu
         Ok(bucket) => info.resolved(Some(&bucket)),
         // "If you re-create an existing bucket that you already own in us-east-1, Amazon S3 returns 200 OK" (AWS,
         // "CreateBucket"). If the request has tags or settings, 200 would falsely claim that they were applied.
-        Err(StoreError::BucketExists { owner: other })
-            if other == owner && is_plain && call.shared.config.region == LEGACY_REGION && !has_acl(call).await? => {}
+        Err(StoreError::BucketExists { owner: other }) if other == owner && is_plain && is_legacy && !has_acl(call).await? => {}
         Err(StoreError::BucketExists { owner: other }) => {
             let code = if other == owner { &code::BUCKET_ALREADY_OWNED_BY_YOU } else { &code::BUCKET_ALREADY_EXISTS };
             return Err(S3Error::new(code).field("BucketName", call.bucket_name));
@@ -105,12 +107,16 @@ fn is_accepted_location(call: &S3Call<'_>, location: &str) -> bool {
     let is_aws_style = location
         .rsplit_once('-')
         .is_some_and(|(area, number)| area.contains('-') && area.split('-').all(is_word) && number.parse::<u8>().is_ok());
-    let authorization = call.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
     is_aws_style
         // The legacy names of eu-west-1 and us-east-1.
         || matches!(location, "EU" | "US")
         || location == call.shared.config.region
-        || Some(location) == auth::claimed_region(call.query, authorization)
+        || Some(location) == signed_region(call)
+}
+
+/// The region of a Version 4 signature.
+fn signed_region<'a>(call: &S3Call<'a>) -> Option<&'a str> {
+    auth::claimed_region(call.query, call.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()))
 }
 
 /// Fails unless the client may create the bucket now.

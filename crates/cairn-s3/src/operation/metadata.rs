@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use cairn_types::ObjectMetadata;
-use http::HeaderMap;
 use http::header::{CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_TYPE, EXPIRES};
+use http::{HeaderMap, HeaderValue};
 
 use super::upload_access;
 use crate::error::{S3Error, S3Result, code};
+use crate::text::encoded_word;
 
 /// The headers of a write, other than `x-amz-*`, that describe the object.
 pub(super) const STANDARD_HEADERS: &[&str] =
@@ -24,16 +25,25 @@ fn system_bytes(headers: &HeaderMap) -> usize {
     headers.iter().filter(|(name, _)| is_stored(name.as_str())).map(|(name, value)| name.as_str().len() + value.len()).sum()
 }
 
+/// Converts a form field or a query parameter to the value of the header `name`. User metadata may contain control characters,
+/// such as the line breaks of a text area, so it becomes an encoded word if a header cannot hold it.
+pub(super) fn header_value(name: &str, text: &str) -> Option<HeaderValue> {
+    match HeaderValue::from_str(text) {
+        Ok(value) => Some(value),
+        Err(_) if name.starts_with("x-amz-meta-") => HeaderValue::from_bytes(&encoded_word::show(&text.to_owned().into())).ok(),
+        Err(_) => None,
+    }
+}
+
 /// Parses the headers. The size of user metadata is that of its names and values, without `x-amz-meta-` (AWS, "Working with
 /// object metadata").
 pub(super) fn parse(headers: &HeaderMap, user_bytes_max: usize) -> S3Result<ObjectMetadata> {
-    let one =
-        |name| headers.get(name).map(http::HeaderValue::as_bytes).filter(|value| !value.is_empty()).map(Bytes::copy_from_slice);
+    let one = |name| headers.get(name).map(HeaderValue::as_bytes).filter(|value| !value.is_empty()).map(Bytes::copy_from_slice);
     let mut user: Vec<(Bytes, Bytes)> = Vec::new();
     for name in headers.keys() {
         let Some(short) = name.as_str().strip_prefix("x-amz-meta-") else { continue };
         // Repeated headers are joined with commas (RFC 9110, section 5.3).
-        let values: Vec<&[u8]> = headers.get_all(name).iter().map(http::HeaderValue::as_bytes).collect();
+        let values: Vec<&[u8]> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
         user.push((Bytes::copy_from_slice(short.as_bytes()), values.join(&b","[..]).into()));
     }
     let size: usize = user.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -92,7 +102,7 @@ fn content_encoding(headers: &HeaderMap) -> Option<Bytes> {
 
 #[cfg(test)]
 mod tests {
-    use http::{HeaderName, HeaderValue};
+    use http::HeaderName;
 
     use super::*;
 

@@ -111,6 +111,7 @@ use crate::body::{Expectations, Inbound, VerifiedBody};
 use crate::checksum::headers::DeclaredDigests;
 use crate::config::Limits;
 use crate::error::{DeleteMarker, S3Error, S3Result, code};
+use crate::http::addressing::UnknownHost;
 use crate::http::admission::RequestPermit;
 use crate::http::client::Client;
 use crate::http::endpoint::Endpoint;
@@ -174,6 +175,11 @@ pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
         _ => route(&parts.method, target.bucket.is_some(), target.key.is_some(), query, headers)?,
     };
     info.operation = Some(operation.into());
+    if target.key.is_none()
+        && let Some(host) = UnknownHost::of(parts, info)
+    {
+        Box::pin(host.refuse_misread(shared, parts, query, authenticated.key.as_deref(), operation)).await?;
+    }
     unsupported::reject(headers, operation)?;
     let bucket_name = target.bucket.as_deref().unwrap_or_default();
     let mut call = S3Call {

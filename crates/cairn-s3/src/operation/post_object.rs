@@ -14,7 +14,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::context::{FormSignature, Values};
 use super::encryption::Encryption;
-use super::metadata::STANDARD_HEADERS;
+use super::metadata::{STANDARD_HEADERS, header_value};
 use super::put_object::DEFAULT_CHECKSUM;
 use super::tagging::{self, TagTarget};
 use super::{
@@ -106,7 +106,7 @@ impl Form {
             let invalid =
                 || S3Error::invalid_argument("field", name, "The form field is not a valid HTTP header name and value.");
             let header = HeaderName::from_bytes(header.as_bytes()).map_err(|_| invalid())?;
-            let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?;
+            let value = header_value(header.as_str(), value).ok_or_else(invalid)?;
             headers.insert(header, value);
         }
         Ok(empty_headers::remove(Cow::Owned(headers)).into_owned())

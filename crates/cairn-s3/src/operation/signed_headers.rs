@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use super::metadata::STANDARD_HEADERS;
+use super::metadata::{STANDARD_HEADERS, header_value};
 use super::unsupported::is_digest;
 use crate::auth;
 use crate::error::{S3Error, S3Result};
@@ -78,7 +78,7 @@ fn add_query(headers: &mut Cow<'_, HeaderMap>, query: &Query<'_>) -> S3Result<()
         let invalid =
             || S3Error::invalid_argument("query", name, "The query parameter is not a valid HTTP header name and value.");
         let name = HeaderName::from_bytes(lower.as_bytes()).map_err(|_| invalid())?;
-        let value = HeaderValue::from_str(if is_v2 { value.trim() } else { value }).map_err(|_| invalid())?;
+        let value = header_value(&lower, if is_v2 { value.trim() } else { value }).ok_or_else(invalid)?;
         // The other headers are always signed. A precondition header may not be, and must not replace the signed one.
         if is_condition || !headers.contains_key(&name) {
             headers.to_mut().insert(name, value);

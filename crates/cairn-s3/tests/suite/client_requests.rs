@@ -282,3 +282,64 @@ async fn a_request_for_the_data_of_a_part_does_not_get_the_list_of_parts() {
     let read = S3Request { query, ..object("GET", "k") }.query("part", "").query("partNumber", "1");
     assert_eq!(fixture.outcome(&read).await, refused(501, "NotImplemented"));
 }
+
+#[tokio::test]
+async fn creating_a_bucket_again_succeeds_only_in_the_legacy_region() {
+    let fixture = Fixture::start().await;
+    let located = |region: &str| {
+        let constraint = format!("<LocationConstraint>{region}</LocationConstraint>");
+        bucket("PUT").body(format!("<CreateBucketConfiguration>{constraint}</CreateBucketConfiguration>"))
+    };
+    let european = S3Client { region: "eu-central-1".to_owned(), ..fixture.client.clone() };
+    for (client, request) in [(&european, located("eu-central-1")), (&european, bucket("PUT")), (&fixture.client, located("EU"))]
+    {
+        let response = client.send(&request).await.unwrap();
+        assert_eq!((response.status, response.code()), refused(409, "BucketAlreadyOwnedByYou"), "{request:?}");
+    }
+    for request in [bucket("PUT"), located(""), located("us-east-1")] {
+        fixture.send_ok(request).await;
+    }
+}
+
+#[tokio::test]
+async fn only_the_request_id_of_cloudfront_may_be_unsigned() {
+    let fixture = Fixture::start().await;
+    let put = object("PUT", "k").body("x");
+    for bytes in [fixture.client.presigned_request(&put, 60), fixture.client.signed(&put)] {
+        assert_eq!(fixture.send_bytes(&with_unsigned_header(&bytes, "X-Amz-Cf-Id: ZWRnZQ==")).await.status, 200);
+        assert_eq!(fixture.send_bytes(&with_unsigned_header(&bytes, "x-amz-cf-id-2: a")).await.code(), "AccessDenied");
+    }
+    fixture.send_ok(put.header("x-amz-cf-id", "signed")).await;
+}
+
+#[tokio::test]
+async fn metadata_in_a_form_or_a_url_may_have_several_lines() {
+    let fixture = Fixture::start().await;
+    let text = "one\r\ntwo";
+    let form = fixture.signed("form", r#"["starts-with", "$x-amz-meta-caption", ""]"#).field("x-amz-meta-caption", text);
+    assert_eq!(fixture.post(&form).await.status, 204);
+    let url = fixture.client.presigned_request(&object("PUT", "url").query("x-amz-meta-caption", text).body("x"), 60);
+    assert_eq!(fixture.send_bytes(&url).await.status, 200);
+    for key in ["form", "url"] {
+        assert_eq!(fixture.get(key).await.header("x-amz-meta-caption"), Some("=?UTF-8?Q?one=0D=0Atwo?="));
+    }
+    let form = fixture.signed("other", r#"["starts-with", "$cache-control", ""]"#).field("cache-control", text);
+    assert_eq!(fixture.post(&form).await.code(), "InvalidArgument");
+}
+
+#[tokio::test]
+async fn a_copy_source_may_be_a_url_of_the_same_endpoint() {
+    let fixture = Fixture::start().await;
+    fixture.put("a", "text").await;
+    let own = &fixture.client.host;
+    for source in [format!("http://{own}/bucket/a"), format!("https%3A//{}/bucket/a", own.replace(':', "%3A"))] {
+        fixture.send_ok(object("PUT", "b").header("x-amz-copy-source", source)).await;
+    }
+    assert_eq!(fixture.get("b").await.text(), "text");
+    let foreign = object("PUT", "c").header("x-amz-copy-source", "https://other.example/bucket/a");
+    assert_eq!(fixture.outcome(&foreign).await, refused(400, "InvalidArgument"));
+    // Here the URL names the key `bucket/a`.
+    let hosted = S3Request::new("PUT", "/c").header("x-amz-copy-source", "http://bucket.s3.test/bucket/a");
+    assert_eq!(fixture.client_at("bucket.s3.test").send(&hosted).await.unwrap().code(), "InvalidArgument");
+    assert_eq!(fixture.get("c").await.status, 404);
+}

@@ -2,6 +2,7 @@
 
 mod access;
 mod acls;
+mod addressing;
 mod client_requests;
 mod common;
 mod conditions;

@@ -58,6 +58,12 @@ async fn parts_are_assembled_into_an_object() {
         (Some("false"), None),
         "pagination by marker must terminate"
     );
+    for (marker, next) in [("0", "9"), ("9", "9"), ("20", "20")] {
+        let request = object("GET", "k").query("uploadId", upload.clone()).query("part-number-marker", marker);
+        let last = fixture.send(&request.header("user-agent", "MinIO (Linux; amd64) minio-java/8.5.17")).await;
+        assert_eq!(last.element("NextPartNumberMarker").as_deref(), Some(next), "minio-java requires the element");
+        assert_eq!(last.element("IsTruncated").as_deref(), Some("false"));
+    }
     let uploads = fixture.send(&bucket("GET").query("uploads", "")).await;
     assert_eq!((uploads.elements("Key"), uploads.elements("UploadId")), (vec!["k".into()], vec![upload.clone()]));
     assert_eq!(fixture.outcome(&object("GET", "k")).await, refused(404, "NoSuchKey"));
