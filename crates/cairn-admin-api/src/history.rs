@@ -23,6 +23,8 @@ pub struct HistoryFilter {
     pub prefix: Option<String>,
     /// `settings` returns only the changes of the bucket itself.
     pub only: Option<String>,
+    /// Return only the changes that were made with this access key, or with its temporary credentials.
+    pub access_key_id: Option<String>,
     /// Return nothing before this time: ISO 8601, or such as `2h ago`.
     pub since: Option<String>,
     /// The `next` value of the previous page.

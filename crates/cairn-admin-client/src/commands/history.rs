@@ -24,6 +24,9 @@ pub struct HistoryArguments {
     /// Only the changes of the bucket and its settings
     #[arg(long, group = "selection")]
     settings: bool,
+    /// Only the changes that were made with this access key or its temporary credentials
+    #[arg(long, alias = "access-key", value_name = "ID")]
+    access_key_id: Option<String>,
     /// Nothing before this time, such as "2027-01-31 18:00" (UTC) or "2h ago"
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
@@ -33,9 +36,10 @@ pub struct HistoryArguments {
 }
 
 pub(super) async fn run(client: &Client, output: Output, arguments: HistoryArguments) -> ClientResult<()> {
-    let HistoryArguments { bucket: BucketArguments { name, tenant }, key, prefix, settings, since, limit } = arguments;
+    let HistoryArguments { bucket: BucketArguments { name, tenant }, key, prefix, settings, access_key_id, since, limit } =
+        arguments;
     let only = settings.then(|| "settings".to_owned());
-    let mut filter = HistoryFilter { tenant, key, prefix, only, since, ..HistoryFilter::default() };
+    let mut filter = HistoryFilter { tenant, key, prefix, only, access_key_id, since, ..HistoryFilter::default() };
     let mut all = BucketHistory::default();
     loop {
         filter.limit = Limit((limit - all.items.len() as u32).min(LIST_LIMIT_MAX));
@@ -66,6 +70,9 @@ fn cells(item: &HistoryItem) -> Vec<String> {
 fn render(history: &BucketHistory, filter: &HistoryFilter) -> String {
     let header = ["TIME (UTC)", "OPERATION", "RESULT", "CALLER", "ACCESS KEY", "FROM", "VERSION", "KEY"];
     let if_empty = match &filter.key {
+        _ if filter.access_key_id.is_some() => {
+            "No such change with this access key is recorded. Check its spelling. The history has no reads and no uploads.\n"
+        }
         Some(_) => "No deletion of this key is recorded. Check its spelling with --prefix. An overwrite is not a deletion.\n",
         None => "No such change is recorded.\n",
     };

@@ -24,7 +24,11 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 async fn get(database: &Database, name: &str, filter: HistoryFilter, is_confined: bool) -> ApiResult<BucketHistory> {
-    let HistoryFilter { tenant, key, prefix, only, since, after, limit } = filter;
+    let HistoryFilter { tenant, key, prefix, only, access_key_id, since, after, limit } = filter;
+    let access_key_id = access_key_id.map(|id| id.trim().to_owned());
+    if access_key_id.as_deref() == Some("") {
+        return Err(ApiError::invalid("the access key ID is empty"));
+    }
     let selection = match (key, prefix, only) {
         (None, None, None) => Selection::All,
         (Some(key), None, None) if key.is_empty() => return Err(ApiError::invalid("the key is empty")),
@@ -40,13 +44,13 @@ async fn get(database: &Database, name: &str, filter: HistoryFilter, is_confined
     let bucket = name.parse().map_err(|error: cairn_types::object::InvalidBucketName| ApiError::invalid(error.to_string()))?;
     let tenant = find_tenant(&database.store, tenant.as_deref()).await?;
     let (since, limit) = (WallTime(since.as_millis() as u64), limit.0 as usize);
-    let query = HistoryQuery { tenant: tenant.id, bucket, selection, since, from, limit };
+    let query = HistoryQuery { tenant: tenant.id, bucket, selection, access_key_id, since, from, limit };
 
     let coverage = if from.is_none() { Some(database.history.settle(&query).await?) } else { None };
     let page = database.history.page(&query).await?;
     // A misspelled name must not read as a bucket in which nothing was deleted.
     if from.is_none() && page.changes.is_empty() && bucket_by_name(&database.store, tenant.id, &query.bucket).await?.is_none() {
-        let any = HistoryQuery { selection: Selection::All, since: WallTime::default(), limit: 1, ..query };
+        let any = HistoryQuery { selection: Selection::All, access_key_id: None, since: WallTime::default(), limit: 1, ..query };
         if database.history.page(&any).await?.changes.is_empty() {
             return Err(ApiError::not_found(format!("the tenant {} has no bucket {name}, and no history of one", tenant.name)));
         }

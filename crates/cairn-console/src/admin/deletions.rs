@@ -100,6 +100,7 @@ async fn read(administrator: &Administrator<'_>, tenant: &str, bucket: &str, lim
         key: (show == "key" && !key.is_empty()).then(|| key.to_owned()),
         prefix: (show == "prefix").then(|| key.to_owned()),
         only: (show == "settings").then(|| show.to_owned()),
+        access_key_id: None,
         since: None,
         after: fields.typed("after").map(str::to_owned),
         limit: Limit(limit),

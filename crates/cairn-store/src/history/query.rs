@@ -55,6 +55,8 @@ pub struct HistoryQuery {
     pub bucket: BucketName,
     /// What it wants.
     pub selection: Selection,
+    /// Limits it to the changes that were made with this access key, or with its temporary credentials.
+    pub access_key_id: Option<String>,
     /// The time of the oldest entry that it wants.
     pub since: WallTime,
     /// Where the previous page ended.
@@ -214,6 +216,9 @@ impl History {
                     return Ok(HistoryPage { changes, next: Some(row) });
                 }
                 let HistoryRecord { operation, caller, entries } = HistoryRecord::decode(&value)?;
+                if query.access_key_id.is_some() && query.access_key_id != caller.access_key_id {
+                    continue;
+                }
                 let (operation, detail) = Detail::split(&operation);
                 let done = query.from.filter(|_| key == first).map_or(0, |position| position.index);
                 for (index, entry) in entries.into_iter().rev().enumerate().skip(done) {

@@ -40,7 +40,15 @@ async fn serving() -> (World, Arc<History>) {
 
 fn query(world: &World) -> HistoryQuery {
     let (tenant, bucket) = (world.bucket.tenant, world.bucket.name.clone());
-    HistoryQuery { tenant, bucket, selection: Selection::All, since: WallTime::default(), from: None, limit: 10 }
+    HistoryQuery {
+        tenant,
+        bucket,
+        selection: Selection::All,
+        access_key_id: None,
+        since: WallTime::default(),
+        from: None,
+        limit: 10,
+    }
 }
 
 async fn next_gateway_reports_a_gap(world: &World) -> bool {

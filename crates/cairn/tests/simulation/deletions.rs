@@ -291,8 +291,15 @@ impl Gateway {
     }
 
     async fn report(&self, Name { tenant, bucket }: Name) -> Reported {
-        let query =
-            HistoryQuery { tenant, bucket, selection: Selection::All, since: WallTime::default(), from: None, limit: usize::MAX };
+        let query = HistoryQuery {
+            tenant,
+            bucket,
+            selection: Selection::All,
+            access_key_id: None,
+            since: WallTime::default(),
+            from: None,
+            limit: usize::MAX,
+        };
         let coverage = self.history.settle(&query).await.unwrap();
         Reported { changes: self.history.page(&query).await.unwrap().changes, coverage }
     }
