@@ -112,7 +112,9 @@ class Meaning(Changing):
         self.s3.put_object_lock_configuration(**OF, ObjectLockConfiguration=lock)
         kms = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}}
         self.s3.put_bucket_encryption(**OF, ServerSideEncryptionConfiguration={"Rules": [kms]})
-        assert self.exported()[0] == {"versioning": True, "users": {"reader": users["reader"]}}
+        writer = users["writer"] | {"readonly": False}
+        retention, kept = {"mode": "COMPLIANCE", "days": 2555}, {"reader": users["reader"], "writer": writer}
+        assert self.exported()[0] == {"versioning": True, "retention": retention, "lifecycle": rules, "users": kept}
         # The source keeps what its export omits.
         assert "Nothing to change" in self.admin("export | cairn admin --data new apply -f - --exit-code")
 

@@ -406,6 +406,29 @@ spec:
                 - bucket
                 - remote
                 type: object
+              retention:
+                description: |-
+                  Enables Object Lock with this default retention. A change applies only to new versions. Without the field, the bucket
+                  keeps its Object Lock and its default retention.
+                properties:
+                  days:
+                    description: How long each new version is locked.
+                    format: int32
+                    maximum: 36500.0
+                    minimum: 1.0
+                    type: integer
+                  mode:
+                    description: >-
+                      With `COMPLIANCE`, no one can delete a version early. With `GOVERNANCE`, a key
+                      that administers the bucket can.
+                    enum:
+                    - COMPLIANCE
+                    - GOVERNANCE
+                    type: string
+                required:
+                - days
+                - mode
+                type: object
               serviceAccounts:
                 description: >-
                   Service accounts in this namespace whose pods may use the bucket, through the
@@ -504,6 +527,10 @@ spec:
               rule: "!has(self.locking) || !self.locking || !has(self.versioning) || self.versioning"
             - message: locking cannot be changed after the bucket is created
               rule: (has(oldSelf.locking) && oldSelf.locking) == (has(self.locking) && self.locking)
+            - message: "retention requires versioning: omit versioning or set it to true"
+              rule: "!has(self.retention) || !has(self.versioning) || self.versioning"
+            - message: "locking has a fixed retention: set either locking or retention"
+              rule: "!has(self.retention) || !has(self.locking) || !self.locking"
             - message: "replication requires versioning: omit versioning or set it to true"
               rule: "!has(self.replication) || !has(self.versioning) || self.versioning"
             - message: "defaultUser: false requires at least one entry in users"

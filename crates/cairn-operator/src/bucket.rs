@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::fields::{
     CorsMethod, CorsRule, Encryption, LifecycleRule, Logging, Notification, ObjectOwnership, PartitionDate, Prefix, Public,
-    Replication, ServiceAccount, Transition, Website,
+    Replication, Retention, RetentionMode, ServiceAccount, Transition, Website,
 };
 
 /// The default API group. Annotations and the finalizer always use this prefix.
@@ -134,6 +134,11 @@ impl Resource for Bucket {
         .message("locking requires versioning: omit versioning or set it to true"),
     validation = Rule::new("(has(oldSelf.locking) && oldSelf.locking) == (has(self.locking) && self.locking)")
         .message("locking cannot be changed after the bucket is created"),
+    validation = Rule::new("!has(self.retention) || !has(self.versioning) || self.versioning")
+        .message("retention requires versioning: omit versioning or set it to true"),
+    // Otherwise an edit could weaken the retention that `locking` promises.
+    validation = Rule::new("!has(self.retention) || !has(self.locking) || !self.locking")
+        .message("locking has a fixed retention: set either locking or retention"),
     validation = Rule::new("!has(self.replication) || !has(self.versioning) || self.versioning")
         .message("replication requires versioning: omit versioning or set it to true"),
     // The operator needs a key to probe the bucket, and to recognize a bucket that an earlier resource left behind.
@@ -159,6 +164,10 @@ pub struct BucketSpec {
     /// Enables Object Lock in compliance mode: no one can delete a version for 365 days. It cannot change after creation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locking: Option<bool>,
+    /// Enables Object Lock with this default retention. A change applies only to new versions. Without the field, the bucket
+    /// keeps its Object Lock and its default retention.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<Retention>,
     /// Limits on the bucket's size and object count. Unlimited if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<Quota>,
@@ -234,7 +243,8 @@ impl BucketSpec {
     /// Whether versioning must be enabled or suspended. `None` leaves it as it is.
     #[must_use]
     pub fn wanted_versioning(&self) -> Option<bool> {
-        self.versioning.or(self.locking.filter(|is_locked| *is_locked)).or(self.replication.as_ref().map(|_| true))
+        let is_needed = self.locking == Some(true) || self.retention.is_some() || self.replication.is_some();
+        self.versioning.or(is_needed.then_some(true))
     }
 }
 

@@ -4,7 +4,7 @@ mod client;
 mod manifests;
 
 pub use cairn_admin_api::{Access, Quota};
-use cairn_admin_api::{Failure, FailureCode, ObjectLock, RetentionMode};
+use cairn_admin_api::{DefaultRetention, Failure, FailureCode, ObjectLock, RetentionMode};
 
 pub use self::client::Gateway;
 pub(crate) use self::manifests::Presence;
@@ -170,8 +170,13 @@ impl BucketState {
     /// Returns the default retention in compliance mode, in days. 0 if there is none or if it is in governance mode.
     #[must_use]
     pub fn compliance_days(&self) -> u32 {
-        let default = self.object_lock.and_then(|lock| lock.default_retention);
-        default.filter(|default| default.mode == RetentionMode::Compliance).map_or(0, |default| default.days)
+        self.default_retention().filter(|default| default.mode == RetentionMode::Compliance).map_or(0, |default| default.days)
+    }
+
+    /// Returns the default retention of Object Lock.
+    #[must_use]
+    pub fn default_retention(&self) -> Option<DefaultRetention> {
+        self.object_lock?.default_retention
     }
 
     /// Whether the bucket has reached its quota.

@@ -2,23 +2,40 @@
 
 use cairn_admin_api::{DefaultRetention, ObjectLock, RetentionMode};
 
-use crate::bucket::BucketSpec;
+use crate::bucket::{self, BucketSpec};
 use crate::configuration::Target;
 use crate::gateway::{BucketState, Quota};
 use crate::operator::Failure;
 use crate::quantity;
 
 /// The default retention of a bucket with `spec.locking`.
-pub const RETENTION_DAYS: u32 = 365;
+pub const LOCKING: DefaultRetention = DefaultRetention { mode: RetentionMode::Compliance, days: 365 };
 
 /// The new state of versioning, if it differs from the bucket's.
 pub fn new_versioning(spec: &BucketSpec, found: &BucketState) -> Option<bool> {
     spec.wanted_versioning().filter(|wanted| *wanted != found.versioning.unwrap_or(false))
 }
 
-/// Whether the bucket lacks the retention of `spec.locking`.
-pub fn needs_lock(spec: &BucketSpec, found: &BucketState) -> bool {
-    spec.locking == Some(true) && found.compliance_days() < RETENTION_DAYS
+/// The new default retention, if the bucket lacks that of the spec. `locking` never shortens a longer one.
+pub fn new_retention(spec: &BucketSpec, found: &BucketState) -> Option<DefaultRetention> {
+    let Some(bucket::Retention { mode, days }) = spec.retention else {
+        return (spec.locking == Some(true) && found.compliance_days() < LOCKING.days).then_some(LOCKING);
+    };
+    let mode = match mode {
+        bucket::RetentionMode::Compliance => RetentionMode::Compliance,
+        bucket::RetentionMode::Governance => RetentionMode::Governance,
+    };
+    let wanted = DefaultRetention { mode, days: days.unsigned_abs() };
+    (found.default_retention() != Some(wanted)).then_some(wanted)
+}
+
+/// Converts the gateway's default retention to `spec.retention`.
+pub fn retention_field(DefaultRetention { mode, days }: DefaultRetention) -> bucket::Retention {
+    let mode = match mode {
+        RetentionMode::Compliance => bucket::RetentionMode::Compliance,
+        RetentionMode::Governance => bucket::RetentionMode::Governance,
+    };
+    bucket::Retention { mode, days: i32::try_from(days).unwrap_or(i32::MAX) }
 }
 
 /// The new quota, if it differs from the bucket's. `otherwise` is the quota of a spec without the field; `None` keeps any.
@@ -28,7 +45,7 @@ pub fn new_quota(spec: &BucketSpec, found: &BucketState, otherwise: Option<Quota
 }
 
 /// Converts `spec.quota` to the gateway's form.
-fn wanted_quota(quota: &crate::bucket::Quota) -> Result<Quota, Failure> {
+fn wanted_quota(quota: &bucket::Quota) -> Result<Quota, Failure> {
     let bytes = quota
         .size
         .as_deref()
@@ -39,9 +56,9 @@ fn wanted_quota(quota: &crate::bucket::Quota) -> Result<Quota, Failure> {
 }
 
 /// Converts the gateway's quota to `spec.quota`.
-pub fn quota_field(quota: Quota) -> Option<crate::bucket::Quota> {
+pub fn quota_field(quota: Quota) -> Option<bucket::Quota> {
     let objects = quota.objects.map(|objects| i64::try_from(objects).unwrap_or(i64::MAX));
-    (quota != Quota::default()).then(|| crate::bucket::Quota { size: quota.bytes.map(quantity::format), objects })
+    (quota != Quota::default()).then(|| bucket::Quota { size: quota.bytes.map(quantity::format), objects })
 }
 
 impl Target<'_> {
@@ -57,9 +74,8 @@ impl Target<'_> {
             gateway.set_versioning(tenant, name, wanted).await?;
             found.versioning = Some(wanted);
         }
-        if needs_lock(spec, found) {
-            let default_retention = Some(DefaultRetention { mode: RetentionMode::Compliance, days: RETENTION_DAYS });
-            let lock = ObjectLock { default_retention };
+        if let Some(retention) = new_retention(spec, found) {
+            let lock = ObjectLock { default_retention: Some(retention) };
             gateway.set_lock(tenant, name, found, lock).await?;
             found.object_lock = Some(lock);
         }

@@ -35,7 +35,7 @@ pub enum BucketCommand {
         #[arg(long, ignore_case = true, requires = "document")]
         format: Option<bucket_show::Format>,
     },
-    /// Change a bucket's quota, rate limits, versioning or configuration, and keep the rest
+    /// Change a bucket's quota, rate limits, versioning, Object Lock or configuration, and keep the rest
     ///
     /// Data above a new quota is kept. The limits of the tenant apply too.
     #[command(group = changes(), override_usage = "cairn admin bucket set <BUCKET> <OPTIONS>")]

@@ -8,6 +8,7 @@ use cairn_config::value::format_size;
 use clap::Args;
 
 use super::bucket_access::BucketArguments;
+use super::bucket_lock::LockOptions;
 use super::bucket_settings::{BucketSettings, Changes, Document, NOTIFICATION, QuotaOptions, notifies};
 use super::existing::{Existing, Found};
 use super::{Steps, account, bucket_show};
@@ -113,8 +114,16 @@ async fn reuse(client: &Client, output: Output, bucket: &BucketArguments, owner:
         objects: found.limit("--objects", changes.quota.objects, current.quota.objects, number),
     };
     let rates = changes.rates.missing(&mut found, current.rate.unwrap_or_default());
+    let mut lock = LockOptions::default();
+    if changes.lock.applied_to(current.object_lock) != current.object_lock {
+        if current.object_lock.is_some() || current.versioning == Versioning::Suspended {
+            found.differs(&changes.lock.arguments());
+        } else if found.lacks(&changes.lock.arguments()) {
+            lock = changes.lock;
+        }
+    }
     let documents = missing_documents(client, bucket, changes, &mut found).await?;
-    Changes { quota, rates, versioning, documents, notify: Vec::new() }.apply(client, bucket, Steps::default()).await?;
+    Changes { quota, rates, versioning, lock, documents, notify: Vec::new() }.apply(client, bucket, Steps::default()).await?;
     let current = client.call(bucket.request(endpoints::GetBucket)).await?;
     output.warnings(&current.warnings);
     found.warn(output, &format!("bucket set {}", bucket.words()));

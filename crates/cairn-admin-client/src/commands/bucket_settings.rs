@@ -11,6 +11,7 @@ use cairn_config::value;
 use clap::Args;
 
 use super::bucket_access::BucketArguments;
+use super::bucket_lock::LockOptions;
 use super::limits::RateOptions;
 use super::{Steps, file_argument, read_document};
 use crate::arguments::{CHANGES, OrNone, any_count, file, or_none};
@@ -53,6 +54,8 @@ pub struct BucketSettings {
     #[arg(long, value_name = "BOOL", group = CHANGES, value_parser = value::boolean)]
     #[arg(num_args = 0..=1, default_missing_value = "on")]
     versioning: Option<bool>,
+    #[command(flatten)]
+    lock: LockOptions,
     /// Send an event for each new or deleted object to this webhook or Kafka remote; can be repeated
     #[arg(long, value_name = "REMOTE", group = CHANGES, value_parser = remote_name, conflicts_with = "notification")]
     notify: Vec<String>,
@@ -103,6 +106,7 @@ pub struct Changes {
     pub quota: QuotaOptions,
     pub rates: RateOptions,
     pub versioning: Option<bool>,
+    pub lock: LockOptions,
     pub documents: Vec<Document>,
     /// The remotes to subscribe.
     pub notify: Vec<String>,
@@ -126,7 +130,11 @@ impl BucketSettings {
             let arguments = format!(" --{kind} {}", file.as_deref().map_or_else(|| "none".to_owned(), file_argument));
             documents.push(Document { kind, text: file.as_deref().map(read_document).transpose()?, arguments });
         }
-        Ok(Changes { quota: self.quota, rates: self.rates, versioning: self.versioning, documents, notify: self.notify })
+        if self.lock.turns_on() && self.versioning == Some(false) {
+            return Err(Failure::invalid("Object Lock needs versioning, so leave out --versioning off"));
+        }
+        let versioning = self.versioning.or(self.lock.turns_on().then_some(true));
+        Ok(Changes { quota: self.quota, rates: self.rates, versioning, lock: self.lock, documents, notify: self.notify })
     }
 }
 
@@ -209,6 +217,12 @@ impl Changes {
         }
         if self.versioning == Some(false) && current.versioning == Versioning::Enabled {
             steps.record("versioning", set_versioning(false).await)?;
+        }
+        // This step cannot be undone, so it follows all others.
+        if self.lock.applied_to(current.object_lock) != current.object_lock {
+            let lock = |old: Bucket| self.lock.applied_to(old.object_lock).unwrap_or_default();
+            let change = |old| Ok(bucket.change(endpoints::SetObjectLock, lock(old)));
+            steps.record("Object Lock", client.update(bucket.request(endpoints::GetBucket), change).await)?;
         }
         Ok(())
     }

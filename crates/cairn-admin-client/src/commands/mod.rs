@@ -6,6 +6,7 @@ pub mod backup;
 pub mod bucket;
 pub mod bucket_access;
 mod bucket_create;
+mod bucket_lock;
 mod bucket_settings;
 mod bucket_show;
 pub mod catalog;

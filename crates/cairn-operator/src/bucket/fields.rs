@@ -19,6 +19,25 @@ use serde::{Deserialize, Serialize};
 ))]
 pub struct Prefix(pub String);
 
+/// The default retention of Object Lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Retention {
+    /// With `COMPLIANCE`, no one can delete a version early. With `GOVERNANCE`, a key that administers the bucket can.
+    pub mode: RetentionMode,
+    /// How long each new version is locked.
+    #[schemars(range(min = 1, max = 36_500))]
+    pub days: i32,
+}
+
+/// A retention mode of Object Lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "UPPERCASE")]
+#[allow(missing_docs)]
+pub enum RetentionMode {
+    Compliance,
+    Governance,
+}
+
 /// What anonymous clients may download.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Public {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cairn_admin_api::{AppliedField, PlannedSettings, UNFINISHED};
+use cairn_admin_api::{AppliedField, DefaultRetention, PlannedSettings, RetentionMode, UNFINISHED};
 use serde_json::{Value, json};
 
 use super::Manifest;
@@ -129,7 +129,7 @@ impl<'a> Plan<'a> {
     }
 
     fn compare_settings(&mut self, found: &BucketState) -> Result<(), Failure> {
-        if self.spec.locking == Some(false) && found.object_lock.is_some() {
+        if self.spec.locking == Some(false) && self.spec.retention.is_none() && found.object_lock.is_some() {
             let message = "spec.locking: the bucket has Object Lock, which cannot be turned off. Remove the field".to_owned();
             return Err(Failure::Stalled { reason: "InvalidConfiguration", message });
         }
@@ -137,9 +137,20 @@ impl<'a> Plan<'a> {
         if let Some(wanted) = self.planned.versioning {
             self.changes.push(Change::of_field("versioning", found.versioning.map(Value::from), Some(wanted.into())));
         }
-        if settings::needs_lock(self.spec, found) {
-            let remark = format!("no one can delete a new version for {} days; this cannot be undone", settings::RETENTION_DAYS);
-            self.changes.push(Change::of_field("locking", None, Some(true.into())).because(remark));
+        if let Some(wanted) = settings::new_retention(self.spec, found) {
+            let change = match self.spec.retention {
+                Some(_) => Change::of_field("retention", found.default_retention().map(|old| json!(old)), Some(json!(wanted))),
+                None => Change::of_field("locking", None, Some(true.into())),
+            };
+            let is_weaker =
+                |old: DefaultRetention| wanted.days < old.days || (old.mode != wanted.mode && found.compliance_days() > 0);
+            self.changes.push(change.because(match wanted.mode {
+                _ if found.default_retention().is_some_and(is_weaker) => "new versions get LESS protection".to_owned(),
+                RetentionMode::Compliance => {
+                    format!("no one can delete a new version for {} days; this cannot be undone", wanted.days)
+                }
+                RetentionMode::Governance => "Object Lock cannot be turned off again".to_owned(),
+            }));
         }
         let value = |quota| settings::quota_field(quota).map(|field| json!(field));
         match settings::new_quota(self.spec, found, self.unnamed_quota())? {

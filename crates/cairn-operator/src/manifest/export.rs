@@ -15,7 +15,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Serialize;
 use serde_json::json;
 
-use self::restrictions::{LOCK, Restrictions};
+use self::restrictions::Restrictions;
 use super::access::{Clients, acl_grants};
 use super::keys::holder;
 use super::run::Tenant;
@@ -25,7 +25,7 @@ use crate::bucket::{BucketSpec, GROUP, ObjectOwnership, Prefix, User};
 use crate::configuration::{Target, digest, stored};
 use crate::credentials::check_user_name;
 use crate::gateway::{Access, Field, Gateway, GatewayError, GatewayResult, Key, Permissions};
-use crate::settings::{RETENTION_DAYS, quota_field};
+use crate::settings::{LOCKING, quota_field, retention_field};
 
 /// The manifests of some buckets. Its JSON is a Kubernetes List.
 #[derive(Serialize)]
@@ -170,17 +170,16 @@ impl Exporter<'_> {
         spec.versioning =
             (bucket.versioning != api::Versioning::Unversioned).then_some(bucket.versioning == api::Versioning::Enabled);
         spec.quota = quota_field(bucket.quota);
-        let retention = api::DefaultRetention { mode: api::RetentionMode::Compliance, days: RETENTION_DAYS };
-        spec.locking = (bucket.object_lock == Some(api::ObjectLock { default_retention: Some(retention) })).then_some(true);
-        let other_lock = bucket.object_lock.filter(|_| spec.locking.is_none());
+        let retention = bucket.object_lock.and_then(|lock| lock.default_retention);
+        match retention {
+            Some(LOCKING) => spec.locking = Some(true),
+            other => spec.retention = other.map(retention_field),
+        }
         let policy = self.gateway.policy(&bucket.tenant, &name).await?;
         let level = api::BlockLevel { tenant: Some(bucket.tenant.clone()), bucket: Some(bucket.name.clone()) };
         let block = self.gateway.admin.call(endpoints::GetPublicAccessBlock(level)).await?.effective;
         let others = [
-            other_lock.map(|lock| match lock.default_retention {
-                Some(retention) => format!("Object Lock with another default retention: {}", json!(retention)),
-                None => "Object Lock without a default retention".to_owned(),
-            }),
+            (bucket.object_lock.is_some() && retention.is_none()).then(|| "Object Lock without a default retention".to_owned()),
             policy.as_deref().map(|text| with_digest("the bucket policy", text)),
             (block != api::PublicAccessBlock::default()).then(|| with_digest("Block Public Access", &json!(block).to_string())),
             (state != api::TenantState::Active).then(|| format!("the tenant's state {}", json!(state))),
@@ -197,7 +196,6 @@ impl Exporter<'_> {
             state,
             policy: policy.map(|text| Policy::parse(&text, PolicyKind::Bucket)),
             block,
-            has_other_retention: other_lock.is_some_and(|lock| lock.default_retention.is_some()),
             encryption: inexact.into_iter().filter(|(field, _)| *field == Field::Encryption).map(|(_, text)| text).collect(),
             has_foreign_uploads: spec.enables_acls() && bucket.owner != DEFAULT_ACCOUNT,
         };
@@ -255,10 +253,6 @@ fn omit_restricted_fields(spec: &mut BucketSpec, restrictions: &Restrictions<'_>
         // Without the field, a gateway's default could enable them.
         spec.object_ownership = Some(ObjectOwnership::BucketOwnerEnforced);
         omitted.push(restricted("the objectOwnership that enables ACLs", restriction));
-    }
-    if let Some(rules) = spec.lifecycle.take_if(|_| restrictions.has_other_retention) {
-        omitted.push(format!("lifecycle {}, which would delete more without {LOCK}", json!(rules)));
-        fields.push(Field::Lifecycle);
     }
     fields
 }

@@ -72,6 +72,8 @@ fn holds(message: &str, value: &Value) -> Option<bool> {
         ("locking requires versioning", value["locking"] != true || !is_suspended),
         // The comparison with the store checks this one.
         ("locking cannot be changed", true),
+        ("retention requires versioning", !has("retention") || !is_suspended),
+        ("locking has a fixed retention", !has("retention") || value["locking"] != true),
         ("replication requires versioning", !has("replication") || !is_suspended),
         ("defaultUser: false requires", value["defaultUser"] != false || has_users),
         ("expected a quantity", quantity::parse(text).is_ok()),

@@ -9,7 +9,6 @@ const SUSPENSION: &str = "the tenant's suspension";
 const DENY: &str = "a Deny in the bucket policy";
 const BLOCK: &str = "Block Public Access";
 const ENCRYPTION: &str = "the default encryption";
-pub const LOCK: &str = "the default retention of Object Lock";
 
 /// What restricts access to a bucket, and is not in its manifest. Each method names the restriction that concerns a grant.
 pub struct Restrictions<'a> {
@@ -18,8 +17,6 @@ pub struct Restrictions<'a> {
     pub policy: Option<Result<Policy, MalformedPolicy>>,
     /// The settings in effect, from all levels.
     pub block: PublicAccessBlock,
-    /// Whether the bucket has another default retention than that of `locking`.
-    pub has_other_retention: bool,
     /// The document of a default encryption that the field cannot express, or else an empty text.
     pub encryption: String,
     /// Whether the uploads of a manifest's keys belong to another account than the bucket. No prefix makes those public.
@@ -49,7 +46,6 @@ impl Restrictions<'_> {
         first(&[
             (self.state == TenantState::Suspended || (writes && self.state == TenantState::ReadOnly), SUSPENSION),
             (self.may_deny(prefix, Some(id), &|action| action.access() <= level), DENY),
-            (writes && self.has_other_retention, LOCK),
             (writes && self.encryption.contains(">SSE-C<"), ENCRYPTION),
         ])
     }
