@@ -22,6 +22,10 @@ crate::endpoint::endpoints! {
     ExpireKey path(access_key_id: ACCESS_KEY) query(KeyOwner) body(ExpireKey) -> Key, outage: Unaffected
         = post("/v1/keys/{accessKeyId}/expiry", "set a key's expiry").fails(&[NotFound]).for_member(Selector::Query);
 
+    /// Create a key with the access and the limits of this one, and make this one expire after an overlap.
+    RotateKey path(access_key_id: ACCESS_KEY) query(KeyOwner) body(RotateKey) -> RotatedKey, outage: Refused
+        = post("/v1/keys/{accessKeyId}/rotate", "rotate a key").fails(&[NotFound, InUse]).for_tenant(Selector::Query);
+
     /// Replace an access key's grants with narrower ones. It takes effect within a second.
     NarrowKey path(access_key_id: ACCESS_KEY) query(KeyOwner) body(NarrowKey) -> Key, outage: Unaffected
         = post("/v1/keys/{accessKeyId}/narrow", "narrow a key").fails(&[NotFound]).for_member(Selector::Query);
@@ -152,6 +156,29 @@ pub struct ExpireKey {
     /// Seconds from now, at most one year. An earlier expiry stays in effect.
     #[schemars(range(max = 31_536_000))]
     pub seconds: u64,
+}
+
+/// A request to rotate an access key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RotateKey {
+    /// How long the old key keeps working, at most one year. An earlier expiry stays in effect.
+    #[schemars(range(max = 31_536_000))]
+    pub overlap_seconds: u64,
+    /// When the new key expires, as for a created key. Defaults to the old key's expiry before the rotation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<String>,
+}
+
+/// The new key of a rotation, and the old one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RotatedKey {
+    /// The new key with its secret.
+    #[serde(flatten)]
+    pub created: CreatedKey,
+    /// The old key, with the end of the overlap as its expiry.
+    pub replaced: Key,
 }
 
 /// A request to enable or disable an access key.

@@ -1,5 +1,7 @@
 //! `cairn admin key`.
 
+mod rotation;
+
 use std::fmt;
 use std::io::{self, BufRead, Read};
 use std::path::PathBuf;
@@ -12,6 +14,7 @@ use cairn_config::file::{Cause, before_comment, decode};
 use clap::{ArgGroup, Args, Subcommand};
 use zeroize::Zeroizing;
 
+use self::rotation::RotationOptions;
 use super::existing::{Existing, Found};
 use super::{DEFAULT_TENANT, limits, not_found, print_policy, read_document};
 use crate::output::Output;
@@ -27,8 +30,8 @@ const CREATE_ONCE: &str = "Succeed and print no secret if the tenant has a key w
 /// The subcommands of `cairn admin key`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum KeyCommand {
-    /// Create an access key and print its secret, which cannot be shown again
-    #[command(group = ArgGroup::new("opens").required(true).args(["buckets", "whole_tenant", "own_buckets", "user", "manage_users", "root"]))]
+    /// Create or rotate an access key and print its secret, which cannot be shown again
+    #[command(group = ArgGroup::new("opens").required(true).args(["buckets", "whole_tenant", "own_buckets", "user", "manage_users", "root", "replaces"]))]
     #[command(mut_arg(Existing::ID, |arg| arg.requires("description").help(CREATE_ONCE)))]
     Create {
         /// What the key may access.
@@ -37,6 +40,9 @@ pub enum KeyCommand {
         /// Create a root key, which has full access to the default tenant
         #[arg(long, conflicts_with_all = ["readonly", "tenant", "whole_tenant", "buckets", "own_buckets", "user", "manage_users", "prefix", "no_delete", "policy"])]
         root: bool,
+        /// The key that it replaces.
+        #[command(flatten)]
+        rotation: RotationOptions,
     },
     /// Import an existing access key, so that its users can keep their credentials
     ///
@@ -272,7 +278,10 @@ impl KeyOptions {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: KeyCommand) -> ClientResult<()> {
     match command {
-        KeyCommand::Create { options, root } => {
+        KeyCommand::Create { options, root, rotation } => {
+            if let Some((id, overlap)) = rotation.requested() {
+                return rotation::run(client, output, &id, overlap, options).await;
+            }
             let existing = options.existing;
             let request = options.key(root, None)?;
             let Some(made) = existing.accept(client.call(endpoints::CreateKey(request.clone())).await)? else {

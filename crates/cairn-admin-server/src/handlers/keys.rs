@@ -1,11 +1,11 @@
-//! Creates, imports, lists, narrows, expires, disables and revokes access keys.
+//! Creates, imports, lists, rotates, narrows, expires, disables and revokes access keys.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cairn_store::administration::{AccessKeyInfo, Credentials};
 use cairn_store::api::Author;
-use cairn_store::directory::{self, KeyName, KeyRequest, NamedGrant, NamedScope};
+use cairn_store::directory::{self, KeyName, KeyRequest, NamedGrant, NamedScope, Rotation};
 use cairn_types::records::{self, KeyDetails, KeyScopeRecord};
 use cairn_types::{BucketId, Now};
 
@@ -107,6 +107,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 database.directory.expire_key(&context.author, name(&id, &query), lifetime, &context.caller.actor()).await?;
             Names::default().key(database, key).await
         })
+        .on(async |context, endpoints::RotateKey(id, query, body)| {
+            Box::pin(rotate(&context.author, context.database()?, name(&id, &query), body, &context.caller)).await
+        })
         .on(async |context, endpoints::NarrowKey(id, query, body)| {
             let (database, grants) = (context.database()?, named_grants(body.grants)?);
             let key = database.directory.narrow_key(&context.author, name(&id, &query), &grants, &context.caller.actor()).await?;
@@ -165,8 +168,34 @@ async fn create(author: &Author, database: &Database, request: NewKey, caller: &
         Box::pin(super::existing_key::check_missing(database, &request, &caller.actor())).await?;
     }
     let created = database.directory.create_key(author, request, &caller.actor()).await?;
-    let secret_access_key = is_new.then(|| Secret(String::from_utf8_lossy(created.credentials.secret.expose()).into_owned()));
+    let secret_access_key = is_new.then(|| secret_of(&created));
     Ok(CreatedKey { key: Names::of_new(&created).key(database, created.key).await?, secret_access_key })
+}
+
+async fn rotate(
+    author: &Author,
+    database: &Database,
+    name: KeyName<'_>,
+    request: api::RotateKey,
+    caller: &Caller,
+) -> ApiResult<api::RotatedKey> {
+    let now = now(database).await?;
+    let expires = request.expires.map(|text| deadline(now, &text)).transpose()?;
+    let rotation = Rotation { overlap: Duration::from_secs(request.overlap_seconds), expires };
+    let (created, replaced) = database.directory.rotate_key(author, name, rotation, &caller.actor()).await?;
+    let mut names = Names::of_new(&created);
+    // The other buckets of the old key were deleted.
+    for grant in &replaced.grants {
+        if let records::GrantScope::Bucket(id) = grant.scope {
+            names.buckets.entry(id).or_default();
+        }
+    }
+    let created = CreatedKey { secret_access_key: Some(secret_of(&created)), key: names.key(database, created.key).await? };
+    Ok(api::RotatedKey { created, replaced: names.key(database, replaced).await? })
+}
+
+fn secret_of(created: &directory::CreatedKey) -> Secret {
+    Secret(String::from_utf8_lossy(created.credentials.secret.expose()).into_owned())
 }
 
 pub(super) fn named_grants(grants: Vec<Grant>) -> ApiResult<Vec<NamedGrant>> {

@@ -14,7 +14,7 @@ fn parse(line: &str) -> Result<Line, clap::Error> {
 
 fn new_key(line: &str) -> NewKey {
     match parse(line).unwrap().command {
-        KeyCommand::Create { options, root } => options.key(root, None).unwrap(),
+        KeyCommand::Create { options, root, .. } => options.key(root, None).unwrap(),
         KeyCommand::Import { options, access_key_id, secret_access_key } => {
             let secret_access_key = secret_access_key.read("\u{feff}from-input\r\nrest".as_bytes()).unwrap();
             options.key(false, Some(Credentials { access_key_id, secret_access_key })).unwrap()

@@ -15,7 +15,7 @@ use crate::entities::Refusal;
 use crate::store::Store;
 
 /// One year.
-const EXPIRY_SECONDS_MAX: u64 = 31_536_000;
+pub(super) const EXPIRY_SECONDS_MAX: u64 = 31_536_000;
 
 /// Selects keys or roles by names. An account, a user or a bucket without a tenant is in the default tenant.
 #[derive(Debug, Clone, Default)]
@@ -264,7 +264,7 @@ impl Directory {
     }
 
     /// Finds a key that is not a role.
-    async fn find_key(&self, name: KeyName<'_>, actor: &Actor) -> AdministrationResult<AccessKeyInfo> {
+    pub(super) async fn find_key(&self, name: KeyName<'_>, actor: &Actor) -> AdministrationResult<AccessKeyInfo> {
         let filter = KeyFilter {
             tenant: name.tenant.map(str::to_owned),
             account: name.account.map(str::to_owned),

@@ -136,13 +136,7 @@ impl Directory {
         let details =
             KeyDetails { own_buckets, scope, expires_wall: expires.map(|ends| ends.wall), origin, ..KeyDetails::default() };
         let new = NewAccessKey { account, grants, expires: expires.map(|ends| ends.catalog), description, details };
-        let key = self.grant(author, new, &credentials).await.map_err(|error| match error {
-            AdministrationError::Store(StoreError::OutcomeUnknown(why)) => Refusal::OutcomeUnknown.because(format!(
-                "The key {} may or may not have been created ({why}). Check `cairn admin key list`, and revoke it if it exists.",
-                credentials.access_key_id
-            )),
-            other => other,
-        })?;
+        let key = self.grant(author, new, &credentials).await.map_err(|error| creation_error(error, &credentials))?;
         Ok(CreatedKey { key, credentials, tenant, buckets })
     }
 
@@ -181,7 +175,12 @@ impl Directory {
 
     /// Stores a key or a role, and records that in the history of each bucket that it names. The console opens a bucket to an
     /// administrator with such a key, which is gone soon afterwards (ADR 77).
-    async fn grant(&self, author: &Author, new: NewAccessKey, credentials: &Credentials) -> AdministrationResult<AccessKeyInfo> {
+    pub(super) async fn grant(
+        &self,
+        author: &Author,
+        new: NewAccessKey,
+        credentials: &Credentials,
+    ) -> AdministrationResult<AccessKeyInfo> {
         let mut holder = match &new.details.role {
             Some(role) => format!("the role {}", role.name),
             None => format!("the key {}", credentials.access_key_id),
@@ -234,8 +233,19 @@ impl Directory {
     }
 }
 
+/// Names a key whose creation has an unknown outcome.
+pub(super) fn creation_error(error: AdministrationError, credentials: &Credentials) -> AdministrationError {
+    match error {
+        AdministrationError::Store(StoreError::OutcomeUnknown(why)) => Refusal::OutcomeUnknown.because(format!(
+            "The key {} may or may not have been created ({why}). Check `cairn admin key list`, and revoke it if it exists.",
+            credentials.access_key_id
+        )),
+        other => other,
+    }
+}
+
 /// The keys of users have their own limit, and do not count.
-async fn check_key_count(store: &Store, account: AccountId) -> AdministrationResult<()> {
+pub(super) async fn check_key_count(store: &Store, account: AccountId) -> AdministrationResult<()> {
     let (mut count, mut after) = (0, None);
     loop {
         let page = store.list_access_keys(KeysOf::Account(account), after, PAGE).await?;
@@ -271,7 +281,7 @@ fn check_kind(key: &KeyRequest) -> AdministrationResult<()> {
 }
 
 /// Names the actor as the creator, if the store's format can hold that.
-async fn origin(store: &Store, actor: &Actor) -> AdministrationResult<KeyOrigin> {
+pub(super) async fn origin(store: &Store, actor: &Actor) -> AdministrationResult<KeyOrigin> {
     Ok(KeyOrigin { creator: has_format_4(store).await?.then(|| actor.name.clone()), ..KeyOrigin::default() })
 }
 

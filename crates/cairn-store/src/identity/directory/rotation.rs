@@ -1,0 +1,169 @@
+//! Replaces an access key with a new one that has the same limits.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cairn_catalog::FoundBucket;
+use cairn_types::records::{GrantScope, KeyDetails, KeyOrigin, PolicyRecord};
+use cairn_types::{BucketId, Now};
+
+use super::keys::{EXPIRY_SECONDS_MAX, is_root};
+use super::new_keys::{check_key_count, creation_error, origin};
+use super::people::is_person;
+use super::{Actor, CreatedKey, Directory, KeyName};
+use crate::administration::{AccessKeyInfo, AdministrationError, AdministrationResult, Credentials, NewAccessKey};
+use crate::api::Author;
+use crate::entities::Refusal;
+
+/// The descriptions of the keys that Cairn issues start with these texts. Their issuer would keep using the old key.
+const ISSUERS: [(&str, &str); 3] = [
+    ("Manifest (", "A manifest has issued it: see docs/how-to/manifests.md"),
+    ("Kubernetes ", "The operator has issued it: see docs/reference/bucket-resource.md"),
+    ("COSI ", "The COSI driver has issued it: create a new BucketAccess"),
+];
+
+/// The condition keys whose values have the ID of a key without a user.
+const ID_CONDITIONS: [&str; 3] = ["aws:principalarn", "aws:userid", "aws:username"];
+
+/// How a key is rotated.
+#[derive(Debug, Clone, Copy)]
+pub struct Rotation {
+    /// How long the old key keeps working.
+    pub overlap: Duration,
+    /// When the new key expires. `None` keeps the old key's expiry.
+    pub expires: Option<Now>,
+}
+
+fn refused(cause: impl std::fmt::Display) -> AdministrationError {
+    Refusal::Invalid.because(format!("{cause}. Nothing was changed."))
+}
+
+impl Directory {
+    /// Creates a key with the access, the owner and the description of another, and makes that one expire. Returns both keys.
+    pub async fn rotate_key(
+        &self,
+        author: &Author,
+        name: KeyName<'_>,
+        rotation: Rotation,
+        actor: &Actor,
+    ) -> AdministrationResult<(CreatedKey, AccessKeyInfo)> {
+        let old = self.find_key(name, actor).await?;
+        check(&old, rotation, self.now().await?)?;
+        let tenant = self.store.tenant(old.tenant).await?.ok_or_else(|| refused("the key's tenant does not exist"))?;
+        if actor.is_confined() && old.user.is_none() {
+            check_key_count(&self.store, old.account).await?;
+        }
+        let mut reachable = self.reachable_buckets(&old).await?;
+        check_policies(&old, &reachable)?;
+        reachable.retain(|_, bucket| bucket.record.trashed.is_none());
+
+        let mut grants = old.grants.clone();
+        grants.retain(|grant| !matches!(grant.scope, GrantScope::Bucket(id) if !reachable.contains_key(&id)));
+        if grants.is_empty() && !old.grants.is_empty() {
+            return Err(refused("all buckets of the key were deleted"));
+        }
+        let creator = origin(&self.store, actor).await?.creator;
+        let details = KeyDetails {
+            expires_wall: rotation.expires.map(|ends| ends.wall).or(old.details.expires_wall),
+            last_used: None,
+            origin: KeyOrigin { creator, is_disabled_by_owner: false, ..old.details.origin },
+            ..old.details
+        };
+        let expires = rotation.expires.map(|ends| ends.catalog).or(old.expires);
+        let new = NewAccessKey { account: old.account, grants, expires, description: old.description, details };
+        let credentials = Credentials::generate(&*self.store.core.random);
+        let key = self.grant(author, new, &credentials).await.map_err(|error| creation_error(error, &credentials))?;
+
+        let cause = match self.expire_key(author, name, rotation.overlap, actor).await {
+            Ok(replaced) if replaced.grants == old.grants => {
+                let buckets = reachable.into_iter().map(|(id, bucket)| (id, bucket.record.name.to_string())).collect();
+                return Ok((CreatedKey { key, credentials, tenant, buckets }, replaced));
+            }
+            Ok(_) => "the key was narrowed at the same time".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        // The new secret is never shown, so a key that remains gives no access.
+        let _ = self.ensure_revoked(author, &key.access_key_id).await;
+        Err(Refusal::OutcomeUnknown.because(format!(
+            "there is no new key, and the old key may expire after the overlap: {cause}. Check it with `cairn admin key list`, and \
+             repeat the command."
+        )))
+    }
+
+    /// The buckets that a key may use, with their settings. A bucket in the trash can return with its policy.
+    async fn reachable_buckets(&self, key: &AccessKeyInfo) -> AdministrationResult<BTreeMap<BucketId, FoundBucket>> {
+        let named = key.grants.iter().map(|grant| if let GrantScope::Bucket(id) = grant.scope { Some(id) } else { None });
+        let mut ids = match named.collect::<Option<Vec<_>>>() {
+            Some(ids) if !ids.is_empty() => ids,
+            _ => {
+                let trashed = self.trash_of(key.tenant).await?;
+                self.buckets(key.tenant)
+                    .await?
+                    .iter()
+                    .map(|bucket| bucket.id)
+                    .chain(trashed.iter().map(|bucket| bucket.id))
+                    .collect()
+            }
+        };
+        ids.sort_unstable();
+        let mut found = BTreeMap::new();
+        for of_database in ids.chunk_by(|first, second| first.database() == second.database()) {
+            let store = self.databases.get(of_database[0].database())?;
+            found.extend(store.if_available(Box::pin(store.buckets_by_id(of_database))).await?);
+        }
+        Ok(found)
+    }
+}
+
+fn check(old: &AccessKeyInfo, Rotation { overlap, expires }: Rotation, now: Now) -> AdministrationResult<()> {
+    if is_root(old) {
+        return Err(refused("a root key is replaced in the server's configuration: see docs/how-to/keys-and-tenants.md"));
+    }
+    if is_person(&old.account_name) {
+        return Err(refused("this key belongs to a person, who can create a new one in the console"));
+    }
+    let issuer = ISSUERS.iter().find(|(start, _)| old.description.starts_with(start) && old.description.contains('('));
+    if let Some((_, advice)) = issuer {
+        return Err(refused(format!("this key is rotated by its issuer. {advice}")));
+    }
+    if overlap.as_secs() > EXPIRY_SECONDS_MAX {
+        return Err(refused("the overlap must be at most one year"));
+    }
+    // A second run of the command would otherwise copy the expiry that the first run has set.
+    let ends = now.deadline(overlap);
+    let ends_within_overlap =
+        old.expires.is_some_and(|at| at <= ends.catalog) || old.details.expires_wall.is_some_and(|at| at <= ends.wall);
+    if ends_within_overlap && expires.is_none() {
+        return Err(refused(
+            "the key expires within the overlap, and so would its copy. Give the new key an expiry with --expires. If the key \
+             was rotated already, rotate its successor instead",
+        ));
+    }
+    Ok(())
+}
+
+/// A statement that depends on the old key's ID would not apply to the new key, which could then do more.
+fn check_policies(old: &AccessKeyInfo, buckets: &BTreeMap<BucketId, FoundBucket>) -> AdministrationResult<()> {
+    let id = old.access_key_id.to_ascii_lowercase();
+    let depends_on_id = |text: &str| {
+        let text = text.to_ascii_lowercase();
+        text.contains(&id) || (old.user.is_none() && ID_CONDITIONS.iter().any(|name| text.contains(name)))
+    };
+    let has_such_policy = |bucket: &&FoundBucket| match bucket.config.get::<PolicyRecord>() {
+        Ok(policy) => policy.is_some_and(|policy| depends_on_id(&policy.text)),
+        Err(_) => true,
+    };
+    let policy = if old.details.scope.policy.as_deref().is_some_and(depends_on_id) {
+        "the key's own policy".to_owned()
+    } else if let Some(FoundBucket { record, .. }) = buckets.values().find(has_such_policy) {
+        match &record.trashed {
+            Some(trashed) => format!("the policy of the bucket {} in the trash", trashed.name),
+            None => format!("the policy of the bucket {}", record.name),
+        }
+    } else {
+        return Ok(());
+    };
+    Err(refused(format!(
+        "{policy} can depend on the key's ID, and may not apply to a copy. Create a new key, check the policy, and delete the old key"
+    )))
+}
