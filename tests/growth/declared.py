@@ -71,6 +71,7 @@ CALLS = [
     Call("DELETE accounts/$number", growth=PAGED),
     # Keys, users and roles
     Call("POST keys/$key/expiry", {"seconds": 9000}),
+    Call("POST keys/$key/rotate", {"overlapSeconds": 8000}),
     Call("POST keys/$key/narrow", {"grants": GRANTS}),
     Call("POST keys/$key/state", {"enabled": True}),
     Call(f"POST iam/users?{OWN}", {"name": "bob"}),
@@ -102,6 +103,7 @@ CALLS = [
     Call("POST declared-keys", TENANT | {"grants": GRANTS, "credentials": DECLARED}),
     Call("POST declared-keys/check", DECLARED),
     Call(f"POST buckets/data/lifecycle-preview?{OWN}", {}),
+    Call(f"POST buckets/data/expire?{OWN}", {"noncurrentVersions": True, "uploads": True}),
     Call(f"POST buckets/data/limits?{OWN}", {"requestsPerSecond": 1000}),
     Call(f"POST buckets/data/quota?{OWN}", {"objects": 1000}),
     Call(f"POST buckets/data/versioning?{OWN}", {"enabled": True}),

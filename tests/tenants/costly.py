@@ -91,6 +91,7 @@ def calls(own: str, time: str) -> list[Call]:
         Call("checkBucketSettings", {"documents": documents, "onlyCompares": True}),
         Call("checkBucketSettings", {"documents": documents}),
         Call("previewLifecycle", {"configuration": RULES}),
+        Call("expireNow", {"noncurrentVersions": True, "uploads": True}),
         Call("rewindBucket", {"to": time, "apply": True}, statuses=(200, 409)),
         Call("createBucket", bucket),
         Call("setVersioning", {"enabled": True}, path=bucket),
@@ -116,6 +117,10 @@ def calls(own: str, time: str) -> list[Call]:
         Call("narrowKey", {"grants": GRANTS}),
         Call("expireKey", {"seconds": 3600}),
         Call("setKeyState", {"enabled": False}),
+        Call("revokeKey"),
+        # The rotation of a key for the whole tenant reads the policy of each bucket.
+        Call("createKey", {"grants": [{"scope": "tenant", "access": "read"}]}),
+        Call("rotateKey", {"overlapSeconds": 0}),
         Call("revokeKey"),
         # Only single sign-on creates a person.
         Call("removePerson", path={"personId": "sso:nobody"}, statuses=(404,)),

@@ -11,6 +11,12 @@ crate::endpoint::endpoints! {
     PreviewLifecycle path(name: BUCKET) query(InTenant) body(PreviewLifecycle) -> LifecyclePreview, outage: Bucket
         = get_by_post("/v1/buckets/{name}/lifecycle-preview")
             .fails(&[NotFound]).for_tenant(Selector::Query).body_up_to(DOCUMENT_BODY_BYTES_MAX);
+
+    /// Count or delete a bucket's noncurrent versions or incomplete uploads of any age. No rule is stored. Versions stay if
+    /// Object Lock protects them or their replication is unfinished. Repeat the request until the response has no `next`.
+    ExpireNow path(name: BUCKET) query(InTenant) body(ExpireNow) -> LifecyclePreview, outage: Bucket
+        = post("/v1/buckets/{name}/expire", "delete noncurrent versions or incomplete uploads")
+            .fails(&[NotFound, InUse]).for_tenant(Selector::Query).locking(&[crate::Lock::Bulk]);
 }
 
 /// A bucket that has an enabled lifecycle rule.
@@ -99,6 +105,22 @@ pub struct PreviewLifecycle {
     pub after: Option<String>,
 }
 
+/// Selects what to delete from a bucket now.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct ExpireNow {
+    /// Deletes the noncurrent versions, and the delete markers that then hide nothing.
+    pub noncurrent_versions: bool,
+    /// Aborts the multipart uploads, also those that are still running.
+    pub uploads: bool,
+    /// Only for keys that start with this.
+    pub prefix: Option<String>,
+    /// Makes the change. Otherwise the request only counts.
+    pub apply: bool,
+    /// The `next` value of the previous response.
+    pub after: Option<String>,
+}
+
 /// The effect of lifecycle rules on a part of a bucket. The sum over all responses is the effect on the whole bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -107,7 +129,7 @@ pub struct LifecyclePreview {
     pub counts: LifecycleCounts,
     /// Where to continue. Absent at the end.
     pub next: Option<String>,
-    /// The rules that an earlier expiry overrides. Every response has all of them.
+    /// Such as the rules that an earlier expiry overrides. Every response has all of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

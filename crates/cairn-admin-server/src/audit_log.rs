@@ -198,6 +198,9 @@ logged_inputs! {
     accept_data_loss = "/acceptDataLoss",
     max_retention_days = "/days",
     grace_seconds = "/graceSeconds",
+    overlap_seconds = "/overlapSeconds",
+    noncurrent_versions = "/noncurrentVersions",
+    uploads = "/uploads",
     lift_locks = "/liftLocks",
     read_only = "/readOnly",
 }

@@ -1,16 +1,22 @@
 //! The locks that order a gateway's mutations.
 
-use cairn_admin_api::endpoints::{ChangeEntity, CreateEntity, RewindBucket, SetBucketConfig};
+use cairn_admin_api::endpoints::{ChangeEntity, CreateEntity, ExpireNow, RewindBucket, RotateKey, SetBucketConfig};
 use cairn_admin_api::{Endpoint as _, Lock, Operation};
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::Database;
 use crate::caller::Caller;
 
-/// The mutations whose duration a tenant chooses, with a large document or a long history. Their commits detect conflicts, as
-/// they must between gateways.
-const LONG: [&str; 4] =
-    [SetBucketConfig::OPERATION.name, CreateEntity::OPERATION.name, ChangeEntity::OPERATION.name, RewindBucket::OPERATION.name];
+/// The mutations whose duration a tenant chooses, with a large document, a long history or many buckets. Their commits detect
+/// conflicts, as they must between gateways.
+const LONG: [&str; 6] = [
+    SetBucketConfig::OPERATION.name,
+    CreateEntity::OPERATION.name,
+    ChangeEntity::OPERATION.name,
+    RewindBucket::OPERATION.name,
+    ExpireNow::OPERATION.name,
+    RotateKey::OPERATION.name,
+];
 
 /// The locks of a request. Other tenants would wait for those of a long mutation, and a tenant's turns already limit these.
 pub fn needed(operation: &Operation, caller: &Caller) -> &'static [Lock] {

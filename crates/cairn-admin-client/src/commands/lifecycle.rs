@@ -1,11 +1,13 @@
 //! `cairn admin lifecycle`.
 
+mod now;
 pub(crate) mod rules;
 
 use std::path::PathBuf;
 
 use cairn_admin_api::{
-    BucketConfigDocument, LifecycleCounts, LifecyclePreview, LifecycleStatus, Page, PreviewLifecycle, Setting as _, endpoints,
+    BucketConfigDocument, ExpireNow, Failure, LifecycleCounts, LifecyclePreview, LifecycleStatus, Page, PreviewLifecycle,
+    Setting as _, endpoints,
 };
 use clap::{Args, Subcommand};
 
@@ -25,7 +27,8 @@ use crate::{Client, ClientResult};
 pub enum LifecycleCommand {
     /// Expire a bucket's objects by age, or replace all its rules
     ///
-    /// --expire and --expire-noncurrent replace that expiry in the rules for exactly this prefix, and keep the rest.
+    /// An age replaces that expiry in the rules for exactly this prefix, and keeps the rest. The value now deletes at once, and
+    /// changes no rule.
     Set(SetArguments),
     /// Show a bucket's rules, and how many objects and bytes they would delete now
     Show(BucketArguments),
@@ -51,18 +54,40 @@ pub struct SetArguments {
     /// Delete objects at this age, such as 30d, or none. With versioning, they become noncurrent versions
     #[arg(long, value_name = "DURATION", group = CHANGES, value_parser = or_none(days))]
     expire: Option<OrNone<u32>>,
-    /// Delete versions this long after they were overwritten or deleted, or none
-    #[arg(long, value_name = "DURATION", group = CHANGES, value_parser = or_none(days))]
-    expire_noncurrent: Option<OrNone<u32>>,
+    /// Delete versions this long after they were overwritten or deleted, or none, or now
+    #[arg(long, value_name = "DURATION", group = CHANGES, value_parser = age)]
+    expire_noncurrent: Option<Age>,
+    /// Abort incomplete multipart uploads at this age, or none, or now
+    #[arg(long, value_name = "DURATION", group = CHANGES, value_parser = age)]
+    abort_uploads: Option<Age>,
     /// Only for keys that start with this, such as logs/ [default: the whole bucket]
     #[arg(long, value_parser = parse_prefix)]
     prefix: Option<String>,
     /// All rules, in S3's XML or the JSON of the AWS CLI or mc, or none; - is standard input
     #[arg(long, value_name = "FILE", group = CHANGES, value_parser = or_none(file))]
-    #[arg(conflicts_with_all = ["expire", "expire_noncurrent", "prefix"])]
+    #[arg(conflicts_with_all = ["expire", "expire_noncurrent", "abort_uploads", "prefix"])]
     rules: Option<OrNone<PathBuf>>,
     #[command(flatten)]
     confirmation: Confirmation,
+}
+
+/// When a rule acts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Age {
+    /// After this many days, or never.
+    Days(OrNone<u32>),
+    /// Once, at any age.
+    Now,
+}
+
+fn age(text: &str) -> Result<Age, String> {
+    if text.trim().eq_ignore_ascii_case("now") {
+        return Ok(Age::Now);
+    }
+    match or_none(days)(text) {
+        Ok(OrNone(Some(0))) => Err("a rule needs at least 1d; now deletes at once".to_owned()),
+        parsed => parsed.map(Age::Days).map_err(|error| format!("{error}, and now deletes at once")),
+    }
 }
 
 /// An unset shell variable must not expire the whole bucket.
@@ -97,7 +122,22 @@ pub async fn run(client: &Client, output: Output, command: LifecycleCommand) -> 
 }
 
 async fn set(client: &Client, output: Output, arguments: SetArguments) -> ClientResult<()> {
-    let SetArguments { bucket, expire, expire_noncurrent, prefix, rules: file, confirmation } = arguments;
+    let SetArguments { bucket, expire, expire_noncurrent, abort_uploads, prefix, rules: file, confirmation } = arguments;
+    let ages =
+        [(Expiry::Current, expire.map(Age::Days)), (Expiry::Noncurrent, expire_noncurrent), (Expiry::Uploads, abort_uploads)];
+    if ages.iter().any(|(_, age)| *age == Some(Age::Now)) {
+        if ages.iter().any(|(_, age)| matches!(age, Some(Age::Days(_)))) {
+            return Err(Failure::invalid("the value now changes no rule, so set the other ages in a separate command"));
+        }
+        let request = ExpireNow {
+            noncurrent_versions: expire_noncurrent.is_some(),
+            uploads: abort_uploads.is_some(),
+            prefix,
+            apply: confirmation.apply,
+            after: None,
+        };
+        return now::run(client, output, &bucket, request).await;
+    }
     let before = || bucket_show::document(client, &bucket, "lifecycle");
     let mut replaced = None;
     let mut revision = None;
@@ -108,8 +148,8 @@ async fn set(client: &Client, output: Output, arguments: SetArguments) -> Client
         revision = Some(current.revision());
         let mut rules = Rules::of(current.document.as_deref());
         let old = rules.clone();
-        for (expiry, named) in [(Expiry::Current, expire), (Expiry::Noncurrent, expire_noncurrent)] {
-            if let Some(OrNone(days)) = named {
+        for (expiry, named) in ages {
+            if let Some(Age::Days(OrNone(days))) = named {
                 rules.set(expiry, prefix.as_deref().unwrap_or_default(), days)?;
             }
         }

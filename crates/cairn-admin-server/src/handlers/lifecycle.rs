@@ -1,27 +1,32 @@
-//! The progress of lifecycle rules, and the preview of their effect (ADR 28).
+//! The progress of lifecycle rules, the preview of their effect, and a single pass without stored rules (ADR 28).
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_admin_api::{LifecycleCounts, LifecyclePass, LifecyclePreview, LifecycleStatus, List, PreviewLifecycle, endpoints};
+use cairn_admin_api::{
+    ExpireNow, FailureCode, LifecycleCounts, LifecyclePass, LifecyclePreview, LifecycleStatus, List, PreviewLifecycle, endpoints,
+};
 
 use cairn_s3::operation::imported_lifecycle;
 use cairn_s3::text::base64;
 use cairn_s3::xml::documents;
 use cairn_s3::xml::import::Imported;
-use cairn_store::api::StoreError;
+use cairn_store::api::{Author, StoreError};
 use cairn_types::BucketId;
 use cairn_types::codec::Record;
-use cairn_types::records::{self, LifecycleCursor, LifecycleRecord};
+use cairn_types::records::{
+    self, ImportRecord, LifecycleCursor, LifecycleFilter, LifecycleRecord, LifecycleRule, NoncurrentSchedule, ReplicationRecord,
+};
 
 use super::bucket_config::rejected;
-use super::buckets::find_bucket;
+use super::buckets::{find_bucket, find_with_settings};
 use super::directory::{TenantNames, find_tenant, iso8601, wall_time};
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
 use crate::{Database, outage};
 
-/// How long one preview request scans before it responds.
-const PREVIEW_TIME: Duration = Duration::from_secs(2);
+/// How long one request scans before it responds.
+const SCAN_TIME: Duration = Duration::from_secs(2);
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
@@ -30,6 +35,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
         .on(async |context, endpoints::PreviewLifecycle(name, query, body)| {
             preview(context.database()?, query.tenant.as_deref(), &name, body).await
+        })
+        .on(async |context, endpoints::ExpireNow(name, query, body)| {
+            Box::pin(expire_now(&context.author, context.database()?, query.tenant.as_deref(), &name, body)).await
         })
 }
 
@@ -84,12 +92,54 @@ pub async fn preview(
         stored
             .ok_or_else(|| ApiError::not_found(format!("the bucket {name} has no lifecycle rules; pass the rules to preview")))?
     };
-    let decode = |text: String| LifecycleCursor::decode(&base64::decode(text.as_bytes())?.into()).ok();
-    let from = request.after.map(|text| decode(text).ok_or_else(invalid_position)).transpose()?.unwrap_or_default();
+    let from = cursor(request.after.as_deref())?;
     let warnings = rules.warnings();
     let wall = wall_time();
+    let (found, next) = database.stores.get(bucket.database())?.preview_lifecycle(bucket, rules, wall, from, SCAN_TIME).await?;
+    Ok(LifecyclePreview { counts: counts(&found), next: next.map(|cursor| base64::encode(&cursor.encode())), warnings })
+}
+
+fn cursor(after: Option<&str>) -> ApiResult<LifecycleCursor> {
+    let Some(text) = after else { return Ok(LifecycleCursor::default()) };
+    base64::decode(text.as_bytes()).and_then(|bytes| LifecycleCursor::decode(&bytes.into()).ok()).ok_or_else(invalid_position)
+}
+
+/// The commits enforce the same conditions. The checks here refuse a preview too, and name the cause at once.
+async fn expire_now(
+    author: &Author,
+    database: &Database,
+    tenant: Option<&str>,
+    name: &str,
+    request: ExpireNow,
+) -> ApiResult<LifecyclePreview> {
+    let ExpireNow { noncurrent_versions, uploads, prefix, apply, after } = request;
+    let from = cursor(after.as_deref())?;
+    let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
+    let store = database.stores.get(bucket.id.database())?;
+    if store.lifecycle_status(Some(bucket.id), 1).await?.is_paused {
+        let message = "Cairn deletes nothing until the restored catalog is reviewed; see `cairn admin catalog status`.";
+        return Err(ApiError::new(FailureCode::InUse, message));
+    }
+    if matches!(bucket.config.get::<ImportRecord>(), Ok(Some(import)) if import.phase.is_active()) {
+        let message = "the bucket is being imported, and the import would copy the versions again. Wait until it is complete.";
+        return Err(ApiError::new(FailureCode::InUse, message));
+    }
+    let rule = LifecycleRule {
+        is_enabled: true,
+        filter: LifecycleFilter { prefix, ..LifecycleFilter::default() },
+        removes_markers: Some(noncurrent_versions),
+        noncurrent_expiration: noncurrent_versions.then_some(NoncurrentSchedule { days: 0, newer_versions: None }),
+        abort_after_days: uploads.then_some(0),
+        ..LifecycleRule::default()
+    };
+    let rules = LifecycleRecord { rules: vec![rule], minimum_size_varies: false };
+    let mut warnings = Vec::new();
+    // Only the commit checks N4.
+    if !apply && noncurrent_versions && matches!(bucket.config.get::<ReplicationRecord>(), Ok(Some(_))) {
+        warnings.push("The counts include the versions that await replication, which will be kept.".to_owned());
+    }
     let (found, next) =
-        database.stores.get(bucket.database())?.preview_lifecycle(bucket, rules, wall, from, PREVIEW_TIME).await?;
+        store.apply_lifecycle_once(apply.then_some(author), Arc::new(bucket), rules, wall_time(), from, SCAN_TIME).await?;
     Ok(LifecyclePreview { counts: counts(&found), next: next.map(|cursor| base64::encode(&cursor.encode())), warnings })
 }
 

@@ -119,6 +119,8 @@ fn only_requests_reject_unknown_fields() {
             "SizeQuota",
             "NarrowKey",
             "ExpireKey",
+            "ExpireNow",
+            "RotateKey",
             "DefaultRetention",
             "ObjectLock",
             "RestoreBucket",

@@ -51,6 +51,7 @@ fn locks_are_taken_in_one_order_and_scans_leave_the_directory_unlocked() {
         endpoints::GiveUpVolumes::OPERATION,
         endpoints::DrainServer::OPERATION,
         endpoints::RewindBucket::OPERATION,
+        endpoints::ExpireNow::OPERATION,
         endpoints::RotateMasterKey::OPERATION,
     ] {
         assert!(!scan.locks.contains(&cairn_admin_api::Lock::Directory), "{}", scan.name);
@@ -171,5 +172,5 @@ async fn a_tenant_administrator_is_refused_on_the_store_and_on_other_tenants() {
         }
     }
     accepted.sort_unstable();
-    assert_eq!(accepted, ["createConsoleLink", "getOpenapi"]);
+    assert_eq!(accepted, ["getOpenapi"]);
 }

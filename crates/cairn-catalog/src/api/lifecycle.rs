@@ -17,8 +17,8 @@ pub trait LifecycleCatalog {
     fn scan_lifecycle(&self, request: ScanLifecycle) -> CatalogFuture<'_, LifecycleScan>;
 
     /// Applies those of a scan's actions that are still due under the stored rules (E1), and saves the cursor in the same commit.
-    /// Errors: `PreconditionFailed` if the rules or the cursor have changed, `NoSuchBucket` for a bucket in the trash, and
-    /// `Unavailable` while a loss of commits awaits review (E4).
+    /// Errors: `PreconditionFailed` if the rules or the cursor have changed or an import is running (I5), `NoSuchBucket` for a
+    /// bucket in the trash, and `Unavailable` while a loss of commits awaits review (E4).
     fn apply_lifecycle(&self, request: ApplyLifecycle) -> CatalogFuture<'_, LifecycleApplied>;
 }
 
@@ -106,6 +106,9 @@ pub struct ApplyLifecycle {
     pub day: Day,
     /// The progress from which the scan started.
     pub expected: LifecycleProgress,
+    /// An administrator's rules for one pass, in place of the stored ones. The caller keeps the progress of that pass, so the
+    /// commit neither compares nor stores it.
+    pub once: Option<Arc<LifecycleRecord>>,
     /// The scan's result, with at most [`crate::Limits::delete_count_max`] targets.
     pub scan: LifecycleScan,
 }
@@ -115,7 +118,7 @@ pub struct ApplyLifecycle {
 pub struct LifecycleApplied {
     /// What this commit did.
     pub counts: LifecycleCounts,
-    /// The stored progress.
+    /// The progress after this commit.
     pub progress: LifecycleProgress,
     /// Its deletions, in order.
     pub expired: Vec<Expired>,

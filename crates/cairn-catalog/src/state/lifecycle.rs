@@ -83,7 +83,7 @@ pub(super) fn buckets(
 
 /// See [`crate::LifecycleCatalog::apply_lifecycle`].
 pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) -> CatalogResult<LifecycleApplied> {
-    let ApplyLifecycle { bucket, day, expected, scan: LifecycleScan { mut targets, counts: scanned, next } } = request;
+    let ApplyLifecycle { bucket, day, expected, once, scan: LifecycleScan { mut targets, counts: scanned, next } } = request;
     if targets.len() > transaction.limits().delete_count_max {
         return Err(CatalogError::Refused(format!("cannot apply {} lifecycle actions in one commit", targets.len())));
     }
@@ -94,10 +94,13 @@ pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) 
     if has_unreviewed_loss(transaction)? {
         return Err(CatalogError::Unavailable("lifecycle rules are paused because the catalog may have lost commits".to_owned()));
     }
-    if record::<LifecycleProgress>(transaction, LIFECYCLE, &bucket_key(bucket))?.as_ref() != Some(&expected) {
-        return Err(CatalogError::PreconditionFailed);
-    }
-    let rules = record(transaction, BUCKET_CONFIG, &bucket_config_key(bucket, KIND))?.ok_or(CatalogError::PreconditionFailed)?;
+    let rules = match &once {
+        Some(_) if super::imports::phase(transaction, bucket)?.is_active() => None,
+        Some(rules) => Some(LifecycleRecord::clone(rules)),
+        None if record::<LifecycleProgress>(transaction, LIFECYCLE, &bucket_key(bucket))?.as_ref() != Some(&expected) => None,
+        None => record(transaction, BUCKET_CONFIG, &bucket_config_key(bucket, KIND))?,
+    };
+    let rules = rules.ok_or(CatalogError::PreconditionFailed)?;
     let now = transaction.now();
     let counts = LifecycleCounts { examined: scanned.examined, locked: scanned.locked, ..LifecycleCounts::default() };
     let replication = subscribers::replication(transaction, bucket)?;
@@ -132,7 +135,9 @@ pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) 
         Some(cursor) => LifecycleProgress { running: Some((pass, cursor)), ..expected },
         None => LifecycleProgress { running: None, finished: Some(pass), ..expected },
     };
-    transaction.put_record(LIFECYCLE, bucket_key(bucket), &progress);
+    if once.is_none() {
+        transaction.put_record(LIFECYCLE, bucket_key(bucket), &progress);
+    }
     Ok(LifecycleApplied { counts: batch.counts, progress, expired: batch.expired })
 }
 

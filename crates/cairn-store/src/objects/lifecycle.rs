@@ -15,9 +15,9 @@ use cairn_jobs::{Context, Job, JobError, RateUnit, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
 use cairn_types::codec::Record as _;
 use cairn_types::lifecycle::{Action, Day};
-use cairn_types::records::{LifecycleCounts, LifecycleCursor, LifecycleProgress, LifecycleRecord};
+use cairn_types::records::{LifecycleCounts, LifecycleCursor, LifecyclePass, LifecycleProgress, LifecycleRecord};
 use cairn_types::records::{OfStore, Registered, TenantLimitsRecord};
-use cairn_types::{BucketId, CatalogTime, TenantId, WallTime};
+use cairn_types::{BucketId, CatalogTime, Now, TenantId, WallTime};
 use tokio::time::Instant;
 
 use crate::api::{Author, Bucket, StoreResult};
@@ -241,27 +241,12 @@ impl Lifecycle {
         Ok(limits.is_some_and(|limits| limits.suspension.is_some()))
     }
 
-    /// Commits the actions of one scan, and records its deletions.
     async fn apply(&self, request: ApplyLifecycle, bucket: &Arc<Bucket>) -> CatalogResult<LifecycleApplied> {
         let core = self.core.upgrade().ok_or(CatalogError::PreconditionFailed)?;
         if !core.wait_for_history().await || core.history().is_some_and(|history| history.is_closing()) {
             return Err(CatalogError::PreconditionFailed);
         }
-        let proposed = request.scan.targets.iter().filter_map(|target| match target {
-            LifecycleTarget::Version { key, action: Action::Expire | Action::Remove, .. } => {
-                Some(Deletion { key: key.to_string(), version_id: None, outcome: DeletionOutcome::Unknown })
-            }
-            _ => None,
-        });
-        let recording = core.record_deletions(Author::LIFECYCLE, Arc::clone(bucket).into(), proposed.collect()).await;
-        let applied = with_timeout(self.deadline, self.catalog.apply_lifecycle(request)).await;
-        let done = |Expired { key, is_removal, deleted }: &Expired| Deletion {
-            key: key.to_string(),
-            version_id: deleted.version_id.filter(|_| *is_removal),
-            outcome: DeletionOutcome::Done(deleted.clone()),
-        };
-        recording.end_with(&applied, |applied, _| applied.expired.iter().map(done).collect());
-        applied
+        core.apply_lifecycle(Author::LIFECYCLE, request, bucket).await
     }
 
     /// Advances one bucket's pass by a few commits.
@@ -279,7 +264,7 @@ impl Lifecycle {
             let scan = with_timeout(self.deadline, self.catalog.scan_lifecycle(request)).await?;
             let cost = 1 + scan.targets.len() as u64 + scan.counts.examined / ROWS_PER_ACTION;
             self.context.throttle(cost).await;
-            let request = ApplyLifecycle { bucket, day, expected: progress, scan };
+            let request = ApplyLifecycle { bucket, day, expected: progress, once: None, scan };
             let applied = self.apply(request, &settings).await?;
             self.count(applied.counts);
             progress = applied.progress;
@@ -293,6 +278,32 @@ impl Lifecycle {
             }
         }
         Ok(progress)
+    }
+}
+
+impl Core {
+    /// Commits the actions of one scan, and records its deletions.
+    async fn apply_lifecycle(
+        &self,
+        author: &Author,
+        request: ApplyLifecycle,
+        bucket: &Arc<Bucket>,
+    ) -> CatalogResult<LifecycleApplied> {
+        let proposed = request.scan.targets.iter().filter_map(|target| match target {
+            LifecycleTarget::Version { key, action: Action::Expire | Action::Remove, .. } => {
+                Some(Deletion { key: key.to_string(), version_id: None, outcome: DeletionOutcome::Unknown })
+            }
+            _ => None,
+        });
+        let recording = self.record_deletions(author, Arc::clone(bucket).into(), proposed.collect()).await;
+        let applied = with_timeout(self.config.catalog_deadline, self.catalog.apply_lifecycle(request)).await;
+        let done = |Expired { key, is_removal, deleted }: &Expired| Deletion {
+            key: key.to_string(),
+            version_id: deleted.version_id.filter(|_| *is_removal),
+            outcome: DeletionOutcome::Done(deleted.clone()),
+        };
+        recording.end_with(&applied, |applied, _| applied.expired.iter().map(done).collect());
+        applied
     }
 }
 
@@ -336,17 +347,68 @@ impl Store {
         bucket: BucketId,
         rules: LifecycleRecord,
         wall: WallTime,
-        mut from: LifecycleCursor,
+        from: LifecycleCursor,
         time_max: Duration,
     ) -> StoreResult<(LifecycleCounts, Option<LifecycleCursor>)> {
         let LifecycleConfig { day, rows_max, .. } = self.core.config.lifecycle;
-        let (rules, until, mut counts) = (Arc::new(rules), Instant::now() + time_max, LifecycleCounts::default());
+        let request =
+            ScanLifecycle { bucket, rules: Arc::new(rules), day, wall: Some(wall), from, rows_max, targets_max: rows_max };
+        self.count_lifecycle(request, time_max).await
+    }
+
+    async fn count_lifecycle(
+        &self,
+        mut request: ScanLifecycle,
+        time_max: Duration,
+    ) -> StoreResult<(LifecycleCounts, Option<LifecycleCursor>)> {
+        let until = Instant::now() + time_max;
+        let mut counts = LifecycleCounts::default();
         loop {
-            let rules = Arc::clone(&rules);
-            let request = ScanLifecycle { bucket, rules, day, wall: Some(wall), from, rows_max, targets_max: rows_max };
             let scan = self.core.query(|catalog| catalog.scan_lifecycle(request.clone())).await?;
             counts += scan.counts;
             match scan.next {
+                Some(next) if Instant::now() < until => request.from = next,
+                next => return Ok((counts, next)),
+            }
+        }
+    }
+
+    /// Applies rules that the bucket does not store, for one pass from `from`. Their ages are not rounded up to midnight.
+    /// Without an author, it only counts. Like [`Store::preview_lifecycle`], it stops after about `time_max`.
+    /// Errors: `PreconditionFailed` during an import (I5).
+    pub async fn apply_lifecycle_once(
+        &self,
+        author: Option<&Author>,
+        bucket: Arc<Bucket>,
+        rules: LifecycleRecord,
+        wall: WallTime,
+        mut from: LifecycleCursor,
+        time_max: Duration,
+    ) -> StoreResult<(LifecycleCounts, Option<LifecycleCursor>)> {
+        let LifecycleConfig { rows_max, actions_max, .. } = self.core.config.lifecycle;
+        let day = Day::new(Duration::ZERO);
+        let rules = Arc::new(rules);
+        let request = |from, targets_max| ScanLifecycle {
+            bucket: bucket.id,
+            rules: Arc::clone(&rules),
+            day,
+            wall: Some(wall),
+            from,
+            rows_max,
+            targets_max,
+        };
+        let Some(author) = author else { return self.count_lifecycle(request(from, rows_max), time_max).await };
+        let until = Instant::now() + time_max;
+        let mut counts = LifecycleCounts::default();
+        loop {
+            let scan = self.core.query(|catalog| catalog.scan_lifecycle(request(from.clone(), actions_max))).await?;
+            // A commit that has room for only some of the actions returns this cursor.
+            let running = Some((LifecyclePass { started: Now::default(), updated: Now::default(), counts }, from));
+            let expected = LifecycleProgress { revision: 0, configured: CatalogTime::default(), running, finished: None };
+            let batch = ApplyLifecycle { bucket: bucket.id, day, expected, once: Some(Arc::clone(&rules)), scan };
+            let applied = self.core.change(|_| Box::pin(self.core.apply_lifecycle(author, batch.clone(), &bucket))).await?;
+            counts += applied.counts;
+            match applied.progress.running.map(|(_, next)| next) {
                 Some(next) if Instant::now() < until => from = next,
                 next => return Ok((counts, next)),
             }

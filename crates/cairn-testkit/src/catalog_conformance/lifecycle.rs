@@ -90,7 +90,7 @@ async fn propose(world: &World<'_>, rows_max: u32) -> ApplyLifecycle {
     let expected = progress(world).await.unwrap();
     let from = expected.running.clone().map(|(_, cursor)| cursor).unwrap_or_default();
     let scan = scan(world, stored_rules(world).await, day(), from, rows_max).await;
-    ApplyLifecycle { bucket: world.bucket, day: day(), expected, scan }
+    ApplyLifecycle { bucket: world.bucket, day: day(), expected, once: None, scan }
 }
 
 /// Runs one pass in pages of this many rows, and checks that it does what a preview has counted.
@@ -296,4 +296,31 @@ pub async fn rejects_a_batch_that_may_be_out_of_date(world: &World<'_>) {
     }
     assert_eq!(world.object_names("", None).await, ["a"]);
     assert_eq!(catalog.apply_lifecycle(request).await.unwrap().counts.deleted, 1);
+}
+
+/// E1, E4: an administrator's single pass is decided again and paused like the stored rules, and leaves their progress alone.
+pub async fn applies_rules_that_are_not_stored(world: &World<'_>) {
+    let catalog = &world.catalog;
+    world.set_versioning(Versioning::Enabled).await;
+    let mut newest = Vec::new();
+    for name in ["old", "promoted"] {
+        world.put(name, 1, "text").await;
+        newest.push(world.put(name, 2, "text").await.version_id);
+    }
+    set_rules(world, vec![expire("", NEVER)]).await;
+    age(world).await;
+    let stored = progress(world).await.unwrap();
+    let rules = record(vec![expire_noncurrent("", None)]);
+    let scan = scan(world, rules.clone(), day(), LifecycleCursor::default(), 100).await;
+    let expected = LifecycleProgress { revision: 0, ..stored.clone() };
+    let request = ApplyLifecycle { bucket: world.bucket, day: day(), expected, once: Some(Arc::new(rules)), scan };
+    if catalog.note_restored().await.is_ok() {
+        assert!(matches!(catalog.apply_lifecycle(request.clone()).await, Err(CatalogError::Unavailable(_))));
+        catalog.note_reviewed(catalog.generations().await.unwrap()).await.unwrap();
+    }
+    world.delete("promoted", Some(newest[1])).await.unwrap();
+    let counts = catalog.apply_lifecycle(request).await.unwrap().counts;
+    assert_eq!((counts.deleted, counts.skipped), (1, 1));
+    assert_eq!(world.version_names().await, ["old 2*", "promoted 1*"]);
+    assert_eq!(progress(world).await, Some(stored));
 }

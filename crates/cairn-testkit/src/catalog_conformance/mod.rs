@@ -141,6 +141,7 @@ pub async fn run_all(make: &Make) {
         lifecycle::keeps_an_older_null_version_while_suspended;
         lifecycle::decides_again_in_the_commit;
         lifecycle::rejects_a_batch_that_may_be_out_of_date;
+        lifecycle::applies_rules_that_are_not_stored;
         changes::name_their_requester_from_format_4_on;
         changes::wait_behind_a_rejected_one;
         changes::history_starts_after_the_last_lost_version;

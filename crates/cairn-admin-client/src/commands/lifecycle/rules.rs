@@ -24,11 +24,12 @@ const KEPT: &str = "NewerNoncurrentVersions";
 #[derive(Clone)]
 pub struct Rules(Vec<String>);
 
-/// Which versions a rule expires.
+/// What a rule expires.
 #[derive(Clone, Copy)]
 pub enum Expiry {
     Current,
     Noncurrent,
+    Uploads,
 }
 
 impl Rules {
@@ -42,6 +43,7 @@ impl Rules {
         let (name, action, age) = match expiry {
             Expiry::Current => ("expire", "Expiration", "Days"),
             Expiry::Noncurrent => ("expire-noncurrent", "NoncurrentVersionExpiration", "NoncurrentDays"),
+            Expiry::Uploads => ("abort-uploads", "AbortIncompleteMultipartUpload", "DaysAfterInitiation"),
         };
         let id = format!("{name}({prefix})");
         let mut is_replaced = false;

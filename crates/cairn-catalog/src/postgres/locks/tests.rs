@@ -131,7 +131,7 @@ fn lifecycle_commit_excludes_what_it_depends_on() {
     let expected = LifecycleProgress { revision: 1, configured: cairn_types::CatalogTime(0), running: None, finished: None };
     let batch = |targets| {
         let scan = crate::LifecycleScan { targets, ..crate::LifecycleScan::default() };
-        Command::ApplyLifecycle(crate::ApplyLifecycle { bucket, day: Day::REAL, expected: expected.clone(), scan })
+        Command::ApplyLifecycle(crate::ApplyLifecycle { bucket, day: Day::REAL, expected: expected.clone(), once: None, scan })
     };
     let own = Locks::of(&batch(targets), 5).is_shared;
     let target = crate::DeleteTarget { key, version_id: None, condition: WriteCondition::None, bypasses_governance: false };
