@@ -357,7 +357,7 @@ impl Console {
                 let Some(tenant) = self.settings.admin.database()?.directory.tenant_by_name(&name).await? else {
                     return Ok(None);
                 };
-                // The credential tells the tenant from a later one of the same name. Earlier releases expect none, and so refuse it.
+                // It tells the tenant from a later one of the same name. Earlier releases expect no credential, and refuse it.
                 let credential = format!("tenant {} {}", tenant.id.0, tenant.created_ms).into_bytes();
                 let basis = Basis { tenant: Some(name), ..Basis::default() };
                 Ok(Some(Identity { credential, basis, ..Identity::without_key(owner) }))
