@@ -38,6 +38,7 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
         Ok(())
     })?;
     context.check("it runs without arguments on a new volume", |_| without_arguments(&podman))?;
+    context.check("a service container with no mount serves the buckets of its variable", |_| as_service(workspace, &podman))?;
     context.check("a container with its own arguments keeps its store and is healthy", |_| with_own_arguments(&podman))?;
     context.check("a bind mount of root or of MinIO gets the next step", |_| with_unusable_mount(&podman))
 }
@@ -121,6 +122,17 @@ fn without_arguments(podman: &Podman) -> anyhow::Result<()> {
     let token = format!("--env=CAIRN_ADMIN_TOKEN={}", random_token());
     let mut remote = podman.command(&["exec", &token, "cairn"]);
     contains(&failure(capture(remote.args(["cairn", "status", "--admin-endpoint", "https://localhost:1"])))?, "refused")
+}
+
+/// The settings of the page's job for CI.
+fn as_service(workspace: &Workspace, podman: &Podman) -> anyhow::Result<()> {
+    let root = Key { id: "ci".to_owned(), secret: "only-for-this-job".to_owned() };
+    let variables = root.variables().map(|(name, value)| format!("--env={name}={value}"));
+    let others = ["--env=CAIRN_BUCKETS=uploads,media:public", "--publish=127.0.0.1:9000:9000", NAME].map(str::to_owned);
+    podman.start(&[&variables[..], &others[..]].concat())?;
+    capture(&mut aws(workspace, podman, &root, "s3 ls s3://uploads"))?;
+    capture_with_input(&mut aws(workspace, podman, &root, "s3 cp - s3://media/hello.txt"), "Hello, Cairn")?;
+    contains(&podman.request(9000, "GET /media/hello.txt", "", "")?, "Hello, Cairn")
 }
 
 /// Releases up to 0.5.0 had no default command, so each of their containers has arguments such as these.

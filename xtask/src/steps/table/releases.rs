@@ -19,8 +19,8 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Release,
         needs: image::from_source::TOOLS,
         needs_build: false,
-        seconds: 1000,
-        cpu_seconds: 1800,
+        seconds: 600,
+        cpu_seconds: 900,
         run: image::from_source::run,
         ..SUITE
     },
