@@ -47,7 +47,8 @@ class Upkeep(Changing):
         self.refused("bucket history data --access-key-id ''", "empty")
 
         # The first run has shortened the old key's life, which a second run must not copy.
-        self.refused(f"{rotate} 1h", "rotated already")
+        for overlap in ["1h", "0"]:
+            self.refused(f"{rotate} {overlap}", "rotated already")
         self.refused(f"{rotate} 1h --read-only", "cannot be used with")
         self.refused(rotate.removesuffix(" --overlap"), "--overlap")
         third = self.gateway.admin(f"key create --replaces {new['accessKeyId']} --overlap 0")

@@ -42,7 +42,11 @@ pub fn java(context: &mut Context<'_>) -> anyhow::Result<()> {
     fresh_directory(&classes)?;
     let sources = context.workspace.root().join("tests").join("sdk").join("java").join("src").join("test").join("java");
     let mut build = Command::new("javac");
-    build.args(["-Xlint:all,-processing", "-Werror", "--release", "17", "-d"]).arg(&classes).arg("--class-path").arg(&libraries);
+    build
+        .args(["-Xlint:all,-classfile,-processing", "-Werror", "--release", "17", "-d"])
+        .arg(&classes)
+        .arg("--class-path")
+        .arg(&libraries);
     build.args(files_below(&sources)?);
     context.run(&mut build).context("the test program does not build; it needs a JDK (Debian: openjdk-17-jdk-headless)")?;
     with_each_scheme(context, |suite| {

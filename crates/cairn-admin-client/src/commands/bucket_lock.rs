@@ -13,7 +13,7 @@ pub struct LockOptions {
     /// Turn on Object Lock and versioning for good, which legal holds need
     #[arg(long, group = CHANGES)]
     object_lock: bool,
-    /// Lock each new version, as in governance:30d or compliance:7y, or none. It implies --object-lock
+    /// Lock each new version, as in governance:30d or compliance:7y, or none. A year has 365 days. Implies --object-lock
     #[arg(long, value_name = "MODE:DURATION", group = CHANGES, value_parser = or_none(retention))]
     retention: Option<OrNone<DefaultRetention>>,
 }
@@ -26,7 +26,7 @@ fn retention(text: &str) -> Result<DefaultRetention, &'static str> {
         "compliance" => RetentionMode::Compliance,
         _ => return Err(FORM),
     };
-    match days(period)? {
+    match days(period).map_err(|_| FORM)? {
         days @ 1..=DAYS_MAX => Ok(DefaultRetention { mode, days }),
         _ => Err("the period must be from 1 day to 100 years"),
     }

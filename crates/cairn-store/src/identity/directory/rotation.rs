@@ -25,6 +25,9 @@ const ISSUERS: [(&str, &str); 3] = [
 /// The condition keys whose values have the ID of a key without a user.
 const ID_CONDITIONS: [&str; 3] = ["aws:principalarn", "aws:userid", "aws:username"];
 
+/// A new key does not inherit an earlier expiry, which may be the end of a previous rotation's overlap.
+const INHERITED_LIFETIME_MIN: Duration = Duration::from_hours(30 * 24);
+
 /// How a key is rotated.
 #[derive(Debug, Clone, Copy)]
 pub struct Rotation {
@@ -129,14 +132,13 @@ fn check(old: &AccessKeyInfo, Rotation { overlap, expires }: Rotation, now: Now)
     if overlap.as_secs() > EXPIRY_SECONDS_MAX {
         return Err(refused("the overlap must be at most one year"));
     }
-    // A second run of the command would otherwise copy the expiry that the first run has set.
-    let ends = now.deadline(overlap);
-    let ends_within_overlap =
-        old.expires.is_some_and(|at| at <= ends.catalog) || old.details.expires_wall.is_some_and(|at| at <= ends.wall);
-    if ends_within_overlap && expires.is_none() {
+    let soon = now.deadline(overlap.max(INHERITED_LIFETIME_MIN));
+    let ends_soon =
+        old.expires.is_some_and(|at| at <= soon.catalog) || old.details.expires_wall.is_some_and(|at| at <= soon.wall);
+    if ends_soon && expires.is_none() {
         return Err(refused(
-            "the key expires within the overlap, and so would its copy. Give the new key an expiry with --expires. If the key \
-             was rotated already, rotate its successor instead",
+            "the key expires soon, and so would its copy. If it was rotated already, delete it to end its overlap, or rotate its \
+             successor. Otherwise give the new key an expiry with --expires",
         ));
     }
     Ok(())
