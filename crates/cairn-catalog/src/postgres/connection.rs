@@ -351,14 +351,14 @@ impl Connection {
         self.statements.prepare(self.client(), text).await
     }
 
-    /// See [`StatementCache::prepare_all`].
-    pub(super) async fn prepare_all(&self, texts: BTreeSet<&str>) -> Result<(), tokio_postgres::Error> {
-        self.statements.prepare_all(self.client(), texts).await
+    /// See [`StatementCache::run`].
+    pub(super) async fn run(&self, text: &str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, tokio_postgres::Error> {
+        self.statements.run(self.client(), text, values).await
     }
 
-    /// See [`StatementCache::fetch`].
+    /// Runs a statement that reads rows, and logs their number.
     pub(super) async fn fetch(&self, text: &str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, tokio_postgres::Error> {
-        let rows = self.statements.fetch(self.client(), text, values).await?;
+        let rows = self.run(text, values).await?;
         tracing::trace!(target: cairn_types::STATEMENT_LOG, rows = rows.len(), text, "a statement has run");
         Ok(rows)
     }

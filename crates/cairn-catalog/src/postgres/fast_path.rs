@@ -19,7 +19,7 @@ use super::failure::{Failure, WARNED};
 use super::locks::Locks;
 use super::pool::{Caller, Pool, PooledConnection, Resolution};
 use super::row_cache::RowCache;
-use super::rows::{Parameters, parameters, usage_stripe};
+use super::rows::{Parameters, borrowed, parameters, usage_stripe};
 use super::sessions::Sessions;
 use crate::state::blobs::{RELEASE_AT_ONCE_EXTENTS_MAX, is_encrypted, new_record};
 use crate::state::tables::{
@@ -248,12 +248,10 @@ impl FastPath<'_> {
             }
             Call::Checked(call) => call.statement(&mut all, format, requester),
         };
-        let statement = connection.statement(&text).await?;
-        let all: Vec<&(dyn tokio_postgres::types::ToSql + Sync)> = all.iter().map(|parameter| &**parameter as _).collect();
         connection.has_warned();
-        match connection.client().query_one(&statement, &all).await {
+        match connection.run(&text, &borrowed(&all)).await {
             Ok(_) if connection.has_warned() => Err(Failure::Unknown(WARNED.to_owned())),
-            Ok(row) => Ok(Some(row)),
+            Ok(mut rows) => rows.pop().map(Some).ok_or_else(|| Failure::Unknown("the commit returned no row".to_owned())),
             Err(error) if error.code().is_some_and(|code| code.code() == DECLINED) => Ok(None),
             Err(error) => Err(Failure::of_commit(&error)),
         }

@@ -494,9 +494,8 @@ impl Inner {
                 roll_back(connection).await?;
                 return Ok(Attempt::Finished(Ok(outcome)));
             }
-            let prepared = statements.prepare(connection).await?;
             *committing = Some(outcome.clone());
-            commit(&prepared, connection).await?;
+            commit(&statements, connection).await?;
             return Ok(Attempt::Finished(Ok(outcome)));
         }
         Err(CatalogError::Corrupt("a command needs too many rounds of reads".to_owned()).into())

@@ -10,8 +10,8 @@ use cairn_types::codec::Record;
 use cairn_types::records::{ManifestRecord, PartRecord};
 use cairn_types::{CatalogTime, Now, WallTime};
 use futures::future::BoxFuture;
+use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
-use tokio_postgres::{Row, Statement};
 
 use super::columns::{BLOB, USAGE, VERSION, VersionColumns, blob_record, unsigned, usage_record};
 use super::connection::Connection;
@@ -162,9 +162,6 @@ struct Fetch {
 #[derive(Default)]
 pub(super) struct Fetches(Vec<Fetch>);
 
-/// Prepared statements with their parameters.
-pub(super) struct Prepared(Vec<(Statement, Parameters)>);
-
 impl Fetches {
     /// Builds one statement for each table and range. Values that need no fetch are cached at once.
     pub(super) fn of(
@@ -260,23 +257,10 @@ impl Fetches {
     }
 }
 
-impl Prepared {
-    pub(super) fn new(statements: Vec<(Statement, Parameters)>) -> Self {
-        Self(statements)
-    }
-
-    pub(super) fn sending<'a>(&'a self, connection: &'a Connection) -> Vec<Sending<'a>> {
-        let send = |(statement, parameters): &'a (Statement, Parameters)| -> BoxFuture<'a, _> {
-            Box::pin(async move { connection.client().query(statement, &borrowed(parameters)).await })
-        };
-        self.0.iter().map(send).collect()
-    }
-}
-
 /// Sends its statement when first polled, for [`in_order`].
 type Sending<'a> = BoxFuture<'a, Result<Vec<Row>, tokio_postgres::Error>>;
 
-fn borrowed(parameters: &Parameters) -> Vec<&(dyn ToSql + Sync)> {
+pub(super) fn borrowed(parameters: &Parameters) -> Vec<&(dyn ToSql + Sync)> {
     parameters.iter().map(|parameter| &**parameter as _).collect()
 }
 

@@ -1,19 +1,19 @@
 //! The prepared statements of one connection.
 //!
-//! A request gets any connection of the pool, so it often meets one that lacks its statements. Preparing them one after another
-//! would cost a round trip each. A query therefore travels together with its preparation, and a commit prepares all at once.
+//! A request gets any connection of the pool, so it often meets one that lacks its statements. Waiting for their preparation would
+//! cost a round trip. At its first use, a statement therefore runs unnamed, and travels together with its preparation.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
 use bytes::BytesMut;
 use futures::FutureExt as _;
+use futures::future::try_join;
 use parking_lot::Mutex;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error, Row, Statement};
 
-use super::rows::in_order;
-
-/// The types that the parameters of [`StatementCache::fetch`] may have.
+/// The types that the parameters of [`StatementCache::run`] may have.
 const PARAMETER_TYPES: [Type; 12] = [
     Type::BYTEA,
     Type::INT8,
@@ -47,25 +47,25 @@ impl StatementCache {
         Ok(statement)
     }
 
-    /// Prepares the missing statements in one round trip.
-    pub(super) async fn prepare_all(&self, client: &Client, mut texts: BTreeSet<&str>) -> Result<(), Error> {
-        texts.retain(|text| self.get(text).is_none());
-        let preparing = texts.into_iter().map(|text| self.prepare(client, text).boxed()).collect();
-        in_order(preparing).await.into_iter().try_for_each(|prepared| prepared.map(drop))
-    }
-
-    /// Runs a statement in one round trip, and sends it at the first poll.
+    /// Runs a statement in one round trip, and sends it at the first poll. If it cannot be sent, it fails at that poll.
     ///
-    /// The server may run the statement although its preparation fails. It must therefore not commit, and no COMMIT of changes
-    /// may follow it in the same pipeline (P2).
-    pub(super) async fn fetch(&self, client: &Client, text: &str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
+    /// The result is that of the statement alone, which may commit although its preparation fails (P2).
+    pub(super) async fn run(&self, client: &Client, text: &str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
         if let Some(statement) = self.get(text) {
             return client.query(&statement, values).await;
         }
         let typed: Vec<_> = values.iter().map(|value| (*value, type_of(*value))).collect();
-        let both = futures::future::join(self.prepare(client, text), client.query_typed(text, &typed));
-        let (prepared, rows) = Box::pin(both).await;
-        prepared.and(rows)
+        // It goes first. If it failed between the statement and a COMMIT, that COMMIT would roll back and report success.
+        let preparing = self.prepare(client, text).map(Ok);
+        // Only an error that is not the server's ends the wait for the preparation.
+        let running = client.query_typed(text, &typed).map(|rows| match rows {
+            Err(error) if error.code().is_none() => Err(error),
+            rows => Ok(rows),
+        });
+        match Box::pin(try_join(preparing, running)).await? {
+            (Err(cause), Err(error)) if error.code() == Some(&SqlState::IN_FAILED_SQL_TRANSACTION) => Err(cause),
+            (_, rows) => rows,
+        }
     }
 }
 

@@ -1,12 +1,14 @@
 //! Translates the state machine's writes into SQL statements that are pipelined with the COMMIT.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use cairn_types::codec::Record;
 use cairn_types::records::{
     BlobRecord, BucketRecord, ManifestRecord, PartRecord, UploadRecord, UsageRecord, VersionRow, ZoneRecord,
 };
+use futures::FutureExt as _;
+use futures::future::try_join_all;
 use tokio_postgres::types::ToSql;
 
 use super::allow_list;
@@ -15,7 +17,7 @@ use super::columns::{
 };
 use super::connection::Connection;
 use super::failure::{Failure, WARNED};
-use super::rows::{Parameters, Prepared, in_order_and_commit, layout, parameters, source, usage_stripe};
+use super::rows::{Parameters, borrowed, in_order_and_commit, layout, parameters, source, usage_stripe};
 use crate::state::quota::USAGE_BASE;
 use crate::state::reader::Write;
 use crate::state::tables;
@@ -24,6 +26,9 @@ use crate::{CatalogError, CatalogResult};
 
 /// The size of the block of sequence numbers that one `nextval` allocates.
 const NUMBERS_AT_ONCE: u64 = 4096;
+
+/// A larger commit repeats its statements for many rows. It waits for their preparation, so that the server plans each only once.
+const UNPREPARED_MAX: usize = 32;
 
 /// The statements of one commit.
 #[derive(Default)]
@@ -242,15 +247,6 @@ impl Statements {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
-
-    pub(super) async fn prepare(self, connection: &Connection) -> Result<Prepared, Failure> {
-        connection.prepare_all(self.0.iter().map(|(text, _)| text.as_ref()).collect()).await?;
-        let mut prepared = Vec::with_capacity(self.0.len());
-        for (text, parameters) in self.0 {
-            prepared.push((connection.statement(&text).await?, parameters));
-        }
-        Ok(Prepared::new(prepared))
-    }
 }
 
 /// Clamps a limit to a `bigint`, which no stored value can exceed.
@@ -259,10 +255,16 @@ fn clamp_limit(limit: u64) -> i64 {
 }
 
 /// Sends the statements and the COMMIT in one round trip.
-pub(super) async fn commit(prepared: &Prepared, connection: &Connection) -> Result<(), Failure> {
+pub(super) async fn commit(statements: &Statements, connection: &Connection) -> Result<(), Failure> {
+    if statements.0.len() > UNPREPARED_MAX {
+        let texts: BTreeSet<&str> = statements.0.iter().map(|(text, _)| text.as_str()).collect();
+        try_join_all(texts.into_iter().map(|text| connection.statement(text))).await?;
+    }
     let commit = Box::pin(async { connection.client().batch_execute("COMMIT").await.map(|()| Vec::new()) });
-    let (statements, commit) = in_order_and_commit(prepared.sending(connection), commit).await;
-    if let Some(error) = statements.iter().find_map(|response| response.as_ref().err()) {
+    let sending =
+        statements.0.iter().map(|(text, parameters)| async move { connection.run(text, &borrowed(parameters)).await }.boxed());
+    let (responses, commit) = in_order_and_commit(sending.collect(), commit).await;
+    if let Some(error) = responses.iter().find_map(|response| response.as_ref().err()) {
         // After a rejected statement, COMMIT rolls back and reports success. After a connection error, the outcome is unknown.
         return Err(Failure::of_commit(error));
     }

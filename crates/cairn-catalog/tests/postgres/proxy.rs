@@ -160,8 +160,7 @@ async fn forward(client: UnixStream, state: Arc<State>) {
             if count == 0 {
                 break;
             }
-            // Once a response is to be lost, nothing more is forwarded. Its first byte shows that the server has executed the
-            // request.
+            // Once a response is to be lost, nothing more is forwarded.
             if *is_silent.borrow_and_update() && *shared.kind.lock().expect("a lock") == Cut::Flow {
                 continue;
             }
@@ -180,6 +179,7 @@ async fn forward(client: UnixStream, state: Arc<State>) {
                 break;
             }
         }
+        from_server
     });
     let mut buffer = vec![0; 64 * 1024];
     let mut is_heartbeat = false;
@@ -210,7 +210,11 @@ async fn forward(client: UnixStream, state: Arc<State>) {
             break;
         }
         if is_last {
-            let _ = responses.await;
+            let Ok(mut from_server) = responses.await else { return };
+            drop(from_client);
+            // The server responds to a pipeline in pieces. It would stop before the COMMIT if it could not send one of them.
+            let _ = to_server.shutdown().await;
+            let _ = tokio::io::copy(&mut from_server, &mut tokio::io::sink()).await;
             return;
         }
     }

@@ -19,7 +19,7 @@ use crate::common::{assert_consistent, blob, create_bucket, current, gateway, pr
 use crate::proxy::Proxy;
 use crate::server::server;
 
-/// The best attempt counts: the first prepares statements, and on a busy machine a pipeline may arrive in two pieces.
+/// The best attempt counts, because on a busy machine a pipeline may arrive in two pieces.
 const ATTEMPTS: u64 = 12;
 
 struct Trips {
@@ -109,22 +109,36 @@ async fn operations_stay_within_their_round_trips() {
 
 /// A request can get a connection of the pool that has never run its statements. Each attempt here has a new gateway.
 async fn first_uses(trips: &mut Trips, settings: &PostgresSettings, bucket: BucketId) {
-    for what in ["a read", "objects", "folders", "versions", "uploads"] {
+    let queries = ["a read", "objects", "folders", "versions", "uploads"].map(|what| (what, 1));
+    let commits = [("a write", 1), ("a copy", 1), ("the start of an upload", 2)];
+    let written = trips.put_blob(bucket, "source").await;
+    for (what, limit) in queries.into_iter().chain(commits) {
         let scope =
             ListScope { bucket, prefix: String::new(), delimiter: (what != "objects").then(|| "/".to_owned()), limit: 100 };
         let attempt = async |trips: &mut Trips, _| {
             let catalog = gateway(PostgresSettings { connection: trips.proxy.connection(), ..settings.clone() });
             catalog.zones().await.expect("an open connection");
             let scope = scope.clone();
+            let session = trips.session;
             trips.begin();
             match what {
+                "a write" => {
+                    catalog.put_version(put(bucket, session, "first", 1, WriteCondition::None)).await.expect("a write");
+                }
+                "a copy" => {
+                    let source = source(bucket, "source", &written);
+                    let condition = WriteCondition::None;
+                    let request = CopyVersion { session, source, bucket, key: key("copy"), attributes: attributes(1), condition };
+                    catalog.copy_version(request).await.expect("a copy");
+                }
+                "the start of an upload" => drop(upload(&catalog, bucket, session, "first", 0).await),
                 "a read" => drop(current(&catalog, bucket, "blob").await),
                 "versions" => drop(catalog.list_versions(ListVersions { scope, after: None }).await.expect("a page")),
                 "uploads" => drop(catalog.list_uploads(ListUploads { scope, after: None }).await.expect("a page")),
                 _ => drop(catalog.list_objects(ListObjects { scope, after: None }).await.expect("a page")),
             }
         };
-        trips.expect(&format!("without prepared statements: {what}"), 1, attempt).await;
+        trips.expect(&format!("without prepared statements: {what}"), limit, attempt).await;
     }
 }
 
