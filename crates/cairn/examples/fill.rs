@@ -105,7 +105,8 @@ async fn put_objects(environment: &Environment, engines: &Engines, command: &Com
                 storage_class: StorageClass::Standard,
                 lock: None,
             };
-            let (content, condition) = (NewContent::Inline(Bytes::new()), WriteCondition::None);
+            let content = NewContent::Inline(Bytes::new());
+            let condition = WriteCondition::None;
             let put = catalog.put_version(PutVersion {
                 event: cairn_types::records::Event::Put,
                 session,
@@ -137,7 +138,8 @@ async fn bucket(environment: &Environment, engines: &Engines, command: &CommandL
         config: StoreConfig::default(),
     });
     let variable = |name: &str| std::env::var(name).map_err(|error| format!("{name}: {error}"));
-    let (id, secret) = (variable("CAIRN_ROOT_ACCESS_KEY_ID")?, variable("CAIRN_ROOT_SECRET_ACCESS_KEY")?);
+    let id = variable("CAIRN_ROOT_ACCESS_KEY_ID")?;
+    let secret = variable("CAIRN_ROOT_SECRET_ACCESS_KEY")?;
     let root = Credentials::existing(&id, &secret).map_err(to_message)?;
     let account = store.ensure_root(&"default".parse().map_err(to_message)?, "root", &root).await.map_err(to_message)?;
     let found = store.bucket(TenantId::DEFAULT, name).await.map_err(to_message)?;

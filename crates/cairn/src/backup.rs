@@ -202,7 +202,9 @@ async fn select_keys(backup: &Backup, path: &Path, vault: &VaultOptions) -> Clie
 
 /// Returns a function that shows how many of the backup's bytes are done.
 fn progress(output: Output, backup: &Backup, message: &'static str) -> impl FnMut(u64) + use<> {
-    let (mut progress, total, mut shown) = (Progress::new(output), backup.manifest.blob_bytes, None);
+    let mut progress = Progress::new(output);
+    let total = backup.manifest.blob_bytes;
+    let mut shown = None;
     move |done| {
         if shown.replace(done) != Some(done) {
             progress.show(message, percent(done, total));

@@ -90,7 +90,8 @@ impl Banner<'_> {
                 quoted(&root.credentials.access_key_id)
             ),
         };
-        let (region, aws) = (quoted(self.region), format!("aws --endpoint-url {}", quoted(&self.endpoint())));
+        let region = quoted(self.region);
+        let aws = format!("aws --endpoint-url {}", quoted(&self.endpoint()));
         let note = if self.is_tls { " (use a host name of your certificate in the URL)" } else { "" };
         format!(
             "Try it with the AWS CLI{note}:\n\n  \

@@ -473,10 +473,12 @@ impl ServeOptions {
         self.declared.bucket_list(&self.sources)?;
         let is_api_domain = |domain: &&String| self.domains.iter().any(|api| !api.is_empty() && api.eq_ignore_ascii_case(domain));
         if let Some(domain) = self.website_domains.iter().find(is_api_domain) {
-            let (api, website) = (self.sources.name("s3.domains"), self.sources.name("s3.website_domains"));
+            let api = self.sources.name("s3.domains");
+            let website = self.sources.name("s3.website_domains");
             return Err(format!("{domain} is in both {api} and {website}; give websites a domain of their own"));
         }
-        let (database, key) = (self.sources.name("postgresql.connection"), self.sources.name("master_key_file"));
+        let database = self.sources.name("postgresql.connection");
+        let key = self.sources.name("master_key_file");
         let has_clusters = self.file_zones.iter().any(|zone| zone.cluster.is_some());
         // A store is either embedded or clustered, never a mix.
         match (self.postgresql.connection.is_some(), has_clusters, self.master_key_file.is_some()) {

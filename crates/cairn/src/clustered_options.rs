@@ -71,7 +71,8 @@ fn additional(
     first: &PostgresqlOptions,
     own_zone: Option<&ZoneName>,
 ) -> Result<Database, ServeError> {
-    let (own, first) = (database.clone(), first.clone());
+    let own = database.clone();
+    let first = first.clone();
     let patroni_etcd = own.patroni_etcd.unwrap_or(first.patroni_etcd);
     let is_encrypted = patroni_etcd.iter().any(|endpoint| !is_plain(endpoint));
     let options = PostgresqlOptions {
@@ -135,7 +136,8 @@ fn patroni(options: &PostgresqlOptions, own_zone: Option<&ZoneName>) -> Result<O
         (None, None) => None,
         _ => return Err(invalid("set both patroni.etcd_user and patroni.etcd_password_file, or neither")),
     };
-    let (namespace, scope) = (options.patroni_namespace.clone(), options.patroni_scope.clone());
+    let namespace = options.patroni_namespace.clone();
+    let scope = options.patroni_scope.clone();
     let voting_zone = own_zone.filter(|_| options.patroni_early_failover).map(|zone| zone.as_str().to_ascii_lowercase());
     Patroni::new(PatroniSettings { endpoints, namespace, scope, tls, user, voting_zone })
         .map(Some)

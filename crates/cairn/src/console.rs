@@ -32,7 +32,8 @@ pub async fn bind(options: &ServeOptions) -> Result<Option<Bound>, ServeError> {
     let sso = options.sso.load().map_err(ServeError)?;
     let Listen(Some(address)) = options.console.listen else { return Ok(None) };
     if options.console.url.is_some() && options.console.url == options.public_url {
-        let (console, s3) = (options.sources.name("console.url"), options.sources.name("s3.public_url"));
+        let console = options.sources.name("console.url");
+        let s3 = options.sources.name("s3.public_url");
         return Err(ServeError(format!("{console} equals {s3}; give the console its own host name")));
     }
     let is_published_on_localhost = options.console.published_on_localhost;

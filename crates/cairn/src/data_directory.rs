@@ -129,7 +129,8 @@ pub async fn read_only_zones<'a>(environment: &Environment, zones: &'a [ZoneLoca
 
 /// Inspects a zone's directory. Fails with `TimedOut` if its disk hangs.
 pub async fn inspect(environment: &Environment, zone: &ZoneLocation) -> std::io::Result<Inspection> {
-    let (disk, path) = (environment.disk.clone(), zone.path.clone());
+    let disk = environment.disk.clone();
+    let path = zone.path.clone();
     with_timeout(environment, INSPECT_TIMEOUT, async move { zone_directory::inspect(&*disk, &path).await }).await
 }
 
@@ -150,7 +151,8 @@ pub async fn resolve_outside(path: &Path, sources: &[PathBuf]) -> Result<PathBuf
         let is_zone = ancestor.join("identity").exists()
             && matches!(zone_directory::inspect(&RealDisk::new(), ancestor).await, Ok(Inspection::Identity(_)));
         if is_zone || sources.iter().any(|source| source == ancestor) {
-            let (path, ancestor) = (path.display(), ancestor.display());
+            let path = path.display();
+            let ancestor = ancestor.display();
             return Err(format!("{path} is in {ancestor}, which this command must not change. Name another directory."));
         }
     }

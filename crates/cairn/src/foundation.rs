@@ -297,11 +297,13 @@ async fn with_free_space(environment: &Environment, locations: &[ZoneLocation; Z
     for location in locations {
         // A zone that could not be created has no directory yet, so try its parent too.
         for directory in location.path.ancestors().take(2) {
-            let (disk, path) = (environment.disk.clone(), directory.to_owned());
+            let disk = environment.disk.clone();
+            let path = directory.to_owned();
             let free = embedded::with_timeout(environment, Duration::from_secs(1), async move { disk.free_bytes(&path).await });
             let Ok(free) = free.await else { continue };
             if free < DISK_BYTES_MIN {
-                let (free, wanted) = (free >> 20, DISK_BYTES_MIN >> 20);
+                let free = free >> 20;
+                let wanted = DISK_BYTES_MIN >> 20;
                 let _ = write!(message, "\n  {} has {free} MiB free; a zone's disk needs {wanted} MiB.", directory.display());
                 message += " Free some space, or set other directories with --data or --zone.";
             }

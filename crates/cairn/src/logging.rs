@@ -278,7 +278,8 @@ mod tests {
         LogFormat::Text.install();
         LogFormat::Text.start_queues().unwrap();
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        let (executor, bug) = (cairn_disk::ThreadExecutor::default(), async { panic!("a bug") });
+        let executor = cairn_disk::ThreadExecutor::default();
+        let bug = async { panic!("a bug") };
         runtime.block_on(async {
             match task {
                 "listener" => drop(cairn_jobs::spawn_essential::<()>("listener", bug)),

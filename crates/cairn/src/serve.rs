@@ -293,7 +293,8 @@ fn gateway_name(address: SocketAddr) -> String {
 
 fn endpoints(options: &ServeOptions, address: SocketAddr, is_tls: bool) -> Endpoints {
     let url = options.public_url.clone().unwrap_or_else(|| PublicUrl::of_listener(address, is_tls, &options.domains));
-    let (domains, website_domains) = (options.domains.clone(), options.website_domains.clone());
+    let domains = options.domains.clone();
+    let website_domains = options.website_domains.clone();
     Endpoints { url, region: options.region.clone(), domains, website_domains, sees_only_proxies: sees_only_proxies(options) }
 }
 

@@ -205,7 +205,8 @@ impl ClientCas for Certificates {
 
     fn issuer(&self, client: &ClientCertificate) -> Option<(String, u64)> {
         self.reload(false);
-        let (cas, now) = (self.state.lock().client_cas.clone(), UnixTime::now());
+        let cas = self.state.lock().client_cas.clone();
+        let now = UnixTime::now();
         let (own, intermediates) = client.chain.split_first()?;
         let verifies = |ca: &&CertificateDer<'static>| {
             let mut roots = RootCertStore::empty();

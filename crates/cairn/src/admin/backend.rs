@@ -77,7 +77,9 @@ impl DestinationEngines for OpenDestination {
             // Copies are verified against what is stored, not against a cache.
             config.replicator.chunk_cache_memory = 0;
             "a move into this store".clone_into(&mut config.gateway);
-            let (catalog, zones, random) = (engines.catalog(), engines.zones(), environment.random.clone());
+            let catalog = engines.catalog();
+            let zones = engines.zones();
+            let random = environment.random.clone();
             let store = Store::start(StoreParts { catalog, zones, random, keys, config });
             crate::encryption::select_master_key(&store).await.map_err(|error| error.0)?;
             engines.serve(&store);

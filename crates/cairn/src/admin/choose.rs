@@ -128,7 +128,8 @@ pub async fn run(
             _ => advice(&zones, &histories),
         });
     };
-    let (file, in_use) = (keys.read().await.map_err(Failure::invalid)?, keys_in_use(&candidates, &chosen, data).await);
+    let file = keys.read().await.map_err(Failure::invalid)?;
+    let in_use = keys_in_use(&candidates, &chosen, data).await;
     let missing = match MissingShares::find(&environment, &zones, &chosen.zones, &in_use.unwrap_or_default(), &file).await {
         Ok(missing) => Some(missing),
         // Two zones start without new shares, if the gateway finds the key in a file or in retired contents.
@@ -175,7 +176,8 @@ fn export_command(history: &History, zones: &[ZoneLocation], kept: &[PathBuf], s
     let is_own =
         |path: &&PathBuf| zones.iter().any(|zone| history.zones.contains(&zone.name) && path.parent() == Some(&*zone.path));
     let directories: Vec<String> = kept.iter().filter(is_own).map(|path| quoted_path(path)).collect();
-    let (directories, since) = (directories.join(" "), iso8601_string(since_ms));
+    let directories = directories.join(" ");
+    let since = iso8601_string(since_ms);
     (!directories.is_empty()).then(|| format!("cairn admin zone export {directories} --since {since} --to DIR"))
 }
 

@@ -83,7 +83,8 @@ impl Entry {
         let in_trash = bucket.trashed.is_some();
         let (tenant, name) = bucket.trashed.map_or((bucket.tenant, bucket.name), |trashed| (trashed.tenant, trashed.name));
         let found: Option<TenantRecord> = record(rows, TENANTS, &tables::tenant_key(tenant))?;
-        let (summary, details) = (&version.record.summary, &version.record.details);
+        let summary = &version.record.summary;
+        let details = &version.record.details;
         Ok(Self {
             tenant: found.map_or_else(|| tenant.0.to_string(), |found| found.name.to_string()),
             bucket: name.to_string(),
@@ -203,7 +204,8 @@ fn read_customer_key(path: &Path) -> ClientResult<CustomerKey> {
 
 /// Prints one line for each version, as text or as JSON.
 fn list(entries: impl Iterator<Item = Entry>, output: Output) -> ClientResult<()> {
-    let (mut versions, mut size) = (0, 0);
+    let mut versions = 0;
+    let mut size = 0;
     for entry in entries {
         let line = if output == Output::Json {
             cairn_config::escape::json(&serde_json::to_string(&entry).map_err(Failure::invalid)?).into_owned()
@@ -232,7 +234,8 @@ async fn copy_all(
     output: Output,
 ) -> io::Result<Report> {
     let mut destination = Destination::create(to)?;
-    let (mut report, mut progress) = (Report::default(), Progress::new(output));
+    let mut report = Report::default();
+    let mut progress = Progress::new(output);
     for (mut entry, version) in entries {
         progress.show(&format!("Exporting. {} so far.", bytes(report.bytes)), None);
         let mut file = destination.begin()?;

@@ -70,7 +70,9 @@ pub async fn check_location(backup: &Backup, directory: &Path, parent: &Path) ->
     let needed = (backup.manifest.blob_bytes + catalog_bytes) * ZONE_COUNT as u64 + DISK_BYTES_MIN;
     let free = RealDisk::new().free_bytes(&parent).await.map_err(failed)?;
     if free < needed {
-        let (parent, free, needed) = (parent.display(), bytes(free), bytes(needed));
+        let parent = parent.display();
+        let free = bytes(free);
+        let needed = bytes(needed);
         return Err(Failure::invalid(format!(
             "{parent} has {free} free, and the restore needs {needed}. Name another directory."
         )));
@@ -100,7 +102,8 @@ pub async fn run(backup: &Backup, keys: &[MasterKey], parent: &Path, output: Out
 async fn restore_and_audit(backup: &Backup, store: &Store, output: Output) -> ClientResult<Restored> {
     let findings = backup.restore(store, false, progress(output, backup, "Restoring the backup.")).await.map_err(failed)?;
     let report = audit(store, output).await?;
-    let (objects, contents) = (report.objects, report.contents.clone().unwrap_or_default());
+    let objects = report.objects;
+    let contents = report.contents.clone().unwrap_or_default();
     let is_lacking = |version: &&DamagedVersion| {
         let is_same = |object: &NamedObject| {
             (&object.bucket, &object.key, object.version_id.as_ref())

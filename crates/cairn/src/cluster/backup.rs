@@ -157,7 +157,8 @@ impl Bucket {
                 read_pem(path).map(|text| text.to_string()).map_err(|error| error.to_string())
             })
         });
-        let (access_key_id, secret) = (only("aws_access_key_id")?, only("aws_secret_access_key")?);
+        let access_key_id = only("aws_access_key_id")?;
+        let secret = only("aws_secret_access_key")?;
         Ok(Self { name: name.to_owned(), host, port, region, access_key_id, secret, ca: ca.transpose()? })
     }
 }

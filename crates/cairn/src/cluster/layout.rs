@@ -101,7 +101,8 @@ impl ClusterFile {
             gateway_settings_lines: Vec::new(),
         };
         for (key, value) in entries(table.get_ref()) {
-            let (offset, name) = (key.span().start, &**key.get_ref());
+            let offset = key.span().start;
+            let name = &**key.get_ref();
             let single = scalar(value.get_ref()).unwrap_or_default();
             let invalid = |error: &dyn std::fmt::Display| ParseError { offset, message: format!("{name}: {error}") };
             match name {
@@ -295,7 +296,8 @@ pub fn directory(text: &str, value: &Value<'_>) -> Result<String, ParseError> {
 
 /// The offset in the file of each line of a string's value.
 fn line_offsets(text: &str, value: &Value<'_>) -> Vec<usize> {
-    let (start, source) = (value.span().start, text.get(value.span()).unwrap_or_default());
+    let start = value.span().start;
+    let source = text.get(value.span()).unwrap_or_default();
     // TOML drops a line break that follows the opening quotes.
     let starts_below = source.trim_start_matches(['"', '\'']).starts_with(['\r', '\n']);
     let later = source.match_indices('\n').map(|(at, _)| start + at + 1);

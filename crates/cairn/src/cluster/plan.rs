@@ -35,7 +35,8 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
         let are_balancers_first = previous.has_proxy_protocol && layout.load_balancers.is_empty();
         let mut update = has_changed("haproxy").then(|| format!("Update the load balancers, and reload them: {balancers}"));
         steps.extend(update.take_if(|_| are_balancers_first));
-        let (hosts, needed) = (layout.hosts.len(), connections(layout.hosts.len()));
+        let hosts = layout.hosts.len();
+        let needed = connections(layout.hosts.len());
         if needed > connections(previous.hosts.len()) {
             steps.push(format!("On one zone's first host: {PATRONICTL} edit-config -p max_connections={needed}"));
             steps.push("On each zone's first host: sudo cairn-host restart".to_owned());

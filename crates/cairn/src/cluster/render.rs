@@ -245,7 +245,8 @@ ExecStart=/usr/local/lib/cairn/cairn"#;
 }
 
 fn gateway_secrets(secrets: &Secrets, host: &Host) -> Vec<(&'static str, String)> {
-    let (id, secret) = (&secrets.root_key.access_key_id, String::from_utf8_lossy(secrets.root_key.secret.expose()));
+    let id = &secrets.root_key.access_key_id;
+    let secret = String::from_utf8_lossy(secrets.root_key.secret.expose());
     let mut files = vec![
         ("master-key", secrets.get("master-key").to_owned()),
         ("postgresql-password", secrets.get(&secret_name(secrets.rotation.used(), "cairn-password")).to_owned()),

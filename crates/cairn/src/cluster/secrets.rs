@@ -204,7 +204,8 @@ impl Loader<'_> {
         let text = if let Some(text) = self.output.secret(&file)?.filter(|text| self.is_in_use && is_current(text)) {
             text
         } else {
-            let (key, mut parameters) = (KeyPair::generate().map_err(failed)?, self.parameters(&host.zone, names, lifetime)?);
+            let key = KeyPair::generate().map_err(failed)?;
+            let mut parameters = self.parameters(&host.zone, names, lifetime)?;
             parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
             parameters.extended_key_usages = usages;
             parameters.use_authority_key_identifier_extension = true;

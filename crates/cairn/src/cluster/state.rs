@@ -57,7 +57,8 @@ impl State {
             disks: host.disks.iter().map(|disk| (disk.path.clone(), disk.number)).collect(),
         };
         let has_backup_passphrase = layout.backup.is_some() || previous.is_some_and(|previous| previous.has_backup_passphrase);
-        let (hosts, has_proxy_protocol) = (layout.hosts.iter().map(known).collect(), !layout.load_balancers.is_empty());
+        let hosts = layout.hosts.iter().map(known).collect();
+        let has_proxy_protocol = !layout.load_balancers.is_empty();
         let rotation = previous.map(|previous| previous.rotation).unwrap_or_default();
         Ok(Self { tls: layout.tls, hosts, has_backup_passphrase, has_proxy_protocol, rotation })
     }

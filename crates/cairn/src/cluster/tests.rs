@@ -74,7 +74,8 @@ fn the_promotion_gate_has_files_of_its_own_that_are_installed_before_its_tag() {
     let workstation = Workstation::new();
     workstation.run(example(), false).unwrap();
     let own = |name: &str| workstation.read(&format!("hosts/gland-1/{name}"));
-    let (patroni, services) = (own("etc/patroni/patroni.yml"), own("host.env"));
+    let patroni = own("etc/patroni/patroni.yml");
+    let services = own("host.env");
     assert!(patroni.contains("cairn_gate: true") && patroni.contains("holds_lock.py --gate"), "{patroni}");
     for name in ["holds_lock.py", "pg_rewind", "pg_basebackup"] {
         assert!(patroni.contains(&format!("/etc/cairn/promotion-gate/{name}")), "{name}");
@@ -255,7 +256,8 @@ fn a_backup_is_encrypted_with_a_passphrase_that_is_never_replaced() {
     let report = with("destination = '/mnt//backup/'\nretention = '36h'").unwrap();
     assert!(report.contains("On gland-1: sudo cairn-host restart") && !report.contains("has no backup"), "{report}");
     assert!(report.contains("It has a new passphrase"), "{report}");
-    let (passphrase, file) = (workstation.read("secrets/backup-passphrase"), "hosts/gland-1/etc/backup/pgbackrest.conf");
+    let passphrase = workstation.read("secrets/backup-passphrase");
+    let file = "hosts/gland-1/etc/backup/pgbackrest.conf";
     let has = |lines: &[&str]| assert!(lines.iter().all(|line| workstation.read(file).contains(line)), "{lines:?}");
     has(&["repo1-path=/mnt/backup/cairn-", "retention-full=2\n", &passphrase]);
 
@@ -306,7 +308,9 @@ fn a_rotation_accepts_both_generations_while_the_hosts_change_from_one_to_the_ot
     workstation.run(example(), false).unwrap();
     let own = |name: &str| workstation.read(&format!("hosts/gland-1/etc/{name}"));
     let presented = || ["etcd/host.key", "gateway/s3.pem", "gateway/postgresql-password", "cairn.toml"].map(own);
-    let (old, old_ca, master_key) = (presented(), own("etcd/ca.crt"), own("gateway/master-key"));
+    let old = presented();
+    let old_ca = own("etcd/ca.crt");
+    let master_key = own("gateway/master-key");
     assert!(workstation.rotate(Step::Switch).unwrap_err().contains("--rotate trust"));
 
     let report = workstation.rotate(Step::Trust).unwrap();

@@ -87,7 +87,8 @@ pub fn of_file(file: &Path) -> Result<ServeOptions, String> {
 
 /// Checks a file's settings against each other, as a gateway does before it opens any other file.
 pub(crate) fn check(file: FileSettings) -> Result<(), String> {
-    let (arguments, variables) = (["cairn".into(), "serve".into()], Variables::default());
+    let arguments = ["cairn".into(), "serve".into()];
+    let variables = Variables::default();
     Resolver::new(&arguments, &variables).parse(Some(file)).map(drop).map_err(|error| message(&error))
 }
 
@@ -251,7 +252,8 @@ impl<'a> Resolver<'a> {
         file: &BTreeMap<String, Setting>,
     ) -> Result<clap::Command, String> {
         for arg in declared.get_arguments().filter(|arg| arg.get_env().is_some()) {
-            let (id, flag) = (arg.get_id().as_str(), format!("--{}", arg.get_long().unwrap_or_default()));
+            let id = arg.get_id().as_str();
+            let flag = format!("--{}", arg.get_long().unwrap_or_default());
             if is_flag(matches, id) {
                 matches
                     .get_raw(id)

@@ -93,7 +93,8 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn read_key(&mut self, table: &str, name: &Spanned<Cow<'_, str>>, value: &Value<'_>) -> Result<(), ParseError> {
-        let (offset, name) = (name.span().start, &**name.get_ref());
+        let offset = name.span().start;
+        let name = &**name.get_ref();
         let key = if table.is_empty() { name.to_owned() } else { format!("{table}.{name}") };
         let old = RENAMED.iter().find(|old| !old.key.is_empty() && old.key == key);
         let (id, unit) = old.map_or((key.as_str(), ""), |old| (old.id, old.unit));

@@ -28,7 +28,9 @@ fn row(arg: &Arg, key: Option<&str>) -> String {
 }
 
 fn tables() -> String {
-    let (keyed, serve, operator) = (keyed_options(), options_of("serve"), options_of("operator"));
+    let keyed = keyed_options();
+    let serve = options_of("serve");
+    let operator = options_of("operator");
     let mut text = "\n## Options of `cairn serve` and `cairn doctor`\n".to_owned();
     for group in serve.chunk_by(|one, next| one.get_help_heading() == next.get_help_heading()) {
         let heading = group[0].get_help_heading().unwrap();

@@ -122,7 +122,8 @@ fn every_source_accepts_units_and_common_spellings() {
 fn old_names_keep_the_unit_of_their_bare_numbers() {
     let keyed = read::keyed_options();
     for (old, arg) in RENAMED.iter().filter_map(|old| Some((old, keyed.iter().find(|arg| arg.get_id() == old.id)?))) {
-        let (bare, flag) = (if old.unit.is_empty() { "127.0.0.1:33" } else { "33" }, arg.get_long().unwrap());
+        let bare = if old.unit.is_empty() { "127.0.0.1:33" } else { "33" };
+        let flag = arg.get_long().unwrap();
         let expected = values(serve(&format!("--{flag} {bare}{}", old.unit), &[], "").unwrap());
         let file = if old.key.is_empty() { format!("{} = {bare:?}", old.id) } else { format!("{} = {bare}", old.key) };
         for options in [

@@ -111,7 +111,9 @@ pub fn settings(value: &Value<'_>, offset: usize, directory: &Path) -> Result<Ve
 }
 
 fn zone(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<ZoneSettings, ParseError> {
-    let (mut name, mut masters, mut skip_index_sync) = (None, None, None);
+    let mut name = None;
+    let mut masters = None;
+    let mut skip_index_sync = None;
     let mut texts: BTreeMap<&'static str, String> = BTreeMap::new();
     for (key, value) in entries(table) {
         match &**key.get_ref() {
@@ -150,13 +152,17 @@ fn zone(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<ZoneSett
         return error_at(offset, format!("{name} has both a directory and masters; keep one of them"));
     }
     let mut file = |key| texts.remove(key).map(PathBuf::from);
-    let (write_key_file, read_key_file) = (file("write_key_file"), file("read_key_file"));
+    let write_key_file = file("write_key_file");
+    let read_key_file = file("read_key_file");
     let grpc = (file("grpc_ca"), file("grpc_cert"), file("grpc_key"));
     let https = (file("https_ca"), file("https_cert"), file("https_key"));
     let tls = |(ca, cert, key), name| TlsFiles { ca, cert, key, name };
-    let (grpc_tls, https_tls) = (tls(grpc, texts.remove("grpc_name")), tls(https, texts.remove("https_name")));
+    let grpc_tls = tls(grpc, texts.remove("grpc_name"));
+    let https_tls = tls(https, texts.remove("https_name"));
     let mut text = |key| texts.remove(key).unwrap_or_default();
-    let (replication, disk_type, data_center) = (text("replication"), text("disk_type"), text("data_center"));
+    let replication = text("replication");
+    let disk_type = text("disk_type");
+    let data_center = text("data_center");
     let cluster = ClusterSettings {
         masters,
         replication,

@@ -67,8 +67,12 @@ pub async fn check(environment: &Environment, data: &Path, zones: &[ZoneLocation
     if may_create(data) {
         return Ok(());
     }
-    let (last, now, mut empty, mut stores) = (read(data), directories(zones), 0, Vec::<String>::new());
-    let (mut inspections, mut hung) = (zones.iter().map(|zone| inspect(environment, zone)).collect::<FuturesUnordered<_>>(), 0);
+    let last = read(data);
+    let now = directories(zones);
+    let mut empty = 0;
+    let mut stores = Vec::<String>::new();
+    let mut inspections = zones.iter().map(|zone| inspect(environment, zone)).collect::<FuturesUnordered<_>>();
+    let mut hung = 0;
     // Two zones of one store decide the matter, and the third may hang.
     while !matches!(&stores[..], [one, two] if one == two)
         && let Some(inspection) = inspections.next().await

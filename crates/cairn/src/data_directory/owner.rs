@@ -18,7 +18,8 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How to give the zones back to this user, if another user's file in one of them is closed to it.
 pub async fn chown_steps(zones: &[ZoneLocation]) -> Option<String> {
-    let (user, group) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+    let user = rustix::process::geteuid().as_raw();
+    let group = rustix::process::getegid().as_raw();
     let mut example = None;
     let mut directories = Vec::new();
     for zone in zones {

@@ -198,7 +198,8 @@ async fn zones(environment: &Environment, found: Vec<(&ZoneLocation, std::io::Re
     let is_finalized = fenced.count() >= 2;
     let mut stores = Vec::new();
     for (location, inspection) in found {
-        let (name, path) = (&location.name, location.path.display());
+        let name = &location.name;
+        let path = location.path.display();
         if let Ok(Inspection::Identity(identity)) = &inspection {
             findings.extend(zone_files::check(location, identity));
         }
@@ -228,7 +229,9 @@ async fn zones(environment: &Environment, found: Vec<(&ZoneLocation, std::io::Re
                         "Once you no longer need a rollback, run `cairn admin upgrade finalize-format` (docs/operations/upgrade.md).",
                     )
                 } else {
-                    let (store, incarnation, format) = (identity.store, identity.incarnation.0, identity.format);
+                    let store = identity.store;
+                    let incarnation = identity.incarnation.0;
+                    let format = identity.format;
                     Finding::good(
                         "zone",
                         format!("Zone {name} ({path}) belongs to store {store}, incarnation {incarnation}, format {format}."),
@@ -312,10 +315,12 @@ async fn space(environment: &Environment, location: &ZoneLocation) -> Finding {
 }
 
 fn disk_speed(location: &ZoneLocation) -> Finding {
-    let (name, directory) = (&location.name, existing(&location.path));
+    let name = &location.name;
+    let directory = existing(&location.path);
     match disk::measure(&directory) {
         Ok(latency) => {
-            let (median, longest) = (latency.sync_median.as_micros(), latency.sync_longest.as_micros());
+            let median = latency.sync_median.as_micros();
+            let longest = latency.sync_longest.as_micros();
             let found = format!(
                 "Zone {name}: wrote, synced and read 4 KiB. The sync took {}.{:02} ms (median) and at most {} ms.",
                 median / 1000,

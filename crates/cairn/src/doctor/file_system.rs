@@ -33,8 +33,10 @@ struct Mount<'a> {
 impl<'a> Mount<'a> {
     fn parse(line: &'a str) -> Option<Self> {
         let (mount, file_system) = line.split_once(" - ")?;
-        let (mut mount, mut file_system) = (mount.split(' '), file_system.split(' '));
-        let (device, point) = (mount.nth(2)?, mount.nth(1)?);
+        let mut mount = mount.split(' ');
+        let mut file_system = file_system.split(' ');
+        let device = mount.nth(2)?;
+        let point = mount.nth(1)?;
         let point = point.replace(r"\040", " ").replace(r"\011", "\t").replace(r"\012", "\n").replace(r"\134", r"\").into();
         Some(Self { device, point, kind: file_system.next()?, source: file_system.next()?, options: file_system.next()? })
     }

@@ -125,7 +125,8 @@ fn text(findings: &[Finding]) -> String {
         }
     }
     let number = |level| findings.iter().filter(|finding| finding.level == level).count();
-    let (problems, warnings) = (number(Level::Problem), number(Level::Warning));
+    let problems = number(Level::Problem);
+    let warnings = number(Level::Warning);
     let plural = |count: usize, word: &str| format!("{count} {word}{}", if count == 1 { "" } else { "s" });
     let _ = match (problems, warnings) {
         (0, 0) => writeln!(text, "\nAll checks passed."),

@@ -37,7 +37,8 @@ pub fn weak_points(environment: &Environment, foundation: &Foundation, places: O
         let check =
             |(number, settings): (usize, &PostgresSettings)| standbys(number, settings.clone(), unavailable.contains(&number));
         let checks: Vec<_> = databases.iter().enumerate().map(check).collect();
-        let (checks, places) = (futures::future::join_all(checks), places.clone());
+        let checks = futures::future::join_all(checks);
+        let places = places.clone();
         Box::pin(async move {
             let locating = async { Some(places.as_ref()?.run(GATEWAY_TIMEOUT).await) };
             let (of_standbys, found) = tokio::join!(checks, locating);
@@ -127,7 +128,9 @@ pub(super) async fn corrupt_catalogs(environment: &Environment, locations: &[Zon
 
 /// Verifies the logs of a stopped store as a start does. A zone whose log is corrupt or missing cannot vote (L5).
 pub(super) async fn corrupt_logs(environment: &Environment, locations: &[ZoneLocation]) -> Option<Finding> {
-    let (disk, progress, mut reasons) = (&*environment.disk, AtomicU64::new(0), Vec::new());
+    let disk = &*environment.disk;
+    let progress = AtomicU64::new(0);
+    let mut reasons = Vec::new();
     for ZoneLocation { name, path } in locations {
         let Ok(Inspection::Identity(identity)) = zone_directory::inspect(disk, path).await else { continue };
         if identity.state != ZoneState::Formed {

@@ -19,7 +19,8 @@ pub fn all(upkeep: &Upkeep) -> [Finding; 4] {
 }
 
 fn shared_buffers(mib: i64) -> Finding {
-    let (check, found) = ("databaseSharedBuffers", format!("shared_buffers is {mib} MiB."));
+    let check = "databaseSharedBuffers";
+    let found = format!("shared_buffers is {mib} MiB.");
     if mib > SHARED_BUFFERS_DEFAULT_MIB {
         return Finding::good(check, found);
     }
@@ -33,7 +34,8 @@ fn shared_buffers(mib: i64) -> Finding {
 }
 
 fn wal_size(mib: i64) -> Finding {
-    let (check, found) = ("databaseWalSize", format!("max_wal_size is {mib} MiB."));
+    let check = "databaseWalSize";
+    let found = format!("max_wal_size is {mib} MiB.");
     if mib > MAX_WAL_DEFAULT_MIB {
         return Finding::good(check, found);
     }
@@ -48,7 +50,9 @@ fn wal_size(mib: i64) -> Finding {
 
 /// Autovacuum starts to freeze a table at `autovacuum_freeze_max_age`, so twice that age means that it does not finish.
 fn transaction_ids(upkeep: &Upkeep) -> Finding {
-    let (check, age, database) = ("databaseTransactionIds", upkeep.transaction_id_age, upkeep.oldest_database.escape_debug());
+    let check = "databaseTransactionIds";
+    let age = upkeep.transaction_id_age;
+    let database = upkeep.oldest_database.escape_debug();
     let found = format!("The oldest transaction ID is {age} transactions old, in the database {database}.");
     if age < (2 * upkeep.freeze_age_max).min(TRANSACTION_ID_AGE_HIGH) {
         return Finding::good(check, found);

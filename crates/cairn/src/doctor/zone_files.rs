@@ -72,7 +72,8 @@ impl Failures {
 
 /// Returns a finding if any file cannot be opened.
 pub fn check(zone: &ZoneLocation, identity: &Identity) -> Option<Finding> {
-    let (mut needed, mut shares) = (Failures::default(), Failures::default());
+    let mut needed = Failures::default();
+    let mut shares = Failures::default();
     needed.file(&zone.path.join("lock"), Access::Write);
     needed.directory(&zone.path.join(format!("log-{}", identity.catalog)), Access::Write);
     needed.directory(&zone.path.join(format!("checkpoint-{}", identity.catalog)), Access::Read);

@@ -88,13 +88,15 @@ fn lay_out(mut command: Command, parent: &str, target: &str) -> Command {
 
 /// clap has headings only for options, so this writes the list of commands into the template.
 fn with_headings(command: Command, path: &str) -> Command {
-    let (header, literal) = (*command.get_styles().get_header(), *command.get_styles().get_literal());
+    let header = *command.get_styles().get_header();
+    let literal = *command.get_styles().get_literal();
     let width = visible(&command).map(|subcommand| subcommand.get_name().len()).max().unwrap_or(0);
     let mut list = String::new();
     for Heading { title, names, .. } in HEADINGS.iter().filter(|heading| heading.command == path) {
         let _ = writeln!(list, "{header}{title} commands:{header:#}");
         for subcommand in names.split(' ').filter_map(|name| command.find_subcommand(name)) {
-            let (name, about) = (subcommand.get_name(), subcommand.get_about().cloned().unwrap_or_default());
+            let name = subcommand.get_name();
+            let about = subcommand.get_about().cloned().unwrap_or_default();
             let _ = writeln!(list, "  {literal}{name:width$}{literal:#}  {about}");
         }
         list.push('\n');

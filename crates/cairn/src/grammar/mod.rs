@@ -62,7 +62,8 @@ fn kind(arg: &Arg) -> &str {
 
 /// The innermost command that the arguments name, and its path, such as `cairn admin key`.
 fn invoked<'a>(root: &'a Command, words: &[OsString]) -> (&'a Command, String) {
-    let (mut command, mut path) = (root, root.get_name().to_owned());
+    let mut command = root;
+    let mut path = root.get_name().to_owned();
     for word in words.iter().skip(1) {
         if let Some(subcommand) = command.find_subcommand(word) {
             (command, path) = (subcommand, format!("{path} {}", subcommand.get_name()));

@@ -84,7 +84,8 @@ fn essential(line: &str) -> Vec<&str> {
 /// `rest` starts with the word that `command` does not know.
 fn for_command(command: &Command, path: &str, rest: &str) -> String {
     let line = format!("{path} {rest}");
-    let (typed, known) = (essential(&line), essential(path).len());
+    let typed = essential(&line);
+    let known = essential(path).len();
     let shared = |other: &str| {
         essential(other)
             .iter()
@@ -102,7 +103,8 @@ fn for_command(command: &Command, path: &str, rest: &str) -> String {
     {
         return as_example(example);
     }
-    let (unknown, names) = (rest.split(' ').next().unwrap_or_default(), || visible(command).map(Command::get_name));
+    let unknown = rest.split(' ').next().unwrap_or_default();
+    let names = || visible(command).map(Command::get_name);
     match cairn_config::suggest::nearest(unknown, names()) {
         Some(name) => format!("did you mean `{path} {name}`?"),
         None => format!("`{path}` has these commands: {}", names().collect::<Vec<_>>().join(", ")),

@@ -53,8 +53,8 @@ impl Startup {
                 .map_err(|errors| ServeError(format!("{}: {}", options.sources.name("manifest"), errors.join("\n"))))?,
             None => Manifests::default(),
         };
-        let (list, option) =
-            (options.declared.bucket_list(&options.sources).map_err(ServeError)?, options.sources.name("buckets"));
+        let list = options.declared.bucket_list(&options.sources).map_err(ServeError)?;
+        let option = options.sources.name("buckets");
         list.add_to(&mut manifests, option, CHECKS).map_err(|error| ServeError(format!("{option}: {error}")))?;
         if manifests.buckets.is_empty() && manifests.refusals.is_empty() {
             return Ok(None);

@@ -65,7 +65,8 @@ pub fn run(options: &MasterKeyOptions) -> Result<(), ServeError> {
 }
 
 async fn add(path: &Path, vault: Vault) -> Result<String, String> {
-    let (key, shown) = (MasterKey::generate(&SystemRandom::new()), path.display());
+    let key = MasterKey::generate(&SystemRandom::new());
+    let shown = path.display();
     let id = key.id();
     if !path.exists() {
         create(path, &wrapped_lines(&vault, [&key]).await?)?;
@@ -98,7 +99,8 @@ async fn unwrap(Files { from, to }: &Files, vault: Vault) -> Result<String, Stri
     if file.wrapped_count() == 0 {
         return Err(format!("{} has no wrapped key, so it already works without Vault. Nothing was written", from.display()));
     }
-    let (keys, mut text) = (file.keys().await?, Zeroizing::new(String::new()));
+    let keys = file.keys().await?;
+    let mut text = Zeroizing::new(String::new());
     for key in keys.keys() {
         let _ = writeln!(text, "{} # {}", *Zeroizing::new(hex::encode(key.expose())), key.id());
     }
@@ -115,7 +117,8 @@ fn number_of(keys: &FileKeys) -> String {
 }
 
 async fn wrapped_lines(vault: &Vault, keys: impl IntoIterator<Item = &MasterKey>) -> Result<String, VaultError> {
-    let (session, mut text) = (vault.log_in().await?, String::new());
+    let session = vault.log_in().await?;
+    let mut text = String::new();
     for key in keys {
         let _ = writeln!(text, "{} # {}", session.wrap(key).await?, key.id());
     }

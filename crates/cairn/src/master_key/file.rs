@@ -45,7 +45,9 @@ impl KeyFile {
     /// file without wrapped keys.
     pub fn read(path: &Path, vault: Option<Vault>) -> Result<Self, String> {
         let text = read_secret(path, Kind::OrPipe).map_err(|error| format!("the master key {error}"))?;
-        let (mut lines, mut ignored, file) = (Vec::new(), Vec::new(), path.display());
+        let mut lines = Vec::new();
+        let mut ignored = Vec::new();
+        let file = path.display();
         for (line, text) in values(&text) {
             match Line::parse(text) {
                 Some(key) => lines.push((line, key)),
@@ -95,7 +97,8 @@ impl KeyFile {
 
     /// Returns every key, or none: a gateway that lacks one would fail after the next rotation.
     pub(super) async fn keys(&self) -> Result<FileKeys, VaultError> {
-        let (mut keys, mut session) = (Vec::new(), None);
+        let mut keys = Vec::new();
+        let mut session = None;
         for (number, line) in &self.lines {
             let in_line = |error: VaultError| VaultError {
                 message: format!("cannot unwrap the master key in line {number} of {}: {}", self.path.display(), error.message),

@@ -127,7 +127,8 @@ impl KeyVault for Monitor {
                 return Err(message.to_owned());
             }
             let vault = self.options.client_for(request)?;
-            let (session, mut wrapped) = (vault.log_in().await?, Vec::new());
+            let session = vault.log_in().await?;
+            let mut wrapped = Vec::new();
             for key in self.keys.keys() {
                 let ciphertext = session.wrap(key).await.map_err(|error| {
                     format!(

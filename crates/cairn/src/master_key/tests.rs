@@ -16,7 +16,8 @@ async fn read(text: &str) -> Result<Vec<[u8; 32]>, String> {
 
 #[tokio::test]
 async fn keys_are_read_as_editors_save_them() {
-    let (one, two) = ("0f".repeat(32), "1E".repeat(32));
+    let one = "0f".repeat(32);
+    let two = "1E".repeat(32);
     assert_eq!(read(&format!("{one}\n")).await.unwrap(), [[15; 32]]);
     assert_eq!(read(&format!("\u{feff} {two}\r\n")).await.unwrap(), [[30; 32]]);
     for text in [

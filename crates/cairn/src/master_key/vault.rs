@@ -134,7 +134,8 @@ impl Vault {
     }
 
     fn refusal(&self, path: &str, response: &Response<Bytes>) -> VaultError {
-        let (status, is_login) = (response.status(), path.starts_with("auth/"));
+        let status = response.status();
+        let is_login = path.starts_with("auth/");
         let (is_temporary, advice) = match status {
             StatusCode::FORBIDDEN if is_login => {
                 (true, "Check the auth method's mount and configuration, and the role's service account and audience")
@@ -148,7 +149,8 @@ impl Vault {
             _ if status.is_redirection() => (true, "Cairn follows no redirect, so set vault.address to the active server"),
             _ => (true, "Check that Vault is running and unsealed"),
         };
-        let (address, explanation) = (&self.address, explanation(response.body()));
+        let address = &self.address;
+        let explanation = explanation(response.body());
         VaultError { message: format!("Vault at {address} returned {status} for {path}{explanation}. {advice}"), is_temporary }
     }
 }

@@ -93,7 +93,9 @@ impl Backend for BuggyCatalog {
 
 /// Creates a bucket with a closed queue, which only its worker deletes.
 async fn close_a_queue(store: &Store) {
-    let (tenant, name, object_ownership) = (TenantId::DEFAULT, "bucket".parse().unwrap(), ObjectOwnership::default());
+    let tenant = TenantId::DEFAULT;
+    let name = "bucket".parse().unwrap();
+    let object_ownership = ObjectOwnership::default();
     let bucket =
         CreateBucket { tenant, name, owner: ACCOUNT, tags: Vec::new(), config: Vec::new(), object_ownership, lock: None };
     let bucket = store.create_bucket(Author::TEST, bucket).await.unwrap().id;
@@ -115,7 +117,8 @@ async fn close_a_queue(store: &Store) {
 
 /// A store with that bucket, and the bug in these queries.
 async fn buggy_store(is_buggy: fn(&Query) -> bool) -> (Arc<Store>, Arc<Bug>) {
-    let (Environment { clock, random, .. }, bug) = (Environment::real(), Arc::new(Bug::default()));
+    let Environment { clock, random, .. } = Environment::real();
+    let bug = Arc::new(Bug::default());
     let TestStore { store, catalog } = TestStore::with_root(clock, random, StoreFormat::CURRENT).await;
     close_a_queue(&store).await;
     store.stop(Duration::from_secs(1)).await;
@@ -182,7 +185,8 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
 async fn a_postgres_heartbeat_that_panics_restarts_and_raises_the_alert() {
-    let (server, bug) = (server::server(), Arc::new(Bug::default()));
+    let server = server::server();
+    let bug = Arc::new(Bug::default());
     let settings = server.settings("heartbeat");
     migrate(&settings).await.unwrap();
     let machine = PostgresMachine::new(settings, Limits::default(), Arc::new(BuggyClock(SystemClock::new(), bug.clone())));

@@ -11,7 +11,8 @@ use super::families::{BUCKET_PHYSICAL_SIZE, BUCKET_SIZE, TENANT_DELETION, TENANT
 
 /// Returns the latest sample in Prometheus's text format.
 pub async fn collect(database: &Database) -> ApiResult<String> {
-    let (sizes, mut text) = (database.metering.bucket_sizes(), Exposition::new());
+    let sizes = database.metering.bucket_sizes();
+    let mut text = Exposition::new();
     if sizes.is_empty() {
         return Ok(text.finish());
     }

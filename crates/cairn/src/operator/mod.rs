@@ -186,7 +186,8 @@ fn failpoint() -> Failpoint {
 }
 
 async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
-    let (failpoint, metrics) = (failpoint(), Arc::new(Metrics::default()));
+    let failpoint = failpoint();
+    let metrics = Arc::new(Metrics::default());
     let listener = bind(options.listen, options.store.sources.name("listen")).await?;
     let (gateway, endpoint) = options.store.connect(failpoint.clone())?;
     let identity =

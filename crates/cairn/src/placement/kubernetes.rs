@@ -100,7 +100,8 @@ impl Namespace {
 }
 
 fn credentials(directory: &Path) -> Result<(ClientConfig, HeaderValue), String> {
-    let (ca, file) = (directory.join("ca.crt"), directory.join("token"));
+    let ca = directory.join("ca.crt");
+    let file = directory.join("token");
     let config = cairn_config::tls::client_config(Some(&ca), None).map_err(|error| error.to_string())?;
     let token = read_text(&file, TOKEN_BYTES_MAX).map_err(|error| error.to_string())?;
     let value = HeaderValue::from_str(&format!("Bearer {}", token.trim()));

@@ -20,7 +20,8 @@ impl Fixture {
 
     /// Loads a certificate that is valid until 2040, and also returns its PEM and its key's.
     fn loaded() -> (Self, Certificates, (String, String)) {
-        let (fixture, pem) = (Self::new(), Self::issue(2040));
+        let fixture = Self::new();
+        let pem = Self::issue(2040);
         fixture.write(&pem.0, &pem.1);
         let certificates = fixture.load();
         (fixture, certificates, pem)
@@ -54,7 +55,8 @@ fn counts(certificates: &Certificates) -> (u64, u64, bool) {
 async fn plain_http_is_told_to_use_https() {
     let certificates = Arc::new(Fixture::loaded().1);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (s3, console) = (Tls(certificates.clone()), ConsoleTls(certificates));
+    let s3 = Tls(certificates.clone());
+    let console = ConsoleTls(certificates);
     for (handshake, is_s3) in [(&s3 as &dyn Handshake, true), (&console, false)] {
         let mut client = BufReader::new(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap());
         let accepting = tokio::spawn(handshake.accept(listener.accept().await.unwrap().0));
@@ -122,8 +124,9 @@ fn invalid_files_replace_nothing() {
 #[test]
 fn an_expired_certificate_does_not_replace_a_valid_one() {
     let fixture = Fixture::new();
-    let ((good, good_key), (old, old_key), (older, older_key)) =
-        (Fixture::issue(2040), Fixture::issue(2022), Fixture::issue(2021));
+    let (good, good_key) = Fixture::issue(2040);
+    let (old, old_key) = Fixture::issue(2022);
+    let (older, older_key) = Fixture::issue(2021);
     fixture.write(&old, &old_key);
     let certificates = fixture.load();
     fixture.write(&older, &older_key);

@@ -60,7 +60,8 @@ async fn the_printed_command_exports_exactly_the_abandoned_versions_whatever_the
     put(&service, "shared", vec![0; 100]).await;
     let scratch = Scratch::of(&service);
     let service = copy_first_zone(service, &scratch);
-    let (outside, long) = (scratch.path("outside").display().to_string(), "n".repeat(300));
+    let outside = scratch.path("outside").display().to_string();
+    let long = "n".repeat(300);
     let keys = ["a", "a/b", "b/", "b/c", "b//c", "b/./c", "..", "../../../outside", &outside, "line\nbreak", &long, "été/ü ñ"];
     let mut expected: BTreeMap<String, Vec<u8>> = keys.map(|key| (key.to_owned(), key.repeat(40).into_bytes())).into();
     expected.insert("large".to_owned(), marked(9 << 20, "large"));

@@ -61,7 +61,8 @@ fn the_text_log_has_no_debug_output_and_no_forged_line() {
 async fn changes_to_buckets_through_s3_are_recorded_at_any_log_level() {
     let service = Service::start_with(&["--log-format", "json"], &[("CAIRN_LOG", "error")]);
     let client = service.key("--whole-tenant");
-    let (bucket, object) = (|method| S3Request::new(method, "/photos"), |method| S3Request::new(method, "/photos/a"));
+    let bucket = |method| S3Request::new(method, "/photos");
+    let object = |method| S3Request::new(method, "/photos/a");
     for (request, expected) in [
         (bucket("PUT"), 200),
         (bucket("DELETE").query("policy", ""), 204),

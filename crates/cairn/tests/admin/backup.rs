@@ -59,7 +59,8 @@ impl Scratch {
 
     /// The contents of every file of the backup. Asserts that only its owner has access.
     pub fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
-        let (mut files, mut paths) = (BTreeMap::new(), vec![self.path("backup")]);
+        let mut files = BTreeMap::new();
+        let mut paths = vec![self.path("backup")];
         while let Some(path) = paths.pop() {
             assert_eq!(mode(&path), if path.is_dir() { 0o700 } else { 0o600 }, "{}", path.display());
             match std::fs::read_dir(&path) {
@@ -134,7 +135,8 @@ async fn a_backup_under_load_restores_every_acknowledged_write() {
     let time = async |service: &Service| service.metrics().await.1.value("cairn_backup_last_success_timestamp_seconds", &[]);
     assert!(time(&service).await < 1.0);
 
-    let (steps, is_done) = (RefCell::new([0; WRITERS]), Cell::new(false));
+    let steps = RefCell::new([0; WRITERS]);
+    let is_done = Cell::new(false);
     let write = async |writer: usize| {
         while !is_done.get() {
             let step = steps.borrow()[writer];
@@ -152,7 +154,8 @@ async fn a_backup_under_load_restores_every_acknowledged_write() {
             let start = *steps.borrow();
             let is_ahead = || steps.borrow().iter().zip(start).all(|(now, start)| *now > start + 2 * KEYS);
             eventually("every key is overwritten", async || is_ahead().then_some(())).await;
-            let (acknowledged, mut command) = (*steps.borrow(), scratch.command(&service.data, "create backup --json"));
+            let acknowledged = *steps.borrow();
+            let mut command = scratch.command(&service.data, "create backup --json");
             let outcome = tokio::task::spawn_blocking(move || Outcome::of(&mut command)).await.unwrap();
             assert_eq!(outcome.code, 0, "{outcome:?}");
             runs.push((acknowledged, serde_json::from_str::<Value>(&outcome.output).unwrap()));
@@ -167,7 +170,8 @@ async fn a_backup_under_load_restores_every_acknowledged_write() {
     assert_eq!(scratch.files_named("catalog").len(), 1);
 
     // The backup has no plaintext, no secret and no master key. Reading it does not change it.
-    let (files, keys) = (scratch.files(), std::fs::read_to_string(scratch.path("keys")).unwrap());
+    let files = scratch.files();
+    let keys = std::fs::read_to_string(scratch.path("keys")).unwrap();
     let keys: Vec<&str> = keys.lines().skip(1).map(|line| &line[..64]).collect();
     assert_eq!((keys.len(), mode(&scratch.path("keys"))), (2, 0o600));
     for secret in keys.iter().copied().chain([SECRET, &key.secret_access_key]) {
@@ -259,7 +263,8 @@ async fn an_interrupted_run_leaves_the_previous_backup_whole() {
     // The gateway is killed as soon as a run has begun to write. The obstacle keeps a fast run from completing.
     put(&service, "large", vec![3; 9 << 20]).await;
     let owner = || std::fs::read(scratch.path("backup/cairn-backup")).unwrap();
-    let (before, mut command) = (owner(), scratch.command(&service.data, "create backup"));
+    let before = owner();
+    let mut command = scratch.command(&service.data, "create backup");
     let mut client = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     while owner() == before && client.try_wait().unwrap().is_none() {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -349,7 +354,8 @@ async fn a_restore_that_skips_damage_keeps_what_is_intact_in_the_same_files() {
 async fn wrong_directories_and_wrong_keys_are_refused() {
     let service = Service::start();
     let scratch = Scratch::of(&service);
-    let (data, target) = (service.data.clone(), scratch.path("target"));
+    let data = service.data.clone();
+    let target = scratch.path("target");
     service.assert_fails(&format!("master-key export {}", scratch.path("keys").display()), 1, &["Name a new file"]);
     scratch.assert_fails(&data, "status", &["no backup has run"]);
     scratch.assert_fails(&data, "verify backup", &["no complete backup"]);

@@ -59,7 +59,8 @@ async fn a_start_changes_no_existing_bucket_and_names_the_command_that_does() {
 #[test]
 fn the_list_adds_to_a_manifest_and_an_error_creates_no_store() {
     let root = tempfile::tempdir().unwrap();
-    let (manifest, config) = (root.path().join("bucket.yaml"), root.path().join("cairn.toml"));
+    let manifest = root.path().join("bucket.yaml");
+    let config = root.path().join("cairn.toml");
     let text = "apiVersion: apps.cozystack.io/v1alpha1\nkind: Bucket\nmetadata: {name: uploads}\n";
     std::fs::write(&manifest, text).unwrap();
     for (list, cause) in [

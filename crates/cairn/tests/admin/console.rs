@@ -86,7 +86,8 @@ impl Credentials {
         let directory = tempfile::tempdir().unwrap();
         let cas = ["first", "second"].map(|name| Ca::new(directory.path(), name));
         let own = cas[0].issue("service", Kind::Service);
-        let (tokens, clients) = (directory.path().join("tokens"), directory.path().join("clients"));
+        let tokens = directory.path().join("tokens");
+        let clients = directory.path().join("clients");
         let files = [("tls-cert", own.certificate), ("tls-key", own.key), ("token-file", tokens), ("client-ca", clients)];
         let files = files.map(|(name, file)| format!("--admin-api-{name}={}", file.display()));
         let arguments = [CONSOLE, "--admin-api-listen=127.0.0.1:0"].map(str::to_owned).into_iter().chain(files).collect();
@@ -165,7 +166,8 @@ async fn a_session_does_not_return_with_its_key_user_or_tenant() {
         (["tenant suspend acme --read-only", "tenant resume acme"], [200, 200, 200, 200]),
         (["tenant suspend acme", "tenant resume acme"], [303, 303, 303, 200]),
     ] {
-        let (first, second) = (Session::of_key(&service, &key).await, Session::of_key(&service, &of_user).await);
+        let first = Session::of_key(&service, &key).await;
+        let second = Session::of_key(&service, &of_user).await;
         for command in commands {
             service.text(command);
         }
@@ -373,8 +375,8 @@ async fn terminals_pages_and_logs_show_names_with_escapes() {
         assert_eq!(service.json("bucket show odd --document lifecycle"), stored);
     }
 
-    let (user, administrator) =
-        (Session::of_key(&service, &key).await, Session::of_link(&service, &service.json("console")).await);
+    let user = Session::of_key(&service, &key).await;
+    let administrator = Session::of_link(&service, &service.json("console")).await;
     let object = format!("/buckets/odd/object?key={}", cairn_admin_api::encode(NAME));
     for (session, page, shown) in [
         (&user, "/buckets/odd", SHOWN),

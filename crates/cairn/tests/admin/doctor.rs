@@ -49,7 +49,8 @@ async fn a_running_gateway_gets_only_the_shared_disk_warning() {
 #[tokio::test]
 async fn an_upgrade_is_finalized_once_two_zones_have_the_format() {
     let service = Service::start();
-    let (latest, previous) = (IDENTITY_FORMAT, IDENTITY_FORMAT - 1);
+    let latest = IDENTITY_FORMAT;
+    let previous = IDENTITY_FORMAT - 1;
     for (second, expected) in [(latest, ["good"; 3]), (previous, ["good", "warning", "warning"])] {
         let data = tempfile::tempdir().unwrap();
         for (zone, format) in [("geneva", latest), ("gland", second), ("lucerne", 1)] {

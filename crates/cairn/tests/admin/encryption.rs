@@ -227,7 +227,8 @@ async fn a_read_needs_its_key_even_when_the_data_is_cached_or_public() {
 
 #[tokio::test]
 async fn a_post_upload_is_encrypted_by_its_fields_and_refused_with_headers() {
-    let (service, name) = (Service::start(), "x-amz-server-side-encryption");
+    let service = Service::start();
+    let name = "x-amz-server-side-encryption";
     succeed(&service.root, request("PUT", "", &[])).await;
     let mut fields = service.root.form_fields(&format!(r#"{{"bucket": "bucket"}}, {{"key": "a"}}, {{"{name}": "AES256"}}"#), 60);
     fields.extend([("key", "a"), (name, "AES256"), ("file", "data")].map(|(name, value)| (name.to_owned(), value.to_owned())));
@@ -248,7 +249,9 @@ async fn the_admin_api_sets_and_deletes_the_default_of_a_bucket() {
     let service = Service::start();
     succeed(&service.root, request("PUT", "", &[])).await;
     let client = cairn_admin_client::Client::of_data(&service.data);
-    let (name, kind, tenant) = (|| "bucket".to_owned(), || "encryption".to_owned(), api::InTenant::default);
+    let name = || "bucket".to_owned();
+    let kind = || "encryption".to_owned();
+    let tenant = api::InTenant::default;
     let document = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>\
                     </ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
     let body = api::SetBucketConfig { document: document.to_owned() };

@@ -154,7 +154,8 @@ async fn a_readonly_key_reads_everything_of_its_bucket_and_writes_nothing() {
 #[tokio::test]
 async fn a_revocation_takes_effect_within_a_second_and_survives_a_crash() {
     let service = Service::with_bucket("mine").await;
-    let (key, kept) = (service.key("--bucket mine"), service.key("--bucket mine"));
+    let key = service.key("--bucket mine");
+    let kept = service.key("--bucket mine");
     assert_eq!(status(&key, &S3Request::new("PUT", path("mine", "a")).body("a")).await, 200);
 
     let printed = service.text(&format!("key revoke {}", key.access_key_id));
@@ -293,7 +294,8 @@ async fn only_the_serving_user_and_root_reach_the_socket() {
     // A stale socket is replaced, and a clean shutdown removes the socket.
     let service = service.kill_and_restart();
     assert!(service.text("zone status").contains("voting"));
-    let (socket, data) = (service.data.join("admin.sock"), service.data.clone());
+    let socket = service.data.join("admin.sock");
+    let data = service.data.clone();
     let copy = tempfile::tempdir().unwrap();
     drop(std::os::unix::net::UnixListener::bind(copy.path().join("admin.sock")).unwrap());
     service.stop();

@@ -273,7 +273,9 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
             "bucket list",
         ] {
             let line = format!("{line} --output {form}");
-            let (socket, token, certificate) = (by_socket(&line), by_token(&line), by_certificate(&line));
+            let socket = by_socket(&line);
+            let token = by_token(&line);
+            let certificate = by_certificate(&line);
             assert!(socket.code == 0 && !socket.output.is_empty(), "{line}: {}", socket.error);
             assert_eq!((&socket.output, socket.code), (&token.output, token.code), "{line}");
             assert_eq!((&socket.output, socket.code), (&certificate.output, certificate.code), "{line}");
@@ -461,7 +463,8 @@ fn token_and_pem_files_may_have_a_bom_and_crlf() {
 fn an_unusable_credential_is_reported_with_its_flag_and_variable() {
     let directory = tempfile::tempdir().unwrap();
     let ca = Ca::new(directory.path(), "ca");
-    let (client, other) = (ca.issue("client", Kind::Client), ca.issue("other", Kind::Client));
+    let client = ca.issue("client", Kind::Client);
+    let other = ca.issue("other", Kind::Client);
     let missing = directory.path().join("missing");
     for (flag, variable, value, cause) in [
         ("--token-file", "CAIRN_ADMIN_TOKEN_FILE", text(&missing), "missing cannot be read"),

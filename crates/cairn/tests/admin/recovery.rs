@@ -63,7 +63,8 @@ async fn one_zone_and_the_exported_key_recover_every_object() {
     let recover = |data: &Path| {
         empty_zones(data, &["geneva"]);
         std::fs::remove_dir_all(data.join("lucerne")).unwrap();
-        let (choose, before) = (format!("admin --data {} zone choose-history gland", data.display()), fingerprint(data));
+        let choose = format!("admin --data {} zone choose-history gland", data.display());
+        let before = fingerprint(data);
         for (option, message) in
             [("", "Repeat the command with --master-key-file"), (" --master-key-file old-keys", "after its last rotation")]
         {
@@ -121,7 +122,8 @@ async fn a_lost_catalog_is_restored_with_its_objects_storage_classes_and_root_ke
         coded.flat_map(|class| [class["name"].clone(), class["acceptsSharedDisks"].clone()]).collect()
     };
     assert_eq!(classes(&service), [Value::from("GLACIER"), true.into()]);
-    let (scratch, root) = (Scratch::of(&service), service.root.access_key_id.clone());
+    let scratch = Scratch::of(&service);
+    let root = service.root.access_key_id.clone();
     let data = service.data.display().to_string();
     std::fs::create_dir(service.data.join("credentials")).unwrap();
     expect(&scratch, &format!("backup --data {data} create backup"), 0, &["Not included", "root-credentials", "credentials/"]);
@@ -149,7 +151,8 @@ async fn a_trial_restore_audits_every_object_and_leaves_nothing() {
     let scratch = Scratch::of(&service);
     scratch.json(&service.data, "create backup");
     std::fs::create_dir(scratch.path("scratch")).unwrap();
-    let (verify, before) = ("verify backup --master-key-file keys --restore-in", fingerprint(&scratch.path("backup")));
+    let verify = "verify backup --master-key-file keys --restore-in";
+    let before = fingerprint(&scratch.path("backup"));
     let restored = scratch.json(&service.data, &format!("{verify} scratch"))["restored"].take();
     // Seven objects use each of SSE-S3, SSE-KMS and SSE-C.
     assert_eq!([&restored["versions"], &restored["verified"], &restored["unchecked"]], [22, 15, 7], "{restored}");

@@ -218,7 +218,8 @@ fn with_json_logs_the_banner_and_the_shutdown_are_json() {
     command.args(["serve", "--listen", "localhost:0", "--log-format", "json"]).current_dir(root.path());
     command.envs(["CAIRN_DATA", "CAIRN_ROOT_ACCESS_KEY_ID", "CAIRN_ROOT_SECRET_ACCESS_KEY"].map(|name| (name, "")));
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let (mut stdout, mut output) = (BufReader::new(child.stdout.take().unwrap()), String::new());
+    let mut stdout = BufReader::new(child.stdout.take().unwrap());
+    let mut output = String::new();
     while !output.contains("Ctrl-C") && stdout.read_line(&mut output).unwrap() > 0 {}
     rustix::process::kill_process(rustix::process::Pid::from_child(&child), rustix::process::Signal::TERM).unwrap();
     stdout.read_to_string(&mut output).unwrap();

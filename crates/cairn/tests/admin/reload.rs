@@ -23,14 +23,16 @@ fn replace(own: &Files, by: &Files) {
 }
 
 fn start(own: &Files, more: &[&str]) -> Service {
-    let (certificate, key) = (own.certificate.to_str().unwrap(), own.key.to_str().unwrap());
+    let certificate = own.certificate.to_str().unwrap();
+    let key = own.key.to_str().unwrap();
     Service::start_with(&[&["--tls-cert", certificate, "--tls-key", key], more].concat(), &[])
 }
 
 #[tokio::test]
 async fn certificates_are_replaced_while_it_serves() {
     let directory = tempfile::tempdir().unwrap();
-    let (old, new) = (Ca::new(directory.path(), "old"), Ca::new(directory.path(), "new"));
+    let old = Ca::new(directory.path(), "old");
+    let new = Ca::new(directory.path(), "new");
     let own = old.issue("service", Kind::Service);
     let service = start(&own, &[]);
     let mut begun = BufReader::new(connect(service.address, &old.file, None, &[]).await.unwrap());
@@ -38,7 +40,8 @@ async fn certificates_are_replaced_while_it_serves() {
     assert!(connect(service.address, &new.file, None, &[]).await.is_err());
 
     // With a truncated file the old certificate stays in use, and the log and a metric report it.
-    let (certificate, key) = (std::fs::read(&own.certificate).unwrap(), std::fs::read(&own.key).unwrap());
+    let certificate = std::fs::read(&own.certificate).unwrap();
+    let key = std::fs::read(&own.key).unwrap();
     std::fs::write(&own.certificate, &certificate[..certificate.len() / 2]).unwrap();
     service.signal(Signal::HUP);
     let tls = [("listener", "s3")];
@@ -112,7 +115,8 @@ async fn http2_is_negotiated_with_alpn() {
     let body: Vec<u8> = (0..3_000_000u32).map(|number| number.to_le_bytes()[0]).collect();
     assert_eq!(connection.send(&send(S3Request::new("PUT", path("photos", "k")).body(body.clone()))).await.unwrap().status, 200);
     let many = (0..20).map(|_| {
-        let (mut connection, get) = (connection.clone(), send(S3Request::new("GET", path("photos", "k"))));
+        let mut connection = connection.clone();
+        let get = send(S3Request::new("GET", path("photos", "k")));
         async move { connection.send(&get).await.unwrap() }
     });
     for response in futures::future::join_all(many).await {

@@ -81,8 +81,10 @@ impl Service {
             }
         }
         let after = |text| address_after(&printed, text);
-        let (health, metrics) = (after("Health is at ").unwrap(), after("Metrics are at ").unwrap());
-        let (network, root) = (after("The administration API is at "), root_client(&printed, &data));
+        let health = after("Health is at ").unwrap();
+        let metrics = after("Metrics are at ").unwrap();
+        let network = after("The administration API is at ");
+        let root = root_client(&printed, &data);
         Ok(Self { data, health, network, address: root.address, metrics, root, banner: printed, child, output, directory })
     }
 

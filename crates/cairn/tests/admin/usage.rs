@@ -54,7 +54,8 @@ async fn the_trash_is_listed_across_pages() {
 #[tokio::test]
 async fn a_quota_takes_the_units_that_cairn_prints_and_kubernetes_quantities() {
     let service = Service::with_bucket("photos").await;
-    let (binary, decimal) = (10_u64 << 30, 10_000_000_000);
+    let binary = 10_u64 << 30;
+    let decimal = 10_000_000_000;
     for (size, bytes) in [("10GiB", binary), ("10Gi", binary), ("10GB", decimal), ("10G", decimal), ("1e10", decimal), ("7", 7)] {
         let bucket: Value =
             serde_json::from_str(&service.text(&format!("bucket set-quota photos --size {size} --output JSON"))).unwrap();

@@ -67,7 +67,8 @@ fn refuse_and_choose(world: &mut World, zone: usize) -> Result<(), String> {
     let contents = |world: &World| [0, 1, 2].map(|zone| world.disk.backup(&path(zone)));
     let before = contents(world);
     simulate(async {
-        let (environment, settings) = (world.environment(), settings::engines(world.engine.boot(&world.disk)));
+        let environment = world.environment();
+        let settings = settings::engines(world.engine.boot(&world.disk));
         let log = settings.log.log;
         match Engines::open(&environment, &locations(), settings).await {
             Err(StartError::Refused(refusal)) if refusal.histories.len() == 2 && contents(world) == before => {}

@@ -69,7 +69,8 @@ impl Transport for Link {
 
 /// Delays a request, and may lose it or its response.
 pub async fn unreliably<T>(random: &Endpoint, serve: impl Future<Output = T>) -> Result<T, Error> {
-    let (delay, fault) = (Duration::from_millis(random.random_below(50)), random.random_below(LOSS_PERIOD));
+    let delay = Duration::from_millis(random.random_below(50));
+    let fault = random.random_below(LOSS_PERIOD);
     tokio::time::sleep(delay).await;
     if fault == 0 {
         return Err(Error::TimedOut(delay));
@@ -89,7 +90,8 @@ impl Far {
     }
 
     async fn serve(&self, request: http::Request<Bytes>) -> Response<Bytes> {
-        let (denies, path) = (self.denies.load(Ordering::Relaxed), request.uri().path());
+        let denies = self.denies.load(Ordering::Relaxed);
+        let path = request.uri().path();
         // An outage looks like a revoked key, so the status code does not tell it from a rejection.
         if self.is_down.load(Ordering::Relaxed) || (denies && path.contains(DENIED) && !request.method().is_safe()) {
             return answer(StatusCode::FORBIDDEN);
@@ -102,7 +104,8 @@ impl Far {
             return answer(StatusCode::BAD_REQUEST);
         }
         for object in objects {
-            let (mut events, sequencer) = (self.events.lock(), object["sequencer"].as_str().unwrap());
+            let mut events = self.events.lock();
+            let sequencer = object["sequencer"].as_str().unwrap();
             let arrived = events.entry(object["key"].as_str().unwrap().to_owned()).or_default();
             if arrived.iter().all(|(known, _)| known != sequencer) {
                 arrived.push((sequencer.to_owned(), object["size"].as_u64().filter(|size| *size > 0)));
@@ -191,7 +194,8 @@ impl Trial {
 
     /// The differences between the listings of both buckets. `absent` is the kind of a version that the replica lacks.
     async fn differences(&self, absent: DifferenceKind) -> BTreeSet<(String, String, DifferenceKind)> {
-        let (replicated, mut all) = (self.replicated().await, BTreeSet::new());
+        let replicated = self.replicated().await;
+        let mut all = BTreeSet::new();
         for (key, rows) in listing(&self.near, "photos").await {
             let there = replicated.get(&key).cloned().unwrap_or_default();
             let is_absent = |size: &Option<u64>| size.is_some() && !there.contains(size);
@@ -206,7 +210,8 @@ impl Trial {
 
     /// N7: healthy keys arrive in order, through an outage and beside keys that are rejected.
     async fn reject_keys(&self) {
-        let (seed, is_healthy) = (self.seed, |key: &str| !key.starts_with(DENIED));
+        let seed = self.seed;
+        let is_healthy = |key: &str| !key.starts_with(DENIED);
         self.write_randomly(20).await;
         self.far.is_down.store(true, Ordering::Relaxed);
         self.write_randomly(10).await;
@@ -248,9 +253,11 @@ impl Trial {
         // The loss of the sample would start a repair.
         let sample =
             self.remotes.queues((0, 0), 10).await.unwrap().0.into_iter().find_map(|queue| queue.record.state.checks.sample);
-        let (replica, sample) = (self.far.replica(), sample.unwrap().key);
+        let replica = self.far.replica();
+        let sample = sample.unwrap().key;
         for (key, rows) in listing(&replica, "replica").await.into_iter().filter(|(key, _)| key != sample.as_str()) {
-            let (delete, lost) = (|| Request::object(Method::DELETE, "replica", &key), replica.random_below(4));
+            let delete = || Request::object(Method::DELETE, "replica", &key);
+            let lost = replica.random_below(4);
             for (id, _) in rows.iter().filter(|(_, size)| size.unwrap_or(0) % 4 == lost) {
                 replica.call(delete().query("versionId", Some(&**id))).await.unwrap();
             }
@@ -270,7 +277,8 @@ async fn run(seed: u64) {
         endpoint.create_versioned(bucket).await;
         endpoint
     };
-    let (store, replica) = (start().await.store, Mutex::new(with_bucket(start().await.store, "replica").await));
+    let store = start().await.store;
+    let replica = Mutex::new(with_bucket(start().await.store, "replica").await);
     let far = Arc::new(Far { replica, events: Mutex::default(), denies: true.into(), is_down: false.into() });
     let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &environment, Arc::new(Link(far.clone())));
     let near = with_bucket(store.clone(), "photos").await;

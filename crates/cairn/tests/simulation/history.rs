@@ -61,7 +61,8 @@ impl Content {
     }
 
     pub fn slice(&self, range: Range<usize>) -> Self {
-        let (mut start, mut runs) = (0, Vec::new());
+        let mut start = 0;
+        let mut runs = Vec::new();
         for run in &self.0 {
             let from = range.start.clamp(start, start + run.length);
             let to = range.end.clamp(start, start + run.length);
@@ -261,7 +262,8 @@ impl History {
 
     /// Records an observation.
     pub fn saw(&mut self, object_name: &ObjectName, begin: u64, event: Event) {
-        let (number, end) = (self.number(), Some(self.tick()));
+        let number = self.number();
+        let end = Some(self.tick());
         self.push(object_name, Operation { number, begin, end, event });
     }
 

@@ -157,7 +157,8 @@ impl World {
         let start = async || {
             TestStore::with_root(environment.clock.clone(), environment.random.clone(), StoreFormat::CURRENT).await.store
         };
-        let (real, other) = (Endpoint::new(start().await, &environment), Endpoint::new(start().await, &environment));
+        let real = Endpoint::new(start().await, &environment);
+        let other = Endpoint::new(start().await, &environment);
         let source = Source { real, other, faults: Arc::default() };
         let store = databases.first().clone();
         let objects: Arc<dyn ObjectStore> = match databases.additional().len() {
@@ -167,7 +168,8 @@ impl World {
         let remotes = Remotes::new(objects.clone(), databases, &environment, Arc::new(source.clone()));
         let imports = Imports::start(remotes.clone());
         store.jobs().set_paused(Author::TEST, "import", false).await.unwrap();
-        let (copy, client) = (Endpoint::new(objects, &environment), Endpoint::new(imports.serving(), &environment));
+        let copy = Endpoint::new(objects, &environment);
+        let client = Endpoint::new(imports.serving(), &environment);
         if is_versioned {
             source.real.create_versioned(BUCKET).await;
         } else {
@@ -212,7 +214,8 @@ async fn write_randomly(store: &Endpoint, count: usize) {
 async fn watch(seed: u64, copy: &Endpoint, source: &Endpoint) {
     let mut copied = Vec::new();
     loop {
-        let (now, original) = (versions(copy).await, versions(source).await);
+        let now = versions(copy).await;
+        let original = versions(source).await;
         let lost = copied.iter().find(|version| original.contains(version) && !now.contains(version));
         assert!(lost.is_none(), "seed {seed}: the import deleted {lost:?}");
         copied = now;
@@ -299,7 +302,8 @@ async fn run(seed: u64) {
         }
 
         // I6: the source can be turned off, so the copy has everything that was not named or declared invisible.
-        let (mut original, mut imported) = (real.history(BUCKET).await, client.history(BUCKET).await);
+        let mut original = real.history(BUCKET).await;
+        let mut imported = client.history(BUCKET).await;
         for key in [Some(HALF_HIDDEN), is_served.then_some(HIDDEN)].into_iter().flatten() {
             assert_eq!(imported.get(key), original.get(key), "seed {seed}: {key} has vanished");
         }
@@ -342,7 +346,8 @@ fn a_stale_listing_is_accepted_only_if_a_get_confirms_the_versions() {
                 write(real, key, deletes).await;
             }
         }
-        let (all, contradicted) = (versions(real).await, ["revived", "rewritten"]);
+        let all = versions(real).await;
+        let contradicted = ["revived", "rewritten"];
         let newest = |key: &str| all.iter().find(|version| version.0 == key).unwrap().1.clone().unwrap();
         let hidden_versions = contradicted.map(newest).into();
         *world.source.faults.lock() = Faults { hidden_versions, stale_objects: Some(stale), ..Faults::default() };

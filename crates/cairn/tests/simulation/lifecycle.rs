@@ -74,7 +74,8 @@ impl Observed {
     /// Checks the last commit. After a power loss, its outcome is known only in the next run.
     async fn settle(&self, observer: &mut Observer) -> CatalogResult<()> {
         if let Some((bucket, before)) = &observer.unchecked {
-            let (after, now) = (Snapshot::read(self.catalog(), *bucket).await?, self.now().await?);
+            let after = Snapshot::read(self.catalog(), *bucket).await?;
+            let now = self.now().await?;
             if !self.disk.is_alive() {
                 return std::future::pending().await;
             }
@@ -156,7 +157,8 @@ impl Client {
         let mut observer = self.observed.observer.lock().await;
         self.observed.settle(&mut observer).await?;
         let random = &mut observer.random;
-        let (bucket, name) = (self.buckets[random.random_range(0..2)], KEYS[random.random_range(0..KEYS.len())]);
+        let bucket = self.buckets[random.random_range(0..2)];
+        let name = KEYS[random.random_range(0..KEYS.len())];
         let id = check::version_ids(catalog, bucket, name).await?.choose(random).copied();
         let tags = if random.random_bool(0.6) { vec![temporary()] } else { Vec::new() };
         match random.random_range(0..100) {
@@ -189,7 +191,8 @@ impl Client {
                 self.change(bucket, name, id, VersionChange::Retention { retention, bypasses_governance: false }).await
             }
             84..88 => {
-                let (initiator, attributes) = (self.account, UploadAttributes::default());
+                let initiator = self.account;
+                let attributes = UploadAttributes::default();
                 catalog
                     .create_upload(CreateUpload { bucket, key: key(name), initiator, nonce: [1; 8], attributes })
                     .await
@@ -313,7 +316,8 @@ async fn run_process(
     let client = Client { observed, store, account, buckets: [plain, versioned] };
     client.configure(versioned, BucketSetting::ObjectLock(LockConfiguration::default())).await.unwrap();
 
-    let (started, first) = (Instant::now(), client.observed.now().await.unwrap().catalog);
+    let started = Instant::now();
+    let first = client.observed.now().await.unwrap().catalog;
     if let Some(days) = days {
         disk.crash_after(crash_at);
         let acting = async {
@@ -351,7 +355,8 @@ fn run(seed: u64, days: u32) -> Result<LifecycleCounts, String> {
         violation: None,
     };
     let observer = Arc::new(Mutex::new(observer));
-    let (mut wall, mut elapsed) = (Duration::ZERO, Duration::ZERO);
+    let mut wall = Duration::ZERO;
+    let mut elapsed = Duration::ZERO;
     loop {
         let days = (elapsed < DAY * days).then(|| random.random_range(10..120));
         elapsed += simulate(run_process(&disk, &engine, &observer, &mut wall, days));

@@ -91,7 +91,8 @@ fn a_store_that_has_served_for_a_moment_survives_the_loss_of_a_zone() {
 #[test]
 fn the_simulation_is_deterministic() {
     for seed in 0..4 {
-        let (first, second) = (world::run(seed, None), world::run(seed, None));
+        let first = world::run(seed, None);
+        let second = world::run(seed, None);
         assert_eq!(first.digest, second.digest, "seed {seed}: {:?} and {:?}", first.counts, second.counts);
     }
 }

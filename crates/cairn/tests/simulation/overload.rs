@@ -56,7 +56,8 @@ async fn run(seed: u64) {
     s3.call_as(POLITE, put("old")).await.unwrap();
 
     disk.slow(Path::new("/data"), &[Operation::Sync], SYNC_MAX);
-    let (began, s3) = (Instant::now(), &s3);
+    let began = Instant::now();
+    let s3 = &s3;
     let write = |key: String| async move {
         let Err(error) = s3.call_as(NOISY, put(&key)).await else { return Some(key) };
         let waited = began.elapsed().as_secs_f64();

@@ -164,7 +164,8 @@ pub fn replicate_to(bucket: &str) -> Request {
 async fn run(seed: u64) {
     let environment = environment(&SimDisk::new(seed), Arc::new(SimClock::new()), seed);
     let start = || TestStore::with_root(environment.clock.clone(), environment.random.clone(), StoreFormat::CURRENT);
-    let (store, far) = (start().await.store, Endpoint::new(start().await.store, &environment));
+    let store = start().await.store;
+    let far = Endpoint::new(start().await.store, &environment);
     let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &environment, Arc::new(far.clone()));
     let imports = Imports::start(remotes.clone());
     // The import job waits until the store has read which jobs are paused, and this store does not poll.

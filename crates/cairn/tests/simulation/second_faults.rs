@@ -105,7 +105,8 @@ fn random_schedule(seed: u64) -> Schedule {
         Subject::Upload | Subject::InsideRange | Subject::OutsideRange => Some(CorruptPayload),
     };
     let drops_locators = random.random_bool(0.2);
-    let (mut stages, mut zone) = (Vec::<Stage>::new(), random.random_range(0..3));
+    let mut stages = Vec::<Stage>::new();
+    let mut zone = random.random_range(0..3);
     for _ in 0..random.random_range(2..=3) {
         // Faults in different zones are the dangerous ones.
         zone = (zone + usize::from(!random.random_bool(0.15))) % 3;
@@ -129,7 +130,8 @@ fn random_schedule(seed: u64) -> Schedule {
     if let Some(stage) = stages.last_mut().filter(|_| subject != Subject::Frames && random.random_bool(0.25)) {
         stage.faults.push((ShortOfSpace, zone));
     }
-    let (has_backups, accepts_losses) = (random.random_bool(0.4), random.random_bool(0.6));
+    let has_backups = random.random_bool(0.4);
+    let accepts_losses = random.random_bool(0.6);
     Schedule { seed, stored, subject, stages, pauses_recovery: false, has_backups, accepts_losses }
 }
 

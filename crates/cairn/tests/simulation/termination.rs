@@ -179,7 +179,8 @@ impl World {
             clock.jump_wall(self.wall.as_secs().cast_signed() + 1 - clock.wall().as_secs().cast_signed());
         }
         // A run lasts for minutes, so whatever polls the disks does it rarely.
-        let (mut engine_settings, rarely) = (settings::engines(self.engine.boot(&self.disk)), Duration::from_secs(60));
+        let mut engine_settings = settings::engines(self.engine.boot(&self.disk));
+        let rarely = Duration::from_secs(60);
         (engine_settings.supervision.check_interval, engine_settings.log.supervisor.check_interval) = (rarely, rarely);
         let mut config = settings::store();
         (config.scrub.pause, config.compaction.idle_pause, config.repair.idle_pause) = (DECADE, rarely, rarely);
@@ -208,13 +209,15 @@ impl World {
         set_up(&process.store).await?;
         process.catalog().raise_format(StoreFormat::CURRENT).await?;
         for name in TENANTS {
-            let (belongings, mut locks) = (Belongings::create(&process.store, &process.directory, name).await?, BTreeMap::new());
+            let belongings = Belongings::create(&process.store, &process.directory, name).await?;
+            let mut locks = BTreeMap::new();
             for number in 0..self.random.random_range(0..3) {
                 let period =
                     if self.random.random_bool(0.7) { Duration::from_secs(self.random.random_range(30..200)) } else { DECADE };
                 let [governance, compliance] = RetentionMode::ALL.map(|mode| Lock::Retention(mode, period));
                 let lock = [governance, compliance, Lock::LegalHold][self.random.random_range(0..3)];
-                let (name, now) = (format!("data/locked-{number}"), process.now().await?);
+                let name = format!("data/locked-{number}");
+                let now = process.now().await?;
                 belongings.add_locked(&process.store, &name, lock, now).await?;
                 locks.insert(name, (lock, now));
             }
@@ -255,11 +258,12 @@ impl World {
         let grace = Duration::from_secs(self.random.random_range(1..120));
         // An order that keeps the date adds `--lift-locks`.
         let keeps_date = self.customers[index].order.is_some() && self.random.random_bool(0.3);
-        let (lifts_locks, before) = (keeps_date || self.random.random_bool(0.3), process.now().await?);
+        let lifts_locks = keeps_date || self.random.random_bool(0.3);
+        let before = process.now().await?;
         let request = TerminationOrder { grace, keeps_date, lifts_locks, suspension: Suspension::Full };
         let outcome = process.directory.terminate(Author::TEST, &self.customers[index].belongings.tenant, request).await;
-        let (given, due) =
-            (process.now().await?.catalog, Now { catalog: before.catalog.after(grace), wall: before.wall.after(grace) });
+        let given = process.now().await?.catalog;
+        let due = Now { catalog: before.catalog.after(grace), wall: before.wall.after(grace) };
         let order = match self.customers[index].order {
             Some(earlier) if keeps_date => Order { given, lifts_locks, ..earlier },
             _ => Order { given, due, lifts_locks, could_begin: false },
@@ -305,7 +309,8 @@ impl World {
         // The last tenant is never terminated.
         let existing: Vec<_> = (0..TENANTS.len() - 1).filter(|index| self.customers[*index].present.contains("tenant")).collect();
         let Some(&index) = existing.choose(&mut self.random) else { return Ok(()) };
-        let (is_terminated, has_begun) = (self.customers[index].order.is_some(), self.customers[index].has_lost_something);
+        let is_terminated = self.customers[index].order.is_some();
+        let has_begun = self.customers[index].has_lost_something;
         match self.random.random_range(0..100) {
             0..40 if !is_terminated => self.terminate(process, index).await?,
             0..4 => self.terminate(process, index).await?,
@@ -438,7 +443,8 @@ fn run(seed: u64) -> Checked<BTreeMap<&'static str, u32>> {
 /// M7, K3, B5, P5, T1.
 #[test]
 fn termination_removes_exactly_what_the_rules_allow() {
-    let (mut all, seeds) = (BTreeMap::<_, u32>::new(), cairn_testkit::seeds::range(4, 500));
+    let mut all = BTreeMap::<_, u32>::new();
+    let seeds = cairn_testkit::seeds::range(4, 500);
     let is_sample = seeds.end - seeds.start >= 4;
     for seed in seeds {
         let counts = run(seed).unwrap_or_else(|violation| panic!("run it alone with CAIRN_SEED={seed}: {violation}"));

@@ -165,7 +165,8 @@ impl Replicated for Trial {
         let written = self.written.lock().await;
         self.earlier.lock().get_or_insert_with(|| written.clone());
         let queue = self.remotes.queues((0, 0), 1).await.unwrap().0.remove(0);
-        let (state, lag_seconds) = (queue.record.state, queue.lag.map(|lag| lag.as_secs()));
+        let state = queue.record.state;
+        let lag_seconds = queue.lag.map(|lag| lag.as_secs());
         Ok(Backlog {
             position: Some(queue.position),
             lag_seconds,
@@ -293,7 +294,8 @@ impl Trial {
 
     /// Alters some replicas, and takes the retention from others. Returns the alterations by size.
     async fn damage(&self) -> BTreeMap<u64, Alteration> {
-        let (mut altered, shift) = (BTreeMap::new(), self.near.random_below(4));
+        let mut altered = BTreeMap::new();
+        let shift = self.near.random_below(4);
         for replica in versions(&self.far.store, "replica").await.into_iter().filter(|one| one.key.starts_with("cold/")) {
             let choice = (replica.size + shift) % 4;
             if let Some(alteration) = [Alteration::Bytes, Alteration::BytesAndEtag].get(choice as usize) {
@@ -309,7 +311,8 @@ impl Trial {
 
     /// Returns the IDs of the replicas that lacked a lock.
     async fn lock(&self, apply: bool) -> Result<BTreeSet<String>, RemoteError> {
-        let (mut request, mut found) = (LockReplicas { prefix: String::new(), apply, after: None }, BTreeSet::new());
+        let mut request = LockReplicas { prefix: String::new(), apply, after: None };
+        let mut found = BTreeSet::new();
         loop {
             let page = Box::pin(self.remotes.lock_replicas(self.bucket.id, request.clone())).await?;
             for replica in page.unlocked {
@@ -337,13 +340,15 @@ impl Trial {
 
     /// N8, N10, N11: a verification finds exactly the damage that its way of checking can show, and says which way that was.
     async fn find_damage(&self, knows_etags: bool) {
-        let (seed, altered) = (self.seed, self.damage().await);
+        let seed = self.seed;
+        let altered = self.damage().await;
         let unlocked = self.unlocked().await.into_iter().map(|replica| (replica.size, DifferenceKind::Unlocked));
         let by_etag: BTreeSet<u64> =
             altered.iter().filter(|(_, how)| knows_etags && **how == Alteration::BytesAndEtag).map(|(size, _)| *size).collect();
         let expected: BTreeSet<_> = by_etag.iter().map(|size| (*size, DifferenceKind::Different)).chain(unlocked).collect();
         let (report, earlier, found) = self.run_verify(BUSY, None).await;
-        let (checked, all) = (report.checked, earlier.len() as u64);
+        let checked = report.checked;
+        let all = earlier.len() as u64;
         assert_eq!(found, expected, "seed {seed}: {report:?}");
         assert_eq!((report.versions, checked.received, checked.read), (all, RECEIVED, 0), "seed {seed}");
         assert_eq!((checked.by_etag, checked.by_size), if knows_etags { (all, 0) } else { (0, all) }, "seed {seed}");
@@ -360,7 +365,8 @@ impl Trial {
 
     /// N10: the preview names exactly the unlocked replicas, and only `apply` changes them.
     async fn lock_again(&self) {
-        let (seed, unlocked) = (self.seed, self.unlocked().await);
+        let seed = self.seed;
+        let unlocked = self.unlocked().await;
         let preview = eventually(seed, "the preview", async || self.lock(false).await).await;
         assert_eq!(preview, unlocked.iter().map(|replica| replica.id.clone()).collect(), "seed {seed}: the preview");
         assert_eq!(self.unlocked().await, unlocked, "seed {seed}: after the preview");
@@ -390,11 +396,15 @@ impl Trial {
 
 async fn run(seed: u64) {
     let environment = environment(&SimDisk::new(seed), Arc::new(SimClock::new()), seed);
-    let (has_opaque_etags, format) = (seed % 2 == 1, if seed % 4 < 2 { StoreFormat::V5 } else { StoreFormat::V4 });
+    let has_opaque_etags = seed % 2 == 1;
+    let format = if seed % 4 < 2 { StoreFormat::V5 } else { StoreFormat::V4 };
     let start = |format| TestStore::with_root(environment.clock.clone(), environment.random.clone(), format);
-    let (store, replica) = (start(format).await.store, Endpoint::new(start(StoreFormat::CURRENT).await.store, &environment));
+    let store = start(format).await.store;
+    let replica = Endpoint::new(start(StoreFormat::CURRENT).await.store, &environment);
     replica.call(Request::bucket(Method::PUT, "replica").header("x-amz-bucket-object-lock-enabled", "true")).await.unwrap();
-    let (hides_default_retention, is_stuck, altered) = (true.into(), false.into(), Mutex::default());
+    let hides_default_retention = true.into();
+    let is_stuck = false.into();
+    let altered = Mutex::default();
     let far = Arc::new(FarState { store: replica, has_opaque_etags, hides_default_retention, is_stuck, altered });
     let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &environment, Arc::new(Far(far.clone())));
     let near = Endpoint::new(store.clone(), &environment);

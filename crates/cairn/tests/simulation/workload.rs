@@ -365,7 +365,8 @@ impl Client {
             if !self.handle.disk.is_alive() {
                 return;
             }
-            let (is_versioned, key) = (self.random.random_bool(0.4), KEYS[self.random.random_range(0..KEYS.len())]);
+            let is_versioned = self.random.random_bool(0.4);
+            let key = KEYS[self.random.random_range(0..KEYS.len())];
             let object_name = ObjectName { is_versioned, key };
             if self.handle.history.lock().has_capacity(&object_name) {
                 self.one(&object_name).await;

@@ -336,7 +336,8 @@ impl World {
         });
         engines.serve(&store);
         let (account, plain, versioned) = set_up(&store).await.map_err(|error| error.to_string())?;
-        let (history, disk) = (self.history.clone(), self.disk.clone());
+        let history = self.history.clone();
+        let disk = self.disk.clone();
         let handle = StoreHandle { store: store.clone(), account, plain, versioned, history, disk };
         Ok(Process { environment, clock: clock.clone(), engines, store, handle })
     }

@@ -52,7 +52,8 @@ impl Connection {
             None => Halves::open(self.client.address).await?,
         };
         // Read while sending: a gateway that rejects a body responds before it has read all of it.
-        let (reader, writer) = (&mut halves.reader, &mut halves.writer);
+        let reader = &mut halves.reader;
+        let writer = &mut halves.writer;
         let (response, sent) = {
             let mut sending = std::pin::pin!(writer.write_all(&bytes));
             let mut reading = std::pin::pin!(read_response(reader, request.method == "HEAD"));

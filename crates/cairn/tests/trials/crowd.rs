@@ -207,7 +207,8 @@ async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
     }
 
     // With free slots, some requests succeed and the rest get SlowDown. Clients that retry all succeed eventually.
-    let (mut done, mut rejected) = (0, 0);
+    let mut done = 0;
+    let mut rejected = 0;
     for _ in 0..5 {
         let responses = burst(&service, put).await;
         let succeeded = responses.iter().filter(|response| response.status == 200).count();
@@ -223,7 +224,8 @@ async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
     println!("burst: of {} requests {done} were done, {rejected} got SlowDown", 5 * BURST);
     let clients: JoinSet<()> = (0..BURST)
         .map(|number| {
-            let (mut connection, request) = (Connection::new(service.root.clone()), put(number));
+            let mut connection = Connection::new(service.root.clone());
+            let request = put(number);
             async move {
                 while connection.send(&request).await.unwrap().status != 200 {
                     tokio::time::sleep(Duration::from_millis(100 + number as u64)).await;
@@ -245,7 +247,8 @@ async fn burst(service: &Service, put: impl Fn(usize) -> S3Request) -> Vec<TestR
     let barrier = Arc::new(Barrier::new(BURST));
     let senders: JoinSet<TestResponse> = (0..BURST)
         .map(|number| {
-            let (mut connection, request) = (Connection::new(service.root.clone()), put(number));
+            let mut connection = Connection::new(service.root.clone());
+            let request = put(number);
             let barrier = barrier.clone();
             async move {
                 connection.open().await.unwrap();

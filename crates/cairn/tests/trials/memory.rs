@@ -104,7 +104,8 @@ async fn sixty_four_uploads_and_slow_readers_fit_into_half_a_gigabyte() {
     let start = tokio::time::Instant::now();
     let uploads: JoinSet<()> = (0..CONNECTIONS).map(|object| upload(service.root.clone(), bodies.clone(), object)).collect();
     uploads.join_all().await;
-    let (took, uploaded) = (start.elapsed(), service.kibibytes("VmHWM"));
+    let took = start.elapsed();
+    let uploaded = service.kibibytes("VmHWM");
     println!(
         "memory: {CONNECTIONS} uploads of {blocks} MiB in {:.1} s: {} MiB at most, {} MiB when idle",
         took.as_secs_f64(),
@@ -118,7 +119,8 @@ async fn sixty_four_uploads_and_slow_readers_fit_into_half_a_gigabyte() {
     let downloads: JoinSet<()> =
         (0..CONNECTIONS).map(|object| download(service.root.clone(), bodies.clone(), object, slow)).collect();
     downloads.join_all().await;
-    let (took, downloaded) = (start.elapsed(), service.kibibytes("VmHWM"));
+    let took = start.elapsed();
+    let downloaded = service.kibibytes("VmHWM");
     println!(
         "memory: {CONNECTIONS} slow readers in {:.1} s: {} MiB at most since the start",
         took.as_secs_f64(),

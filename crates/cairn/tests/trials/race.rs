@@ -61,7 +61,8 @@ impl Racers {
         let barrier = Arc::new(Barrier::new(RACERS));
         let mut running = JoinSet::new();
         for (number, (connection, given)) in self.connections.drain(..).zip(given).enumerate() {
-            let (barrier, acting) = (barrier.clone(), act(connection, given));
+            let barrier = barrier.clone();
+            let acting = act(connection, given);
             running.spawn(async move {
                 barrier.wait().await;
                 (number, acting.await)
@@ -202,7 +203,8 @@ async fn racing_overwrites_form_one_chain() {
         for (seen, made) in succeeded.await.into_iter().flatten() {
             assert_eq!(next.insert(seen.clone(), made), None, "round {round}: two have overwritten {seen}");
         }
-        let (mut at, length) = (first, next.len());
+        let mut at = first;
+        let length = next.len();
         while let Some(after) = next.remove(&at) {
             at = after;
         }

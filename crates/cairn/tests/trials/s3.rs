@@ -87,9 +87,11 @@ impl Object {
         if response.body.len() != to - from {
             return Err(format!("{} bytes came, and not {}", response.body.len(), to - from));
         }
-        let (mut at, mut left) = (0, response.body.as_slice());
+        let mut at = 0;
+        let mut left = response.body.as_slice();
         for (number, length) in &self.pieces {
-            let (begin, end) = (from.clamp(at, at + length) - at, to.clamp(at, at + length) - at);
+            let begin = from.clamp(at, at + length) - at;
+            let end = to.clamp(at, at + length) - at;
             if begin < end {
                 let (now, rest) = left.split_at(end - begin);
                 if now != &seed::body(seed, *number, *length)[begin..end] {

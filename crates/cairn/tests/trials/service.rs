@@ -140,7 +140,8 @@ impl Service {
             .stderr(log)
             .spawn()
             .unwrap();
-        let (mut child, mut banner) = (Process(child), String::new());
+        let mut child = Process(child);
+        let mut banner = String::new();
         let end = tokio::time::Instant::now() + START_MAX;
         while !banner.contains("Ctrl-C") {
             if let Some(status) = child.0.try_wait().unwrap() {

@@ -96,10 +96,12 @@ async fn count_into(
     let open = async |history: &History| -> Result<Rows> {
         Ok(candidates.rows(history, &tempfile::tempdir_in(&scratch)?.keep()).await?.snapshot())
     };
-    let (kept, mut others) = (open(chosen).await?, Vec::new());
+    let kept = open(chosen).await?;
+    let mut others = Vec::new();
     for history in candidates.histories.iter().filter(|history| *history != chosen) {
         let counted = async {
-            let (rows, shared) = (open(history).await?, candidates.shared_sequence(chosen, history).await?);
+            let rows = open(history).await?;
+            let shared = candidates.shared_sequence(chosen, history).await?;
             let known: Vec<&Rows> = others.iter().chain([&kept]).collect();
             count_missing(cost, &rows, shared, &known)?;
             Result::Ok(rows)
@@ -114,14 +116,16 @@ async fn count_into(
     for (index, ZoneLocation { name, path }) in ZoneIndex::ALL.into_iter().zip(zones) {
         let disk = &*environment.disk;
         let old = [zone_directory::retired(disk, path).await?, zone_directory::diverged(disk, path).await?].concat();
-        let (mut current, mut aside) = (Vec::new(), old.iter().map(|name| path.join(name)).collect::<Vec<_>>());
+        let mut current = Vec::new();
+        let mut aside = old.iter().map(|name| path.join(name)).collect::<Vec<_>>();
         if chosen.zones.contains(name) { &mut current } else { &mut aside }.push(path.clone());
         let contents = [(); 2].map(|()| Retired::new(environment.clone(), store, index));
         futures::try_join!(contents[0].load(current), contents[1].load(aside))?;
         disks.zones.push(contents);
     }
     for version in versions(&kept) {
-        let (version, mut state) = (version?.record, State::Complete);
+        let version = version?.record;
+        let mut state = State::Complete;
         for blob in blobs(&kept, &version.details.body)? {
             let record: BlobRecord = record(&kept, BLOBS, &tables::blob_key(blob))?.ok_or("a version's blob has no record")?;
             state = state.max(disks.state(blob, &record).await);
@@ -186,7 +190,8 @@ struct Disks {
 
 impl Disks {
     async fn state(&self, id: BlobId, blob: &BlobRecord) -> State {
-        let (content, mut state) = (&blob.content, State::Complete);
+        let content = &blob.content;
+        let mut state = State::Complete;
         for chunk in content.ordinals() {
             let slots = content.layout.slots(chunk);
             let placed =

@@ -51,7 +51,8 @@ impl Snapshot {
         let mut keys: BTreeMap<String, Vec<Row>> = BTreeMap::new();
         let versions = catalog.list_versions(ListVersions { scope: scope(bucket, ""), after: None }).await?;
         for ListedVersion { key, row, .. } in items(versions.entries) {
-            let (id, is_marker) = (row.version_id(), matches!(row, ListedRow::Marker(_)));
+            let id = row.version_id();
+            let is_marker = matches!(row, ListedRow::Marker(_));
             let (sequence, catalog_time, wall, length, tags, lock) = match row {
                 ListedRow::Marker(marker) => (marker.sequence, marker.created, marker.last_modified, 0, Tags::new(), None),
                 ListedRow::Version(summary) => {
@@ -61,7 +62,8 @@ impl Snapshot {
                     (summary.sequence, summary.created, summary.last_modified, summary.length, details.tags, details.lock)
                 }
             };
-            let (created, lock) = (Now { catalog: catalog_time, wall }, lock.unwrap_or_default());
+            let created = Now { catalog: catalog_time, wall };
+            let lock = lock.unwrap_or_default();
             keys.entry(key.to_string()).or_default().push(Row { sequence, id, is_marker, created, length, tags, lock });
         }
         let uploads = catalog.list_uploads(ListUploads { scope: scope(bucket, ""), after: None }).await?;

@@ -112,7 +112,8 @@ impl Site {
         let reported = restored.restore(&backup).await?;
         restored.boot(End::PowerLoss);
         let gateway = restored.start(Pace::Stalled).await?;
-        let (listed, mut unreadable) = (gateway.listed_losses().await?, BTreeSet::new());
+        let listed = gateway.listed_losses().await?;
+        let mut unreadable = BTreeSet::new();
         for (number, object) in objects {
             if gateway.client.finish(object).await.is_err() || gateway.client.read(*number, object).await?.is_err() {
                 unreadable.insert(*number);
@@ -129,11 +130,14 @@ impl Site {
 
     /// Fills this empty site as `cairn backup restore` does. Returns the objects that it reports as missing.
     pub async fn restore(&mut self, backup: &Backup) -> Result<BTreeSet<usize>, String> {
-        let (environment, exported) = (self.environment(), KeyRing::new(self.key.clone().ok_or("no key was exported")?));
+        let environment = self.environment();
+        let exported = KeyRing::new(self.key.clone().ok_or("no key was exported")?);
         let engines = Engines::open(&environment, &locations(), self.engine_settings(Pace::Stalled)).await.map_err(text)?;
         Backup::begin_restore(&*engines.catalog).await.map_err(text)?;
         engines.key_shares.install(&backup.select_keys(&exported).map_err(text)?, &FileKeys::default()).await.map_err(text)?;
-        let (catalog, zones, random) = (engines.catalog.clone(), engines.zones(), environment.random.clone());
+        let catalog = engines.catalog.clone();
+        let zones = engines.zones();
+        let random = environment.random.clone();
         let config = StoreConfig { runs_jobs: false, ..self.config(Pace::Stalled) };
         let store = Store::start(StoreParts { catalog, zones, random, keys: exported, config });
         let findings = backup.restore(&store, false, drop).await.map_err(text)?;

@@ -98,7 +98,8 @@ enum Plan {
 fn destroyed(subject: Subject, plan: Plan) -> impl Fn(Option<Rule>) -> Outcome {
     let fault = if subject == Subject::Inline { CorruptRow } else { CorruptPayload };
     let schedule = pairs::schedule(Stored::Copies, &[&[(fault, 0), (fault, 1), (fault, 2)]]);
-    let (has_backups, accepts_losses) = (plan == Plan::BackUpAndAccept, plan != Plan::Delete);
+    let has_backups = plan == Plan::BackUpAndAccept;
+    let accepts_losses = plan != Plan::Delete;
     let schedule = Schedule { subject, has_backups, accepts_losses, ..schedule };
     move |without| schedule.run(without)
 }

@@ -101,8 +101,8 @@ impl Site {
                 self.disk.restore(&segments, &self.older.backup(&segments));
             }
             Fault::SegmentsDiverged => {
-                let (copy, segments) =
-                    (self.diverged.as_ref().ok_or("the site has no diverged copy")?, path(zone).join("segments"));
+                let copy = self.diverged.as_ref().ok_or("the site has no diverged copy")?;
+                let segments = path(zone).join("segments");
                 self.disk.restore(&segments, &copy.disk.backup(&segments));
                 // Only a read shows that the other history has deleted a record of a segment that both have.
                 let held = scan.records.iter().filter(|record| record.zone == zone).filter_map(|record| record.holds);

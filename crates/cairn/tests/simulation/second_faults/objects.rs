@@ -179,7 +179,8 @@ impl Client {
     }
 
     async fn upload_parts(&self, number: usize, parts: &[Bytes]) -> StoreResult<UploadName> {
-        let (bucket, key) = (self.bucket, key(number));
+        let bucket = self.bucket;
+        let key = key(number);
         let attributes = UploadAttributes {
             metadata: ObjectMetadata::default(),
             tags: Vec::new(),
@@ -199,7 +200,8 @@ impl Client {
     }
 
     async fn copy_range(&self, excerpt: &Object) -> StoreResult<()> {
-        let (bucket, upload) = (self.bucket, self.upload_parts(EXCERPT, &[]).await?);
+        let bucket = self.bucket;
+        let upload = self.upload_parts(EXCERPT, &[]).await?;
         let head = self.store.head_object(self.get(SOURCE)).await?;
         let request = CopyPart {
             upload: upload.clone(),
@@ -271,7 +273,8 @@ impl Client {
             Err(error) => return Ok(Err(error)),
         };
         let expected = object.parts.concat();
-        let (mut rest, mut stream) = (&expected[..], opened.content.stream(0..opened.head.length));
+        let mut rest = &expected[..];
+        let mut stream = opened.content.stream(0..opened.head.length);
         while let Some(piece) = stream.next().await {
             match piece {
                 Ok(piece) => rest = rest.strip_prefix(&piece[..]).ok_or_else(|| format!("object {number} has wrong bytes"))?,

@@ -35,8 +35,10 @@ pub struct Stage {
 impl Stage {
     /// The faulty zones get their votes back, but none of their chunks.
     pub fn stalled(faults: &[(Fault, usize)]) -> Self {
-        let (faults, length) = (faults.to_vec(), Duration::from_secs(4));
-        let (pace, end) = (Pace::Stalled, End::PowerLoss);
+        let faults = faults.to_vec();
+        let length = Duration::from_secs(4);
+        let pace = Pace::Stalled;
+        let end = End::PowerLoss;
         Self { faults, pace, length, while_serving: None, has_clients: false, drops_locators: false, operations_max: None, end }
     }
 }
@@ -202,7 +204,8 @@ pub async fn watch(site: &mut Site, gateway: &Gateway, length: Duration) -> Resu
 
 /// Reads every object, and fails at a wrong byte. Returns whether each object that has enough copies was readable.
 pub async fn read_all(site: &Site, gateway: &Gateway, scan: &Scan) -> Result<bool, String> {
-    let (lost, mut are_readable) = (scan.lost_objects(), true);
+    let lost = scan.lost_objects();
+    let mut are_readable = true;
     for (number, object) in site.objects.iter().filter(|(number, _)| **number != UPLOAD) {
         match (gateway.client.read(*number, object).await?, lost.contains(number)) {
             (Ok(()), true) => return Err(format!("object {number} is readable, although the oracle counts it as lost")),

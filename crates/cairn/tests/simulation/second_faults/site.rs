@@ -141,7 +141,8 @@ impl Gateway {
     pub async fn listed_losses(&self) -> Result<BTreeSet<usize>, String> {
         let store = &self.client.store;
         let losses = store.replicator().losses().await.map_err(|error| error.to_string())?;
-        let (mut listed, mut next) = (BTreeSet::new(), Some(Cursor::default()));
+        let mut listed = BTreeSet::new();
+        let mut next = Some(Cursor::default());
         while let Some(from) = next {
             let page;
             (page, next) = store.unreadable_versions(from, &losses).await.map_err(|error| error.to_string())?;
@@ -168,7 +169,8 @@ impl Gateway {
 
 impl Site {
     pub fn empty(seed: u64, stored: Stored, subject: Subject) -> Self {
-        let (disk, mut random) = (SimDisk::new(seed), ChaCha8Rng::seed_from_u64(seed));
+        let disk = SimDisk::new(seed);
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
         (0..3).for_each(|zone| disk.mount(&path(zone)));
         let zone = ZoneNotes { has_catalog: true, may_be_rebuilt: false, is_short: false, diverged: BTreeSet::new() };
         Self {
@@ -273,7 +275,8 @@ impl Site {
     /// The scenario proves nothing about B13 unless the diverged copy has other data under this store's chunk IDs.
     fn check_ids_are_reused(&self) -> Result<(), String> {
         let Some(copy) = &self.diverged else { return Ok(()) };
-        let (own, other) = (Scan::of(&self.disk, &self.objects), Scan::of(&copy.disk, &self.objects));
+        let own = Scan::of(&self.disk, &self.objects);
+        let other = Scan::of(&copy.disk, &self.objects);
         let ids: BTreeSet<_> = own.records.iter().filter(|record| record.holds.is_some()).map(|record| &record.id).collect();
         let is_reused = other.records.iter().any(|record| record.holds.is_none() && ids.contains(&record.id));
         if is_reused { Ok(()) } else { Err("the diverged copy reuses no chunk ID".to_owned()) }
@@ -421,7 +424,9 @@ impl Site {
         if self.key.get_or_insert_with(|| keys.current().clone()).id() != keys.current().id() {
             return Err("the store has started with another master key".to_owned());
         }
-        let (catalog, zones, random) = (engines.catalog.clone(), engines.zones(), environment.random.clone());
+        let catalog = engines.catalog.clone();
+        let zones = engines.zones();
+        let random = environment.random.clone();
         let store = Store::start(StoreParts { catalog, zones, random, keys, config });
         engines.serve(&store);
         Ok((engines, store))
@@ -462,7 +467,8 @@ impl Site {
         tracing::info!("choosing the history of zone {zone}");
         self.add_space();
         self.end_read_errors();
-        let (environment, log) = (self.environment(), settings::engines(self.engine.clone()).log.log);
+        let environment = self.environment();
+        let log = settings::engines(self.engine.clone()).log.log;
         let candidates = examine::<CatalogMachine>(&environment, &locations(), log).await.map_err(|error| error.to_string())?;
         let history = candidates.history_of(&locations()[zone].name).map_err(|error| error.to_string())?.clone();
         candidates.choose(&history).await.map_err(|error| error.to_string())?;
@@ -555,7 +561,8 @@ impl Site {
             }
             if Instant::now() > end {
                 let first = scan.incomplete(&BTreeSet::new()).into_iter().find(|chunk| scan.margin(*chunk).is_some());
-                let (verdict, first) = (gateway.verdict().await, first.map(|chunk| scan.describe(chunk)));
+                let verdict = gateway.verdict().await;
+                let first = first.map(|chunk| scan.describe(chunk));
                 let listed = gateway.listed_losses().await;
                 return Err(format!(
                     "timed out waiting until {what}; lost: {:?}; listed: {listed:?}; incomplete: {first:?}; {verdict:?}",

@@ -82,14 +82,18 @@ fn remote() -> RemoteRecord {
 
 impl Belongings {
     pub async fn create(store: &Store, directory: &Directory, name: &str) -> Checked<Self> {
-        let (tenant, now) = (directory.create_tenant(Author::TEST, name, None).await?, directory.now().await?.wall);
+        let tenant = directory.create_tenant(Author::TEST, name, None).await?;
+        let now = directory.now().await?.wall;
         let owner = default_account(store, &tenant).await?.id;
         let bucket = async |name: &str, lock| -> Checked<_> {
-            let (tags, config, object_ownership) = (Vec::new(), Vec::new(), ObjectOwnership::default());
+            let tags = Vec::new();
+            let config = Vec::new();
+            let object_ownership = ObjectOwnership::default();
             let request = CreateBucket { tenant: tenant.id, name: name.parse()?, owner, tags, config, object_ownership, lock };
             Ok(store.create_bucket(Author::TEST, request).await?)
         };
-        let (data, old) = (bucket("data", Some(LockConfiguration::default())).await?, bucket("old", None).await?);
+        let data = bucket("data", Some(LockConfiguration::default())).await?;
+        let old = bucket("old", None).await?;
         put(store, data.id, PLAIN, content(name), None).await?;
         put(store, old.id, "old/file", Bytes::from_static(b"old"), None).await?;
         directory.trash_bucket(Author::TEST, &old, DeletedBy::Tenant).await?;
@@ -100,7 +104,8 @@ impl Belongings {
         let entities = store.entities_of(tenant.id);
         let user = entities.create(Author::TEST, EntityRecord::new(EntityKind::User, "ann", owner, now), &[]).await?;
         let access_key_id = entities.create_key(Author::TEST, &user, String::new()).await?.0.access_key_id;
-        let (id_in, role) = (|tenant: &str| format!("bob~{tenant:0>16}"), (name.to_owned(), Access::Read));
+        let id_in = |tenant: &str| format!("bob~{tenant:0>16}");
+        let role = (name.to_owned(), Access::Read);
         let roles = std::slice::from_ref(&role);
         directory
             .record_sign_on(Author::TEST, SignOn { id_in: &id_in, is_store_administrator: false, roles, membership: Some(&role) })
@@ -156,9 +161,11 @@ impl Belongings {
 
     /// The names of what exists. Versions are read last, because the deletion runs meanwhile and takes them first.
     pub async fn inventory(&self, store: &Store, catalog: &dyn Catalog) -> Checked<BTreeSet<String>> {
-        let (id, name) = (self.tenant.id, &self.tenant.name);
+        let id = self.tenant.id;
+        let name = &self.tenant.name;
         let people = store.list_settings::<PersonRecord>(&PersonRecord::name(Some(id), ""), None, 1).await?;
-        let (remote, domain) = (store.setting::<RemoteRecord>("events").await?, format!("{name}.test"));
+        let remote = store.setting::<RemoteRecord>("events").await?;
+        let domain = format!("{name}.test");
         let buckets = ListBuckets { tenant: id, prefix: String::new(), after: None, limit: 1, with_owners: false };
         let others = [
             ("tenant", catalog.tenant(id).await?.is_some()),

@@ -56,7 +56,8 @@ impl Client {
     async fn begin_upload(&mut self, object_name: &ObjectName) -> Option<usize> {
         let number = self.handle.history.lock().number();
         let bucket = self.handle.bucket(object_name);
-        let (metadata, initiator) = (metadata(number), self.handle.account);
+        let metadata = metadata(number);
+        let initiator = self.handle.account;
         let request = CreateUpload {
             bucket,
             key: key(object_name),
@@ -123,7 +124,8 @@ impl Client {
     }
 
     async fn put_part(&mut self, index: usize) -> bool {
-        let (part_number, length) = (self.random.random_range(1..6), self.length().max(1));
+        let part_number = self.random.random_range(1..6);
+        let length = self.length().max(1);
         let (number, content) = self.begin_part(index, part_number, |number| Content::new(number, length));
         let mut body = self.body(&content);
         let upload = self.handle.history.lock().uploads[index].name.clone();

@@ -86,7 +86,8 @@ impl Client {
     }
 
     fn unexpected(&self, request: &S3Request, response: &TestResponse) {
-        let (status, text) = (response.status, response.text());
+        let status = response.status;
+        let text = response.text();
         self.world.wrong(format!(
             "unexpected: {} {} {:?} {:?}: {status} {text:.600}",
             request.method, request.path, request.query, request.headers
@@ -176,7 +177,8 @@ impl Client {
     async fn delete(&mut self, target: Target) {
         let request = request_on("DELETE", target.0, &target.1);
         let Exchange { begun, response } = self.send(&request).await;
-        let (mut ended, mut version) = (None, None);
+        let mut ended = None;
+        let mut version = None;
         if let Some((moment, response)) = response {
             if response.status != 204 {
                 return self.unexpected(&request, &response);
@@ -272,7 +274,8 @@ impl Client {
         let prefix = ["a/", "b/", "key-1", "key-2", "\u{1F5FB} "][self.random.random_range(0..5)];
         let page = self.random.random_range(1..9).to_string();
         let mut listed: Vec<(String, String)> = Vec::new();
-        let (mut begun, mut token) = (None, None);
+        let mut begun = None;
+        let mut token = None;
         let ended = loop {
             let mut request =
                 request_on("GET", bucket, "").query("list-type", "2").query("prefix", prefix).query("max-keys", &page);

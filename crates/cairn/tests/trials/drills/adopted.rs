@@ -84,7 +84,8 @@ async fn only_a_zones_own_and_newest_directory_can_be_adopted() {
     let (mut fixture, service) = Fixture::new("adopted-hostile").await;
     let home = TestDirectory::new("adopted-other");
     Service::start(&home).await.stop().await;
-    let (gland, lucerne) = (zone("gland"), zone("lucerne"));
+    let gland = zone("gland");
+    let lucerne = zone("lucerne");
     service.stop().await;
     let old = fixture.home.beside("old");
     copy(&fixture.home.zone(gland), &old);

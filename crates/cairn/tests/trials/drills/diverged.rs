@@ -108,8 +108,8 @@ async fn two_zones_of_a_clone_need_a_choice() {
     ];
     fixture.assert_start_fails(&messages).await;
     assert!(fixture.home.admin("zone choose-history").contains("To keep it: cairn admin zone choose-history gland --data "));
-    let (dry_run, refused) =
-        (fixture.home.admin("zone choose-history geneva"), fixture.home.run_admin("zone choose-history geneva --confirm"));
+    let dry_run = fixture.home.admin("zone choose-history geneva");
+    let refused = fixture.home.run_admin("zone choose-history geneva --confirm");
     assert!(dry_run.contains("Nothing was changed. To proceed"), "{dry_run}");
     for text in [&dry_run, &refused.error] {
         assert!(text.contains("set aside has them: 1 version (1 B)") && text.contains("--accept-data-loss"), "{text}");

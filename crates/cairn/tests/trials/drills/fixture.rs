@@ -210,7 +210,8 @@ pub fn flip_one_bit(directory: &Path) {
     let last = |file: &PathBuf| written(&std::fs::read(file).unwrap()).saturating_sub(1);
     let file = files(directory).into_iter().max_by_key(last);
     let file = file.unwrap_or_else(|| panic!("there is no file below {}", directory.display()));
-    let (middle, mut bytes) = (last(&file) / 2, std::fs::read(&file).unwrap());
+    let middle = last(&file) / 2;
+    let mut bytes = std::fs::read(&file).unwrap();
     *bytes[middle..].iter_mut().find(|byte| **byte != 0).unwrap() ^= 0x10;
     std::fs::write(&file, bytes).unwrap();
 }

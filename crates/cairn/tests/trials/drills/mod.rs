@@ -66,7 +66,8 @@ async fn a_zone_is_restored_from_an_older_backup() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_zones_are_swapped() {
     let mut fixture = Fixture::stopped("swapped").await;
-    let (geneva, gland) = (fixture.home.zone(zone("geneva")), fixture.home.zone(zone("gland")));
+    let geneva = fixture.home.zone(zone("geneva"));
+    let gland = fixture.home.zone(zone("gland"));
     let aside = fixture.home.beside("aside");
     let swap = || {
         std::fs::rename(&geneva, &aside).unwrap();
@@ -186,7 +187,8 @@ async fn bits_flip_in_the_middle_of_segments() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_batch_of_one_zone_only_comes_back_after_others() {
     let (mut fixture, service) = Fixture::new("one-zone-only").await;
-    let (geneva, others) = (zone("geneva"), [zone("gland"), zone("lucerne")]);
+    let geneva = zone("geneva");
+    let others = [zone("gland"), zone("lucerne")];
     // Pause the process while the other two zones are removed, so that the next batch reaches only geneva.
     kill_process(service.process(), Signal::STOP).unwrap();
     for other in others {

@@ -53,15 +53,21 @@ impl Load {
         create_bucket(root, "load").await;
         let puts = Arc::<Mutex<Vec<Put>>>::default();
         let wrong = Arc::<Mutex<Vec<String>>>::default();
-        let (over, next) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(1 << 32)));
+        let over = Arc::new(AtomicBool::new(false));
+        let next = Arc::new(AtomicU64::new(1 << 32));
         let running = (0..CLIENTS).map(|client| {
-            let (puts, wrong, over, next) = (puts.clone(), wrong.clone(), over.clone(), next.clone());
-            let (mut connection, mut random) = (Connection::new(root.clone()), seed::random(seed, 100 + client));
+            let puts = puts.clone();
+            let wrong = wrong.clone();
+            let over = over.clone();
+            let next = next.clone();
+            let mut connection = Connection::new(root.clone());
+            let mut random = seed::random(seed, 100 + client);
             async move {
                 while !over.load(Ordering::SeqCst) {
                     tokio::time::sleep(LOAD_PAUSE).await;
                     let number = next.fetch_add(1, Ordering::SeqCst);
-                    let (key, length) = (number.to_string(), LOAD_LENGTHS[random.random_range(0..LOAD_LENGTHS.len())]);
+                    let key = number.to_string();
+                    let length = LOAD_LENGTHS[random.random_range(0..LOAD_LENGTHS.len())];
                     let request = S3Request::new("PUT", path("load", &key)).body(seed::body(seed, number, length));
                     let sent = Instant::now();
                     let response = connection.send(&request).await;

@@ -158,7 +158,8 @@ impl Client {
     }
 
     async fn put(&mut self, bucket: usize, key: String) -> Outcome {
-        let (number, length) = (self.number(), self.length());
+        let number = self.number();
+        let length = self.length();
         let body = seed::body(self.world.seed, number, length);
         let object = Object::single((number, length), &body);
         let present = current(&self.buckets[bucket], &key).map(|object| format!("\"{}\"", object.etag));
@@ -196,7 +197,8 @@ impl Client {
 
     /// Sends a truncated body, which must have no effect.
     async fn half(&mut self, bucket: usize, key: &str) -> Outcome {
-        let (number, length) = (self.number(), self.random.random_range(1000..600_000));
+        let number = self.number();
+        let length = self.random.random_range(1000..600_000);
         let request = request_on("PUT", bucket, key).body(seed::body(self.world.seed, number, length));
         let count = self.random.random_range(1..length);
         self.world.count("bodies cut off");
@@ -320,7 +322,8 @@ impl Client {
     }
 
     async fn copy(&mut self, bucket: usize, key: String) -> Outcome {
-        let (from, source) = (self.random.random_range(0..BUCKETS.len()), self.key());
+        let from = self.random.random_range(0..BUCKETS.len());
+        let source = self.key();
         let Some(object) = current(&self.buckets[from], &source).cloned() else { return Ok(()) };
         if (from, &source) == (bucket, &key) {
             return Ok(());
@@ -347,7 +350,8 @@ impl Client {
             _ => format!("c{}/0{}", self.number, self.random.random_range(0..3)),
         };
         let page = self.random.random_range(20..300).to_string();
-        let (mut listed, mut token) = (Vec::new(), None);
+        let mut listed = Vec::new();
+        let mut token = None;
         loop {
             let mut request =
                 request_on("GET", bucket, "").query("list-type", "2").query("prefix", &prefix).query("max-keys", &page);
@@ -379,7 +383,8 @@ impl Client {
     pub async fn list_versions(&mut self) -> Outcome {
         let prefix = format!("c{}/", self.number);
         let page = self.random.random_range(50..300).to_string();
-        let (mut listed, mut marker) = (Vec::new(), None);
+        let mut listed = Vec::new();
+        let mut marker = None;
         loop {
             let mut request = request_on("GET", 1, "").query("versions", "").query("prefix", &prefix).query("max-keys", &page);
             if let Some((key, id)) = &marker {
@@ -476,7 +481,8 @@ impl Client {
     /// Verifies every version and listing. Returns the numbers of objects and bytes read.
     pub async fn read_everything(&mut self, client: S3Client) -> Outcome<(u64, u64)> {
         self.connection = Connection::new(client);
-        let (mut objects, mut bytes) = (0, 0);
+        let mut objects = 0;
+        let mut bytes = 0;
         for (bucket, name) in BUCKETS.into_iter().enumerate() {
             for (key, versions) in self.buckets[bucket].clone() {
                 for Version { id, object } in versions {

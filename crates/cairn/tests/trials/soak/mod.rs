@@ -79,7 +79,8 @@ fn evaluate(samples: &[Sample]) -> Result<Vec<String>, Vec<String>> {
         probe.map_or(1.0, |(third, last)| (last / third).max(1.0))
     };
     let slower = slower("probe p50 ms").max(slower("probe p99 ms"));
-    let (mut level, mut growing) = (Vec::new(), Vec::new());
+    let mut level = Vec::new();
+    let mut growing = Vec::new();
     for (number, name) in names.iter().enumerate() {
         let mut allowance = allowance(name);
         if name.ends_with("ms") {
@@ -97,7 +98,8 @@ fn evaluate(samples: &[Sample]) -> Result<Vec<String>, Vec<String>> {
 async fn probe(home: &TestDirectory, world: Arc<World>) {
     let file = Arc::new(std::fs::File::create(home.beside("probe")).unwrap());
     while !world.is_over() {
-        let (file, begun) = (file.clone(), tokio::time::Instant::now());
+        let file = file.clone();
+        let begun = tokio::time::Instant::now();
         let writing = tokio::task::spawn_blocking(move || {
             use std::os::unix::fs::FileExt as _;
             file.write_all_at(&[7; 4096], 0).unwrap();
@@ -165,7 +167,8 @@ async fn until_nothing_else_is_stored(service: &Service, bytes: u64, at_most: Du
 
 /// Checks that the store holds exactly the clients' data, using reads, listings, the zones' stored bytes and the store's audit.
 async fn verify_everything(plan: &Plan, home: &TestDirectory, service: &Service, clients: &mut [Client]) {
-    let (mut objects, mut bytes) = (0, 0);
+    let mut objects = 0;
+    let mut bytes = 0;
     for client in clients.iter_mut() {
         let read = client.read_everything(service.root.clone()).await.unwrap_or_else(|what| panic!("{what}"));
         (objects, bytes) = (objects + read.0, bytes + read.1);
