@@ -331,7 +331,8 @@ macro_rules! endpoints {
                     }
 
                     fn inputs(&self) -> Inputs {
-                        let (query, body) = (&NoParameters {}, &());
+                        let query = &NoParameters {};
+                        let body = &();
                         let Self($($($parameter,)+)? $(last!($query { query }),)? $(last!($body { body }),)?) = self;
                         Inputs::new(&Self::OPERATION, &[$($($parameter),+)?], query, body)
                     }
