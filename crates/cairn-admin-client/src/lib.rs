@@ -94,7 +94,8 @@ impl Client {
         &self,
         request: E,
     ) -> ClientResult<List<T>> {
-        let (mut inputs, mut all) = (request.inputs(), List::new(Vec::new(), None));
+        let mut inputs = request.inputs();
+        let mut all = List::new(Vec::new(), None);
         loop {
             let page: List<T> = self.send(&E::OPERATION, &inputs, None).await?;
             all = all.followed_by(page);

@@ -269,7 +269,8 @@ pub fn slow_disks(zone: &Zone) -> impl Iterator<Item = String> {
 /// Explains a difference of more than five minutes between catalog time and the gateway's clock.
 pub fn catalog_time_notice(status: &StoreStatus) -> Option<String> {
     let lag = status.catalog_time_lag_seconds.filter(|lag| lag.unsigned_abs() > 300)?;
-    let (difference, catching_up) = (span(lag.unsigned_abs()), span(lag.unsigned_abs().saturating_mul(24)));
+    let difference = span(lag.unsigned_abs());
+    let catching_up = span(lag.unsigned_abs().saturating_mul(24));
     Some(if lag > 0 {
         format!(
             "Catalog time is {difference} behind the clock: the store was stopped, or the clock is ahead. It catches up in \
@@ -287,7 +288,8 @@ fn zone(zone: &Zone) -> Vec<String> {
     let (state, message) = match &zone.phase {
         _ if zone.is_read_only => ("read-only", format!("its disk refuses writes ({})", zone.path)),
         ZonePhase::Voting | ZonePhase::Serving => {
-            let (name, incarnation) = (zone.name.clone(), format!("incarnation {}", zone.incarnation));
+            let name = zone.name.clone();
+            let incarnation = format!("incarnation {}", zone.incarnation);
             let state = match zone.phase {
                 _ if zone.rebuild.is_some() => "rebuilding",
                 ZonePhase::Voting => "voting",

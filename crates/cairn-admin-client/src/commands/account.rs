@@ -100,7 +100,8 @@ pub async fn run(client: &Client, output: Output, command: AccountCommand) -> Cl
 }
 
 async fn show(client: &Client, output: Output, account: Account) -> ClientResult<()> {
-    let (tenant, mut facts) = (Some(account.tenant.clone()), Facts::default());
+    let tenant = Some(account.tenant.clone());
+    let mut facts = Facts::default();
     facts
         .add("Account", &account.name)
         .add("Tenant", &account.tenant)

@@ -112,7 +112,8 @@ pub async fn run(client: &Client, output: Output, options: AuditOptions) -> Clie
         if options.show { client.call(endpoints::GetAudit()).await? } else { start(client, output, &options).await? };
     if !options.show && !options.no_wait {
         output.remark("Reading all data. The audit continues after Ctrl-C; `cairn admin data-audit status` shows its progress.");
-        let (size, mut display) = (store_size(client).await, Progress::new(output));
+        let size = store_size(client).await;
+        let mut display = Progress::new(output);
         while is_running(audit.state) || !audit.unavailable_databases.is_empty() {
             let size = if audit.state == AuditState::Copies && audit.bucket.is_none() { size } else { None };
             display.show(&progress(&audit), size.and_then(|size| percent(audit.chunks, size.count)));

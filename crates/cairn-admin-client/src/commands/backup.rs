@@ -99,7 +99,8 @@ pub fn exit_status(lacking: u64) -> ExitCode {
 
 /// Waits until this run has ended.
 async fn follow(client: &Client, output: Output, mut backup: Backup) -> ClientResult<Backup> {
-    let (mut progress, mut pause) = (Progress::new(output), Duration::from_millis(20));
+    let mut progress = Progress::new(output);
+    let mut pause = Duration::from_millis(20);
     while backup.state == BackupState::Running {
         let total = backup.contents.as_ref().map_or(0, |contents| contents.blob_bytes);
         let message = format!("{} Ctrl-C does not stop the backup.", copied(&backup));

@@ -91,8 +91,10 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
                 Err(failure) if failure.code == FailureCode::InUse => {
                     let trashed = client.call(endpoints::TrashBucket(bucket.name.clone(), bucket.removal(), Empty {})).await?;
                     output.result(&trashed, || {
-                        let (name, words) = (&bucket.name, bucket.words());
-                        let (objects, size) = (count(trashed.objects, "object", "objects"), bytes(trashed.total_bytes));
+                        let name = &bucket.name;
+                        let words = bucket.words();
+                        let objects = count(trashed.objects, "object", "objects");
+                        let size = bytes(trashed.total_bytes);
                         let undo = format!("cairn admin trash restore {words}");
                         format!("Moved {name} to the trash ({objects}, {size}). To undo this, run `{undo}`.\n")
                     })

@@ -188,7 +188,8 @@ pub(super) fn list(public: &PublicPrefixes) -> String {
 
 /// Replaces the alias in one of the bucket's URLs by its name, if anonymous clients can use that: in the default tenant.
 pub(super) fn plain_url(bucket: &Bucket, url: Option<&str>) -> Option<String> {
-    let (url, alias) = (url?, bucket.alias.as_deref()?);
+    let url = url?;
+    let alias = bucket.alias.as_deref()?;
     // A wildcard certificate covers only one label.
     let breaks_tls = bucket.name.contains('.') && url.starts_with(&format!("https://{alias}"));
     Some(if bucket.tenant == DEFAULT_TENANT && !breaks_tls { url.replace(alias, &bucket.name) } else { url.to_owned() })

@@ -51,7 +51,8 @@ struct Settings {
 
 pub async fn run(client: &Client, output: Output, arguments: &BucketArguments) -> ClientResult<()> {
     let bucket = client.call(arguments.request(endpoints::GetBucket)).await?;
-    let (mut facts, mut settings) = (Facts::default(), Settings::default());
+    let mut facts = Facts::default();
+    let mut settings = Settings::default();
     if bucket.problem.is_none() {
         describe(&bucket, &mut facts);
         settings = fetch(client, arguments, &bucket, &mut facts).await;
@@ -88,7 +89,8 @@ fn describe(bucket: &Bucket, facts: &mut Facts) {
 }
 
 async fn fetch(client: &Client, arguments: &BucketArguments, found: &Bucket, facts: &mut Facts) -> Settings {
-    let (tenant, bucket) = (|| Some(found.tenant.clone()), || Some(found.name.clone()));
+    let tenant = || Some(found.tenant.clone());
+    let bucket = || Some(found.name.clone());
     let rate = client.call(arguments.request(endpoints::GetBucketLimits)).await;
     let inherited = client.call(endpoints::GetTenantLimits(found.tenant.clone())).await;
     let public = client.call(arguments.request(endpoints::GetPublicPrefixes)).await;

@@ -84,7 +84,8 @@ pub async fn run(client: &Client, output: Output, command: DomainCommand) -> Cli
 fn domains(items: &[Domain]) -> String {
     let table = table_of(items, "No custom domains.\n", ["DOMAIN", "BUCKET", "TENANT", "SERVES"], |item| {
         let (no_bucket, no_tenant) = if item.problem.is_some() { (UNKNOWN, UNKNOWN) } else { ("(not found)", "-") };
-        let (bucket, tenant) = (item.bucket.as_deref().unwrap_or(no_bucket), item.tenant.as_deref().unwrap_or(no_tenant));
+        let bucket = item.bucket.as_deref().unwrap_or(no_bucket);
+        let tenant = item.tenant.as_deref().unwrap_or(no_tenant);
         row([&item.domain, bucket, tenant, if item.website { "website" } else { "S3 API" }])
     });
     table + &problems("Some buckets are unknown", items.iter().map(|item| &item.problem))

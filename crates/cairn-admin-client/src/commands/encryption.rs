@@ -184,7 +184,8 @@ fn master_keys(status: &EncryptionStatus) -> String {
             MasterKeyState::Retired => "retired",
         };
         is_unfinished |= key.state == MasterKeyState::Retired && key.access_keys + key.key_versions > 0;
-        let (access_keys, key_versions) = (render::number(key.access_keys), render::number(key.key_versions));
+        let access_keys = render::number(key.access_keys);
+        let key_versions = render::number(key.key_versions);
         rows.push(render::row([&key.id, state, &access_keys, &key_versions, &stored_as(key)]));
     }
     let mut text = render::table(&rows);
@@ -202,7 +203,8 @@ fn master_keys(status: &EncryptionStatus) -> String {
 }
 
 fn vault(check: &VaultCheck) -> String {
-    let (age, problem) = (check.age_seconds, check.problem.as_deref().unwrap_or_default());
+    let age = check.age_seconds;
+    let problem = check.problem.as_deref().unwrap_or_default();
     match check.state {
         VaultState::Unwraps => format!("\nVault unwrapped the keys {age} s ago.\n"),
         VaultState::Unavailable => {

@@ -386,7 +386,8 @@ async fn change_group(
     for user in leaving.iter().chain(joining) {
         client.call(endpoints::GetEntity(USER.0.to_owned(), user.clone(), tenant.clone())).await?;
     }
-    let (none, mut steps) = (EntityChange::default, super::Steps::default());
+    let none = EntityChange::default;
+    let mut steps = super::Steps::default();
     let leaving = leaving.iter().map(|user| (USER, user.as_str(), EntityChange { leave: vec![name.to_owned()], ..none() }));
     let joining = joining.iter().map(|user| (USER, user.as_str(), EntityChange { join: vec![name.to_owned()], ..none() }));
     let policies = (policies != none()).then_some((GROUP, name, policies));
@@ -448,7 +449,8 @@ pub async fn policy(client: &Client, output: Output, arguments: InOneTenant<Poli
 }
 
 async fn send(client: &Client, output: Output, tenant: Option<String>, kind: Kind, request: Request) -> ClientResult<()> {
-    let (path, noun) = (kind.0.to_owned(), kind.1);
+    let path = kind.0.to_owned();
+    let noun = kind.1;
     let (entity, is_shown) = match request {
         Request::List => {
             let all = client.list(endpoints::ListEntities(path, BucketFilter::of(tenant))).await?;
@@ -534,12 +536,14 @@ fn default_version(policy: &Entity) -> &str {
 }
 
 fn sentence(kind: Kind, entity: &Entity) -> String {
-    let (name, policies) = (&entity.name, joined(&policies(entity), "none"));
+    let name = &entity.name;
+    let policies = joined(&policies(entity), "none");
     let mut text = match kind {
         POLICY => format!("The policy {name} has version {} in effect.\n", default_version(entity)),
         GROUP => format!("The group {name} has these policies: {policies}.\n"),
         _ => {
-            let (state, groups) = (if entity.enabled { "enabled" } else { "disabled" }, joined(&entity.groups, "none"));
+            let state = if entity.enabled { "enabled" } else { "disabled" };
+            let groups = joined(&entity.groups, "none");
             format!("The user {name} is {state}. Groups: {groups}. Own policies: {policies}.\n")
         }
     };
@@ -567,7 +571,8 @@ fn details(kind: Kind, entity: &Entity) -> String {
 }
 
 fn table(kind: Kind, all: &[Entity]) -> String {
-    let (count, own) = (|entity: &Entity| entity.used_by_count.to_string(), |entity: &Entity| joined(&policies(entity), "-"));
+    let count = |entity: &Entity| entity.used_by_count.to_string();
+    let own = |entity: &Entity| joined(&policies(entity), "-");
     let source =
         |entity: &Entity| entity.source.clone().unwrap_or_else(|| if entity.built_in { "built in" } else { "-" }.to_owned());
     match kind {

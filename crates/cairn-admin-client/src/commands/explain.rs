@@ -88,7 +88,8 @@ pub async fn run(client: &Client, output: Output, AccessCommand::Explain(options
         let AccessExplanation { allowed, action, reason, notes, .. } = &explanation;
         let verdict = if *allowed { "Allowed" } else { "Denied" };
         let on = if resource.is_empty() { String::new() } else { format!(" on {resource}") };
-        let (on, reason) = (escape::line(&on), escape::line(reason));
+        let on = escape::line(&on);
+        let reason = escape::line(reason);
         let mut text = format!("{verdict}: {action}{on} for {who}.\nReason: {reason}.\n");
         for note in notes {
             let _ = writeln!(text, "Note: {}", escape::line(note));

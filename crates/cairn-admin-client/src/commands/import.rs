@@ -212,7 +212,8 @@ where
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: ImportCommand) -> ClientResult<()> {
-    let (mut failures, mut done) = (Failures::default(), Vec::<Import>::new());
+    let mut failures = Failures::default();
+    let mut done = Vec::<Import>::new();
     let buckets = |imports: &[Import]| count(imports.len() as u64, "bucket", "buckets");
     let text = match command {
         ImportCommand::Users(arguments) => return import_users::run(client, output, arguments).await,
@@ -254,7 +255,8 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
                 }
                 // A repeated command must not make a second copy in the default tenant.
                 let tenant = running.iter().find(|import| import.bucket == bucket).map(|import| import.tenant.clone());
-                let (remote, tenant) = (selection.parts().0.to_owned(), selection.tenant.clone().or(tenant));
+                let remote = selection.parts().0.to_owned();
+                let tenant = selection.tenant.clone().or(tenant);
                 let request = NewImport { remote, bucket: bucket.clone(), tenant, bytes_per_second, ignore_etags };
                 done.extend(failures.keep(&bucket, client.call(endpoints::StartImport(request)).await));
             }
@@ -320,7 +322,8 @@ async fn partial_status(client: &Client, output: Output, known: List<Import>, al
 }
 
 async fn switch(client: &Client, output: Output, selection: &Selection, force: bool) -> ClientResult<()> {
-    let (imports, mut failures) = (selection.imports(client).await?, Failures::default());
+    let imports = selection.imports(client).await?;
+    let mut failures = Failures::default();
     // The reported keys are forgotten when an import ends.
     let before = read_report(client, if force { imports.clone() } else { Vec::new() }, true).await?;
     let responses = if force {
@@ -352,7 +355,9 @@ async fn switch(client: &Client, output: Output, selection: &Selection, force: b
 }
 
 async fn plan(client: &Client, output: Output, selection: &Selection, checks_all: bool) -> ClientResult<()> {
-    let (mut failures, mut buckets, mut progress) = (Failures::default(), Vec::new(), Progress::new(output));
+    let mut failures = Failures::default();
+    let mut buckets = Vec::new();
+    let mut progress = Progress::new(output);
     for bucket in selection.buckets(client).await? {
         let mut total = Planned { bucket: bucket.clone(), plan: ImportPlan::default() };
         loop {
@@ -387,11 +392,13 @@ async fn plan(client: &Client, output: Output, selection: &Selection, checks_all
 }
 
 async fn wait(client: &Client, output: Output, selection: &Selection, timeout: Option<Duration>) -> ClientResult<()> {
-    let (until, mut progress) = (timeout.map(|timeout| Instant::now() + timeout), Progress::new(output));
+    let until = timeout.map(|timeout| Instant::now() + timeout);
+    let mut progress = Progress::new(output);
     let mut unasked = selection.imports(client).await?;
     let imports = loop {
         let polled = async {
-            let (responses, mut failures) = (send_all(client, &unasked, endpoints::RequestImportPass).await, Failures::default());
+            let responses = send_all(client, &unasked, endpoints::RequestImportPass).await;
+            let mut failures = Failures::default();
             let mut responses = responses.into_iter();
             unasked.retain(|import| responses.next().and_then(|response| failures.keep(&import.bucket, response)).is_none());
             // A failure that a retry cannot fix ends the command.

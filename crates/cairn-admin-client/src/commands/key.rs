@@ -206,7 +206,8 @@ impl SecretArgument {
             return Ok(Secret(self.0));
         }
         let unreadable = |cause: Cause| Failure::invalid(format!("the secret on standard input {cause}"));
-        let (mut input, mut bytes) = (io::BufReader::new(input.take(SECRET_BYTES_MAX)), Zeroizing::new(Vec::new()));
+        let mut input = io::BufReader::new(input.take(SECRET_BYTES_MAX));
+        let mut bytes = Zeroizing::new(Vec::new());
         // A terminal sends no end of file after the secret, so this reads one line at a time.
         loop {
             let is_end = input.read_until(b'\n', &mut bytes).map_err(|error| unreadable(error.into()))? == 0;
@@ -321,7 +322,8 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
         KeyCommand::Disable(key) => set_state(client, output, key, false).await,
         KeyCommand::Enable(key) => set_state(client, output, key, true).await,
         KeyCommand::Delete(key) => {
-            let (owner, access_key_id) = (key.owner(), key.id);
+            let owner = key.owner();
+            let access_key_id = key.id;
             // A caller who may not list these keys may not revoke them either.
             let of_root = KeyFilter { account: Some(ROOT.to_owned()), ..KeyFilter::default() };
             let keys = client.list(endpoints::ListKeys(of_root)).await.unwrap_or_default();

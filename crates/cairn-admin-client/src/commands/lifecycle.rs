@@ -191,7 +191,8 @@ async fn examine(
     bucket: &BucketArguments,
     configuration: Option<String>,
 ) -> ClientResult<LifecyclePreview> {
-    let (mut request, mut total) = (PreviewLifecycle { configuration, after: None }, LifecyclePreview::default());
+    let mut request = PreviewLifecycle { configuration, after: None };
+    let mut total = LifecyclePreview::default();
     loop {
         let part = client.call(bucket.change(endpoints::PreviewLifecycle, request.clone())).await?;
         total.counts += part.counts;

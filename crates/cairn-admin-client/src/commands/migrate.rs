@@ -93,9 +93,11 @@ async fn follow(
     mut migration: Migration,
     until: impl Fn(&Migration) -> bool,
 ) -> ClientResult<Migration> {
-    let (size, mut display) = (store_size(client).await, Progress::new(output));
+    let size = store_size(client).await;
+    let mut display = Progress::new(output);
     while !has_ended(migration.state) && !until(&migration) {
-        let (copied, rows) = (bytes(migration.bytes_copied), count(migration.rows_compared, "row", "rows"));
+        let copied = bytes(migration.bytes_copied);
+        let rows = count(migration.rows_compared, "row", "rows");
         let message = match (&migration.problem, migration.state) {
             (Some(problem), _) => format!("Retrying: {problem}."),
             (_, MigrationState::Opening) => "Opening the target.".to_owned(),

@@ -211,7 +211,9 @@ fn allowed(remote: &Remote) -> String {
 }
 
 fn added(done: &str, AddedRemote { remote, secret, problem, warnings }: &AddedRemote) -> String {
-    let (name, arn, allowed) = (&remote.name, &remote.arn, allowed(remote));
+    let name = &remote.name;
+    let arn = &remote.arn;
+    let allowed = allowed(remote);
     let mut text = match remote.kind.as_str() {
         "s3" if remote.allow.is_empty() => format!("{done} the remote {name}. Next: cairn admin import start {name} --dry-run\n"),
         "s3" => {

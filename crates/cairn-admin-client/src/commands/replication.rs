@@ -129,7 +129,8 @@ pub async fn run(client: &Client, output: Output, command: ReplicationCommand) -
         }
         ReplicationCommand::Verify { bucket, every: Some(every), .. } => schedule(client, output, &bucket, &every).await,
         ReplicationCommand::Verify { bucket, prefix, every: None, data } => {
-            let (bucket, prefix) = (Target::find(client, bucket).await?, prefix.unwrap_or_default());
+            let bucket = Target::find(client, bucket).await?;
+            let prefix = prefix.unwrap_or_default();
             if let Err(problem) = crate::arguments::prefix(&prefix) {
                 output.remark(&format!("Warning: {problem}."));
             }
@@ -189,8 +190,8 @@ fn shared_destination(queue: &Queue, all: &[Queue]) -> Option<String> {
         other.prefixes.iter().any(|one| queue.prefixes.iter().any(|own| own.starts_with(one) || one.starts_with(own)))
     };
     let mut others = all.iter().filter(|other| !std::ptr::eq(*other, queue) && !other.in_trash && !queue.in_trash);
-    let (destination, other) =
-        (queue.destination.as_ref()?, others.find(|other| other.destination == queue.destination && overlaps(other))?);
+    let destination = queue.destination.as_ref()?;
+    let other = others.find(|other| other.destination == queue.destination && overlaps(other))?;
     Some(format!(
         "Warning: {} shares the destination {destination} with the bucket {} of the tenant {}. Where both have a key, each hides \
          the other's object. Give each bucket its own destination or prefix.",
@@ -289,7 +290,8 @@ impl<'a> Target<'a> {
 
     /// The bucket's queue, and a warning about its destination.
     async fn queue(&self) -> ClientResult<(Queue, Option<String>)> {
-        let (Bucket { tenant, name, .. }, all) = (&self.bucket, queues(self.client, true).await?);
+        let Bucket { tenant, name, .. } = &self.bucket;
+        let all = queues(self.client, true).await?;
         let is_own = |queue: &&Queue| (&queue.tenant, &queue.bucket) == (tenant, name) && !queue.in_trash;
         if let Some(queue) = all.items.iter().find(is_own) {
             return Ok((queue.clone(), shared_destination(queue, &all.items)));
@@ -336,7 +338,8 @@ impl Replicated for Target<'_> {
 }
 
 fn failed(versions: u64, bucket: &BucketArguments) -> Failure {
-    let (versions, bucket) = (count(versions, "version", "versions"), bucket.words());
+    let versions = count(versions, "version", "versions");
+    let bucket = bucket.words();
     incomplete(format!("{versions} could not be replicated; see `cairn admin replication failures {bucket}`"))
 }
 
@@ -369,7 +372,8 @@ async fn wait(target: &Target<'_>, output: Output, data: Option<DataArguments>) 
         None => waiting::drain(target, output).await.map(|_| None)?,
     };
     let queue = target.queue().await?.0;
-    let (result, remote) = (Waited { queue: &queue, report: report.as_ref() }, &queue.remote);
+    let result = Waited { queue: &queue, report: report.as_ref() };
+    let remote = &queue.remote;
     let Some(report) = &report else {
         let failures = if queue.failed > 0 { failures(client, arguments).await?.len() as u64 } else { 0 };
         let text = format!("No earlier change of {name} waits for the remote {remote}. The replica was not verified.\n");
@@ -383,7 +387,8 @@ async fn wait(target: &Target<'_>, output: Output, data: Option<DataArguments>) 
         [] => return Err(failed(queue.set_aside, arguments)),
         [DifferenceKind::Failed] => return Err(failed(report.count(&[DifferenceKind::Failed]), arguments)),
         [DifferenceKind::Unlocked] => {
-            let (unlocked, checked) = (number(report.count(&[DifferenceKind::Unlocked])), number(report.checked.locks_checked));
+            let unlocked = number(report.count(&[DifferenceKind::Unlocked]));
+            let checked = number(report.checked.locks_checked);
             let found = format!("{unlocked} of the {checked} replicas that were checked lack their retention or legal hold");
             return Err(incomplete(format!("the remote has the data, but {found}; {}", next("lock"))));
         }

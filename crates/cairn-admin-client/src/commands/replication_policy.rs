@@ -50,7 +50,8 @@ pub struct PolicyArguments {
 }
 
 fn policy(&PolicyArguments { ref bucket, kind, without_delete_markers }: &PolicyArguments) -> Value {
-    let (objects, mut actions) = (format!("arn:aws:s3:::{bucket}/*"), OBJECT_ACTIONS.to_vec());
+    let objects = format!("arn:aws:s3:::{bucket}/*");
+    let mut actions = OBJECT_ACTIONS.to_vec();
     actions.extend((!without_delete_markers).then_some("s3:DeleteObject"));
     actions.extend((kind != Kind::Aws).then_some("s3:ReplicateObject"));
     actions.sort_unstable();

@@ -40,7 +40,8 @@ pub(super) async fn run(client: &Client, output: Output, arguments: RewindArgume
     let prefix = Some(&request.prefix).filter(|prefix| !prefix.is_empty());
     let option = prefix.map(|prefix| cairn_config::command::option("--prefix", prefix)).unwrap_or_default();
     let command = |to: &str| format!("cairn admin bucket rewind {} --to {to}{option} --apply", bucket.words());
-    let (mut total, mut progress) = (Rewind::default(), Progress::new(output));
+    let mut total = Rewind::default();
+    let mut progress = Progress::new(output);
     while !total.finished {
         let step = client.call(bucket.change(endpoints::RewindBucket, request.clone())).await.map_err(|failure| {
             let resume = format!("{}. To resume, run: {} --resume", failure.message.trim_end_matches('.'), command(&total.to));

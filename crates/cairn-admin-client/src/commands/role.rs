@@ -81,7 +81,8 @@ impl RoleOptions {
         if claims.len() < count {
             return Err(Failure::invalid("--claim names a claim twice; a role requires one value for each"));
         }
-        let (grants, scope) = (permissions.grants(), permissions.scope()?);
+        let grants = permissions.grants();
+        let scope = permissions.scope()?;
         let Permissions { tenant, account, description, .. } = permissions;
         Ok(NewRole { name, tenant, account, description, issuer, subjects, claims, grants, scope })
     }

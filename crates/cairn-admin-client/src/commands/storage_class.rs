@@ -58,7 +58,8 @@ pub async fn run(client: &Client, output: Output, command: StorageClassCommand) 
 async fn set(client: &Client, output: Output, class: String, layout: ClassLayout, accept_shared_disks: bool) -> ClientResult<()> {
     let result = client.call(endpoints::SetStorageClass(class, SetStorageClass { layout, accept_shared_disks })).await?;
     output.result(&result, || {
-        let (name, layout) = (&result.name, layout_name(layout));
+        let name = &result.name;
+        let layout = layout_name(layout);
         if !result.changed {
             return format!("{name} was already {layout}.\n");
         }
@@ -104,7 +105,8 @@ pub fn classes(items: &[StorageClass]) -> String {
 
 /// Describes the protection that erasure-coded data has.
 pub fn protection(coding: &ErasureCoding) -> String {
-    let (all, shared) = (bytes(coding.bytes), bytes(coding.shared_disk_bytes));
+    let all = bytes(coding.bytes);
+    let shared = bytes(coding.shared_disk_bytes);
     let protection = if coding.shared_disk_bytes == 0 && coding.outdated {
         format!("{all} are erasure-coded. Shards have moved since the last scan, so it is unknown whether they share a disk.")
     } else if coding.bytes == 0 {

@@ -170,7 +170,8 @@ async fn reuse(client: &Client, output: Output, NewTenant { name, uid }: NewTena
 
 async fn show(client: &Client, output: Output, name: String) -> ClientResult<()> {
     let found = client.call(endpoints::GetTenantLimits(name.clone())).await?;
-    let (tenant, mut facts) = (client.call(endpoints::GetTenant(name.clone())).await?, Facts::default());
+    let tenant = client.call(endpoints::GetTenant(name.clone())).await?;
+    let mut facts = Facts::default();
     facts.time("Created", Some(&tenant.created), "").optional("UID", tenant.uid);
     let blocks = client.call(endpoints::GetPublicAccessBlock(BlockLevel { tenant: Some(name.clone()), bucket: None })).await;
     facts.fetched("Public access", blocks, public_access::summary);
@@ -203,7 +204,8 @@ pub async fn run(client: &Client, output: Output, command: TenantCommand) -> Cli
         TenantCommand::Adopt { name, uid } => {
             let adopted = client.call(endpoints::AdoptTenant(name, AdoptTenant { uid })).await?;
             output.result(&adopted, || {
-                let (name, uid) = (&adopted.name, adopted.uid.as_deref().unwrap_or_default());
+                let name = &adopted.name;
+                let uid = adopted.uid.as_deref().unwrap_or_default();
                 let operator = name.split_once('.').map(|(namespace, cluster)| {
                     format!(" If that is the Kubernetes namespace {namespace}, run the operator with --cluster-name {cluster}.\n")
                 });

@@ -79,7 +79,8 @@ pub async fn run(client: &Client, output: Output, arguments: TerminateArguments)
 }
 
 async fn contents(client: &Client, tenant: &str) -> ClientResult<Vec<Contents>> {
-    let (filter, mut all) = (|| BucketFilter::of(Some(tenant.to_owned())), Vec::new());
+    let filter = || BucketFilter::of(Some(tenant.to_owned()));
+    let mut all = Vec::new();
     for bucket in client.list(endpoints::ListBuckets(BucketSearch::of(Some(tenant.to_owned())))).await? {
         let mut locks = Locks::default();
         let may_have_locks = bucket.object_lock.is_some() || bucket.problem.is_some();
@@ -90,13 +91,15 @@ async fn contents(client: &Client, tenant: &str) -> ClientResult<Vec<Contents>> 
             locks.governance.add(part.governance);
             locks.legal_holds += part.legal_holds;
         }
-        let (objects, total_bytes) = (bucket.usage.objects, bucket.usage.total_bytes);
+        let objects = bucket.usage.objects;
+        let total_bytes = bucket.usage.total_bytes;
         all.push(Contents { name: bucket.name, in_trash: false, objects, total_bytes, locks });
     }
     for bucket in
         client.list(endpoints::ListTrash(TenantFilter { tenant: Some(tenant.to_owned()), ..TenantFilter::default() })).await?
     {
-        let (objects, total_bytes) = (bucket.objects, bucket.total_bytes);
+        let objects = bucket.objects;
+        let total_bytes = bucket.total_bytes;
         all.push(Contents { name: bucket.name, in_trash: true, objects, total_bytes, locks: Locks::default() });
     }
     Ok(all)

@@ -143,7 +143,8 @@ impl Printer {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, options: TraceOptions) -> ClientResult<()> {
     let period = options.period.unwrap_or(Duration::from_secs(if options.summary { 10 } else { 300 }));
-    let (mut query, started) = (options.query(), Instant::now());
+    let mut query = options.query();
+    let started = Instant::now();
     let mut page = client.call(endpoints::TraceRequests(query.clone())).await?;
     let mut printer = Printer {
         output,
@@ -154,9 +155,11 @@ pub async fn run(client: &Client, output: Output, options: TraceOptions) -> Clie
         heard: page.gateways.iter().map(|gateway| (gateway.clone(), Instant::now())).collect(),
         warnings: Vec::new(),
     };
-    let (gateways, names) = (count(page.gateways.len() as u64, "gateway", "gateways"), page.gateways.join(", "));
+    let gateways = count(page.gateways.len() as u64, "gateway", "gateways");
+    let names = page.gateways.join(", ");
     printer.notice(&format!("Watching {gateways} for {}: {names}. Press Ctrl-C to end.", value::format_duration(period)));
-    let (deadline, mut interrupted) = (Instant::now() + period, pin!(tokio::signal::ctrl_c()));
+    let deadline = Instant::now() + period;
+    let mut interrupted = pin!(tokio::signal::ctrl_c());
     while !query.last {
         query.cursor = Some(page.cursor.clone());
         printer.page(page);

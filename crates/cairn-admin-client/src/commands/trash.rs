@@ -136,7 +136,8 @@ fn with_tip_for_objects(mut failure: Failure) -> Failure {
 
 /// The released `bucket purge` has no preview, so it keeps refusing a name.
 pub(super) async fn purge_by_id(client: &Client, output: Output, bucket: TrashedArguments) -> ClientResult<()> {
-    let (id, name) = (bucket.id(client).await?, bucket.name);
+    let id = bucket.id(client).await?;
+    let name = bucket.name;
     if id != name {
         let message =
             format!("this command takes an ID, and {name} is in the trash as {id}. Run `cairn admin trash purge {id}`.");

@@ -108,7 +108,8 @@ async fn fetch(client: &Client, tenant: Option<String>, options: &HistoryOptions
     let step = options.step.map(|step| if step == Step::Day { UsageStep::Day } else { UsageStep::Hour });
     let from = options.from.clone().unwrap_or_default();
     let mut filter = UsageFilter { from, to: options.to.clone(), step, tenant, bucket: options.bucket.clone(), after: None };
-    let (mut sums, mut complete) = (Sums::new(), true);
+    let mut sums = Sums::new();
+    let mut complete = true;
     loop {
         let page = client.call(endpoints::GetUsage(filter.clone())).await?;
         complete &= page.complete;

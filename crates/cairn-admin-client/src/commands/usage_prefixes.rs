@@ -32,8 +32,10 @@ pub async fn run(
     prefix: Option<String>,
 ) -> ClientResult<()> {
     let bucket = client.call(endpoints::GetBucket(name.clone(), InTenant { tenant: tenant.clone() })).await?;
-    let (mut filter, mut progress) = (PrefixFilter { tenant, prefix, after: None }, Progress::new(output));
-    let (mut sums, mut objects) = (std::collections::BTreeMap::<String, PrefixUsage>::new(), 0);
+    let mut filter = PrefixFilter { tenant, prefix, after: None };
+    let mut progress = Progress::new(output);
+    let mut sums = std::collections::BTreeMap::<String, PrefixUsage>::new();
+    let mut objects = 0;
     loop {
         let page = client.call(endpoints::GetPrefixUsage(name.clone(), filter.clone())).await?;
         for part in page.items {
@@ -71,6 +73,7 @@ fn text(Report { bucket, usage, prefixes, .. }: &Report, parent: &str) -> String
     } else {
         format!("--json also lists {}.\n", count(rest.len() as u64, "smaller prefix", "smaller prefixes"))
     };
-    let (total, uploads) = (bytes(usage.total_bytes), bytes(usage.part_bytes));
+    let total = bytes(usage.total_bytes);
+    let uploads = bytes(usage.part_bytes);
     format!("{table}{rest}\nThe bucket {bucket} uses {total}, of which {uploads} are incomplete uploads.\n")
 }

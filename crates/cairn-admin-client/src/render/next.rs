@@ -41,8 +41,10 @@ pub fn step(zone: &Zone, status: &StoreStatus) -> Option<String> {
 
 /// The same, where `shown` says where the reader finds the zone's error.
 pub fn step_with(zone: &Zone, status: &StoreStatus, shown: &str) -> Option<String> {
-    let (path, online) = (&zone.path, status.zones.iter().filter(|zone| zone.phase.is_online()).count());
-    let (state, figures) = (status.data_state(), status.verdict.and_then(|verdict| verdict.figures));
+    let path = &zone.path;
+    let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
+    let state = status.data_state();
+    let figures = status.verdict.and_then(|verdict| verdict.figures);
     let (wait, is_needed) = match state {
         DataState::Unreadable => ("", true),
         DataState::Unknown if status.verdict.is_some() => ("", false),

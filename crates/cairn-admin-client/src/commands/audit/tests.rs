@@ -2,7 +2,8 @@ use super::*;
 use cairn_admin_api::{AuditedBucket, AuditedObjects, DamagedObject, UncheckedVersions};
 
 fn zone(name: &str) -> AuditedZone {
-    let (good, good_bytes) = (1200, 4 << 20);
+    let good = 1200;
+    let good_bytes = 4 << 20;
     AuditedZone { name: name.to_owned(), good, good_bytes, listed: Some(1201), listed_bytes: 5 << 20, ..AuditedZone::default() }
 }
 

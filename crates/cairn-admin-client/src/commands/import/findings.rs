@@ -35,7 +35,8 @@ pub struct AcceptArguments {
 /// Compares the selected imports with the buckets that a remote has now.
 pub async fn coverage(client: &Client, selection: &Selection, remote: &str, imports: &[Import]) -> Coverage {
     let found = client.call(endpoints::GetRemoteBuckets(remote.to_owned())).await;
-    let (error, buckets) = (found.as_ref().err().map(|failure| failure.message.clone()), found.ok());
+    let error = found.as_ref().err().map(|failure| failure.message.clone());
+    let buckets = found.ok();
     let selected: BTreeSet<_> = imports.iter().filter(|import| import.remote == remote).map(|import| &import.bucket).collect();
     let mut not_selected = Vec::new();
     if let Some(found) = &buckets {
@@ -63,7 +64,9 @@ pub async fn read_keys(client: &Client, import: Import, lists_all: bool) -> Clie
     let failed = passes().map(|pass| pass.failed_keys).max().unwrap_or_default();
     let open = passes().map(|pass| pass.failed_keys + pass.unreadable_keys + pass.changed_keys).max().unwrap_or_default();
     let expected = [(Severity::Failed, failed), (Severity::Open, open), (Severity::Accepted, open + import.accepted_keys)];
-    let (mut keys, mut after, mut more_keys) = (Vec::new(), None, false);
+    let mut keys = Vec::new();
+    let mut after = None;
+    let mut more_keys = false;
     loop {
         let page = client.call(endpoints::ListImportedKeys(import.id.clone(), Page { after, ..Page::default() })).await?;
         keys.extend(page.items);
@@ -86,7 +89,8 @@ pub async fn accept(client: &Client, output: Output, arguments: AcceptArguments)
     let AcceptArguments { source, tenant, key: mut keys, all_keys } = arguments;
     let selection = Selection { source, tenant };
     let (remote, Some(bucket)) = selection.parts() else { return Err(Failure::invalid("name one bucket, as REMOTE/BUCKET")) };
-    let (names_keys, next) = (all_keys || !keys.is_empty(), format!("Next: cairn admin import wait {remote}"));
+    let names_keys = all_keys || !keys.is_empty();
+    let next = format!("Next: cairn admin import wait {remote}");
     let mut imports =
         if names_keys { selection.imports(client).await? } else { selection.known_imports(client).await?.complete()? };
     let Some(mut import) = imports.pop() else {

@@ -46,7 +46,8 @@ pub fn plan(buckets: &[Planned]) -> String {
         text += &lines(bucket, plan.keys.iter().map(key_line));
     }
     let sum = |field: fn(&ImportPlan) -> u64| buckets.iter().map(|bucket| field(&bucket.plan)).sum::<u64>();
-    let (versions, checked) = (sum(|plan| plan.versions), sum(|plan| plan.checked_versions));
+    let versions = sum(|plan| plan.versions);
+    let checked = sum(|plan| plan.checked_versions);
     let _ = writeln!(text, "In all {}, {}.", count(versions, "version", "versions"), bytes(sum(|plan| plan.bytes)));
     if checked < versions {
         let _ = writeln!(text, "Only {} of them were checked for SSE-C and archiving; --check-all checks all.", number(checked));
@@ -61,7 +62,8 @@ fn lines(bucket: &str, texts: impl Iterator<Item = String>) -> String {
 
 /// Prints each note once, with the buckets that have it. The rarest come last, where they are seen.
 fn bucket_notes(buckets: &[(&str, &[String])]) -> String {
-    let (mut notes, mut positions) = (Vec::<(&String, Vec<&str>)>::new(), HashMap::new());
+    let mut notes = Vec::<(&String, Vec<&str>)>::new();
+    let mut positions = HashMap::new();
     for &(bucket, own) in buckets {
         for note in own {
             let position = *positions.entry(note).or_insert(notes.len());
@@ -106,8 +108,8 @@ pub fn show(progress: &mut Progress, imports: &[Import]) {
     let total = imports.iter().map(|import| import.source_bytes).sum::<Option<u64>>();
     let copied: u64 = imports.iter().map(|import| import.bytes.min(import.source_bytes.unwrap_or(u64::MAX))).sum();
     let seen = |import: &Import| import.last_pass.filter(|_| import.up_to_date).or(import.pass).unwrap_or_default().versions;
-    let (compared, versions) =
-        (imports.iter().map(seen).sum(), imports.iter().map(|import| import.source_versions).sum::<Option<u64>>());
+    let compared = imports.iter().map(seen).sum();
+    let versions = imports.iter().map(|import| import.source_versions).sum::<Option<u64>>();
     let undecided = imports.iter().find(|import| !import.up_to_date && import.problem.is_some());
     if let Some(Import { bucket, problem: Some(problem), .. }) = undecided {
         return progress.show(&format!("{bucket}: {problem}."), None);
@@ -321,7 +323,8 @@ impl Report {
                 Import { up_to_date: true, .. } => "finished",
                 _ => "running",
             };
-            let (name, phase) = (format!("{}/{}", import.remote, import.bucket), format!("{:?}", import.phase).to_lowercase());
+            let name = format!("{}/{}", import.remote, import.bucket);
+            let phase = format!("{:?}", import.phase).to_lowercase();
             row([
                 &name,
                 &import.tenant,

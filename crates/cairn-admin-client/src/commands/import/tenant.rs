@@ -77,7 +77,8 @@ pub async fn refusals(client: &Client, imports: &[Import]) -> Vec<String> {
 }
 
 fn compare(limits: &TenantLimits, needs: &Needs<'_>) -> Findings {
-    let (tenant, mut findings) = (&limits.tenant, Findings::default());
+    let tenant = &limits.tenant;
+    let mut findings = Findings::default();
     let Findings { refusals, notes } = &mut findings;
     if limits.state != TenantState::Active {
         let refused = if limits.state == TenantState::ReadOnly { "writes" } else { "requests" };
@@ -126,7 +127,8 @@ fn compare(limits: &TenantLimits, needs: &Needs<'_>) -> Findings {
 
 impl Findings {
     fn add_bucket_quota(&mut self, limits: &TenantLimits, existing: u64, new: u64) {
-        let (tenant, needed) = (&limits.tenant, existing + new);
+        let tenant = &limits.tenant;
+        let needed = existing + new;
         let Some(quota) = limits.buckets_max.filter(|quota| needed >= *quota) else { return };
         let start = format!("The tenant {tenant} has a bucket quota of {quota}, and with the import it has {needed}");
         let advice = format!("Raise it with `cairn admin tenant set {tenant} --buckets COUNT`.");

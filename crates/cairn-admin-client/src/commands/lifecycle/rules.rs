@@ -135,7 +135,8 @@ fn describe(rule: &str) -> String {
 }
 
 fn elements<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
-    let (start, end) = (format!("<{name}>"), format!("</{name}>"));
+    let start = format!("<{name}>");
+    let end = format!("</{name}>");
     xml.split(&start).skip(1).filter_map(|rest| Some(rest.split_once(&end)?.0)).collect()
 }
 

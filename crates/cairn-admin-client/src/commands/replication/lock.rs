@@ -72,7 +72,8 @@ impl Summary {
     fn text(&self, bucket: &BucketArguments) -> String {
         let last = if self.applied { "CAUSE" } else { "LEGAL HOLD" };
         let mut text = table_of(&self.replicas, "", ["KEY", "REPLICA", "MODE", "UNTIL (UTC)", last], |replica| {
-            let (mode, until) = (replica.mode.as_deref().unwrap_or("-"), minute(replica.until.as_deref().unwrap_or("-")));
+            let mode = replica.mode.as_deref().unwrap_or("-");
+            let until = minute(replica.until.as_deref().unwrap_or("-"));
             let last = replica.failure.as_deref().unwrap_or(if replica.legal_hold { "on" } else { "-" });
             row([&format!("{:?}", replica.key), &replica.replica_id, mode, &until, last])
         });
@@ -110,7 +111,8 @@ pub(super) async fn run(
     LockArguments { bucket, prefix, confirmation: Confirmation { apply, .. } }: LockArguments,
 ) -> ClientResult<()> {
     let mut request = LockReplicas { prefix: prefix.unwrap_or_default(), apply, after: None };
-    let (mut summary, mut progress) = (Summary { applied: apply, ..Summary::default() }, Progress::new(output));
+    let mut summary = Summary { applied: apply, ..Summary::default() };
+    let mut progress = Progress::new(output);
     loop {
         let mut page = client.call(bucket.change(endpoints::LockReplicas, request.clone())).await?;
         request.after = page.next.take();

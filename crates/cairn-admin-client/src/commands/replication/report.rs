@@ -152,7 +152,8 @@ impl Report {
             let Difference { key, version_id, kind, detail } = difference;
             row([&format!("{key:?}"), version_id.as_deref().unwrap_or("-"), &name(*kind), detail])
         });
-        let (total, share): (u64, _) = (self.counts.values().sum(), self.share());
+        let total: u64 = self.counts.values().sum();
+        let share = self.share();
         let _ = match total {
             0 => writeln!(text, "Compared {share} with the destination, and found no difference."),
             _ => writeln!(

@@ -44,7 +44,9 @@ pub struct Backlog {
 
 /// Verifies all pages.
 pub async fn verify(bucket: &impl Replicated, output: Output, mut request: VerifyReplica) -> ClientResult<Report> {
-    let (mut report, mut progress, mut attempt) = (Report { listed: true, ..Report::default() }, Progress::new(output), 1);
+    let mut report = Report { listed: true, ..Report::default() };
+    let mut progress = Progress::new(output);
+    let mut attempt = 1;
     loop {
         let mut page = match bucket.verify(request.clone()).await {
             Err(Failure { code: FailureCode::Unavailable | FailureCode::OutcomeUnknown, .. })
@@ -69,8 +71,10 @@ pub async fn verify(bucket: &impl Replicated, output: Output, mut request: Verif
 /// Waits until the changes from before this call have left the queue, and the comparisons have run that can find them. Returns
 /// the position at the start.
 pub async fn drain(bucket: &impl Replicated, output: Output) -> ClientResult<Option<QueuePosition>> {
-    let (began, mut progress) = (Instant::now(), Progress::new(output));
-    let (mut backlog, mut waited) = (bucket.backlog().await?, 0);
+    let began = Instant::now();
+    let mut progress = Progress::new(output);
+    let mut backlog = bucket.backlog().await?;
+    let mut waited = 0;
     let start = backlog.position.clone();
     // The last comparison to wait for, and the number of dropped changes when the earlier changes had left.
     let mut awaited: Option<(u64, u64)> = None;
@@ -99,7 +103,8 @@ pub async fn drain(bucket: &impl Replicated, output: Output) -> ClientResult<Opt
 pub async fn wait(bucket: &impl Replicated, output: Output, read_per_million: Option<u32>) -> ClientResult<Option<Report>> {
     let start = drain(bucket, output).await?;
     let sequence = start.as_ref().map(|start| start.sequence);
-    let (mut round, mut has_compared) = (1, false);
+    let mut round = 1;
+    let mut has_compared = false;
     loop {
         let mut report =
             match verify(bucket, output, VerifyReplica { sequence, read_per_million, ..VerifyReplica::default() }).await {
@@ -113,7 +118,8 @@ pub async fn wait(bucket: &impl Replicated, output: Output, read_per_million: Op
                 Ok(report) => report,
             };
         report.started = start.as_ref().map(|start| start.time.clone()).or(report.started);
-        let (is_repairable, is_pending) = (report.count(&REPAIRABLE) > 0, report.count(&[DifferenceKind::Pending]) > 0);
+        let is_repairable = report.count(&REPAIRABLE) > 0;
+        let is_pending = report.count(&[DifferenceKind::Pending]) > 0;
         // The failed changes were deleted or superseded. A comparison counts again.
         let is_miscounted = report.count(&[DifferenceKind::Failed]) == 0 && bucket.backlog().await?.failed > 0;
         // A version that stays pending has no change of its own.

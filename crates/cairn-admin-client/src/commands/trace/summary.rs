@@ -60,7 +60,8 @@ impl Summary {
 
 fn text(totals: &[TraceTotal], period: Duration) -> String {
     let all = totals.iter().find(|total| total.kind == Kind::All).map(|total| total.counts).unwrap_or_default();
-    let (requests, errors) = (count(all.requests, "request", "requests"), count(all.errors, "error", "errors"));
+    let requests = count(all.requests, "request", "requests");
+    let errors = count(all.errors, "error", "errors");
     let mut text = format!("{requests} in {:.1} s, with {errors}.\n", period.as_secs_f64());
     for (kind, heading) in [
         (Kind::Tenant, "TENANT"),

@@ -81,7 +81,8 @@ fn servers(result: &MissingReplacement) -> String {
 }
 
 fn preview(result: &MissingReplacement, is_confirmed: bool) -> String {
-    let (name, mut text) = (&result.name, servers(result));
+    let name = &result.name;
+    let mut text = servers(result);
     if result.servers.is_empty() && result.waits_for.is_empty() {
         return format!(
             "Zone {name} has all of its volumes. With --apply, Cairn only lets a master that has lost its disk create volumes \
@@ -107,7 +108,8 @@ fn preview(result: &MissingReplacement, is_confirmed: bool) -> String {
 }
 
 fn outcome(result: &MissingReplacement) -> String {
-    let (name, mut text) = (&result.name, servers(result));
+    let name = &result.name;
+    let mut text = servers(result);
     let _ = if result.servers.is_empty() {
         writeln!(text, "Zone {name} has no volume to abandon.")
     } else {

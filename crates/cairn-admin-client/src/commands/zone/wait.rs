@@ -74,7 +74,8 @@ fn remaining(status: &StoreStatus) -> (String, Option<u64>) {
     }
     // The gateway stops counting under-replicated blobs at 1,000, so the zones' sizes are the better measure.
     let sizes = status.zones.iter().filter_map(|zone| Some(zone.chunks?.bytes));
-    let (least, most) = (sizes.clone().min().unwrap_or(0), sizes.max().unwrap_or(0));
+    let least = sizes.clone().min().unwrap_or(0);
+    let most = sizes.max().unwrap_or(0);
     if least == most {
         return ("Repairing: checking for missing and corrupt copies.".to_owned(), None);
     }
