@@ -135,7 +135,8 @@ impl Admission {
     /// Waits for a turn. `limit` is the tenant's limit on requests per second.
     async fn enter(&self, party: Party, queue: Queue, limit: Option<u64>) -> ApiResult<Turn> {
         let lane = {
-            let (mut lanes, now) = (self.lanes.lock(), Instant::now());
+            let mut lanes = self.lanes.lock();
+            let now = Instant::now();
             lanes.retain(|_, lane| Arc::strong_count(lane) > 1 || lane.paid.try_lock().is_ok_and(|paid| *paid > now));
             lanes.entry(party).or_insert_with(Lane::new).clone()
         };

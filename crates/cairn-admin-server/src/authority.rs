@@ -118,7 +118,8 @@ mod tests {
     /// K4.
     #[test]
     fn a_new_key_never_exceeds_its_creator() {
-        let (writer, administrator) = (member(Access::Write), Authority::Tenant("own".to_owned()));
+        let writer = member(Access::Write);
+        let administrator = Authority::Tenant("own".to_owned());
         let grants = |scope, access| json!([{ "scope": scope, "access": access }]);
         let confined = create_key(&writer, json!({ "grants": grants("tenant", "write"), "tenant": null })).unwrap();
         assert_eq!((&confined["tenant"], &confined["account"]), (&json!("own"), &json!("me")));

@@ -88,7 +88,8 @@ pub enum Mode {
 impl Backend {
     /// The engines of an embedded store.
     pub fn embedded(engines: &embedded::Engines) -> Self {
-        let (key_shares, full_zones) = (Some(engines.key_shares.clone()), Some(engines.full_zones.clone()));
+        let key_shares = Some(engines.key_shares.clone());
+        let full_zones = Some(engines.full_zones.clone());
         let form = Mode::Directories(engines.log.clone());
         Self {
             slots: engines.slots.clone(),

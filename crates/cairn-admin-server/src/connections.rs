@@ -152,7 +152,8 @@ where
 {
     let slots = slots(connections_max);
     while let Some((slot, (stream, _))) = next(&slots, || listener.accept(), &mut stop).await {
-        let (respond, stop) = (respond.clone(), stop.clone());
+        let respond = respond.clone();
+        let stop = stop.clone();
         cairn_jobs::spawn_bounded(async move {
             serve(stream, None, stop, |request| respond(request.method().clone(), request.uri().clone())).await;
             drop(slot);

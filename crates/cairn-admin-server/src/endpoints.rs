@@ -50,7 +50,8 @@ impl FromStr for PublicUrl {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parse = || {
             let uri: Uri = text.trim().to_ascii_lowercase().parse().ok()?;
-            let (scheme, authority) = (uri.scheme_str()?, uri.authority()?);
+            let scheme = uri.scheme_str()?;
+            let authority = uri.authority()?;
             let has_valid_port = authority.as_str() == authority.host() || authority.port().is_some();
             let is_origin = uri.path() == "/" && uri.query().is_none() && !text.contains(['@', '#', '*']);
             let is_valid = ["http", "https"].contains(&scheme) && !authority.host().is_empty() && has_valid_port && is_origin;

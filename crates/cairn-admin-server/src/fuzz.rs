@@ -18,7 +18,9 @@ use crate::request::{normalize_path, parse_query};
 /// A path, a query and a body, one per line. Each is either rejected or survives a round trip.
 pub fn request(data: &[u8]) {
     let mut lines = data.splitn(3, |byte| *byte == b'\n').map(|line| std::str::from_utf8(line).unwrap_or_default());
-    let (path, query, body) = (lines.next().unwrap_or(""), lines.next().unwrap_or(""), lines.next().unwrap_or(""));
+    let path = lines.next().unwrap_or("");
+    let query = lines.next().unwrap_or("");
+    let body = lines.next().unwrap_or("");
     if let Ok(normalized) = normalize_path(path) {
         let segments = |path: &str| path.matches('/').count().max(1);
         assert_eq!(segments(&normalized), segments(path), "normalizing a path changed its segments");

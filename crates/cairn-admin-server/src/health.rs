@@ -125,11 +125,13 @@ mod tests {
     #[tokio::test]
     async fn checks_do_not_wait_for_the_threads_that_serve_requests() {
         let admin = Admin::new([], |_| Err(String::new()));
-        let (listener, stop) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), watch::Sender::new(false));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stop = watch::Sender::new(false);
         let address = listener.local_addr().unwrap();
         let running = start(admin.clone(), listener, stop.subscribe()).unwrap();
         // This client blocks the only thread of the test's runtime.
-        let (mut stream, mut response) = (std::net::TcpStream::connect(address).unwrap(), String::new());
+        let mut stream = std::net::TcpStream::connect(address).unwrap();
+        let mut response = String::new();
         stream.set_read_timeout(Some(STALL_MAX)).unwrap();
         stream.write_all(b"GET /healthz HTTP/1.0\r\n\r\n").unwrap();
         stream.read_to_string(&mut response).unwrap();

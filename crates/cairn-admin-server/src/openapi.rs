@@ -150,8 +150,8 @@ fn description(
         by_status.entry(ApiError::new(*code, "").status().as_u16()).or_default().extend(name);
     }
     for (status, codes) in by_status {
-        let (reference, description) =
-            ("#/components/responses/Failure".to_owned(), format!("`code` is {}.", codes.join(" or ")));
+        let reference = "#/components/responses/Failure".to_owned();
+        let description = format!("`code` is {}.", codes.join(" or "));
         let response = ReferenceOr::Reference { reference, summary: None, description: Some(description) };
         responses.insert(StatusCode::Code(status), response);
     }

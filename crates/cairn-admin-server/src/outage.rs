@@ -151,7 +151,8 @@ pub async fn read_each<T>(
     for (number, work) in works.into_iter().enumerate() {
         reads.push(read(first, number, work));
     }
-    let (mut known, mut unavailable) = (Vec::new(), Vec::new());
+    let mut known = Vec::new();
+    let mut unavailable = Vec::new();
     for (number, result) in futures::future::join_all(reads).await.into_iter().enumerate() {
         match result? {
             Some(found) => known.push((number, found)),
@@ -181,7 +182,8 @@ mod tests {
 
     #[test]
     fn a_request_needs_the_database_of_the_bucket_that_it_names() {
-        let (tenant, name) = (|| Some("acme".to_owned()), || "photos".to_owned());
+        let tenant = || Some("acme".to_owned());
+        let name = || "photos".to_owned();
         let photos = Scope::Bucket { tenant: tenant(), name: name() };
         assert_eq!(scope(&endpoints::GetBucketAcl(name(), InTenant { tenant: tenant() })), photos);
         assert_eq!(scope(&endpoints::CreateBucket(NewBucket { name: name(), tenant: tenant(), account: None })), photos);

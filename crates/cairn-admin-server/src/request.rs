@@ -96,7 +96,8 @@ pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<(Re
     let captured = RawPathParams::from_request_parts(&mut parts, &()).await;
     let captured = captured.map_err(|error| ApiError::invalid(error.body_text()))?;
     let path = captured.iter().map(|(name, value)| (name.to_owned(), if value == EMPTY_SEGMENT { "" } else { value }.into()));
-    let (path, query) = (path.collect(), parse_query(parts.uri.query().unwrap_or_default())?);
+    let path = path.collect();
+    let query = parse_query(parts.uri.query().unwrap_or_default())?;
     let body = if operation.has_body {
         connections::read_body(body, operation.body_bytes_max).await?
     } else {

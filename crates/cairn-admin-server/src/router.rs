@@ -68,7 +68,8 @@ where
 }
 
 async fn route(mut request: Request<Body>) -> ApiResult<Response> {
-    let (path, query) = (request::normalize_path(request.uri().path())?, request.uri().query().unwrap_or_default());
+    let path = request::normalize_path(request.uri().path())?;
+    let query = request.uri().query().unwrap_or_default();
     // A malformed query is a bad request on any path.
     request::parse_query(query)?;
     *request.uri_mut() = format!("{path}?{query}").parse().map_err(|error| ApiError::invalid(format!("invalid URL: {error}")))?;
@@ -161,7 +162,8 @@ type Prepare = dyn Fn(RequestContext, Authorized) -> ApiResult<Prepared> + Send 
 
 async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) -> ApiResult<Response> {
     let (context, authorized, turn) = request::authorize(request, &operation).await?;
-    let (admin, caller) = (context.admin.clone(), context.caller.clone());
+    let admin = context.admin.clone();
+    let caller = context.caller.clone();
     let (inputs, work) = turn.run(Box::pin(async move { prepare(context, authorized) })).await?;
     if operation.is_socket_only && !matches!(caller, Caller::Local { .. }) {
         let message = "this operation uses files on the gateway's machine: run it there, through the admin socket";

@@ -79,7 +79,8 @@ impl Listener {
         let own_uid = rustix::process::geteuid().as_raw();
         let slots = connections::slots(CONNECTIONS_MAX);
         while let Some((slot, (stream, _))) = connections::next(&slots, || self.listener.accept(), &mut stop).await {
-            let (admin, stop) = (admin.clone(), stop.clone());
+            let admin = admin.clone();
+            let stop = stop.clone();
             cairn_jobs::spawn_bounded(async move {
                 serve(admin, stream, own_uid, stop).await;
                 drop(slot);

@@ -41,7 +41,8 @@ pub(crate) async fn check(
     operation: &Operation,
 ) -> ApiResult<()> {
     let directory = &admin.database()?.directory;
-    let (token, demand) = (token_hash(admin, caller).await?, demand(operation));
+    let token = token_hash(admin, caller).await?;
+    let demand = demand(operation);
     // The request may have waited for its turn meanwhile. The console still revokes its temporary keys.
     let has_ended = token != first_token || (token.is_none() && caller.token().is_some() && admin.tokens.get().is_some());
     if has_ended && !(caller.is_in_console() && demand == Demand::Revocation) {

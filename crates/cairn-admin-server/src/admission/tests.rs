@@ -32,7 +32,8 @@ async fn a_request_waits_only_for_those_of_its_party_and_kind() {
 /// M2.
 #[tokio::test(start_paused = true)]
 async fn a_limit_delays_everything_but_a_revocation() {
-    let (admission, started) = (Admission::default(), Instant::now());
+    let admission = Admission::default();
+    let started = Instant::now();
     let send = |queue| admission.enter(own(), queue, Some(1)).map(|turn| turn.map(drop));
     // As many as one address has connections.
     futures::future::try_join_all([Queue::Reads, Queue::Changes].repeat(16).into_iter().map(send)).await.unwrap();
@@ -52,7 +53,8 @@ async fn a_limit_delays_everything_but_a_revocation() {
 /// M2.
 #[tokio::test(start_paused = true)]
 async fn excess_requests_are_refused_at_once_and_the_rest_at_their_deadline() {
-    let (admission, started) = (Admission::default(), Instant::now());
+    let admission = Admission::default();
+    let started = Instant::now();
     let running = fill(&admission, Queue::Reads).await;
     let read = async |_| (admission.enter(own(), Queue::Reads, None).await.err().map(|error| error.code), started.elapsed());
     let revocation = async {
@@ -80,9 +82,11 @@ async fn work_that_never_yields_leaves_the_worker_thread_to_other_tasks() {
 #[tokio::test]
 async fn every_operation_of_a_tenant_takes_a_turn() {
     let credential = crate::caller::Credential::Token("ci@own".to_owned());
-    let (admin, caller) = (Admin::unopened(), Caller::Network { from: "127.0.0.1:1".parse().unwrap(), credential });
+    let admin = Admin::unopened();
+    let caller = Caller::Network { from: "127.0.0.1:1".parse().unwrap(), credential };
     for operation in endpoints::OPERATIONS.concat().iter().filter(|it| caller.authority().check_operation(it).is_ok()) {
-        let (turn, queue) = (admin.request_turn(&caller, operation, b"{}").await.unwrap(), Queue::of(operation, b"{}"));
+        let turn = admin.request_turn(&caller, operation, b"{}").await.unwrap();
+        let queue = Queue::of(operation, b"{}");
         let free = admin.admission.lanes.lock()[&own()].queues[queue as usize].available_permits();
         assert!(turn.threads.is_some() && free == queue.width() - 1, "{}", operation.name);
     }

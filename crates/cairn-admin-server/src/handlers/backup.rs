@@ -51,7 +51,8 @@ impl Backups {
     /// The running or most recent backup since the gateway started.
     pub fn latest(&self) -> Option<api::Backup> {
         let (run, directory) = self.latest.lock().clone()?;
-        let (end, progress) = (run.control.end(), run.progress());
+        let end = run.control.end();
+        let progress = run.progress();
         let (state, problem) = match end {
             None => (BackupState::Running, None),
             Some(RunEnd::Done) if progress.lacking.is_empty() => (BackupState::Done, None),
@@ -115,7 +116,8 @@ fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {
              file instead (docs/operations/clustered-backup.md).",
         ));
     };
-    let (path, hold) = (PathBuf::from(&request.directory), request.hold_seconds.map_or(HOLD_DEFAULT, Duration::from_secs));
+    let path = PathBuf::from(&request.directory);
+    let hold = request.hold_seconds.map_or(HOLD_DEFAULT, Duration::from_secs);
     if !path.is_absolute() {
         return Err(ApiError::invalid("the backup directory must be an absolute path, because the gateway writes to it"));
     }
@@ -134,7 +136,9 @@ fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {
     run.takes_over = request.take_over;
     let run = Arc::new(run);
     *admin.backups.latest.lock() = Some((run.clone(), request.directory));
-    let (store, log, backup) = (database.store.clone(), log.clone(), run.clone());
+    let store = database.store.clone();
+    let log = log.clone();
+    let backup = run.clone();
     // The backup's disk may hang, so only this thread touches it.
     let task = run.control.task(async move {
         let snapshot =
@@ -164,7 +168,8 @@ fn check_location(path: &Path, own: &[PathBuf]) -> Result<(), String> {
 }
 
 async fn export(admin: &Admin) -> ApiResult<ExportedMasterKeys> {
-    let (database, unverified) = (admin.database()?, super::vault::verify(admin).await?);
+    let database = admin.database()?;
+    let unverified = super::vault::verify(admin).await?;
     if database.backend.key_shares.is_none() {
         return Err(ApiError::invalid(
             "the master keys of a clustered store are in its --master-key-file. Copy that file instead.",

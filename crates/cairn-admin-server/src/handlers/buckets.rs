@@ -234,7 +234,8 @@ async fn locks(database: &Database, name: &str, filter: BucketFilter) -> ApiResu
     let after = filter.after.as_deref().map(super::changes::position).transpose()?;
     let request = ScanVersions { bucket: bucket.id, prefix: String::new(), after, limit: filter.limit.0 };
     let page = database.stores.get(bucket.id.database())?.scan_versions(request).await?;
-    let (mut found, now) = (Locks::default(), wall_time());
+    let mut found = Locks::default();
+    let now = wall_time();
     for lock in
         page.entries.iter().filter_map(|(_, row)| if let VersionRow::Version(row) = row { row.details.lock } else { None })
     {

@@ -32,7 +32,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             Ok(Empty {})
         })
         .on(async |context, endpoints::RetryReplication(name, query, body)| {
-            let (database, key) = (context.database()?, object_key(&body.key)?);
+            let database = context.database()?;
+            let key = object_key(&body.key)?;
             database.imports.remotes().compare(&find(database, query.tenant.as_deref(), &name).await?, Some(key)).await?;
             Ok(Empty {})
         })
@@ -98,11 +99,14 @@ pub(super) fn position<A: std::str::FromStr, B: std::str::FromStr>(text: &str) -
 async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> ApiResult<List<Queue>> {
     let only = selected_tenant(&first.store, filter.tenant.as_deref()).await?.map(|tenant| tenant.id);
     let after = filter.after.as_deref().map(position).transpose()?.unwrap_or_default();
-    let (mut found, mut next, mut unavailable) = (Vec::new(), Some(after), Vec::new());
+    let mut found = Vec::new();
+    let mut next = Some(after);
+    let mut unavailable = Vec::new();
     let limit = if only.is_some() { cairn_admin_api::LIST_LIMIT_MAX } else { filter.limit.0 };
     // A position is that of any tenant's queue, so a tenant's list has none.
     while let Some(after) = next {
-        let (number, reading) = (after.0, Box::pin(first.imports.remotes().queues_in(only, after, limit)));
+        let number = after.0;
+        let reading = Box::pin(first.imports.remotes().queues_in(only, after, limit));
         if let Some((page, rest)) = outage::read(first, number, reading).await? {
             found.extend(page);
             next = rest;
@@ -117,7 +121,9 @@ async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> 
     let tenants = TenantNames::read(&first.store, found.iter().map(|queue| queue.record.tenant)).await?;
     let mut items = Vec::new();
     for QueueStatus { record, lag, is_in_trash, destination, prefixes, rejected, position, verified } in found {
-        let (state, checks, replicates) = (&record.state, &record.state.checks, record.purpose == Purpose::Replication);
+        let state = &record.state;
+        let checks = &record.state.checks;
+        let replicates = record.purpose == Purpose::Replication;
         let (markers, events) = if replicates { (checks.set_aside, 0) } else { (0, checks.set_aside) };
         items.push(Queue {
             tenant: tenants.known(record.tenant),
@@ -190,14 +196,15 @@ async fn resolve(
     EventSelection { key, remote }: EventSelection,
     resolution: Resolution,
 ) -> ApiResult<ResolvedEvents> {
-    let (tenant, key) =
-        (find_tenant(&database.store, query.tenant.as_deref()).await?.id, key.as_deref().map(object_key).transpose()?);
+    let tenant = find_tenant(&database.store, query.tenant.as_deref()).await?.id;
+    let key = key.as_deref().map(object_key).transpose()?;
     let selection = Selection { tenant, bucket, remote: remote.as_deref(), key };
     Ok(ResolvedEvents { events: Box::pin(database.imports.remotes().resolve_events(selection, resolution)).await? })
 }
 
 async fn rewind(author: &Author, database: &Database, bucket: &Bucket, request: RewindBucket) -> ApiResult<Rewind> {
-    let (RewindBucket { to, prefix, apply, after, restart }, now) = (request, wall_time());
+    let RewindBucket { to, prefix, apply, after, restart } = request;
+    let now = wall_time();
     let to = cairn_config::value::past_time(&to, Duration::from_millis(now.0));
     let to = WallTime(to.map_err(|error| ApiError::invalid(format!("the time is invalid: {error}")))?.as_millis() as u64);
     let store = database.stores.get(bucket.id.database())?;

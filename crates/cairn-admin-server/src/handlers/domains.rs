@@ -76,7 +76,8 @@ async fn view(database: &Database, domain: String, record: DomainRecord) -> ApiR
 
 async fn views(database: &Database, all: Vec<(String, DomainRecord)>) -> ApiResult<Vec<Domain>> {
     let groups = super::buckets::by_database(all.iter().filter_map(|(_, record)| alias_bucket_id(&record.alias)));
-    let (mut buckets, mut problems) = (BTreeMap::new(), BTreeMap::new());
+    let mut buckets = BTreeMap::new();
+    let mut problems = BTreeMap::new();
     for (number, ids) in groups {
         let read = async {
             let store = database.stores.get(number)?;

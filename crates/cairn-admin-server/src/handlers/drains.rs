@@ -133,7 +133,8 @@ fn objections(name: &str, request: &DrainServer, found: &DrainedServer) -> Optio
 /// Lets the erasure-coded classes accept shared disks, so that `zone wait` does too. Returns those that did not yet.
 async fn accept_in_classes(author: &Author, database: &Database, is_dry_run: bool) -> ApiResult<Vec<String>> {
     let _guard = database.directory.lock().await;
-    let (layouts, mut changed) = (database.store.class_layouts().await?, Vec::new());
+    let layouts = database.store.class_layouts().await?;
+    let mut changed = Vec::new();
     let strict = StorageClassRecord { layout: Layout::ErasureCoded, accepts_shared_disks: false };
     for class in StorageClass::ALL.into_iter().filter(|class| layouts.get(*class) == strict) {
         if !is_dry_run {

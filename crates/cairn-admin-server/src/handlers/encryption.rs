@@ -31,7 +31,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
         .on(async |context, endpoints::DestroyMasterKey(id)| destroy(&context.admin, &id).await)
         .on(async |context, endpoints::ListKmsKeys(query)| {
-            let (store, query) = (&context.database()?.store, &query);
+            let store = &context.database()?.store;
+            let query = &query;
             let tenant = find_tenant(store, query.tenant.as_deref()).await?;
             let page = store.list_named_keys(tenant.id, query.after.as_deref(), query.limit.0).await?;
             Ok(list(page, |key| key.name.clone(), |key| kms_key(key, &tenant)))
@@ -74,7 +75,8 @@ async fn enable(author: &Author, database: &Database, name: &str, query: InTenan
 
 async fn status(admin: &Admin) -> ApiResult<EncryptionStatus> {
     let database = admin.database()?;
-    let (store, file) = (&database.store, &database.backend.file_keys);
+    let store = &database.store;
+    let file = &database.backend.file_keys;
     let keys = store.master_keys().await?;
     let setting: Option<StoreEncryptionRecord> = store.setting("").await?;
     let ids: BTreeSet<_> = keys.held.iter().chain(keys.in_use.keys()).chain([&keys.current]).collect();
@@ -112,7 +114,8 @@ async fn rotate(author: &Author, admin: &Admin) -> ApiResult<EncryptionStatus> {
     // The store must not move to a key that no gateway can start with.
     vault::verify(admin).await?;
     let first_database = admin.database()?;
-    let (store, file) = (&first_database.store, &first_database.backend.file_keys);
+    let store = &first_database.store;
+    let file = &first_database.backend.file_keys;
     store.check_rotation().await?;
     let keys = store.master_keys().await?;
     let is_unfinished = keys.in_use.keys().any(|id| keys.retired.contains(id));

@@ -84,8 +84,10 @@ async fn views(entities: Entities<'_>, found: Vec<Entity>, with_texts: bool) -> 
         record.linked(kind).filter_map(target).map(|index| targets[index].record.name.clone()).collect()
     };
     let view = |entity: Entity| {
-        let (arn, record) = (entity.arn(), entity.record);
-        let (groups, policies) = (names(&record, EntityKind::Group), names(&record, EntityKind::Policy));
+        let arn = entity.arn();
+        let record = entity.record;
+        let groups = names(&record, EntityKind::Group);
+        let policies = names(&record, EntityKind::Policy);
         let documents = record.documents.into_iter().map(|document| api::PolicyDocument {
             name: document.name,
             in_effect: document.is_in_effect,
@@ -148,7 +150,8 @@ async fn create(
 ) -> ApiResult<api::Entity> {
     let store = &*database.store;
     let tenant = find_tenant(store, query.tenant.as_deref()).await?;
-    let (entities, account) = (store.entities_of(tenant.id), default_account(store, &tenant).await?.id);
+    let entities = store.entities_of(tenant.id);
+    let account = default_account(store, &tenant).await?.id;
     detailed(
         database,
         entities,

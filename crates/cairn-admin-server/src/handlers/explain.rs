@@ -32,17 +32,20 @@ pub async fn explain(admin: &Admin, query: AccessQuery, is_confined: bool) -> Ap
         .map(str::parse::<BucketName>)
         .transpose()
         .map_err(|error| ApiError::invalid(error.to_string()))?;
-    let (client, headers) = (client(&query)?, headers(&query)?);
+    let client = client(&query)?;
+    let headers = headers(&query)?;
     let tags = pairs(query.tags.as_deref(), '=', "a tag must have the form NAME=VALUE")?;
     let (access_key, tenant) = find_client(database, &query, wall_time(), is_confined).await?;
     if let Some(name) = &query.user
         && !database.store.entities_of(tenant).find(EntityKind::User, name).await?.record.enabled
     {
-        let (cause, error) = (Cause::new("user-disabled", "the user is disabled".to_owned()), Some(&code::INVALID_ACCESS_KEY_ID));
+        let cause = Cause::new("user-disabled", "the user is disabled".to_owned());
+        let error = Some(&code::INVALID_ACCESS_KEY_ID);
         return Ok(view(action, Explanation { is_allowed: false, cause, error, notes: Vec::new(), bucket: None }));
     }
-    let (bucket, key, version_id) =
-        (query.bucket.as_deref().unwrap_or_default(), query.key.as_deref(), query.version_id.as_deref());
+    let bucket = query.bucket.as_deref().unwrap_or_default();
+    let key = query.key.as_deref();
+    let version_id = query.version_id.as_deref();
     let question = Question { access_key, action, tenant, is_confined, bucket, key, version_id, client, headers, tags };
     let mut explanation = Box::pin(s3.explain(question)).await.map_err(|error| failure(&error))?;
     if let Some(bucket) = &explanation.bucket {
@@ -56,7 +59,9 @@ pub async fn explain(admin: &Admin, query: AccessQuery, is_confined: bool) -> Ap
 
 fn view(action: Action, Explanation { is_allowed, cause, error, notes, .. }: Explanation) -> AccessExplanation {
     let Cause { code, reason, statement, policy, group } = cause;
-    let (action, code, error) = (action.name().to_owned(), code.to_owned(), error.map(|error| error.name.to_owned()));
+    let action = action.name().to_owned();
+    let code = code.to_owned();
+    let error = error.map(|error| error.name.to_owned());
     AccessExplanation { allowed: is_allowed, action, code, reason, error, statement, policy, group, notes }
 }
 

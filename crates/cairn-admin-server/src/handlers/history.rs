@@ -43,7 +43,8 @@ async fn get(database: &Database, name: &str, filter: HistoryFilter, is_confined
     let from = from.map_err(|()| ApiError::invalid("`after` must be the `next` value of the previous response"))?;
     let bucket = name.parse().map_err(|error: cairn_types::object::InvalidBucketName| ApiError::invalid(error.to_string()))?;
     let tenant = find_tenant(&database.store, tenant.as_deref()).await?;
-    let (since, limit) = (WallTime(since.as_millis() as u64), limit.0 as usize);
+    let since = WallTime(since.as_millis() as u64);
+    let limit = limit.0 as usize;
     let query = HistoryQuery { tenant: tenant.id, bucket, selection, access_key_id, since, from, limit };
 
     let coverage = if from.is_none() { Some(database.history.settle(&query).await?) } else { None };
@@ -120,7 +121,8 @@ fn gap(gap: Gap, is_confined: bool) -> HistoryGap {
         let Caller { name, access_key_id, address, .. } = visible(caller, is_confined);
         let key = access_key_id.map(|id| format!(" with the key {id}")).unwrap_or_default();
         let from = address.map(|address| format!(", the last one from {address}")).unwrap_or_default();
-        let (first, last) = (iso8601(first.0), iso8601(last.0));
+        let first = iso8601(first.0);
+        let last = iso8601(last.0);
         format!("the size limit has removed changes that {name} made{place}{key}: {count} between {first} and {last}{from}")
     };
     let (cause, message) = match gap {

@@ -102,7 +102,8 @@ impl<'a> Import<'a> {
         sync: bool,
         export: &ForeignExport,
     ) -> ApiResult<Self> {
-        let (store, mut shared_keys) = (&database.store, BTreeSet::new());
+        let store = &database.store;
+        let mut shared_keys = BTreeSet::new();
         let keys = database.directory.all_keys(Some(tenant.id)).await?.into_iter().map(|key| (key.access_key_id.clone(), key));
         let keys: BTreeMap<_, _> = keys.collect();
         for identity in &export.identities {

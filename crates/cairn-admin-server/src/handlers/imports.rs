@@ -14,7 +14,8 @@ use crate::router::Routes;
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::PlanImport(name, query)| {
-            let (database, PlanPage { bucket, tenant, after, check }) = (context.database()?, query);
+            let database = context.database()?;
+            let PlanPage { bucket, tenant, after, check } = query;
             let checks = check.map(|text| cairn_config::value::boolean(&text)).transpose();
             let checks = checks.map_err(|error| ApiError::invalid(format!("check: {error}")))?.unwrap_or_default();
             let to = destination(database, name, &bucket, tenant.as_deref()).await?;
@@ -26,7 +27,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
         .on(async |context, endpoints::StartImport(body)| Box::pin(start(&context.author, context.database()?, body)).await)
         .on(async |context, endpoints::ListImportedKeys(id, query)| {
-            let (imports, id) = (&context.database()?.imports, parse_id(&id)?);
+            let imports = &context.database()?.imports;
+            let id = parse_id(&id)?;
             imports.status(id).await?;
             Ok(imports.reported_keys(id, query.after, query.limit.0).await?)
         })
@@ -61,7 +63,8 @@ fn parse_id(text: &str) -> ApiResult<BucketId> {
 }
 
 async fn destination(database: &Database, remote: String, bucket: &str, tenant: Option<&str>) -> ApiResult<Destination> {
-    let (name, tenant) = (parse_new_name(bucket)?, find_tenant(&database.store, tenant).await?);
+    let name = parse_new_name(bucket)?;
+    let tenant = find_tenant(&database.store, tenant).await?;
     Ok(Destination { remote, name, tenant: tenant.id, owner: default_account(&database.store, &tenant).await?.id })
 }
 

@@ -92,7 +92,8 @@ async fn change_setting(first: &Database, change: impl Future<Output = StoreResu
 }
 
 async fn set_paused(author: &Author, first: &Database, name: &str, paused: bool) -> ApiResult<JobChange> {
-    let (name, statuses) = (normalized(name), first.store.jobs().statuses());
+    let name = normalized(name);
+    let statuses = first.store.jobs().statuses();
     let pausable: BTreeSet<&str> = statuses.iter().filter(|job| job.is_pausable).map(|job| job.name.as_str()).collect();
     if !pausable.contains(name.as_str()) {
         let choices = format!("these jobs can be paused: {}", Vec::from_iter(pausable).join(", "));

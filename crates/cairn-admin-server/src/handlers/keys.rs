@@ -102,7 +102,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::GetRootKeys()| context.admin.root_keys().await)
         .on(async |context, endpoints::CreateKey(body)| create(&context.author, context.database()?, body, &context.caller).await)
         .on(async |context, endpoints::ExpireKey(id, query, body)| {
-            let (database, lifetime) = (context.database()?, Duration::from_secs(body.seconds));
+            let database = context.database()?;
+            let lifetime = Duration::from_secs(body.seconds);
             let key =
                 database.directory.expire_key(&context.author, name(&id, &query), lifetime, &context.caller.actor()).await?;
             Names::default().key(database, key).await
@@ -111,7 +112,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             Box::pin(rotate(&context.author, context.database()?, name(&id, &query), body, &context.caller)).await
         })
         .on(async |context, endpoints::NarrowKey(id, query, body)| {
-            let (database, grants) = (context.database()?, named_grants(body.grants)?);
+            let database = context.database()?;
+            let grants = named_grants(body.grants)?;
             let key = database.directory.narrow_key(&context.author, name(&id, &query), &grants, &context.caller.actor()).await?;
             Names::default().key(database, key).await
         })
@@ -247,7 +249,8 @@ pub(super) fn shown_access(access: records::Access) -> Access {
 /// Validates the credentials of a request.
 pub fn existing(given: &api::Credentials) -> ApiResult<Credentials> {
     // Pasted values often have white space around them.
-    let (access_key_id, secret) = (given.access_key_id.trim(), given.secret_access_key.0.trim());
+    let access_key_id = given.access_key_id.trim();
+    let secret = given.secret_access_key.0.trim();
     if secret.chars().any(|character| character.is_control() || character.is_whitespace()) {
         return Err(ApiError::invalid("a secret access key must not contain white space or control characters"));
     }

@@ -48,7 +48,8 @@ fn invalid_position() -> ApiError {
 /// Bucket ids sort by database, so one id is a position in all of them.
 pub async fn list(first: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<LifecycleStatus>> {
     let after = after.map(|id| id.parse().map(BucketId).map_err(|_| invalid_position())).transpose()?;
-    let (mut items, mut unavailable) = (Vec::new(), Vec::new());
+    let mut items = Vec::new();
+    let mut unavailable = Vec::new();
     let mut left = limit;
     for (number, store) in first.stores.all().iter().enumerate().skip(after.map_or(0, BucketId::database)) {
         let Some(status) = outage::read(first, number, Box::pin(store.lifecycle_status(after, left))).await? else {

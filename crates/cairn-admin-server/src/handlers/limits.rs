@@ -22,7 +22,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             of_tenant(database, &tenant).await
         })
         .on(async |context, endpoints::SetTenantLimits(name, body)| {
-            let (rate, (database, tenant)) = (record(body)?, find(&context, &name).await?);
+            let rate = record(body)?;
+            let (database, tenant) = find(&context, &name).await?;
             database
                 .directory
                 .limit_rate(&context.author, &tenant, rate, |old| context.precondition.holds(&view(old).revision()))
@@ -40,7 +41,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             of_tenant(database, &tenant).await
         })
         .on(async |context, endpoints::TerminateTenant(name, body)| {
-            let (order, (database, tenant)) = (order(body)?, find(&context, &name).await?);
+            let order = order(body)?;
+            let (database, tenant) = find(&context, &name).await?;
             database.directory.terminate(&context.author, &tenant, order).await?;
             of_tenant(database, &tenant).await
         })

@@ -147,7 +147,8 @@ impl LossPage {
     /// Adds the lost objects of one database. Returns where the next page starts, if this one ends in that database.
     async fn scan(&mut self, first: &Database, database: &Database, cursor: Cursor) -> ApiResult<Option<Cursor>> {
         let replicator = database.store.replicator();
-        let (verdict, losses) = (replicator.verdict().await, replicator.losses().await.map_err(unavailable)?);
+        let verdict = replicator.verdict().await;
+        let losses = replicator.losses().await.map_err(unavailable)?;
         // Older figures may be out of date.
         let has_none = |figures: Figures| figures.unreadable.chunks + figures.accepted.chunks == 0 && verdict.age.is_zero();
         let mut next = Some(cursor).filter(|_| !verdict.figures.is_some_and(has_none));
@@ -190,7 +191,8 @@ async fn lost_object(
         Holder::Version(id) => (id.to_string(), None),
         Holder::Upload(id) => (String::new(), Some(id.to_string())),
     };
-    let (key, bytes) = (found.key.clone(), found.length);
+    let key = found.key.clone();
+    let bytes = found.length;
     let object = |(tenant, bucket, trash_id)| LostObject { tenant, bucket, trash_id, key, version_id, upload_id, bytes, state };
     Ok(names[&found.bucket].clone().map(object))
 }

@@ -100,7 +100,9 @@ fn left_without(zones: &[Site], hosts: &[String]) -> usize {
         let mut names = masters.iter().filter_map(|master| master.rsplit_once(':'));
         names.any(|(name, _)| name.trim_matches(['[', ']']) == host.trim_matches(['[', ']']))
     };
-    let (mut elsewhere, mut unknown, mut is_found) = (0, 0_usize, false);
+    let mut elsewhere = 0;
+    let mut unknown = 0_usize;
+    let mut is_found = false;
     for host in hosts {
         match zones.iter().filter(|site| runs_master(&site.masters, host)).collect::<Vec<_>>()[..] {
             [Site { stops: true, .. }] => is_found = true,

@@ -39,7 +39,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             Ok(DeclaredBucket { had_tenant: found.had_tenant, users: found.users })
         })
         .on(async |context, endpoints::RecordDeclaredBucket(name, query, body)| {
-            let (directory, (tenant, bucket)) = (context.directory()?, declared_names(&query, &name)?);
+            let directory = context.directory()?;
+            let (tenant, bucket) = declared_names(&query, &name)?;
             match &body.users {
                 Some(users) => directory.record_declared_bucket(&context.author, &tenant, &bucket, users).await?,
                 None => directory.record_declared_tenant(&context.author, &tenant).await?,

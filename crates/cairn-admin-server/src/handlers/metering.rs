@@ -46,7 +46,8 @@ async fn history(database: &Database, filter: UsageFilter) -> ApiResult<UsageHis
         let is_of_tenant = tenant.is_some() || filter.tenant.as_ref().is_none_or(|name| *name == found.tenant);
         is_of_tenant && filter.bucket.as_ref().is_none_or(|name| *name == found.bucket) && !found.periods.is_empty()
     };
-    let (from, to) = (query.hours.start.start(), query.hours.end.start());
+    let from = query.hours.start.start();
+    let to = query.hours.end.start();
     let selected: Vec<_> = page.entries.into_iter().filter(is_selected).collect();
     let names = TenantNames::read(&database.store, selected.iter().map(|((tenant, _), _)| *tenant)).await?;
     let items = selected.into_iter().map(|((tenant, _), found)| view(tenant, names.get(tenant).is_none(), found)).collect();
@@ -61,7 +62,8 @@ fn parse(filter: &UsageFilter, now: WallTime) -> ApiResult<HistoryQuery> {
         let whole = Some(Hour::of(time)).filter(|hour| hour.start() == time);
         whole.ok_or_else(|| ApiError::invalid(format!("invalid {name} {text:?}: usage is kept by full hours in UTC")))
     };
-    let (start, present) = (hour("from", &filter.from, false)?, Hour(Hour::of(now).0 + 1));
+    let start = hour("from", &filter.from, false)?;
+    let present = Hour(Hour::of(now).0 + 1);
     let end = filter.to.as_ref().map(|to| hour("to", to, true)).transpose()?.unwrap_or(present);
     if start >= present {
         return Err(ApiError::invalid(format!("the range starts in the future; it is now {}", iso8601(now.0))));
@@ -125,7 +127,8 @@ mod tests {
 
     /// The present is 2027-03-10 12:30.
     fn range(from: &str, to: Option<&str>, step: UsageStep) -> Result<String, String> {
-        let (from, to) = (from.to_owned(), to.map(str::to_owned));
+        let from = from.to_owned();
+        let to = to.map(str::to_owned);
         let filter = UsageFilter { from, to, step: Some(step), tenant: None, bucket: None, after: None };
         let hours = parse(&filter, WallTime(1_804_681_800_000)).map_err(|error| error.message)?.hours;
         Ok([hours.start, hours.end].map(|hour| iso8601(hour.start().0)[..13].to_owned()).join(" "))

@@ -75,7 +75,8 @@ pub fn start(admin: &Admin, database: &Database, request: NewMigration) -> ApiRe
         last: Mutex::default(),
         ending: watch::Sender::new(false),
     });
-    let (store, name) = (database.store.clone(), database.backend.store().to_string());
+    let store = database.store.clone();
+    let name = database.backend.store().to_string();
     cairn_jobs::spawn_bounded(migration.run.task(migration.clone().move_into(store, name, destination, for_logs)));
     *slot = Some(migration.clone());
     Ok(migration.shown())

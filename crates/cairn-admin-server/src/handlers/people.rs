@@ -12,7 +12,8 @@ use crate::router::Routes;
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::ListPeople(query)| list(context.database()?, query).await).on(
         async |context, endpoints::RemovePerson(id, query)| {
-            let (database, mut names) = (context.database()?, Names::default());
+            let database = context.database()?;
+            let mut names = Names::default();
             let removed =
                 database.directory.remove_person(&context.author, &id, query.tenant.as_deref(), &context.caller.actor()).await?;
             Ok(RemovedPerson {

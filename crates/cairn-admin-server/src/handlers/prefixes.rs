@@ -41,7 +41,8 @@ async fn list(database: &Database, name: &str, filter: PrefixFilter) -> ApiResul
     let bucket = find_bucket(&database.store, &find_tenant(&database.store, filter.tenant.as_deref()).await?, name).await?.id;
     let after = filter.after.as_deref().map(str::parse::<ObjectKey>).transpose();
     let after = after.map_err(|_| ApiError::invalid("`after` must be the `next` value of a page of prefixes"))?;
-    let (store, parent) = (database.stores.get(bucket.database())?, filter.prefix.unwrap_or_default());
+    let store = database.stores.get(bucket.database())?;
+    let parent = filter.prefix.unwrap_or_default();
     let page = store.fold_keys((bucket, parent.as_str()), after, |of_key: &mut OfKey, _, row| of_key.add(&row)).await?;
     let mut sums = BTreeMap::<&str, PrefixUsage>::new();
     for (key, of_key) in &page.entries {

@@ -25,7 +25,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             prefixes(context.database()?, query.tenant.as_deref(), &name).await
         })
         .on(async |context, endpoints::SetPublicPrefixes(name, query, body)| {
-            let (tenant, prefixes) = (query.tenant.as_deref(), body.prefixes);
+            let tenant = query.tenant.as_deref();
+            let prefixes = body.prefixes;
             set_prefixes(&context, tenant, &name, prefixes).await
         })
         .on(async |context, endpoints::DeletePublicPrefixes(name, query)| {

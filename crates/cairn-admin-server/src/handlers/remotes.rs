@@ -62,7 +62,8 @@ async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiRes
         replace,
         if_missing,
     } = request;
-    let (remotes, secret) = (database.imports.remotes(), secret.map(|secret| secret.0.trim().to_owned()));
+    let remotes = database.imports.remotes();
+    let secret = secret.map(|secret| secret.0.trim().to_owned());
     let stored = remotes.current(&name).await?;
     let mut generated = None;
     let (service, secret) = match (s3, webhook, kafka, credentials) {
@@ -152,7 +153,8 @@ async fn change(author: &Author, database: &Database, name: String, mut request:
     let missing = || ApiError::not_found(format!("there is no remote {name:?}; see `cairn admin remote list`"));
     let stored = remotes.current(&name).await?.ok_or_else(missing)?;
     let old = remotes.definition(&name, &stored).await?;
-    let (mut new, trimmed) = (old.clone(), |text: String| text.trim().to_owned());
+    let mut new = old.clone();
+    let trimmed = |text: String| text.trim().to_owned();
     let mut secret = None;
     match &mut new.service {
         RemoteService::S3 { url, region, access_key_id } => {

@@ -24,7 +24,8 @@ async fn view(database: &Database, names: &mut Names, found: AccessKeyInfo) -> A
     let Some(RoleRecord { name, issuer, subjects, claims }) = found.details.role.clone() else { return Ok(None) };
     let Key { access_key_id: id, tenant, account, account_id, grants, scope, description, created, last_used, .. } =
         names.key(database, found).await?;
-    let (arn, claims) = (role_arn(&tenant, &name), claims.into_iter().collect());
+    let arn = role_arn(&tenant, &name);
+    let claims = claims.into_iter().collect();
     Ok(Some(Role {
         name,
         arn,
@@ -47,7 +48,8 @@ async fn list(database: &Database, filter: RoleFilter) -> ApiResult<List<Role>> 
     let RoleFilter { tenant, bucket, description, after, limit } = filter;
     let filter = KeyFilter { tenant, bucket, description, ..KeyFilter::default() };
     let page = database.directory.list_roles(&filter, after.as_deref(), limit.0).await?;
-    let (mut names, mut items) = (Names::default(), Vec::new());
+    let mut names = Names::default();
+    let mut items = Vec::new();
     names.read(database, &page.keys).await?;
     for found in page.keys {
         items.extend(view(database, &mut names, found).await?);
@@ -60,7 +62,9 @@ async fn create(author: &Author, admin: &Admin, request: NewRole, caller: &crate
     let NewRole { name, tenant, account, description, issuer, subjects, claims, grants, scope } = request;
     let issuer = configured_issuer(admin.oidc_issuers.get().map_or(&[], Vec::as_slice), issuer.as_deref())?;
     let role = RoleRecord { name, issuer, subjects, claims: claims.into_iter().collect() };
-    let (grants, scope, description) = (keys::named_grants(grants)?, keys::stored_scope(scope), description.unwrap_or_default());
+    let grants = keys::named_grants(grants)?;
+    let scope = keys::stored_scope(scope);
+    let description = description.unwrap_or_default();
     let request = KeyRequest { tenant, account, grants, scope, description, ..KeyRequest::default() };
     let created = database.directory.create_role(author, role, request, &caller.actor()).await?;
     let role = view(database, &mut Names::of_new(&created), created.key).await?;

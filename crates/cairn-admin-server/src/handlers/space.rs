@@ -7,7 +7,8 @@ use crate::{Admin, Database};
 
 /// The zones that get no writes for lack of space. Does no I/O.
 pub fn full_zones(database: &Database) -> ZoneSet {
-    let (reserved, status) = (in_reserve(database), database.store.status());
+    let reserved = in_reserve(database);
+    let status = database.store.status();
     let is_full = |zone: &ZoneIndex| {
         let health = &status.zones[zone.get()];
         reserved.contains(*zone) || (health.incarnation.is_some() && health.is_full && !health.writes_pass)

@@ -21,7 +21,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {
-    let (first, jobs) = (admin.database()?, super::jobs::list(admin).await?.items);
+    let first = admin.database()?;
+    let jobs = super::jobs::list(admin).await?.items;
     let waiting = jobs.into_iter().filter(|job| job.name == "conversion").find_map(|job| job.waiting);
     let layouts = first.store.class_layouts().await?;
     let reads: Vec<_> = first.databases().map(|database| database.store.class_report()).collect();
@@ -54,7 +55,8 @@ async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {
 }
 
 async fn set(author: &Author, admin: &Admin, name: &str, request: SetStorageClass) -> ApiResult<StorageClassChange> {
-    let (class, store) = (StorageClass::parse_typed(name).map_err(ApiError::not_found)?, &admin.database()?.store);
+    let class = StorageClass::parse_typed(name).map_err(ApiError::not_found)?;
+    let store = &admin.database()?.store;
     let is_coded = request.layout == ClassLayout::ErasureCoded;
     if request.accept_shared_disks && !is_coded {
         return Err(ApiError::invalid("shared disks concern only erasure coding. Omit --accept-shared-disks"));

@@ -23,7 +23,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
         .on(async |context, endpoints::ListTrash(query)| list(context.database()?, query, &context.caller).await)
         .on(async |context, endpoints::RestoreBucket(id, query, body)| {
-            let (database, name) = (context.database()?, body.name.as_deref().map(buckets::parse_new_name).transpose()?);
+            let database = context.database()?;
+            let name = body.name.as_deref().map(buckets::parse_new_name).transpose()?;
             let restored = database
                 .directory
                 .restore_bucket(&context.author, &id, query.tenant.as_deref(), name, &context.caller.actor())

@@ -162,7 +162,8 @@ fn merge(all: &mut api::StoreStatus, number: usize, additional: api::StoreStatus
     let lags = all.catalog_time_lag_seconds.into_iter().chain(additional.catalog_time_lag_seconds);
     all.catalog_time_lag_seconds = lags.max_by_key(|lag| lag.unsigned_abs());
     all.verdict = all.verdict.zip(additional.verdict).map(|(one, other)| losses::merge(one, other));
-    let (repair, other) = (&mut all.repair, additional.repair);
+    let repair = &mut all.repair;
+    let other = additional.repair;
     repair.known &= other.known;
     repair.rebuilding |= other.rebuilding;
     repair.incomplete_blobs += other.incomplete_blobs;
@@ -190,7 +191,8 @@ fn slow_disks(database: &Database, zone: ZoneIndex, path: &str) -> Vec<api::Slow
 /// `wait` is the deadline for the catalog.
 async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, wait: Duration) -> api::StoreStatus {
     let status = database.store.status();
-    let (mut zones, mut full) = (Vec::new(), space::full_zones(database));
+    let mut zones = Vec::new();
+    let mut full = space::full_zones(database);
     let usages = futures::future::join_all(ZoneIndex::ALL.map(|index| chunks(database, index))).await;
     for ((index, (name, path)), usage) in ZoneIndex::ALL.into_iter().zip(&admin.zone_locations).zip(usages) {
         let (chunks, chunks_reason) = match usage {
@@ -300,7 +302,8 @@ async fn backlog(database: &Database, wait: Duration) -> Option<Backlog> {
     let query = async {
         let view = database.catalog.zones().await.ok()?;
         let incomplete_blobs = incomplete(ZoneSet::ALL, INCOMPLETE_COUNTED_MAX).await.ok()?.blobs.len() as u64;
-        let (mut scanning, mut refilling) = (ZoneSet::EMPTY, ZoneSet::EMPTY);
+        let mut scanning = ZoneSet::EMPTY;
+        let mut refilling = ZoneSet::EMPTY;
         for ((index, zone), rebuilt) in ZoneIndex::ALL.into_iter().zip(&view.zones).zip(&database.backend.rebuilt) {
             if zone.rebuild.is_some() {
                 scanning = scanning.with(index);

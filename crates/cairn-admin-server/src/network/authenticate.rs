@@ -90,7 +90,8 @@ pub(crate) enum Presented<'a> {
 /// Extracts the bearer token (RFC 6750, section 2.1). The scheme is case-insensitive (RFC 9110, section 11.1).
 pub(crate) fn presented(headers: &HeaderMap) -> Presented<'_> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
-    let (value, rest) = (values.next(), values.next());
+    let value = values.next();
+    let rest = values.next();
     let Some(value) = value else { return Presented::Nothing };
     match value.as_bytes().split_first_chunk::<7>() {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case(b"bearer ") && rest.is_none() => {

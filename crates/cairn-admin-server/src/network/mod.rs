@@ -79,7 +79,8 @@ pub(crate) async fn run(admin: Arc<Admin>, settings: Settings, listener: TcpList
             continue;
         };
         let _ = stream.set_nodelay(true);
-        let (server, stop) = (server.clone(), stop.clone());
+        let server = server.clone();
+        let stop = stop.clone();
         cairn_jobs::spawn_bounded(async move {
             server.connection(stream, address, stop).await;
             drop((slot, held));
@@ -132,7 +133,8 @@ impl Server {
     }
 
     async fn respond(self: Arc<Self>, peer: Peer, config: Arc<ServerConfig>, request: http::Request<Incoming>) -> HttpResponse {
-        let (server, headers) = (self.clone(), request.headers().clone());
+        let server = self.clone();
+        let headers = request.headers().clone();
         let admitting = tokio::task::spawn_blocking(move || {
             if peer.certificate.is_some() && !Arc::ptr_eq(&config, &(server.tls)()) {
                 // The CA that verified the client certificate may have been replaced since the handshake.

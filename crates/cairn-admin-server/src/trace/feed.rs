@@ -106,7 +106,8 @@ impl Feed {
         if self.filter.is_summary {
             return self.count(record);
         }
-        let (size, mut open) = (size_of_record(record), self.open.lock());
+        let size = size_of_record(record);
+        let mut open = self.open.lock();
         if open.used < open.room {
             open.used += size;
             open.records.push(Arc::clone(record));
@@ -125,7 +126,8 @@ impl Feed {
             sent_bytes: exchange.sent,
             duration_ms: milliseconds(exchange.duration),
         };
-        let (tenant, bucket) = (record.tenant, bucket_of(record).filter(|name| name.len() <= NAME_LENGTH_MAX));
+        let tenant = record.tenant;
+        let bucket = bucket_of(record).filter(|name| name.len() <= NAME_LENGTH_MAX);
         let signer = self.filter.caller(record).filter(|caller| caller.identity.is_some());
         let names = [
             (Kind::All, None, Some(String::new())),

@@ -125,7 +125,9 @@ impl Tracer {
     async fn exchange(&self, relay: &Relay<'_>) -> CatalogResult<()> {
         let traces = relay.traces().await?;
         self.retain(|id, feed| traces.contains_key(id) || feed.is_queried_here());
-        let (room, mut feeds, mut batches) = (RELAYED_ROOM / traces.len().max(1), Vec::new(), Vec::new());
+        let room = RELAYED_ROOM / traces.len().max(1);
+        let mut feeds = Vec::new();
+        let mut batches = Vec::new();
         let mut joins_sample = false;
         for (id, listed) in &traces {
             let is_new = !self.feeds.read().contains_key(id);
@@ -204,7 +206,9 @@ async fn trace(context: &RequestContext, query: TraceQuery) -> ApiResult<TracePa
     let store = &context.database()?.store;
     let tracer = context.admin.tracer.get().ok_or_else(|| ApiError::unavailable("the S3 service is not running"))?;
     let tenant = selected_tenant(store, query.tenant.as_deref()).await?.map(|tenant| tenant.id);
-    let (cursor, is_last, bucket) = (query.cursor.clone(), query.last, query.bucket.clone());
+    let cursor = query.cursor.clone();
+    let is_last = query.last;
+    let bucket = query.bucket.clone();
     let filter = Filter::new(query, tenant, context.caller.is_confined())?;
     let mut page = tracer.read(filter, cursor.as_deref(), is_last).await?;
     name_tenants(store, &mut page).await;
@@ -227,7 +231,8 @@ async fn trace(context: &RequestContext, query: TraceQuery) -> ApiResult<TracePa
 
 /// Replaces each `#ID` by the tenant's name, as far as the catalog responds.
 async fn name_tenants(store: &Store, page: &mut TracePage) {
-    let (of_requests, of_totals) = (page.requests.iter_mut(), page.totals.iter_mut());
+    let of_requests = page.requests.iter_mut();
+    let of_totals = page.totals.iter_mut();
     let tenants: Vec<&mut String> =
         of_requests.filter_map(|it| it.tenant.as_mut()).chain(of_totals.filter_map(|it| it.tenant.as_mut())).collect();
     let _ = timeout(LOOKUP_TIMEOUT, crate::handlers::directory::name_tenants(store, tenants)).await;

@@ -98,7 +98,8 @@ impl Tracer {
             Some(text) => Cursor::parse(text)?,
             None => Cursor { nonce: self.random.next_u64(), read: BTreeMap::new() },
         };
-        let (id, mut page) = (cursor.trace_id(&filter), TracePage::default());
+        let id = cursor.trace_id(&filter);
+        let mut page = TracePage::default();
         if !is_first && !self.feeds.read().contains_key(&id) {
             page.warnings.push("The trace was interrupted, so requests may be missing.".to_owned());
         }

@@ -36,7 +36,9 @@ impl Cluster {
     }
 
     fn serve(&self, gateway: usize, tenant: u64, key: &str) {
-        let (tenant, key, exchange) = (Some(TenantId(tenant)), Some(key.to_owned()), Some(Exchange::default()));
+        let tenant = Some(TenantId(tenant));
+        let key = Some(key.to_owned());
+        let exchange = Some(Exchange::default());
         let bucket_name = Some("data".to_owned());
         self.gateways[gateway].record(&Arc::new(RequestRecord {
             tenant,
@@ -62,10 +64,12 @@ fn keys(page: &TracePage) -> impl Iterator<Item = String> {
 
 #[tokio::test(start_paused = true)]
 async fn each_request_arrives_once_whichever_gateways_are_queried_and_whichever_responses_are_lost() {
-    let (cluster, filter) = (Cluster::start().await, Filter::default());
+    let cluster = Cluster::start().await;
+    let filter = Filter::default();
     let mut page = cluster.read(0, &filter, None).await;
     assert_eq!(page.gateways, ["a", "b", "c"]);
-    let (mut sent, mut seen) = (Vec::new(), Vec::new());
+    let mut sent = Vec::new();
+    let mut seen = Vec::new();
     for step in 0..60 {
         for gateway in (0..3).filter(|_| step < 50) {
             sent.push(format!("{step:02} {gateway}"));
@@ -96,7 +100,8 @@ async fn a_cursor_does_not_lead_to_the_trace_of_another_tenant() {
 
 #[tokio::test(start_paused = true)]
 async fn a_trace_without_a_reader_ends_and_leaves_nothing() {
-    let (cluster, filter) = (Cluster::start().await, Filter::default());
+    let cluster = Cluster::start().await;
+    let filter = Filter::default();
     let cursor = cluster.read(0, &filter, None).await.cursor;
     for _ in 0..100 {
         cluster.read(0, &filter, Some(&cursor)).await;

@@ -92,7 +92,9 @@ impl Import<'_> {
     }
 
     async fn write(&self, author: &Author, wanted: &ForeignEntity, is_new: bool) -> ApiResult<()> {
-        let (entities, now, ForeignEntity { kind, name, .. }) = (self.entities(), wall_time(), wanted);
+        let entities = self.entities();
+        let now = wall_time();
+        let ForeignEntity { kind, name, .. } = wanted;
         let mut links = Vec::new();
         for (kind, name) in &wanted.links {
             links.push((*kind, entities.find(*kind, name).await?.id));
@@ -137,7 +139,8 @@ impl Import<'_> {
 
     /// Does the part of a key's plan that gives access, once.
     async fn provide(&self, author: &Author, plan: &mut KeyPlan) -> ApiResult<()> {
-        let (store, id) = (&self.database.store, plan.report.access_key_id.clone().unwrap_or_default());
+        let store = &self.database.store;
+        let id = plan.report.access_key_id.clone().unwrap_or_default();
         if plan.enables.take().is_some() {
             self.set_key_state(author, &id, true).await?;
             self.log("key", &id, "enabled");
@@ -166,7 +169,9 @@ impl Import<'_> {
             Err(AdministrationError::Exists(_)) => plan.conclude(Conflict, "A key with this ID exists since the import started."),
             Err(AdministrationError::Invalid(why)) => plan.conclude(Conflict, format!("Cairn cannot store it: {why}.")),
             outcome => {
-                let (tenant, user, key_policy) = (self.tenant.name.as_str(), outcome?.user, wanted.policy);
+                let tenant = self.tenant.name.as_str();
+                let user = outcome?.user;
+                let key_policy = wanted.policy;
                 tracing::info!(target: AUDIT_LOG, tenant, access_key_id = id, user, key_policy, "administration: key imported");
             }
         }
@@ -181,7 +186,8 @@ impl Import<'_> {
 
     /// The request's own event has the caller, but cannot name what changed.
     fn log(&self, kind: &str, name: &str, change: &str) {
-        let (tenant, source) = (self.tenant.name.as_str(), self.source.as_deref());
+        let tenant = self.tenant.name.as_str();
+        let source = self.source.as_deref();
         tracing::info!(target: AUDIT_LOG, tenant, source, name, "administration: {kind} {change}");
     }
 }

@@ -43,13 +43,15 @@ impl Import<'_> {
         let names: BTreeMap<EntityId, &EntityName> = self.entities.iter().map(|(name, entity)| (entity.id, name)).collect();
         let others_keys: BTreeSet<_> =
             export.identities.iter().filter_map(|key| key.access_key_id.as_ref().filter(|id| **id != key.user)).collect();
-        let (mut counts, mut key_counts) = (BTreeMap::<EntityKind, u64>::new(), BTreeMap::<&str, u64>::new());
+        let mut counts = BTreeMap::<EntityKind, u64>::new();
+        let mut key_counts = BTreeMap::<&str, u64>::new();
         self.entities
             .values()
             .for_each(|entity| *counts.entry(entity.record.kind).or_default() += u64::from(!entity.id.is_built_in()));
         export.identities.iter().for_each(|key| *key_counts.entry(&key.user).or_default() += 1);
         for (name, namesakes) in by_name {
-            let (wanted, existing) = (namesakes[0], self.entities.get(&name));
+            let wanted = namesakes[0];
+            let existing = self.entities.get(&name);
             let problem = match namesakes.len() {
                 1 if wanted.kind == EntityKind::User && others_keys.contains(&wanted.name) => {
                     Some("Its name is the ID of another user's key.".into())
@@ -82,8 +84,8 @@ impl Import<'_> {
             plans.insert(name, EntityPlan { report, wanted: matches.then(|| wanted.clone()) });
         }
         for (name, Entity { record, .. }) in self.entities.iter().filter(|(_, entity)| entity.record.source == self.source) {
-            let (outcome, notes) =
-                (self.outcome_of_change(IdentityOutcome::Removed), vec!["The source does not have it.".to_owned()]);
+            let outcome = self.outcome_of_change(IdentityOutcome::Removed);
+            let notes = vec!["The source does not have it.".to_owned()];
             let report = ImportedEntity { kind: record.kind.to_string(), name: record.name.clone(), outcome, notes };
             plans.entry(name.clone()).or_insert(EntityPlan { report, wanted: None });
         }

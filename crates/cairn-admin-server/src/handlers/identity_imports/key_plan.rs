@@ -81,7 +81,9 @@ fn works(key: &AccessKeyInfo) -> bool {
 
 impl KeyPlan {
     fn new(user: &str, access_key_id: Option<String>) -> Self {
-        let (user, outcome, notes) = (user.to_owned(), IdentityOutcome::Skipped, Vec::new());
+        let user = user.to_owned();
+        let outcome = IdentityOutcome::Skipped;
+        let notes = Vec::new();
         let report = ImportedIdentity { user, access_key_id, outcome, notes, policy: None, expires: None, disabled: false };
         Self { report, revokes: false, creates: None, enables: None }
     }
@@ -132,7 +134,8 @@ impl Import<'_> {
         let mut plan = KeyPlan::new(&identity.user, identity.access_key_id.clone());
         let id = identity.access_key_id.as_deref().unwrap_or_default();
         let user = entities.get(&entity_name(EntityKind::User, &identity.user)).and_then(|plan| plan.wanted.as_ref());
-        let (stored, has_secret) = (self.keys.get(id), self.shared_keys.contains(id));
+        let stored = self.keys.get(id);
+        let has_secret = self.shared_keys.contains(id);
         // A key that is the same without a user stays so until a sync.
         let alone =
             wanted(identity, false).ok().filter(|alone| !self.sync && stored.is_some_and(|key| alone.difference(key).is_none()));
