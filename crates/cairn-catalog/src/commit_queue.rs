@@ -147,7 +147,8 @@ fn has_responded<T>(result: &CatalogResult<T>) -> bool {
 
 impl CommitQueue {
     pub(crate) fn new(running_max: usize) -> Self {
-        let (max, now) = (running_max.max(1), Instant::now());
+        let max = running_max.max(1);
+        let now = Instant::now();
         let limit = Limit { now: max, max, fast: 0, reduced: now };
         let state = State { limit, running: 0, lines: BTreeMap::new(), responded: now, resumed: now };
         Self { state: Mutex::new(state), queue_times: Histogram::of_times(), commit_times: Histogram::of_times() }
@@ -182,7 +183,8 @@ impl CommitQueue {
             }
             self.commit_times.observe_time(started.elapsed());
             if has_responded(&result) {
-                let (mut state, now) = (self.state.lock(), Instant::now());
+                let mut state = self.state.lock();
+                let now = Instant::now();
                 state.limit.adapt(started, now);
                 state.reject_overdue(now);
             }
@@ -192,7 +194,8 @@ impl CommitQueue {
 
     async fn wait_for_slot(&self, submitter: &Submitter) -> CatalogResult<Ticket<'_>> {
         let line = LineId { party: submitter.party, wait_max: submitter.wait_max() };
-        let ((sender, turn), since) = (oneshot::channel(), Instant::now());
+        let (sender, turn) = oneshot::channel();
+        let since = Instant::now();
         let mut ticket = Ticket { queue: self, line, turn, has_slot: false };
         {
             let mut state = self.state.lock();

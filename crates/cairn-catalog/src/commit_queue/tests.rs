@@ -92,7 +92,8 @@ async fn another_tenant_gets_the_spare_slot_and_the_next_and_a_job_needs_none() 
     let _flood = world.requests(1, 200, FAST);
     sleep(FAST / 2).await;
     assert_eq!(world.load().waiting, BTreeMap::from([(TenantId(1), 196)]));
-    let (polite, began) = (world.requests(2, 2, FAST), Instant::now());
+    let polite = world.requests(2, 2, FAST);
+    let began = Instant::now();
     world.commit(None, FAST, Ok(())).await.unwrap();
     assert_eq!(began.elapsed(), FAST);
     let polite: Vec<_> = ended(polite).await.into_iter().map(|ended| (ended.result, ended.took)).collect();
@@ -102,7 +103,8 @@ async fn another_tenant_gets_the_spare_slot_and_the_next_and_a_job_needs_none() 
 #[tokio::test(start_paused = true)]
 async fn a_tenant_with_long_commits_holds_only_its_part_of_the_slots() {
     let world = World::new(4);
-    let (_long, short) = (world.requests(1, 200, 4 * FAST), world.requests(2, 200, FAST));
+    let _long = world.requests(1, 200, 4 * FAST);
+    let short = world.requests(2, 200, FAST);
     let served = ended(short).await.iter().filter(|ended| ended.result.is_ok()).count();
     // The spare slot at first, and then two of the four.
     assert!((34..=42).contains(&served), "{served}");

@@ -175,7 +175,8 @@ impl LogMachine {
     ) -> BoxFuture<'static, CatalogResult<Self>> {
         Box::pin(async move {
             let reads = reads.clamped();
-            let (scans, points) = (ScanPool::new(executor.clone(), reads), PointReadPool::new(executor, reads));
+            let scans = ScanPool::new(executor.clone(), reads);
+            let points = PointReadPool::new(executor, reads);
             let background_points = points.for_background();
             let machine = Self {
                 log,
@@ -234,7 +235,8 @@ impl LogMachine {
     /// Other queries and slow zones move reads too, so the same zone can come up again. A zone's error is therefore the result
     /// only after every linked zone has failed.
     async fn query_with_failover(&self, query: Query) -> CatalogResult<QueryResult> {
-        let (mut failed, mut hangs) = (Vec::new(), 0);
+        let mut failed = Vec::new();
+        let mut hangs = 0;
         while failed.len() < FAILED_READS_MAX && hangs <= ZONE_COUNT {
             let Some((response, failover)) = self.query_once(query.clone()).await? else {
                 hangs += 1;
@@ -261,9 +263,11 @@ impl LogMachine {
             let (state, permit) = self.permit(deadline).await?;
             (state, Some(permit))
         };
-        let (limits, now) = (self.limits.clone(), CatalogTime(self.log.time_ms()));
+        let limits = self.limits.clone();
+        let now = CatalogTime(self.log.time_ms());
         let progress = Arc::<Progress>::default();
-        let (read, steps) = (state.clone(), progress.clone());
+        let read = state.clone();
+        let steps = progress.clone();
         let scan = move || {
             let view = MonitoredSnapshot::new(read.snapshot(), steps);
             let response = run_query(&view, &limits, now, query);

@@ -155,10 +155,12 @@ impl<T: Send + 'static> Note<T> {
 
     /// Like [`Note::load`], with the entries that start with `prefix`, from the key `from` on.
     pub async fn entries(self, access: NoteAccess<'_>, prefix: &[u8], from: &[u8], limit: u32) -> CatalogResult<Entries<T>> {
-        let (prefix, from) = (Bytes::copy_from_slice(prefix), Bytes::copy_from_slice(from));
+        let prefix = Bytes::copy_from_slice(prefix);
+        let from = Bytes::copy_from_slice(from);
         let found =
             with_timeout(access.1, access.0.note_entries(ListNoteEntries { name: self.name(), prefix, from, limit })).await?;
-        let ((revision, value), page) = (self.decoded(found.note)?, found.page);
+        let (revision, value) = self.decoded(found.note)?;
+        let page = found.page;
         let next = page.entries.last().filter(|_| page.is_truncated).map(|(last, _)| [last, &[0][..]].concat().into());
         Ok(Entries { revision, value, page, next, is_supported: found.is_supported })
     }

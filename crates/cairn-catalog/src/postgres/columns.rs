@@ -249,7 +249,9 @@ impl VersionColumns {
 pub(super) type BlobColumns = (i64, Option<i64>, Option<i16>, i16, Vec<u8>);
 
 pub(super) fn blob_columns(blob: BlobRecord) -> BlobColumns {
-    let (refs, pending_deletion, missing) = (blob.references, blob.pending_deletion, blob.indexed_missing);
+    let refs = blob.references;
+    let pending_deletion = blob.pending_deletion;
+    let missing = blob.indexed_missing;
     // The columns are authoritative, so these fields are zeroed in the encoded record.
     let content = BlobRecord { references: 0, pending_deletion: None, indexed_missing: ZoneSet::EMPTY, content: blob.content };
     (

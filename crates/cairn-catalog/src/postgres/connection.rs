@@ -161,7 +161,8 @@ impl RawConnection {
     }
 
     async fn connect(settings: &PostgresSettings, config: &Config) -> Result<Self, tokio_postgres::Error> {
-        let (warned, shut_down) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
+        let warned = Arc::new(AtomicBool::new(false));
+        let shut_down = Arc::new(AtomicBool::new(false));
         let (client, driver) = if let Some(tls) = &settings.tls {
             let (client, connection) = config.connect(tls.clone()).await?;
             (client, cairn_jobs::spawn_bounded(drive(connection, warned.clone(), shut_down.clone())))
@@ -174,7 +175,8 @@ impl RawConnection {
 
     async fn configured(self, settings: &PostgresSettings) -> Result<Self, tokio_postgres::Error> {
         let lock_wait_ms = settings.lock_wait_max.as_millis();
-        let (schema, obeys_gate) = (quoted(&settings.schema), settings.witness.as_ref().is_some_and(|it| it.obeys_gate()));
+        let schema = quoted(&settings.schema);
+        let obeys_gate = settings.witness.as_ref().is_some_and(|it| it.obeys_gate());
         self.client
             .batch_execute(&format!(
                 "{SETTINGS}; {KEEP_HEAP}; SET lock_timeout = {lock_wait_ms}; SET search_path = {schema}, pg_temp; \
@@ -488,7 +490,9 @@ pub(super) fn hosts(settings: &PostgresSettings) -> Result<Vec<Config>, Failure>
                      verify the server. No connection was made. Set postgresql.ca (or ca, for an additional database)";
         return Err(CatalogError::Refused(message.to_owned()).into());
     }
-    let (names, addresses, ports) = (all.get_hosts(), all.get_hostaddrs(), all.get_ports());
+    let names = all.get_hosts();
+    let addresses = all.get_hostaddrs();
+    let ports = all.get_ports();
     let count = names.len().max(addresses.len());
     let mut hosts = Vec::with_capacity(count);
     for index in 0..count {
@@ -548,7 +552,8 @@ pub(super) fn hosts(settings: &PostgresSettings) -> Result<Vec<Config>, Failure>
 /// reason.
 pub(super) async fn first<T>(attempts: impl Iterator<Item = impl Future<Output = Result<T, Failure>>>) -> Result<T, Failure> {
     let mut attempts: FuturesUnordered<_> = attempts.collect();
-    let (mut refusal, mut reasons) = (None, BTreeSet::new());
+    let mut refusal = None;
+    let mut reasons = BTreeSet::new();
     while let Some(attempt) = attempts.next().await {
         match attempt {
             Ok(value) => return Ok(value),

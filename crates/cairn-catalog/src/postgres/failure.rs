@@ -69,7 +69,8 @@ impl Failure {
         let Some(report) = error.as_db_error() else {
             return Self::Unreachable(describe(error));
         };
-        let (code, text) = (report.code(), report.message().to_owned());
+        let code = report.code();
+        let text = report.message().to_owned();
         match code.code() {
             // CN001, from take_locks: the isolation level would make the snapshot older than the locks. CN002, from begin_commit:
             // the lane is fenced.

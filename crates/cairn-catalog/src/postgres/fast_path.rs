@@ -130,7 +130,8 @@ impl FunctionCall {
         ]);
         let checked = all.len();
         all.extend(parameters);
-        let (check, rest) = (placeholders(4, checked), placeholders(checked + 1, all.len()));
+        let check = placeholders(4, checked);
+        let rest = placeholders(checked + 1, all.len());
         // As an argument, the check runs first. It takes the locks and returns an empty list of them.
         let check = format!("check_fast_path({check})");
         let mut text = format!("SELECT r.* FROM {function}($1, $2, $3, {check}, '{{}}', {rest}) r");
@@ -189,7 +190,8 @@ impl FastPath<'_> {
             // Rebuilt for each attempt, because the zones' incarnations may have changed.
             let Some(call) = self.call(command) else { break };
             let mut connection = self.pool.take_for_commit(caller, until).await?;
-            let (lane, number) = (connection.lane, connection.next_number());
+            let lane = connection.lane;
+            let number = connection.next_number();
             let failure = match self.pool.under_lease(&connection, self.execute(&connection, command, caller, call, number)).await
             {
                 Ok(Ok(row)) => {
@@ -286,9 +288,12 @@ impl FastPath<'_> {
         let grace_ms = i64::try_from(self.limits.garbage_grace.as_millis()).unwrap_or(i64::MAX / 2);
         // The number of blobs that the state machine would release at once and whose records it could read.
         let blobs_max = RELEASE_AT_ONCE_EXTENTS_MAX.min(self.limits.content_chunks_max / self.limits.blob_chunks_max.max(1));
-        let (blobs_max, abandoned) = (i32::try_from(blobs_max).ok()?, AbandonedRecord { bucket: None }.encode().to_vec());
-        let (row, others) = (current_key(bucket, key.as_bytes()).to_vec(), rows_of_key(bucket, key.as_bytes()).to_vec());
-        let (bucket_key, target) = (bucket_key(bucket).to_vec(), (row.clone(), others.clone()));
+        let blobs_max = i32::try_from(blobs_max).ok()?;
+        let abandoned = AbandonedRecord { bucket: None }.encode().to_vec();
+        let row = current_key(bucket, key.as_bytes()).to_vec();
+        let others = rows_of_key(bucket, key.as_bytes()).to_vec();
+        let bucket_key = bucket_key(bucket).to_vec();
+        let target = (row.clone(), others.clone());
         let parameters = parameters![bucket_key.clone(), row, others, condition, etags, grace_ms, blobs_max, abandoned];
         Some(FunctionCall { parameters, bucket_key, target, change: Some((key.clone(), None)), ..FunctionCall::default() })
     }
@@ -353,9 +358,10 @@ impl FastPath<'_> {
             return None;
         }
         let (nonce, owner) = read_upload_id(*upload_id);
-        let (bucket_key, upload_key) = (bucket_key(*bucket).to_vec(), upload_key(*bucket, key.as_bytes(), owner).to_vec());
-        let (part_key, part) =
-            (part_key(ManifestId(owner), *part_number).to_vec(), part_content(*etag, *checksum, extents, salt));
+        let bucket_key = bucket_key(*bucket).to_vec();
+        let upload_key = upload_key(*bucket, key.as_bytes(), owner).to_vec();
+        let part_key = part_key(ManifestId(owner), *part_number).to_vec();
+        let part = part_content(*etag, *checksum, extents, salt);
         let mut parameters = parameters![bucket_key.clone(), upload_key.clone(), nonce.to_vec()];
         parameters.extend(self.session(*session));
         parameters.extend(parameters![part_key, signed(length), part, incarnations, blobs.0, blobs.1, blobs.2]);
@@ -430,8 +436,11 @@ fn outcome(command: &Command, status: i16, row: &Row) -> CatalogResult<Outcome> 
         Ok(if versioning()? == Versioning::Enabled { version_id(bucket, key.as_bytes(), number(1)?) } else { VersionId::Null })
     };
     let written = |bucket, key: &ObjectKey, attributes: &VersionAttributes| -> CatalogResult<_> {
-        let (sequence, last_modified, length) = (number(1)?, WallTime(number(2)?), number(4)?);
-        let (etag, checksum) = (attributes.etag, attributes.checksum);
+        let sequence = number(1)?;
+        let last_modified = WallTime(number(2)?);
+        let length = number(4)?;
+        let etag = attributes.etag;
+        let checksum = attributes.checksum;
         Ok(Written { version_id: id(bucket, key)?, versioning: versioning()?, sequence, last_modified, length, etag, checksum })
     };
     Ok(match command {
@@ -448,8 +457,12 @@ fn outcome(command: &Command, status: i16, row: &Row) -> CatalogResult<Outcome> 
             Outcome::DeleteVersion(Deleted { version_id, is_delete_marker, changed: status == COMMITTED, null_version })
         }
         Command::PutPart(request) => {
-            let (sequence, last_modified, length) = (number(1)?, WallTime(number(2)?), number(4)?);
-            let (part_number, etag, checksum) = (request.part_number, request.etag, request.checksum);
+            let sequence = number(1)?;
+            let last_modified = WallTime(number(2)?);
+            let length = number(4)?;
+            let part_number = request.part_number;
+            let etag = request.etag;
+            let checksum = request.checksum;
             Outcome::PutPart(FoundUploadPart { part_number, sequence, length, etag, checksum, last_modified })
         }
         _ => return Err(corrupt("a fast path result for a command without a fast path")),

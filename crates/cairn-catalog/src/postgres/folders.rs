@@ -17,7 +17,8 @@ pub(super) fn statement(
     range: &MissingRange,
     (columns, table): (String, &str),
 ) -> Option<(String, Parameters)> {
-    let (prefix, delimiter) = (scope.prefix.as_bytes(), scope.delimiter.as_deref().filter(|text| !text.is_empty())?.as_bytes());
+    let prefix = scope.prefix.as_bytes();
+    let delimiter = scope.delimiter.as_deref().filter(|text| !text.is_empty())?.as_bytes();
     let (head, delimiter, tail) = match range.span.table {
         tables::CURRENT => (tables::current_key(scope.bucket, prefix), delimiter.to_vec(), 0),
         tables::NONCURRENT | tables::UPLOADS => {

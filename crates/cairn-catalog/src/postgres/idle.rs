@@ -69,7 +69,8 @@ impl Idle {
         settings: PostgresSettings,
     ) {
         let Ok(permit) = self.lapsed.clone().try_acquire_owned() else { return };
-        let (idle, until) = (self.clone(), Instant::now() + settings.wait_max);
+        let idle = self.clone();
+        let until = Instant::now() + settings.wait_max;
         let renewal = async move {
             let has_lease = async {
                 let is_same = monitor.primary(false, until).await?.instance == connection.server.instance;

@@ -70,8 +70,10 @@ impl PostgresMachine {
     pub fn closed(settings: PostgresSettings, limits: Limits, clock: Arc<dyn Clock>) -> Self {
         let lock_seed = super::locks::seed(&settings);
         let pool = Arc::new(Pool::new(settings, clock));
-        let (queries, judged) = (Queries::new(pool.clone(), limits.clone()), JudgedBuckets::default());
-        let (sessions, running) = (Mutex::default(), Arc::default());
+        let queries = Queries::new(pool.clone(), limits.clone());
+        let judged = JudgedBuckets::default();
+        let sessions = Mutex::default();
+        let running = Arc::default();
         Self { inner: Arc::new(Inner { pool, queries, judged, limits, lock_seed, sessions, running }) }
     }
 
@@ -301,7 +303,8 @@ impl Backend for PostgresMachine {
         // by then is dropped.
         let (sender, response) = oneshot::channel();
         let caller = Caller { response: sender, requester };
-        let (inner, running) = (self.inner.clone(), self.inner.running.clone());
+        let inner = self.inner.clone();
+        let running = self.inner.running.clone();
         cairn_jobs::spawn_bounded(async move {
             let result = inner.run(command, &caller).await;
             drop(running);

@@ -101,8 +101,10 @@ impl Pool {
         if is_probed || settings.replication == Replication::Required {
             jobs.start(outage::job(monitor.clone(), &settings, is_probed));
         }
-        let (openings, idle) = (Semaphore::new(OPENINGS_MAX), Idle::new(settings.connections_max));
-        let (read_waits, write_waits) = (Histogram::of_times(), Histogram::of_times());
+        let openings = Semaphore::new(OPENINGS_MAX);
+        let idle = Idle::new(settings.connections_max);
+        let read_waits = Histogram::of_times();
+        let write_waits = Histogram::of_times();
         Self { settings, monitor, idle, openings, free, clock, read_waits, write_waits, jobs }
     }
 
@@ -204,7 +206,8 @@ impl Pool {
                 Ok(Err(Failure::Retry(reason) | Failure::Unreachable(reason) | Failure::Unknown(reason))) => {
                     drop(permit);
                     if Instant::now() + RECONNECT_DELAY >= until {
-                        let (host, port) = (&server.endpoint.host, server.endpoint.port);
+                        let host = &server.endpoint.host;
+                        let port = server.endpoint.port;
                         tracing::warn!(host, port, error = reason, "cannot connect to the PostgreSQL server");
                         return Err(CatalogError::Unavailable(reason));
                     }

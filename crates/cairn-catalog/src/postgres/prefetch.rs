@@ -554,7 +554,8 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
         Query::NoteEntries(request) => {
             all.meta(tables::META_FORMAT);
             all.note(&request.name);
-            let ((from, to), limit) = (notes::range_of(request), i64::from(request.limit.min(limits.page_length_max)) + 1);
+            let (from, to) = notes::range_of(request);
+            let limit = i64::from(request.limit.min(limits.page_length_max)) + 1;
             all.ranges.push(MissingRange { span: Span { table: tables::NOTE_ENTRIES, from: from.clone(), to }, from, limit });
         }
         Query::BlobPage(request) => {

@@ -107,7 +107,8 @@ impl Queries {
             }
             statements = |queries, connection, query| Box::pin(queries.state_machine(connection, query));
         }
-        let (queries, access) = (self.clone(), reads::access_for(&query));
+        let queries = self.clone();
+        let access = reads::access_for(&query);
         let permit = match self.permits_for(&query) {
             Some(permits) => Arc::clone(permits).acquire_owned().await.ok(),
             None => None,

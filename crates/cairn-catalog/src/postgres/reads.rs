@@ -94,7 +94,8 @@ pub(super) static GET_VERSIONS: LazyLock<String> = LazyLock::new(|| {
 pub(super) async fn get_versions(connection: &Connection, requests: &[GetVersion]) -> Result<Vec<Found>, Failure> {
     let mut columns: (Vec<_>, Vec<_>, Vec<_>, Vec<_>) = Default::default();
     for GetVersion { bucket, key, version_id, with_content, .. } in requests {
-        let (bucket, name) = (*bucket, key.as_bytes());
+        let bucket = *bucket;
+        let name = key.as_bytes();
         // Most IDs hold their sequence number. Any other is found here only if its version is current.
         let sequence = version_id.and_then(|id| derived_sequence(bucket, name, id));
         let other = sequence.map(|sequence| noncurrent_key(bucket, name, sequence).to_vec());

@@ -253,7 +253,8 @@ impl StateReader for RowCache {
         let (covering, fetched) = self.covering(&span).unzip();
         let rows = fetched.map(|fetched| fetched.rows.as_slice()).unwrap_or_default();
         let skipped = if covering == Some(&span) { 0 } else { rows.partition_point(|(key, _)| *key < span.from) };
-        let (known, span) = (rows[skipped..].iter().cloned().map(Ok), covering.cloned().unwrap_or(span));
+        let known = rows[skipped..].iter().cloned().map(Ok);
+        let span = covering.cloned().unwrap_or(span);
         if fetched.is_some_and(|fetched| fetched.is_complete) {
             return Box::new(known);
         }

@@ -357,7 +357,9 @@ fn several_ranges(name: &'static str, ranges: Vec<MissingRange>) -> Fetch {
 fn range(missing: MissingRange, purpose: Purpose) -> CatalogResult<Fetch> {
     let layout = layout(missing.span.table)?;
     let (columns, name) = source(layout);
-    let (from, to, limit) = (&missing.from, &missing.span.to, missing.limit);
+    let from = &missing.from;
+    let to = &missing.span.to;
+    let limit = missing.limit;
     let (text, parameters): (String, Parameters) = match layout {
         SqlShape::Incomplete | SqlShape::PendingDeletion => {
             let (zones, rest) = index_position(from);

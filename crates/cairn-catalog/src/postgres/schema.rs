@@ -85,7 +85,8 @@ pub fn migrate(settings: &PostgresSettings) -> BoxFuture<'_, CatalogResult<()>> 
             let query = "SELECT coalesce(max(version), 0), coalesce(max(oldest), 0) FROM migrations";
             let known = client.query_one(query, &[]).await.map_err(failed)?;
             let number = |column| usize::try_from(known.get::<_, i32>(column)).unwrap_or_default();
-            let (newest, oldest) = (number(0), number(1));
+            let newest = number(0);
+            let oldest = number(1);
             let Some((next, oldest_compatible)) = MIGRATIONS.get(newest) else {
                 client.batch_execute("ROLLBACK").await.map_err(failed)?;
                 if oldest > MIGRATIONS.len() {

@@ -34,7 +34,8 @@ mod tests {
     /// T1: one of two gateways has every other heartbeat delayed. Catalog time still gains at most an hour a day.
     #[test]
     fn delayed_heartbeats_do_not_advance_time() {
-        let (step, start) = (Duration::from_millis(500), Duration::from_hours(10));
+        let step = Duration::from_millis(500);
+        let start = Duration::from_hours(10);
         let mut row_ms = 36_000_000;
         let mut gateways = [Timekeeper::default(), Timekeeper::default()];
         let mut now = start;

@@ -48,7 +48,8 @@ pub struct HeldSnapshot {
 }
 
 pub(super) async fn read(client: &Client) -> Result<Upkeep, tokio_postgres::Error> {
-    let (row, held) = (client.query_one(SETTINGS, &[]).await?, client.query_opt(OLDEST_SNAPSHOT, &[]).await?);
+    let row = client.query_one(SETTINGS, &[]).await?;
+    let held = client.query_opt(OLDEST_SNAPSHOT, &[]).await?;
     Ok(Upkeep {
         shared_buffers_mib: row.get(0),
         max_wal_mib: row.get(1),

@@ -121,11 +121,14 @@ impl Statements {
 
     fn put_bucket(&mut self, key: &[u8], value: &Bytes) -> CatalogResult<()> {
         let bucket = BucketRecord::decode(value)?;
-        let (versioning, quota, is_judged) = (enum_number(&bucket.versioning), bucket.quota, !allow_list::allows_bucket(&bucket));
+        let versioning = enum_number(&bucket.versioning);
+        let quota = bucket.quota;
+        let is_judged = !allow_list::allows_bucket(&bucket);
         let text = "INSERT INTO buckets (key, versioning, value, is_judged, objects_max, bytes_max) VALUES ($1, $2, $3, $4, $5, $6) \
                     ON CONFLICT (key) DO UPDATE SET versioning = excluded.versioning, value = excluded.value, \
                     is_judged = excluded.is_judged, objects_max = excluded.objects_max, bytes_max = excluded.bytes_max";
-        let (objects_max, bytes_max) = (quota.objects.map(clamp_limit), quota.bytes.map(clamp_limit));
+        let objects_max = quota.objects.map(clamp_limit);
+        let bytes_max = quota.bytes.map(clamp_limit);
         self.push(text, parameters![key.to_vec(), versioning, value.to_vec(), is_judged, objects_max, bytes_max]);
         Ok(())
     }

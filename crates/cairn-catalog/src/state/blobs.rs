@@ -274,7 +274,8 @@ pub(super) fn sections(extents: &[Extent], range: std::ops::Range<u64>) -> Vec<S
     let mut start = 0_u64;
     for extent in extents {
         let end = start.saturating_add(extent.length());
-        let (from, to) = (range.start.max(start), range.end.min(end));
+        let from = range.start.max(start);
+        let to = range.end.min(end);
         if from < to {
             found.push((extent, from - start..to - start));
         }

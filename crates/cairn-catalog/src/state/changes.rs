@@ -73,7 +73,8 @@ pub(super) fn log(
         id if id == version_id(bucket, key, sequence) => ChangedVersion::Derived,
         id => ChangedVersion::Id(id),
     };
-    let (length, etag) = (object.map_or(0, |version| version.length), object.map(|version| version.etag));
+    let length = object.map_or(0, |version| version.length);
+    let etag = object.map(|version| version.etag);
     let has_requester = transaction.requester.is_some() && format(transaction)? >= StoreFormat::V4;
     let requester = transaction.requester.as_deref().filter(|_| has_requester).cloned();
     let row =
@@ -170,7 +171,9 @@ pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) ->
     }
     let Some(update) = update else { return Ok(()) };
     let Some(mut queue) = record::<QueueRecord>(transaction, QUEUES, &number_value(id))? else { return Ok(()) };
-    let (state, is_replication, now) = (&mut queue.state, queue.purpose == Purpose::Replication, transaction.now().wall);
+    let state = &mut queue.state;
+    let is_replication = queue.purpose == Purpose::Replication;
+    let now = transaction.now().wall;
     match update {
         QueueUpdate::Dropped(since) => {
             state.dropped += remove.len() as u64;
@@ -193,7 +196,9 @@ pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) ->
             queue.state.dropped += count as u64;
         }
         QueueUpdate::Retry(key) if is_replication => {
-            let (event, version, sequence) = (Event::RETRY, ChangedVersion::Unversioned, transaction.next_sequence()?);
+            let event = Event::RETRY;
+            let version = ChangedVersion::Unversioned;
+            let sequence = transaction.next_sequence()?;
             let change = ChangeRecord { event, version, time: now, length: 0, key, etag: None, requester: None };
             transaction.put_record(CHANGES, change_key(id, sequence), &change);
         }

@@ -240,7 +240,8 @@ fn read_access_key(reader: &(impl StateReader + ?Sized), id: &str, with_policies
     let Some(record) = record::<AccessKeyRecord>(reader, ACCESS_KEYS, id.as_bytes())? else {
         return Ok(None);
     };
-    let (account_name, entities) = (account_name(reader, record.account), entities::of_key(reader, &record, with_policies));
+    let account_name = account_name(reader, record.account);
+    let entities = entities::of_key(reader, &record, with_policies);
     let tenant_name = tenant_name(reader, record.tenant)?;
     Ok(Some(FoundAccessKey {
         access_key_id: id.to_owned(),

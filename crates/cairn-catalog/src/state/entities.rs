@@ -121,7 +121,8 @@ pub(super) fn of_key(
     key: &AccessKeyRecord,
     follows_links: bool,
 ) -> CatalogResult<Vec<FoundEntity>> {
-    let (mut all, mut next) = (Vec::<FoundEntity>::new(), BTreeSet::from_iter(key.details.origin.user()));
+    let mut all = Vec::<FoundEntity>::new();
+    let mut next = BTreeSet::from_iter(key.details.origin.user());
     while !next.is_empty() {
         let found = find_all(reader, key.tenant, next.iter().copied())?;
         // A missing policy may have held a Deny.
@@ -226,12 +227,14 @@ fn pass_names(
     old: Option<&EntityRecord>,
     new: Option<&EntityRecord>,
 ) -> CatalogResult<()> {
-    let (old, new) = (user_name(old), user_name(new));
+    let old = user_name(old);
+    let new = user_name(new);
     // An older gateway would rename users without advancing the clock (U1).
     if old == new || upgrade::format(transaction)? < RELEASED_NAMES.since {
         return Ok(());
     }
-    let (released_key, names_key) = (released_names_key(tenant), row(tenant, Section::Names, id));
+    let released_key = released_names_key(tenant);
+    let names_key = row(tenant, Section::Names, id);
     let released = record::<ReleasedNamesRecord>(transaction, STORE_SETTINGS, &released_key);
     let mut names = record::<UserNamesRecord>(transaction, ENTITIES, &names_key)?.unwrap_or_default();
     let mut released = released?.unwrap_or_default();
@@ -275,7 +278,8 @@ fn check_name(transaction: &Transaction<'_>, tenant: TenantId, id: EntityId, new
 
 /// Checks a new key against the tenant's users, and links it to its own.
 pub(super) fn add_key(transaction: &mut Transaction<'_>, id: &str, key: &AccessKeyRecord) -> CatalogResult<()> {
-    let (tenant, user) = (key.tenant, key.details.origin.user());
+    let tenant = key.tenant;
+    let user = key.details.origin.user();
     let namesake = id_of(transaction, tenant, EntityKind::User, id)?.filter(|namesake| Some(*namesake) != user);
     if find_all(transaction, tenant, namesake)?.iter().any(|namesake| namesake.record.name == id) {
         return Err(CatalogError::Refused(format!(

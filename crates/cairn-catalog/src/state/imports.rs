@@ -40,7 +40,8 @@ pub(super) fn phase(reader: &(impl StateReader + ?Sized), bucket: BucketId) -> C
 
 /// Starts the job for a new import, and lifecycle rules after its end (I5). `import` is about to be stored.
 pub(super) fn record_changes(transaction: &mut Transaction<'_>, bucket: BucketId, import: &Bytes) -> CatalogResult<()> {
-    let (was_active, is_active) = (phase(transaction, bucket)?.is_active(), ImportRecord::decode(import)?.phase.is_active());
+    let was_active = phase(transaction, bucket)?.is_active();
+    let is_active = ImportRecord::decode(import)?.phase.is_active();
     if was_active == is_active {
         return Ok(());
     }
@@ -152,7 +153,8 @@ fn append_version(
     if let Some(stored) = current {
         versions::demote(transaction, bucket, key.as_bytes(), &stored)?;
     }
-    let (now, sequence) = (transaction.now(), transaction.next_sequence()?);
+    let now = transaction.now();
+    let sequence = transaction.next_sequence()?;
     if id != VersionId::Null {
         transaction.put(FOREIGN_IDS, foreign_id_key(bucket, key.as_bytes(), id), number_value(sequence));
     }

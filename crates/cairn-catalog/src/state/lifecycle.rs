@@ -50,7 +50,8 @@ pub(super) fn rules_change(transaction: &mut Transaction<'_>, bucket: BucketId, 
 pub(super) fn schedule(transaction: &mut Transaction<'_>, bucket: BucketId, rules: Option<&Bytes>) -> CatalogResult<()> {
     let rules = rules.map(LifecycleRecord::decode).transpose()?;
     if rules.is_some_and(|record| record.rules.iter().any(|rule| rule.is_enabled)) {
-        let (revision, configured) = (transaction.next_sequence()?, transaction.now().catalog);
+        let revision = transaction.next_sequence()?;
+        let configured = transaction.now().catalog;
         let progress = LifecycleProgress { revision, configured, running: None, finished: None };
         transaction.put_record(LIFECYCLE, bucket_key(bucket), &progress);
     } else {
@@ -104,12 +105,14 @@ pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) 
     let now = transaction.now();
     let counts = LifecycleCounts { examined: scanned.examined, locked: scanned.locked, ..LifecycleCounts::default() };
     let replication = subscribers::replication(transaction, bucket)?;
-    let (versioning, moment) = (settings.versioning, Moment { now, day });
+    let versioning = settings.versioning;
+    let moment = Moment { now, day };
     let mut batch = Batch { bucket, versioning, rules, replication, moment, counts, expired: Vec::new() };
 
     // Noncurrent rows come first. Their successor may be a current version that this batch removes.
     targets.sort_by_key(|target| !matches!(target, LifecycleTarget::Version { successor: Some(_), .. }));
-    let (mut next, mut outcome) = (next, Ok(()));
+    let mut next = next;
+    let mut outcome = Ok(());
     for target in targets {
         if transaction.own_bytes() > WRITES_SOFT_MAX {
             // The next scan starts at the same position and finds the rest.
@@ -201,7 +204,8 @@ impl Batch {
         successor: Option<u64>,
         action: Action,
     ) -> CatalogResult<bool> {
-        let (bucket, key) = (self.bucket, name.as_bytes());
+        let bucket = self.bucket;
+        let key = name.as_bytes();
         let current = current(transaction, bucket, key)?;
         let found = match successor {
             Some(successor) => self.noncurrent_row(transaction, key, sequence, successor, current.as_ref())?,

@@ -111,7 +111,8 @@ fn map_rows<'a, Row: 'a>(
 /// The current versions at or after `from`. Like all listing iterators, it stops at the end of the scope's prefix, because any
 /// number of tombstones may follow.
 fn current_rows<'a>(reader: &'a (impl StateReader + ?Sized), scope: &ListScope, from: &[u8]) -> Keyed<'a, Bytes> {
-    let (prefix, from) = (current_key(scope.bucket, scope.prefix.as_bytes()), current_key(scope.bucket, from));
+    let prefix = current_key(scope.bucket, scope.prefix.as_bytes());
+    let from = current_key(scope.bucket, from);
     map_rows(skip_within(reader, CURRENT, &prefix, &from), |key, value| Ok((read_current_key(key)?.1.to_vec(), value)))
 }
 

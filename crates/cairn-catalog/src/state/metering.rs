@@ -167,7 +167,8 @@ pub(super) fn list(
 
 /// See [`crate::MeterCatalog::exchange_demand`]. A row holds the time and then the demand.
 pub(super) fn exchange_demand(transaction: &mut Transaction<'_>, request: &ExchangeDemand) -> CatalogResult<Vec<Bytes>> {
-    let (own, now) = (number_value(request.writer), transaction.now().catalog);
+    let own = number_value(request.writer);
+    let now = transaction.now().catalog;
     let rows: Vec<_> = transaction.range(DEMANDS, Bound::Unbounded, Bound::Unbounded).collect::<CatalogResult<_>>()?;
     let mut others = Vec::new();
     for (key, value) in rows.into_iter().filter(|(key, _)| *key != own) {

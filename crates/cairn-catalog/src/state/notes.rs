@@ -55,7 +55,8 @@ pub(crate) fn range_of(request: &ListNoteEntries) -> (Vec<u8>, Option<Vec<u8>>) 
 
 /// See [`crate::SessionCatalog::note_entries`].
 pub(super) fn entries(reader: &dyn StateReader, limit_max: u32, request: &ListNoteEntries) -> CatalogResult<NoteEntries> {
-    let (limit, name_length) = (request.limit.min(limit_max) as usize, entry_key(&request.name, &[]).len());
+    let limit = request.limit.min(limit_max) as usize;
+    let name_length = entry_key(&request.name, &[]).len();
     let (from, to) = range_of(request);
     let rows = reader.range(NOTE_ENTRIES, Bound::Included(&from), to.as_deref().map_or(Bound::Unbounded, Bound::Excluded));
     let entry = |row: CatalogResult<(Bytes, Bytes)>| row.map(|(key, value)| (key.slice(name_length..), value));
@@ -69,7 +70,8 @@ pub(super) fn entries(reader: &dyn StateReader, limit_max: u32, request: &ListNo
 /// See [`crate::SessionCatalog::save_note_entries`].
 pub(super) fn save_entries(transaction: &mut Transaction<'_>, request: SaveNoteEntries) -> CatalogResult<bool> {
     let SaveNoteEntries { note, generation, changes } = request;
-    let (name, current) = (note.name.clone(), transaction.meta(META_GENERATION)?);
+    let name = note.name.clone();
+    let current = transaction.meta(META_GENERATION)?;
     if generation.is_some_and(|generation| generation != current) || !save(transaction, note)? {
         return Ok(false);
     }

@@ -56,7 +56,8 @@ impl QuotaCheck {
 
     /// Checks the usage after the command.
     pub(super) fn check(&self, reader: &(impl StateReader + ?Sized)) -> CatalogResult<()> {
-        let (before, after) = (self.before, usage(reader, self.bucket)?);
+        let before = self.before;
+        let after = usage(reader, self.bucket)?;
         let versions = |usage: UsageRecord| usage.objects.saturating_add(usage.noncurrent_versions);
         let has_new_object = versions(after) > versions(before) && after.objects > before.objects;
         let has_more_bytes = after.total_bytes() > before.total_bytes();

@@ -54,9 +54,11 @@ pub(super) fn held(reader: &(impl StateReader + ?Sized), queue: u64, changes: &[
 
 /// See [`crate::ChangeCatalog::set_aside`].
 pub(super) fn list(reader: &dyn StateReader, limit_max: u32, request: &ListSetAside) -> CatalogResult<Page<SetAsideChange>> {
-    let (queue, limit) = (number_value(request.queue), request.limit.min(limit_max) as usize);
+    let queue = number_value(request.queue);
+    let limit = request.limit.min(limit_max) as usize;
     let from = request.after.as_ref().map(|(key, sequence)| row_key(request.queue, key.as_bytes(), sequence.saturating_add(1)));
-    let (mut entries, mut last) = (Vec::new(), None);
+    let mut entries = Vec::new();
+    let mut last = None;
     if let Some((key, _)) = &request.after {
         last = rejection(reader, request.queue, key)?;
     }
@@ -78,7 +80,8 @@ pub(super) fn list(reader: &dyn StateReader, limit_max: u32, request: &ListSetAs
 /// Moves a change out of its queue. An event that has already left it stays gone. A delete marker that a comparison has found was
 /// never in it.
 fn add(transaction: &mut Transaction<'_>, (id, queue): (u64, &mut QueueRecord), change: &Change) -> CatalogResult<bool> {
-    let (queued, key) = (change_key(id, change.sequence), change.record.key.as_bytes());
+    let queued = change_key(id, change.sequence);
+    let key = change.record.key.as_bytes();
     let is_new = match queue.purpose {
         Purpose::Replication => !contains(transaction, id, key, change.sequence)?,
         _ => transaction.get(CHANGES, &queued)?.is_some(),
@@ -128,7 +131,8 @@ pub(super) fn take(
     let changes: BTreeMap<_, _> =
         changes.iter().map(|(key, sequence)| (row_key(id, key.as_bytes(), *sequence), (key, *sequence))).collect();
     let rows = all(changes.keys().map(|key| transaction.get(SET_ASIDE, key)))?;
-    let (mut taken, mut keys) = (Vec::new(), BTreeSet::new());
+    let mut taken = Vec::new();
+    let mut keys = BTreeSet::new();
     for ((row_key, (key, sequence)), row) in changes.into_iter().zip(rows) {
         if let Some(row) = row.filter(|_| sequence != 0) {
             transaction.delete(SET_ASIDE, row_key);
@@ -137,7 +141,8 @@ pub(super) fn take(
         }
     }
     let rests = all(keys.iter().map(|key| {
-        let (from, to) = (row_key(id, key.as_bytes(), 1), prefix_end(&rows_of(id, key.as_bytes()).bytes()));
+        let from = row_key(id, key.as_bytes(), 1);
+        let to = prefix_end(&rows_of(id, key.as_bytes()).bytes());
         let next = transaction.skip_to(SET_ASIDE, &from, to.as_deref().map_or(Bound::Unbounded, Bound::Excluded)).next();
         let rejection = rejection(transaction, id, key);
         let first = next.map(|row| sequence_of(&row?.0)).transpose()?;

@@ -354,7 +354,8 @@ fn match_parts(
         return Err(CatalogError::Refused("the completion lists no parts".to_owned()));
     };
     let mut lengths = Vec::with_capacity(listed.len());
-    let (mut unlisted, mut unlisted_bytes) = (Vec::new(), 0);
+    let mut unlisted = Vec::new();
+    let mut unlisted_bytes = 0;
     let mut expected = listed.iter().peekable();
     for row in parts(transaction, owner) {
         let (number, part) = row?;

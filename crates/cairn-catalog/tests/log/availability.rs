@@ -84,7 +84,8 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 async fn reads_leave_a_zone_that_hangs_while_nothing_is_written() {
     let directory = tempfile::tempdir().unwrap();
     let (catalog, zone_faults) = catalog_with_faults(directory.path()).await;
-    let (log, own_idle) = (catalog.log(), Settings::default().sequencer.idle_mark_after);
+    let log = catalog.log();
+    let own_idle = Settings::default().sequencer.idle_mark_after;
     let primary = zone_read_from(log);
     // Wait for the empty batch that marks the log as durable.
     tokio::time::sleep(own_idle * 2).await;
@@ -153,7 +154,8 @@ async fn a_busy_store_is_not_treated_as_hung() {
 
 /// Lists all tenants page by page.
 async fn tenants(catalog: &LogCatalog) -> CatalogResult<Vec<String>> {
-    let (mut after, mut names) = (None, Vec::new());
+    let mut after = None;
+    let mut names = Vec::new();
     loop {
         let page = catalog.list_tenants(ListAfter { after, limit: 7 }).await?;
         names.extend(page.entries.iter().map(|tenant| tenant.record.name.to_string()));

@@ -89,7 +89,8 @@ impl OnLog {
         let disk = SimDisk::new(seed);
         let executor = SimExecutor::default();
         let environment = environment_with(&disk, Arc::new(SimClock::new()), seed, executor.clone());
-        let (root, zone_faults) = (Path::new("/data"), <[Arc<Faults>; 3]>::default());
+        let root = Path::new("/data");
+        let zone_faults = <[Arc<Faults>; 3]>::default();
         let engine = Arc::new(FaultyEngine::in_zones(SimEngine::new(&disk), root, &zone_faults));
         (Self::open(environment, root, engine, Resources::Simulated(executor)).await, zone_faults)
     }
@@ -107,7 +108,8 @@ impl OnLog {
 
     /// Runs on real threads, which a hung read needs.
     async fn real_with_faults() -> (Self, [Arc<Faults>; 3]) {
-        let (directory, zone_faults) = (tempfile::tempdir().expect("a directory"), <[Arc<Faults>; 3]>::default());
+        let directory = tempfile::tempdir().expect("a directory");
+        let zone_faults = <[Arc<Faults>; 3]>::default();
         let root = directory.path().to_owned();
         let engine = Arc::new(FaultyEngine::in_zones(LsmTreeEngine::new(LsmTreeOptions::default()), &root, &zone_faults));
         (Self::open(Environment::real(), &root, engine, Resources::Real(directory)).await, zone_faults)

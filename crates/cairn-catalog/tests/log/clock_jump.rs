@@ -41,10 +41,12 @@ impl Subject for Process {
 
 async fn start(simulated: &mut Simulated) -> Process {
     let log = LogSettings { file_bytes: 1 << 20, spare_files: 1, nonce_seed: 0 };
-    let (settings, machine) = (Settings { log, ..Settings::default() }, CatalogMachine::new(Limits::default()));
+    let settings = Settings { log, ..Settings::default() };
+    let machine = CatalogMachine::new(Limits::default());
     let world::Process { store: log, executor } =
         simulated.start_with(settings, |engine| engine, machine).await.expect("an open log");
-    let (wait_max, blocking) = (Duration::from_secs(30), Arc::new(executor.clone()));
+    let wait_max = Duration::from_secs(30);
+    let blocking = Arc::new(executor.clone());
     let machine = LogMachine::new(log, Limits::default(), wait_max, ReadSettings::default(), blocking).await.expect("a machine");
     Process { catalog: Arc::new(LogCatalog::new(machine)), executor }
 }

@@ -230,7 +230,8 @@ fn the_original_zone_is_rejected_when_it_returns_to_a_copy() {
             if is_older_release {
                 forget_origins(&world).await;
             }
-            let (offline, original) = (world.take_offline(2), world.disk.backup(&path(2)));
+            let offline = world.take_offline(2);
+            let original = world.disk.backup(&path(2));
             let process = start(&mut world).await;
             some_appends(&copy, &process, appends_before_it_returns).await;
             world.disk.lift(offline);

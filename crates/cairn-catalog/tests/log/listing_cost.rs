@@ -149,7 +149,9 @@ impl Filled {
     }
 
     fn put_command(&self, key: ObjectKey) -> Command {
-        let (session, bucket, content) = (self.session, self.bucket, NewContent::Inline(Bytes::from_static(&[1; 4096])));
+        let session = self.session;
+        let bucket = self.bucket;
+        let content = NewContent::Inline(Bytes::from_static(&[1; 4096]));
         Command::PutVersion(PutVersion {
             event: cairn_types::records::Event::Put,
             session,
@@ -202,7 +204,9 @@ impl Filled {
 
     /// Lists all pages. Returns the names and the most rows that any page read.
     fn all_pages(&self, prefix: &str, delimiter: Option<&str>, limit: u32) -> (Vec<String>, usize) {
-        let (mut names, mut after, mut rows_max) = (Vec::new(), None, 0);
+        let mut names = Vec::new();
+        let mut after = None;
+        let mut rows_max = 0;
         loop {
             let (page, rows, _) = self.objects(self.scope(prefix, delimiter, limit), after);
             rows_max = rows_max.max(rows);
@@ -453,7 +457,8 @@ async fn deleting_the_versions_of_a_key_needs_one_seek() {
 #[tokio::test(start_paused = true)]
 async fn the_reaper_uses_the_gap_cache() {
     let counted = Counted::new(Filled::new().await.store.snapshot());
-    let (now, reap) = (Now { catalog: CatalogTime(1), wall: WallTime(1) }, Command::Reap(cairn_catalog::Reap { limit: 10 }));
+    let now = Now { catalog: CatalogTime(1), wall: WallTime(1) };
+    let reap = Command::Reap(cairn_catalog::Reap { limit: 10 });
     sequence(&counted, &Overlay::default(), &Limits::default(), now, reap, None).result.expect("reaped");
     assert_eq!((counted.scans.get(), counted.skips.get()), (2, 2));
 }

@@ -37,7 +37,8 @@ async fn a_corrupt_zone_votes_until_the_others_do() {
     let mut own = real_timeouts();
     own.supervisor.empty_grace = Duration::from_hours(1);
     let (store, zone_faults) = open_with_faults(directory.path(), own, ModelEngine::new(), Lists).await;
-    let (home, aside) = (directory.path().join(ZONES[2]), directory.path().join("aside"));
+    let home = directory.path().join(ZONES[2]);
+    let aside = directory.path().join("aside");
     std::fs::rename(&home, &aside).unwrap();
     store.zones()[2].clone().wait_for(|status| status.phase != ZonePhase::Voting).await.unwrap();
     zone_faults[0].found_corruption.store(true, Ordering::Release);
@@ -55,7 +56,8 @@ const LIST_COUNT: u8 = 6;
 
 /// Three voting zones on the simulated disk, with their fault switches and one row per list. Copies proceed one row at a time.
 async fn zones_with_faults(seed: u64, sequencer: SequencerSettings) -> (World, Arc<Replicated<Lists>>, [Arc<Faults>; 3]) {
-    let (mut world, zone_faults) = (World::new(seed), <[Arc<Faults>; 3]>::default());
+    let mut world = World::new(seed);
+    let zone_faults = <[Arc<Faults>; 3]>::default();
     let faulty = |engine| FaultyEngine::in_zones(engine, Path::new("/data"), &zone_faults);
     let mut own = Settings { sequencer, ..settings() };
     (own.supervisor.copy_rows, own.supervisor.retry_min) = (1, Duration::from_millis(10));

@@ -38,7 +38,8 @@ async fn put_bodies(process: &Process<Bodies>, count: u32) {
 
 /// Starts an append that may never finish.
 fn spawn_append(world: &World, process: &Process) -> tokio::task::JoinHandle<()> {
-    let (store, responses) = (process.store.clone(), world.responses.clone());
+    let store = process.store.clone();
+    let responses = world.responses.clone();
     tokio::spawn(async move { append(&store, &responses, 1).await })
 }
 
@@ -295,7 +296,8 @@ fn shutdown_finishes_under_load() {
         let process = start_voting(&mut world).await;
         let _clients: Vec<_> = (0..64)
             .map(|list| {
-                let (store, responses) = (process.store.clone(), world.responses.clone());
+                let store = process.store.clone();
+                let responses = world.responses.clone();
                 tokio::spawn(async move {
                     loop {
                         append(&store, &responses, list % 4).await;

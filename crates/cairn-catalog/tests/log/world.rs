@@ -255,7 +255,8 @@ impl World {
             let Some(file) = FileHeader::decode(&content) else { continue };
             for offset in (0..content.len()).step_by(512) {
                 let Some(header) = FrameHeader::decode(&content[offset..], file.nonce) else { continue };
-                let (from, length) = (offset + FRAME_HEADER_LENGTH, header.batch_length as usize);
+                let from = offset + FRAME_HEADER_LENGTH;
+                let length = header.batch_length as usize;
                 if from + length <= content.len()
                     && let Ok(batch) = Batch::decode(&content.slice(from..from + length))
                 {
@@ -348,7 +349,8 @@ impl World {
         (0..self.random.random_range(1..6))
             .map(|_| {
                 let mut random = ChaCha8Rng::seed_from_u64(self.random.random());
-                let (store, responses) = (process.store.clone(), self.responses.clone());
+                let store = process.store.clone();
+                let responses = self.responses.clone();
                 tokio::spawn(async move {
                     loop {
                         let list = random.random_range(0..LISTS_COUNT);

@@ -169,7 +169,8 @@ fn the_work_of_a_dead_gateway_is_taken_over() {
 async fn unused_lanes_expire() {
     let server = server();
     let settings = server.migrated("expired_lanes").await;
-    let (one, other) = (gateway(settings.clone()), gateway(settings));
+    let one = gateway(settings.clone());
+    let other = gateway(settings);
     let (bucket, session) = prepare(&one, Versioning::Enabled).await;
     let write = async |catalog: &PostgresCatalog, name: &str| {
         catalog.put_version(put(bucket, session, name, 1, WriteCondition::Absent)).await
@@ -308,7 +309,8 @@ async fn writers_do_not_queue_behind_a_blocked_exclusive_lock() {
 async fn a_reused_session_id_is_a_different_session() {
     let server = server();
     let settings = server.migrated("reused_id").await;
-    let (first, second) = (gateway(settings.clone()), gateway(settings));
+    let first = gateway(settings.clone());
+    let second = gateway(settings);
     let (bucket, session) = prepare(&first, Versioning::Enabled).await;
     first.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
     let observer = server.connect().await;

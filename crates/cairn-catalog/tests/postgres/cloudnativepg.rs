@@ -48,7 +48,8 @@ impl Cluster {
         let [second, third] = ["db-2", "db-3"].map(|name| primary.standby_named(name));
         let row = primary.connect().await.query_one("SELECT system_identifier FROM pg_control_system()", &[]).await;
         let instance = ServerInstance { system: row.expect("an identifier").get(0), timeline: 1, started_us: 0 };
-        let (servers, mut port) = ([primary, second, third], 0);
+        let servers = [primary, second, third];
+        let mut port = 0;
         let mut listeners = Vec::new();
         for (host, server) in (1..).zip(&servers) {
             let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, host], port))).await.expect("a port");
@@ -183,7 +184,8 @@ async fn serve_api(
     delay: Arc<Mutex<Duration>>,
 ) {
     while let Ok((client, _)) = listener.accept().await {
-        let (mut client, mut head) = (BufReader::new(client), String::new());
+        let mut client = BufReader::new(client);
+        let mut head = String::new();
         while client.read_line(&mut head).await.is_ok_and(|length| length > 2) {}
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         let mut body = vec![0; length.unwrap_or(0)];
@@ -330,7 +332,8 @@ async fn a_primary_is_confirmed_only_while_it_has_no_successor() {
 async fn receivers_that_wait_for_a_hung_primary_allow_a_vote_and_are_restarted() {
     const RECEIVER: &str = "SELECT (SELECT pid FROM pg_stat_activity WHERE backend_type = 'walreceiver')";
     let cluster = Cluster::start().await;
-    let (primary, standby) = (cluster.primary(), cluster.servers[2].connect().await);
+    let primary = cluster.primary();
+    let standby = cluster.servers[2].connect().await;
     let receiver = async || standby.query_one(RECEIVER, &[]).await.expect("a row").get::<_, Option<i32>>(0);
     let has_functions = async || {
         let state = cluster.witness.cloudnativepg().await.expect("a state");
@@ -385,7 +388,8 @@ fn invalid_settings_are_explained() {
 #[ignore = "suite: postgres"]
 async fn no_gateway_takes_a_lease_behind_the_gates_fence_or_after_another_approval() {
     let cluster = Cluster::start().await;
-    let (gateway, primary) = (&cluster.voters[0], cluster.primary());
+    let gateway = &cluster.voters[0];
+    let primary = cluster.primary();
     let approve = |server: &str, timeline: i64, fence: Option<&str>| {
         let approved = json!({ "server": server, "timeline": timeline, "permit": "standing" });
         let record =

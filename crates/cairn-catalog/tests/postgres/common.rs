@@ -76,7 +76,9 @@ impl OnPostgres {
 
     /// The schema's functions are redefined to read a later wall clock.
     pub async fn advance_database(&self, catalog: Duration, wall: Duration) {
-        let (schema, catalog_ms, wall_ms) = (&self.schema, catalog.as_millis(), wall.as_millis());
+        let schema = &self.schema;
+        let catalog_ms = catalog.as_millis();
+        let wall_ms = wall.as_millis();
         let change = format!(
             "SET search_path = {schema};
              UPDATE clock SET catalog_ms = catalog_ms + {catalog_ms};
@@ -94,7 +96,8 @@ impl OnPostgres {
 
 /// Checks the invariants of the rows.
 pub async fn assert_consistent(catalog: &PostgresCatalog) {
-    let (model, rows) = (Model::default(), catalog.machine().rows().await.expect("the rows"));
+    let model = Model::default();
+    let rows = catalog.machine().rows().await.expect("the rows");
     model.apply(&rows, Position { index: 1, epoch: 1, checksum: 0 }).expect("a state of these rows");
     assert_eq!(catalog_invariants::violations(model.snapshot().as_ref()), Vec::<String>::new());
 }
@@ -217,7 +220,8 @@ pub async fn upload(
     count: u32,
 ) -> (UploadName, Vec<ListedPart>) {
     let upload_id = catalog.create_upload(new_upload(bucket, name, attributes(1))).await.expect("an upload");
-    let (upload, mut parts) = (UploadName { bucket, key: key(name), upload_id }, Vec::new());
+    let upload = UploadName { bucket, key: key(name), upload_id };
+    let mut parts = Vec::new();
     for part_number in 1..=count {
         parts.push(put_part(catalog, session, &upload, part_number).await);
     }

@@ -20,8 +20,11 @@ const FALSE_REPORTS: &str =
 async fn a_diverged_standby_does_not_prove_replication() {
     let old = Server::start();
     old.migrated("catalog").await;
-    let (new, diverged) = (old.standby_with("fsync=on"), old.standby_with("wal_retrieve_retry_interval=100ms"));
-    let (on_old, on_new, on_diverged) = (old.connect().await, new.connect().await, diverged.connect().await);
+    let new = old.standby_with("fsync=on");
+    let diverged = old.standby_with("wal_retrieve_retry_interval=100ms");
+    let on_old = old.connect().await;
+    let on_new = new.connect().await;
+    let on_diverged = diverged.connect().await;
     // PostgreSQL refuses a standby that has diverged beyond the fork's segment, so the fork comes early in one.
     on_old.batch_execute("SELECT pg_switch_wal()").await.expect("a new segment");
     on_old.batch_execute("CREATE TABLE common ()").await.expect("a commit");

@@ -64,7 +64,8 @@ impl Partition {
     }
 
     fn read(&self, name: &'static str) -> JoinHandle<CatalogResult<ETag>> {
-        let (catalog, bucket) = (self.tested.clone(), self.cluster.bucket);
+        let catalog = self.tested.clone();
+        let bucket = self.cluster.bucket;
         tokio::spawn(async move { current(&catalog, bucket, name).await.map(|found| found.version.summary.etag) })
     }
 
@@ -75,8 +76,8 @@ impl Partition {
     }
 
     fn overwrite(&self, catalog: &Arc<PostgresCatalog>, number: u64) -> JoinHandle<()> {
-        let (catalog, request) =
-            (catalog.clone(), put(self.cluster.bucket, self.cluster.session, "overwritten", number, WriteCondition::None));
+        let catalog = catalog.clone();
+        let request = put(self.cluster.bucket, self.cluster.session, "overwritten", number, WriteCondition::None);
         tokio::spawn(async move { catalog.put_version(request).await.map(drop).expect("a write") })
     }
 
@@ -189,16 +190,19 @@ async fn an_overwritten_version_is_not_served() {
 #[ignore = "suite: postgres"]
 async fn nothing_is_served_before_the_primary_has_shown_it() {
     let partition = Partition::prepare().await;
-    let (other, bucket) = (partition.cluster.catalog.clone(), partition.cluster.bucket);
+    let other = partition.cluster.catalog.clone();
+    let bucket = partition.cluster.bucket;
     separate_stripes(&partition.cluster.primary.connect().await, "catalog").await;
     let writer = partition.writer("overwriter").await;
     let request = put(bucket, partition.cluster.session, "overwritten", 2, WriteCondition::None);
     let overwrite = partition.stall(async move { drop(writer.put_version(request).await) }, "put_version").await;
-    let (writer, request) = (partition.writer("deleter").await, DeleteVersion { bucket, target: target("deleted", None) });
+    let writer = partition.writer("deleter").await;
+    let request = DeleteVersion { bucket, target: target("deleted", None) };
     let deletion = partition.stall(async move { drop(writer.delete_version(request).await) }, "delete_key").await;
     partition.heal().await;
     partition.cut().await;
-    let (overwritten, deleted) = (partition.read("overwritten"), partition.read("deleted"));
+    let overwritten = partition.read("overwritten");
+    let deleted = partition.read("deleted");
     partition.assert_serves_old_rows().await;
     let why = "the primary still shows the earlier version";
     tokio::join!(assert_waits(overwritten, why), assert_waits(deleted, why));

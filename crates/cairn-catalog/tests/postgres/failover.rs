@@ -31,10 +31,13 @@ pub struct Writers {
 impl Writers {
     pub fn start(catalog: &Arc<PostgresCatalog>, bucket: BucketId, session: SessionId) -> Self {
         let (count, acknowledged) = watch::channel(0_u64);
-        let (count, is_stopped) = (Arc::new(count), Arc::new(AtomicBool::new(false)));
+        let count = Arc::new(count);
+        let is_stopped = Arc::new(AtomicBool::new(false));
         let tasks = (0..8)
             .map(|writer| {
-                let (catalog, count, is_stopped) = (catalog.clone(), count.clone(), is_stopped.clone());
+                let catalog = catalog.clone();
+                let count = count.clone();
+                let is_stopped = is_stopped.clone();
                 tokio::spawn(async move {
                     let mut written = BTreeMap::new();
                     for number in 0.. {
@@ -167,7 +170,8 @@ impl Split {
     async fn prepare() -> (Self, PostgresSettings) {
         let old = Server::start();
         let settings = old.migrated("catalog").await;
-        let (new, remaining) = (old.standby(), old.standby());
+        let new = old.standby();
+        let remaining = old.standby();
         let observer = old.connect().await;
         old.set(&observer, "synchronous_standby_names", "ANY 1 (*)").await;
         let settings = PostgresSettings { connection: old.connection_with(&new), wait_max: Duration::from_secs(120), ..settings };
@@ -257,7 +261,8 @@ async fn a_restarted_primary_shows_nothing_that_its_standby_lacks() {
     let (bucket, session) = prepare(&patient, Versioning::Unversioned).await;
     standby.crash();
     let write = {
-        let (patient, request) = (patient.clone(), put(bucket, session, "ghost", 1, WriteCondition::None));
+        let patient = patient.clone();
+        let request = put(bucket, session, "ghost", 1, WriteCondition::None);
         tokio::spawn(async move { patient.put_version(request).await })
     };
     let waits = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE '%put_version%')";
@@ -344,7 +349,8 @@ async fn an_unattested_timeline_needs_a_review() {
 #[ignore = "suite: postgres"]
 async fn two_servers_on_the_same_timeline_are_distinguished() {
     let (split, settings) = Split::prepare().await;
-    let (one, other) = (&split.new, &split.remaining);
+    let one = &split.new;
+    let other = &split.remaining;
     let witness = Arc::new(Scripted::default());
     witness.elect(Some(split.old.host()));
     let homes = [&split.old, one, other].map(Server::host).join(",");
@@ -444,7 +450,8 @@ async fn a_server_that_does_not_wait_for_standbys_is_refused() {
 async fn an_outage_closes_no_live_session() {
     let server = Server::start();
     let settings = PostgresSettings { wait_max: Duration::from_secs(120), ..server.migrated("outage").await };
-    let (collector, writer) = (gateway(settings.clone()), gateway(settings));
+    let collector = gateway(settings.clone());
+    let writer = gateway(settings);
     let (_, session) = prepare(&writer, Versioning::Unversioned).await;
     let silent_for = Duration::from_secs(6);
     let observer = server.connect().await;

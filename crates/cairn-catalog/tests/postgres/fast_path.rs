@@ -51,7 +51,8 @@ struct Twins {
 
 impl Twins {
     async fn new() -> Self {
-        let (fast, reference) = (OnPostgres::new().await, OnPostgres::new().await);
+        let fast = OnPostgres::new().await;
+        let reference = OnPostgres::new().await;
         let observer = fast.server.connect().await;
         let prepare = |catalog: &OnPostgres| format!("SET search_path = {}; {PREPARE}", catalog.schema);
         observer.batch_execute(&format!("{}; {DECLINE_EVERYTHING}; {}", prepare(&reference), prepare(&fast))).await.unwrap();
@@ -81,7 +82,8 @@ impl Twins {
 
     /// Returns the common result, and whether the fast path committed the command.
     async fn run(&self, command: Command) -> (CatalogResult<Outcome>, bool) {
-        let (observer, other) = (&self.observer, &self.reference.schema);
+        let observer = &self.observer;
+        let other = &self.reference.schema;
         let tick = format!("UPDATE clock SET catalog_ms = catalog_ms + 1; UPDATE {other}.clock SET catalog_ms = catalog_ms + 1");
         observer.batch_execute(&tick).await.unwrap();
         let result = self.fast.catalog.machine().submit(command.clone(), None).await;
@@ -129,7 +131,8 @@ fn part(PutVersion { session, content, attributes, .. }: PutVersion, upload: Upl
 
 /// A PUT with random content and attributes. Some are invalid.
 fn random_put(world: &World<'_>, random: &mut ChaCha8Rng) -> PutVersion {
-    let (length, is_encrypted) = (*[0, 5, 300].choose(random).unwrap(), random.random_ratio(1, 4));
+    let length = *[0, 5, 300].choose(random).unwrap();
+    let is_encrypted = random.random_ratio(1, 4);
     let stored = if is_encrypted { encrypted_length(length) } else { length };
     let zones = *[&[0, 1, 2][..], &[0, 2]].choose(random).unwrap();
     let mut content = match random.random_range(0..40) {
@@ -187,18 +190,23 @@ fn random_setting(bucket: BucketId, random: &mut ChaCha8Rng) -> Command {
 #[ignore = "suite: postgres"]
 async fn agrees_with_the_state_machine() {
     let _server = crate::server::server();
-    let (mut accepted, mut declined) = ([0; 4], 0);
+    let mut accepted = [0; 4];
+    let mut declined = 0;
     for seed in cairn_testkit::seeds::range(1, 40) {
         eprintln!("CAIRN_SEED={seed}");
-        let (twins, random) = (Twins::new().await, &mut ChaCha8Rng::seed_from_u64(seed));
+        let twins = Twins::new().await;
+        let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let worlds = twins.populate().await;
-        let (mut sources, mut uploads) = (Vec::<SourceVersion>::new(), Vec::<(UploadName, Vec<ListedPart>)>::new());
+        let mut sources = Vec::<SourceVersion>::new();
+        let mut uploads = Vec::<(UploadName, Vec<ListedPart>)>::new();
         for step in 0..400 {
             if step == 20 {
                 twins.raise_format().await;
             }
             let put = random_put(worlds.choose(random).unwrap(), random);
-            let (bucket, mut key, condition) = (put.bucket, put.key.clone(), put.condition.clone());
+            let bucket = put.bucket;
+            let mut key = put.key.clone();
+            let condition = put.condition.clone();
             let source = sources[sources.len().saturating_sub(5)..].choose(random).cloned();
             let mut written_to = bucket;
             let command = match (random.random_range(0..100), source, uploads.last()) {

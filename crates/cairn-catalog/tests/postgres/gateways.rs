@@ -127,9 +127,11 @@ async fn writers_into_one_bucket_do_not_wait_for_each_other() {
 async fn nothing_commits_after_its_session_is_closed() {
     let server = server();
     let settings = server.migrated("closing").await;
-    let (writer, closer) = (gateway(settings.clone()), gateway(settings));
+    let writer = gateway(settings.clone());
+    let closer = gateway(settings);
     let (bucket, _) = prepare(&writer, Versioning::Unversioned).await;
-    let (mut committed, mut refused) = (0, 0);
+    let mut committed = 0;
+    let mut refused = 0;
     for round in 0..20 {
         let session = open_session(&writer).await;
         let writers: Vec<_> = (0..16)
@@ -169,7 +171,8 @@ async fn resolves_commits_whose_response_is_lost() {
         let settings = server.migrated(schema).await;
         let proxy = Proxy::start(server.socket());
         let through = PostgresSettings { connection: proxy.connection(), ..settings.clone() };
-        let (direct, cut) = (gateway(settings), gateway(through));
+        let direct = gateway(settings);
+        let cut = gateway(through);
         let (bucket, session) = prepare(&direct, versioning).await;
         for round in 0..60_u64 {
             let kind = [Cut::Response, Cut::Request, Cut::Fatal][usize::try_from(round % 3).expect("a small number")];
@@ -197,7 +200,8 @@ async fn a_silently_dropped_connection_blocks_no_request() {
     let server = server();
     let settings = server.migrated("flow").await;
     let proxy = Proxy::start(server.socket());
-    let (lock_wait_max, wait_max) = (Duration::from_millis(100), Duration::from_secs(120));
+    let lock_wait_max = Duration::from_millis(100);
+    let wait_max = Duration::from_secs(120);
     // With one slot, a stuck request blocks all others.
     let through = PostgresSettings { connection: proxy.connection(), connections_max: 1, lock_wait_max, wait_max, ..settings };
     let catalog = gateway(through);
@@ -226,7 +230,8 @@ async fn refuses_a_commit_that_arrives_after_it_was_resolved() {
     let settings = server.migrated("late").await;
     let proxy = Proxy::start(server.socket());
     let through = PostgresSettings { connection: proxy.connection(), ..settings.clone() };
-    let (direct, late) = (gateway(settings), gateway(through));
+    let direct = gateway(settings);
+    let late = gateway(through);
     let (bucket, session) = prepare(&direct, Versioning::Enabled).await;
     let observer = server.connect().await;
     let mut released = 0;
@@ -259,7 +264,8 @@ async fn an_abandoned_transaction_releases_its_locks() {
     let proxy = Proxy::start(server.socket());
     let through = PostgresSettings { connection: proxy.connection(), ..settings.clone() };
     let settings = PostgresSettings { lock_wait_max: Duration::from_secs(60), wait_max: Duration::from_secs(120), ..settings };
-    let (direct, late) = (gateway(settings), gateway(through));
+    let direct = gateway(settings);
+    let late = gateway(through);
     let (bucket, session) = prepare(&direct, Versioning::Enabled).await;
     let request = move || DeleteVersions { bucket, targets: vec![target("a", None)] };
     late.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
@@ -297,7 +303,8 @@ async fn resolves_transactions_whose_response_is_lost() {
     let settings = server.migrated("cut_transactions").await;
     let proxy = Proxy::start(server.socket());
     let through = PostgresSettings { connection: proxy.connection(), ..settings.clone() };
-    let (direct, cut) = (gateway(settings), gateway(through));
+    let direct = gateway(settings);
+    let cut = gateway(through);
     let (bucket, session) = prepare(&direct, Versioning::Enabled).await;
     for round in 0..60_u64 {
         let kind = [Cut::Response, Cut::Request, Cut::Fatal][usize::try_from(round % 3).expect("a small number")];
@@ -336,7 +343,8 @@ async fn does_not_take_a_local_commit_for_a_durable_one() {
         let writer = catalog.clone();
         tokio::spawn(async move { writer.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await })
     };
-    let (mut task, mut early) = (write(), 0);
+    let mut task = write();
+    let mut early = 0;
     let pid = loop {
         if let Some(row) = observer.query_opt(waiting, &[]).await.expect("a response") {
             break row.get::<_, i32>(0);
@@ -435,7 +443,8 @@ async fn uses_no_primary_that_cannot_commit() {
 #[ignore = "suite: postgres"]
 async fn verifies_the_server_certificate() {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
-    let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+    let certificate = made.cert.pem();
+    let key = made.signing_key.serialize_pem();
     let stranger = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate").cert.pem();
     let (_server, port) = Server::start_with_tls(&certificate, &key);
     let at = |host: &str, trusted: Option<&str>| PostgresSettings {
@@ -473,7 +482,8 @@ async fn writers_that_wait_for_a_new_primary_do_not_block_readers() {
     for _ in 0..5 {
         let fresh = gateway(settings.clone());
         let writer = tokio::spawn({
-            let (fresh, write) = (fresh.clone(), put(bucket, session, "b", 1, WriteCondition::None));
+            let fresh = fresh.clone();
+            let write = put(bucket, session, "b", 1, WriteCondition::None);
             async move { fresh.put_version(write).await }
         });
         while fresh.machine().verified_timeline().is_none() {
@@ -481,7 +491,8 @@ async fn writers_that_wait_for_a_new_primary_do_not_block_readers() {
         }
         let began = tokio::time::Instant::now();
         current(&fresh, bucket, "a").await.expect("a version");
-        let (waited, has_written) = (began.elapsed(), writer.is_finished());
+        let waited = began.elapsed();
+        let has_written = writer.is_finished();
         // A gateway that has already written to this server is not affected.
         before.put_version(put(bucket, session, "c", 1, WriteCondition::None)).await.expect("a write");
         writer.await.expect("a task").expect("a write after five seconds");
@@ -510,7 +521,8 @@ async fn an_abandoned_command_is_not_started() {
     let deletion = catalog.delete_versions(DeleteVersions { bucket, targets: vec![target("a", None)] });
     assert!(tokio::time::timeout(Duration::from_millis(300), deletion).await.is_err(), "the deletion returned");
     let patient = tokio::spawn({
-        let (catalog, write) = (catalog.clone(), put(bucket, session, "a", 2, WriteCondition::None));
+        let catalog = catalog.clone();
+        let write = put(bucket, session, "a", 2, WriteCondition::None);
         async move { catalog.put_version(write).await }
     });
     server.set(&observer, "synchronous_standby_names", "").await;

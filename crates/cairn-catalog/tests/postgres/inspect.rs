@@ -27,7 +27,8 @@ async fn a_test_commit_needs_no_schema_and_waits_for_the_standby() {
 #[ignore = "suite: postgres"]
 async fn reports_the_wal_limit_and_slots_that_retain_or_have_lost_wal() {
     let server = Server::start();
-    let (settings, client) = (server.settings("inspected"), server.connect().await);
+    let settings = server.settings("inspected");
+    let client = server.connect().await;
     let inspected = inspect(&settings).await.expect("an inspection");
     assert_eq!((inspected.slot_wal_limit_mib, inspected.inactive_slots), (None, Vec::new()));
 
@@ -56,7 +57,9 @@ async fn reports_the_wal_limit_and_slots_that_retain_or_have_lost_wal() {
 #[ignore = "suite: postgres"]
 async fn reports_the_sizes_and_the_oldest_snapshot() {
     let server = Server::start();
-    let (settings, reader, writer) = (server.settings("inspected"), server.connect().await, server.connect().await);
+    let settings = server.settings("inspected");
+    let reader = server.connect().await;
+    let writer = server.connect().await;
     server.set(&writer, "max_wal_size", "3GB").await;
     let upkeep = async || inspect(&settings).await.expect("an inspection").upkeep;
     until("the new size", async || upkeep().await.max_wal_mib == 3072).await;

@@ -130,7 +130,8 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
     let home = tempfile::Builder::new().prefix("cairn-patroni-").tempdir().expect("a directory");
     let server = etcd::Server::start("http", &[]).await;
     let etcd = server.port;
-    let (port, api) = (ports::port(), ports::port());
+    let port = ports::port();
+    let api = ports::port();
     let hosts = ["127.0.0.2", "127.0.0.3", "127.0.0.4"];
     let members = hosts.map(|host| Member::start(home.path(), host, port, api, etcd));
     let logs = || members.iter().map(|member| format!("{}: {}", member.host, member.log())).collect::<Vec<_>>().join("\n");
@@ -177,7 +178,8 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
     until("the quorum in etcd", async || witness.next_election_consults(old.clone(), 2).await).await;
     leader.manager.signal("STOP");
     // The remaining time never grows again, and the gateway's lease ends before it runs out.
-    let (mut last, mut responded) = (Duration::from_secs(LOCK_SECONDS), tokio::time::Instant::now());
+    let mut last = Duration::from_secs(LOCK_SECONDS);
+    let mut responded = tokio::time::Instant::now();
     loop {
         match witness.leader_lease_remaining(old.clone()).await {
             Ok(Confirmation { remaining: left, .. }) => {

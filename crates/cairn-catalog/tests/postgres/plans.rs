@@ -86,7 +86,8 @@ async fn seeks(rows: u32) {
 async fn fill(server: &Server, rows: u32, plain: BucketId, enabled: BucketId) {
     let observer = server.connect().await;
     let some = rows / 4;
-    let (plain, enabled) = (format!("int8send({})", plain.0), format!("int8send({})", enabled.0));
+    let plain = format!("int8send({})", plain.0);
+    let enabled = format!("int8send({})", enabled.0);
     let key = |bucket: &str| format!("{bucket} || convert_to('bulk/' || n % 50 || '/' || n, 'UTF8')");
     let statements = [
         "SET search_path = plans; SET synchronous_commit = off".to_owned(),
@@ -165,7 +166,8 @@ impl User {
     }
 
     async fn use_objects(&self, bucket: BucketId) {
-        let (catalog, session) = (self.catalog.clone(), self.session);
+        let catalog = self.catalog.clone();
+        let session = self.session;
         for _ in 0..2 {
             catalog.put_version(put(bucket, session, "small", 1, WriteCondition::None)).await.expect("a write");
             catalog.put_version(put_blob(bucket, session, "blob")).await.expect("a write");
@@ -176,7 +178,9 @@ impl User {
             current(&catalog, bucket, name).await.expect("a version");
             let source = SourceVersion { bucket, key: key(name), version_id, sequence };
             assert!(catalog.version_exists(source.clone()).await.expect("a response"));
-            let (key, attributes, condition) = (key(&format!("copy of {name}")), attributes(1), WriteCondition::None);
+            let key = key(&format!("copy of {name}"));
+            let attributes = attributes(1);
+            let condition = WriteCondition::None;
             let copy = CopyVersion { session, source, bucket, key, attributes, condition };
             catalog.copy_version(copy).await.expect("a copy");
         }
@@ -220,9 +224,11 @@ impl User {
     }
 
     async fn work_in_the_background(&self) {
-        let (catalog, session) = (&self.catalog, self.session);
+        let catalog = &self.catalog;
+        let session = self.session;
         assert!(catalog.heartbeat_session(session).await.expect("a response"));
-        let (name, silent_for) = ("repair".to_owned(), Duration::from_hours(1));
+        let name = "repair".to_owned();
+        let silent_for = Duration::from_hours(1);
         catalog.take_lease(TakeLease { name, session, silent_for }).await.expect("a lease");
         let view = catalog
             .close_silent_sessions(CloseSilentSessions { silent_for: Duration::from_hours(10_000) })

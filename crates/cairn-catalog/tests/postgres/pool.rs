@@ -32,7 +32,8 @@ async fn a_burst_opens_few_connections_at_once_and_shares_those_that_work() {
 
     let directory = tempfile::tempdir().expect("a directory");
     let silent = directory.path().join("silent");
-    let (listener, attempts) = (UnixListener::bind(&silent).expect("a socket"), Arc::new(AtomicUsize::new(0)));
+    let listener = UnixListener::bind(&silent).expect("a socket");
+    let attempts = Arc::new(AtomicUsize::new(0));
     let counted = attempts.clone();
     tokio::spawn(async move {
         let mut unanswered = Vec::new();
@@ -67,7 +68,8 @@ async fn blocked_commits_of_clients_leave_connections_for_reads_and_heartbeats()
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
     let write = |number| catalog.put_version(put(bucket, session, "key", number, WriteCondition::None));
     write(0).await.expect("a version");
-    let (blocker, observer) = (server.connect().await, server.connect().await);
+    let blocker = server.connect().await;
+    let observer = server.connect().await;
     blocker.batch_execute("BEGIN; LOCK reserve.current_versions IN EXCLUSIVE MODE").await.expect("a lock");
 
     let as_client = async |number| {
@@ -91,7 +93,8 @@ async fn blocked_commits_of_clients_leave_connections_for_reads_and_heartbeats()
 async fn connections_survive_a_lapse_of_the_lease_and_no_commit_is_repeated() {
     const WRITERS: u64 = 6;
     let server = server();
-    let (settings, observer) = (server.migrated("lapse").await, server.connect().await);
+    let settings = server.migrated("lapse").await;
+    let observer = server.connect().await;
     let proxy = Proxy::far(server.socket(), Duration::from_millis(20));
     let connection = ConnectionString::new(format!("host={} user=cairn dbname=postgres application_name=lapse", proxy.host()));
     let catalog = gateway(PostgresSettings { connection, wait_max: Duration::from_mins(1), ..settings });

@@ -71,7 +71,8 @@ impl Proxy {
         let shared = state.clone();
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                let (mut disconnected, forwarding) = (shared.disconnect.subscribe(), forward(client, shared.clone()));
+                let mut disconnected = shared.disconnect.subscribe();
+                let forwarding = forward(client, shared.clone());
                 tokio::spawn(async move {
                     tokio::select! {
                         biased;
@@ -153,7 +154,8 @@ async fn forward(client: UnixStream, state: Arc<State>) {
     let (mut from_server, mut to_server) = server.into_split();
     let (silence, mut is_silent) = watch::channel(false);
     let has_response = Arc::new(AtomicBool::new(true));
-    let (responded, shared) = (has_response.clone(), state.clone());
+    let responded = has_response.clone();
+    let shared = state.clone();
     let responses = tokio::spawn(async move {
         let mut buffer = vec![0; 64 * 1024];
         while let Ok(count) = from_server.read(&mut buffer).await {

@@ -103,7 +103,8 @@ async fn two_restores_of_one_state_continue_with_different_numbers() {
 async fn a_catalog_that_has_lost_commits_collects_nothing() {
     let server = server();
     let settings = server.migrated("rolled_back").await;
-    let (one, other) = (gateway(settings.clone()), gateway(settings));
+    let one = gateway(settings.clone());
+    let other = gateway(settings);
     let (_, session) = prepare(&one, Versioning::Unversioned).await;
     one.close_session(session).await.expect("a close");
     assert!(one.sessions().await.expect("a view").is_closed(session));

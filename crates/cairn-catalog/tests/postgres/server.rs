@@ -192,7 +192,8 @@ impl Server {
 
     /// Replaces the server with a new cluster that has its data. `change` runs there before anything can connect.
     pub fn upgrade(&mut self, change: &str) {
-        let (home, directory) = (self.directory.path().join("home"), programs().display().to_string());
+        let home = self.directory.path().join("home");
+        let directory = programs().display().to_string();
         let run = |name: &str, arguments: &[&str]| {
             assert!(program(&home, name).args(arguments).status().expect(name).success(), "{name} failed");
         };
@@ -211,7 +212,9 @@ impl Server {
     /// Lets a standby run a statement on its own history, while nothing can connect to it. It then returns as a standby.
     pub fn diverge(&mut self, statement: &str) {
         let home = self.directory.path().join("home");
-        let (signal, aside, input) = (home.join("data/standby.signal"), home.join("signal"), home.join("statement"));
+        let signal = home.join("data/standby.signal");
+        let aside = home.join("signal");
+        let input = home.join("statement");
         self.crash();
         let _ = self.process.wait();
         std::fs::rename(&signal, &aside).expect("a standby");

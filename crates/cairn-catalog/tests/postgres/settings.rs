@@ -34,11 +34,13 @@ pub fn new_key(number: u64) -> CreateAccessKey {
 async fn a_revoked_key_is_revoked_everywhere_within_a_second() {
     let server = server();
     let settings = server.migrated("revocation").await;
-    let (one, other) = (gateway(settings.clone()), gateway(settings));
+    let one = gateway(settings.clone());
+    let other = gateway(settings);
     prepare(&one, Versioning::Unversioned).await;
     let is_stopped = Arc::new(AtomicBool::new(false));
     let watching = {
-        let (other, is_stopped) = (other.clone(), is_stopped.clone());
+        let other = other.clone();
+        let is_stopped = is_stopped.clone();
         tokio::spawn(async move {
             let mut seen: Vec<(Instant, ConfirmedSettings)> = Vec::new();
             while !is_stopped.load(Ordering::SeqCst) {

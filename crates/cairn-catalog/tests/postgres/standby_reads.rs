@@ -83,7 +83,8 @@ pub struct Suspended(Vec<u32>);
 
 impl Suspended {
     pub async fn on(server: &Server, condition: &str) -> Self {
-        let (client, query) = (server.connect().await, format!("SELECT pid::oid FROM pg_stat_activity WHERE {condition}"));
+        let client = server.connect().await;
+        let query = format!("SELECT pid::oid FROM pg_stat_activity WHERE {condition}");
         let mut processes: Vec<u32> = Vec::new();
         until(condition, async || {
             processes = client.query(&query, &[]).await.expect("processes").iter().map(|row| row.get(0)).collect();
@@ -129,7 +130,8 @@ impl Cluster {
         let standbys = ["fsync=on"; 2].map(|setting| primary.standby_with(setting));
         primary.set(&observer, "synchronous_standby_names", "ANY 1 (*)").await;
         until_true(&observer, "SELECT count(*) = 2 FROM pg_stat_replication WHERE sync_state = 'quorum'").await;
-        let (hosts, manager) = ([&primary, &standbys[0], &standbys[1]].map(Server::host).join(","), Arc::new(Manager::default()));
+        let hosts = [&primary, &standbys[0], &standbys[1]].map(Server::host).join(",");
+        let manager = Arc::new(Manager::default());
         let settings = PostgresSettings {
             connection: ConnectionString::new(format!("host={hosts} user=cairn dbname=postgres")),
             replication: Replication::Required,
@@ -151,14 +153,15 @@ impl Cluster {
     }
 
     pub fn write(&self, name: &str) -> JoinHandle<()> {
-        let (catalog, request) = (self.catalog.clone(), put(self.bucket, self.session, name, 1, WriteCondition::None));
+        let catalog = self.catalog.clone();
+        let request = put(self.bucket, self.session, name, 1, WriteCondition::None);
         tokio::spawn(async move { catalog.put_version(request).await.map(|_| ()).expect("a write") })
     }
 
     /// Finds a key by a listing, which P10 does not serve.
     pub fn read(&self, name: &'static str) -> JoinHandle<CatalogResult<()>> {
-        let (catalog, scope) =
-            (self.catalog.clone(), ListScope { bucket: self.bucket, prefix: name.to_owned(), delimiter: None, limit: 1 });
+        let catalog = self.catalog.clone();
+        let scope = ListScope { bucket: self.bucket, prefix: name.to_owned(), delimiter: None, limit: 1 };
         tokio::spawn(async move {
             let page = catalog.list_objects(ListObjects { scope, after: None }).await?;
             page.entries.first().map(drop).ok_or(CatalogError::NoSuchKey)
@@ -324,7 +327,8 @@ async fn a_delayed_heartbeat_takes_no_lease_behind_a_fence() {
 #[ignore = "suite: postgres"]
 async fn other_replication_clients_do_not_disable_standby_reads() {
     let cluster = Cluster::start(2).await;
-    let (primary, machine) = (&cluster.primary, cluster.catalog.machine());
+    let primary = &cluster.primary;
+    let machine = cluster.catalog.machine();
     let observer = primary.connect().await;
     assert_eq!(machine.standby_reads_disabled(), None);
     let replica = primary.standby_named("reporting");

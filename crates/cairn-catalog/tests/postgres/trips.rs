@@ -231,7 +231,8 @@ async fn copies(trips: &mut Trips, bucket: BucketId) {
     {
         trips
             .expect(&format!("a copy of {what}"), 1, async |trips, _| {
-                let (key, condition) = (key("copy"), WriteCondition::None);
+                let key = key("copy");
+                let condition = WriteCondition::None;
                 let request = CopyVersion { session, source: from.clone(), bucket, key, attributes: attributes(1), condition };
                 trips.catalog.copy_version(request).await.expect("a copy")
             })
@@ -314,7 +315,8 @@ async fn parts_of_an_object(trips: &mut Trips, bucket: BucketId) {
 }
 
 async fn versions(trips: &mut Trips, bucket: BucketId) {
-    let (noncurrent, current) = (trips.put_blob(bucket, "twice").await, trips.put_blob(bucket, "twice").await);
+    let noncurrent = trips.put_blob(bucket, "twice").await;
+    let current = trips.put_blob(bucket, "twice").await;
     for (what, id) in [("a noncurrent version by its ID", noncurrent.version_id), ("a current one", current.version_id)] {
         let get = GetVersion { bucket, key: key("twice"), version_id: Some(id), part_number: None, with_content: true };
         trips
@@ -354,8 +356,8 @@ async fn concurrent_lookups_share_round_trips() {
     let server = server();
     let proxy = Proxy::far(server.socket(), Duration::from_millis(4));
     let settings = server.migrated("batches").await;
-    let (near, far) =
-        (gateway(settings.clone()), gateway(PostgresSettings { connection: proxy.connection(), connections_max: 1, ..settings }));
+    let near = gateway(settings.clone());
+    let far = gateway(PostgresSettings { connection: proxy.connection(), connections_max: 1, ..settings });
     let (bucket, session) = prepare(&near, Versioning::Unversioned).await;
     for number in 1..7 {
         near.put_version(put(bucket, session, &number.to_string(), number, WriteCondition::None)).await.expect("a write");
@@ -380,7 +382,8 @@ async fn copies_race_the_deletion_of_their_source() {
     let settings = server.migrated("copies_race").await;
     let gateways = [gateway(settings.clone()), gateway(settings)];
     let (bucket, session) = prepare(&gateways[0], Versioning::Unversioned).await;
-    let (mut copied, mut refused) = (0, 0);
+    let mut copied = 0;
+    let mut refused = 0;
     for round in 0..40_u64 {
         let written = gateways[0].put_version(put_blob(bucket, session, "source")).await.expect("a write");
         let copies = (0..6_u64).map(|copy| {

@@ -644,7 +644,8 @@ impl Snapshot for LsmTreeSnapshot {
             return Box::new(std::iter::empty());
         }
         // Most callers read only this row and then skip again.
-        let (row, to) = (key.clone(), to.map(<[u8]>::to_vec));
+        let row = key.clone();
+        let to = to.map(<[u8]>::to_vec);
         let rest = move || self.forward(table, &[&row[..], &[0]].concat(), to.as_ref().map(Vec::as_slice));
         Box::new(std::iter::once(Ok((key, value))).chain(std::iter::once_with(rest).flatten()))
     }

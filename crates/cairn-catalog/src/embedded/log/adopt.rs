@@ -82,7 +82,8 @@ pub async fn examine(
     }
     let (probed, remembered) = probe_all(&locations, Default::default(), PROBE_TIMEOUT).await;
     for zone in ZoneIndex::ALL.into_iter().filter(|zone| waived[zone.get()]) {
-        let (name, path) = (&names[zone.get()], locations[zone.get()].path.display());
+        let name = &names[zone.get()];
+        let path = locations[zone.get()].path.display();
         if environment.disk.is_mount_point(&locations[zone.get()].path).await.unwrap_or(false) {
             return refuse(format!("{name}: {path} is a mount point, so it does not need to be adopted."));
         }
@@ -103,10 +104,12 @@ pub async fn examine(
     let mut zones = Vec::new();
     let mut message = Vec::new();
     for zone in ZoneIndex::ALL {
-        let (name, found) = (&names[zone.get()], &probed[zone.get()].found);
+        let name = &names[zone.get()];
+        let found = &probed[zone.get()].found;
         match (&roles[zone.get()], found) {
             (Role::Voter, Found::Member(member)) if waived[zone.get()] => {
-                let (batch, incarnation) = (member.last.index, member.identity.incarnation.0);
+                let batch = member.last.index;
+                let incarnation = member.identity.incarnation.0;
                 zones.push((zone, Adopted::Whole { batch, incarnation }));
             }
             (Role::Voter, _) => {}

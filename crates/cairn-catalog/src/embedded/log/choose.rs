@@ -54,7 +54,9 @@ pub async fn examine<M: Machine>(
     if let Some((zone, found)) =
         zones.iter().zip(&found).find(|(_, found)| matches!(found, Found::Offline(_) | Found::Refused(_)))
     {
-        let (name, path, problem) = (&zone.name, zone.path.display(), found.description());
+        let name = &zone.name;
+        let path = zone.path.display();
+        let problem = found.description();
         return Err(NotChosen(format!(
             "Zone {name} in {path}: {}. Stop the gateway, and give each zone its own directory or an empty one.",
             problem.trim_end_matches('.')

@@ -120,7 +120,8 @@ impl Copies {
         if !self.is_corrupt(zone) || !holds(Rule::L11Marker) {
             return;
         }
-        let (disk, checkpoint) = (directory.disk(), directory.checkpoint_path());
+        let disk = directory.disk();
+        let checkpoint = directory.checkpoint_path();
         let saved = async {
             directory.check_present().await?;
             disk.open(&checkpoint.join(CORRUPT_MARKER), OpenMode::CreateNew).await?;

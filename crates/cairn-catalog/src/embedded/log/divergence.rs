@@ -94,7 +94,8 @@ impl<'found> Logs<'found> {
     /// Whether L3 would discard a committed batch of one log in favour of the other. That never happens within one history.
     fn diverge(&self, one: Log<'_>, other: Log<'_>) -> bool {
         let discards = |(_, newer): Log<'_>, older: Log<'_>| {
-            let (committed, mark) = (newer.outline.includes(self.committed(older)), newer.marks[older.0.get()]);
+            let committed = newer.outline.includes(self.committed(older));
+            let mark = newer.marks[older.0.get()];
             rank(newer.last) >= rank(older.1.last) && with_mark(committed, older.1, mark, newer.is_in_place) == Includes::No
         };
         discards(one, other) || discards(other, one)

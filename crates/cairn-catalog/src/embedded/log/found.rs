@@ -93,10 +93,12 @@ pub(super) fn behind_mark(identity: &Identity, member: Option<&Member>, mark: Zo
         return None;
     }
     if mark.incarnation != identity.incarnation.0 {
-        let (old, new) = (identity.incarnation, mark.incarnation);
+        let old = identity.incarnation;
+        let new = mark.incarnation;
         return Some(format!("it has incarnation {old}, but {witness} recorded incarnation {new}"));
     }
-    let (has, had) = (member?.last.index, mark.log_index);
+    let has = member?.last.index;
+    let had = mark.log_index;
     (had > has)
         .then(|| format!("its log ends with batch {has}, but {witness} recorded batch {had} for it; it may be an old copy"))
 }

@@ -191,7 +191,9 @@ impl Location {
         let path = self.path.join(format!("log-{}", identity.catalog));
         match ZoneLog::scan(disk, path, identity.store, self.find_change, progress).await {
             Ok((log, outline)) => {
-                let (last, cut_epoch, marks) = (log.end().position, log.cut_epoch(), log.end().marks);
+                let last = log.end().position;
+                let cut_epoch = log.cut_epoch();
+                let marks = log.end().marks;
                 Ok((Found::Member(Box::new(Member { identity, last, cut_epoch, marks, outline, is_in_place })), Some(log)))
             }
             Err(OpenError::Io(error)) => Err(error),

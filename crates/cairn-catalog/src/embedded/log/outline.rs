@@ -84,7 +84,8 @@ impl Outline {
     #[must_use]
     pub fn followed_by(mut self, next: Self) -> Self {
         self.checksums.extend(next.checksums);
-        let (committed, changed) = (next.committed.or(self.committed), next.changed.or(self.changed));
+        let committed = next.committed.or(self.committed);
+        let changed = next.changed.or(self.changed);
         Self { base: self.base, last: next.last, checksums: self.checksums, committed, changed }
     }
 

@@ -86,13 +86,15 @@ impl<M: Machine> Replicated<M> {
         machine: M,
     ) -> Result<Self, StartError> {
         let machine = Arc::new(machine);
-        let (mut excluded, mut locks) = ([false; ZONE_COUNT], Locks::default());
+        let mut excluded = [false; ZONE_COUNT];
+        let mut locks = Locks::default();
         loop {
             let locations = Location::all(&environment, &locations, settings.log, M::find_change);
             let names = locations[0].names.clone();
             let decided = Box::pin(Decided::find(&environment, &locations, &settings, excluded, locks)).await?;
             locks = decided.ready.each_ref().map(|ready| ready.as_ref().map(|(directory, _)| directory.lock().clone()));
-            let (source, others) = (decided.source, decided.ready.iter().flatten().count() - 1);
+            let source = decided.source;
+            let others = decided.ready.iter().flatten().count() - 1;
             let replicated = Self::spawn(&environment, locations, &settings, &engine, machine.clone(), decided);
             match replicated.establish(source, others >= 2, settings.supervisor.probe_timeout).await {
                 Established::Yes => return Ok(replicated),
@@ -174,7 +176,8 @@ impl<M: Machine> Replicated<M> {
     /// Waits for two zones to agree. Times out only if there is no progress, however long a copy takes.
     async fn establish(&self, source: ZoneIndex, others_can: bool, stuck_after: Duration) -> Established {
         let mut furthest = [(0, 0); ZONE_COUNT];
-        let (mut progressed_at, mut applying) = (Instant::now(), 0);
+        let mut progressed_at = Instant::now();
+        let mut applying = 0;
         let mut source_waits_since = Instant::now();
         while self.shared.reader.read().is_none() {
             for (zone, furthest) in self.zones.iter().zip(&mut furthest) {

@@ -146,7 +146,8 @@ impl<M: Machine> Sequencer<M> {
     ) -> (mpsc::Sender<Event<M>>, mpsc::UnboundedSender<Event<M>>) {
         let (command_sender, commands) = mpsc::channel(QUEUE_LENGTH);
         let (event_sender, events) = mpsc::unbounded_channel();
-        let (slot, executor) = (Arc::new(Slot::new()), environment.executor.clone());
+        let slot = Arc::new(Slot::new());
+        let executor = environment.executor.clone();
         let watchdog = watch(Arc::downgrade(&slot), settings.failover_after, move |mut sequencer: Box<Self>| {
             sequencer.abandon_call();
             executor.spawn_worker("sequencer", Box::pin(sequencer.run()));
@@ -778,7 +779,8 @@ impl<M: Machine> Sequencer<M> {
 
     fn publish_trim_floor(&mut self) {
         let linked = self.links.iter().flatten().map(|link| link.durable).min().unwrap_or(0);
-        let (appended, bound) = (self.appended_bytes, self.settings.offline_bytes_max);
+        let appended = self.appended_bytes;
+        let bound = self.settings.offline_bytes_max;
         for hold in &mut self.holds {
             *hold = hold.filter(|(_, since)| appended - since <= bound);
         }

@@ -61,7 +61,8 @@ pub(super) fn probe_all(
 ) -> BoxFuture<'_, ([Probed; ZONE_COUNT], [bool; ZONE_COUNT])> {
     Box::pin(async move {
         let inspect = async |location: &Location| {
-            let (executor, location) = (location.environment.executor.clone(), location.clone());
+            let executor = location.environment.executor.clone();
+            let location = location.clone();
             let name = format!("probe {}", location.name());
             bounded(&executor, &name, limit, Arc::default(), async move { location.inspect().await }).await
         };
@@ -84,8 +85,10 @@ pub(super) fn probe_all(
             if inspections[index].is_none() {
                 return Probed::offline(hangs(limit));
             }
-            let (executor, location) = (location.environment.executor.clone(), location.clone());
-            let (progress, was_mount_point) = (Arc::new(AtomicU64::new(0)), mount_points[index]);
+            let executor = location.environment.executor.clone();
+            let location = location.clone();
+            let progress = Arc::new(AtomicU64::new(0));
+            let was_mount_point = mount_points[index];
             let name = format!("probe {}", location.names[index]);
             let seen = progress.clone();
             let probing = async move { location.probe(store, was_mount_point, lock, &seen).await };
@@ -180,7 +183,9 @@ pub(super) async fn make_ready(
     let (Found::Member(member), Some(log)) = (found, log) else {
         return Err("it has no log".to_owned());
     };
-    let (executor, location, identity) = (location.environment.executor.clone(), location.clone(), member.identity.clone());
+    let executor = location.environment.executor.clone();
+    let location = location.clone();
+    let identity = member.identity.clone();
     let name = format!("open {}", location.name());
     let taking = async move {
         let (directory, log) = location.take(&identity, lock, log, None).await.map_err(|error| error.to_string())?;

@@ -349,7 +349,8 @@ impl<M: Machine> Supervisor<M> {
         has_vote: bool,
     ) -> Result<Ended, Failure> {
         self.link += 1;
-        let (zone, number) = (self.location.zone, self.link);
+        let zone = self.location.zone;
+        let number = self.link;
         let mut last = log.last();
         let spares = log.spares();
         let (durable_sender, mut durable) = watch::channel(last.index);
@@ -385,7 +386,8 @@ impl<M: Machine> Supervisor<M> {
         has_vote: bool,
         spares: Arc<super::spares::Spares>,
     ) -> Result<Ended, Failure> {
-        let (zone, number) = (self.location.zone, self.link);
+        let zone = self.location.zone;
+        let number = self.link;
         let events = self.events.clone();
         let parts = Parts {
             state: state.clone(),
@@ -524,7 +526,8 @@ impl<M: Machine> Supervisor<M> {
     /// that the caller should retry: a disk that timed out may only be slow, so `copy_bytes` is reduced, and it grows again after
     /// a success.
     async fn read_other_logs(&self, history: &History, from: u64, copy_bytes: &mut u64) -> Result<Vec<Arc<Batch>>, Failure> {
-        let (mut is_trimmed, mut timed_out) = (false, false);
+        let mut is_trimmed = false;
+        let mut timed_out = false;
         for (source, log) in history.sources.iter().filter(|(source, _)| *source != self.location.zone) {
             match tokio::time::timeout(self.settings.source_timeout, log.read(from, *copy_bytes)).await {
                 Ok(Ok(batches)) if !batches.is_empty() => {
@@ -558,7 +561,8 @@ impl<M: Machine> Supervisor<M> {
         self.trusted_index = None;
         let history = self.history().await?;
         let index = self.location.zone.get();
-        let (disk, path) = (self.location.environment.disk.clone(), self.location.path.clone());
+        let disk = self.location.environment.disk.clone();
+        let path = self.location.path.clone();
         let old = Incarnation(history.marks[index].incarnation);
         let incarnation = if begun == Some(old) {
             // This incarnation was created for this rebuild and has never held data.
@@ -606,7 +610,8 @@ impl<M: Machine> Supervisor<M> {
         self.wait_until_serving().await?;
         self.wait_for_two_voters().await?;
         self.trusted_index = None;
-        let (disk, path) = (self.location.environment.disk.clone(), self.location.path.clone());
+        let disk = self.location.environment.disk.clone();
+        let path = self.location.path.clone();
         let Inspection::Identity(identity) = self.location.inspect().await? else {
             return Err(Failure::Retry("its identity file is missing".to_owned()));
         };

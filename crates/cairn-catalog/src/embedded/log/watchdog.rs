@@ -87,7 +87,8 @@ impl<M: Machine> Work<M> {
 
 impl<M: Machine> Evaluate<M> {
     fn run(self) -> Evaluated<M> {
-        let (mut failed, mut command_failed) = (None, false);
+        let mut failed = None;
+        let mut command_failed = false;
         let mut retired = 0;
         let mut outcomes = Vec::with_capacity(self.commands.len());
         let mut batch = self.machine.begin(self.state, self.context);

@@ -59,8 +59,10 @@ pub fn decode(mut payload: Bytes) -> Result<Vec<Write>, InvalidPayload> {
         if !(Table::MINIMUM..=Table::MAXIMUM).contains(&number) {
             return Err(InvalidPayload);
         }
-        let (table, kind) = (Table::new(number), payload.get_u8());
-        let (key_length, value_length) = (payload.get_u32_le() as usize, payload.get_u32_le() as usize);
+        let table = Table::new(number);
+        let kind = payload.get_u8();
+        let key_length = payload.get_u32_le() as usize;
+        let value_length = payload.get_u32_le() as usize;
         if payload.remaining() < key_length.saturating_add(value_length) {
             return Err(InvalidPayload);
         }

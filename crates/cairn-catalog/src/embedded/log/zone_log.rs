@@ -234,7 +234,8 @@ impl ZoneLog {
         settings: LogSettings,
         trusted_index: Option<u64>,
     ) -> Result<Self, OpenError> {
-        let (store, progress) = (directory.identity().store, AtomicU64::new(0));
+        let store = directory.identity().store;
+        let progress = AtomicU64::new(0);
         let (found, _) = Self::scan(&**directory.disk(), directory.log_path(), store, any_write, &progress).await?;
         Self::take(directory, settings, trusted_index, found).await
     }
@@ -365,7 +366,8 @@ impl ZoneLog {
         let mut pieces_start = self.active().end;
         for batch in batches {
             if !batch.follows(self.last()) && holds(Rule::L1) {
-                let (index, last) = (batch.position.index, self.last().index);
+                let index = batch.position.index;
+                let last = self.last().index;
                 return Err(io::Error::other(format!("batch {index} does not follow batch {last} of this zone's log (L1)")));
             }
             let length = batch.frame_length();
@@ -516,9 +518,11 @@ impl ZoneLog {
     /// Extends the active file or starts the next one. Files stay small on a disk that is short of space, because only whole
     /// files are trimmed.
     async fn make_room(&mut self, frame_bytes: u64) -> io::Result<()> {
-        let (preallocation, free) = (self.settings.preallocation(), self.spares.free_bytes().await?);
+        let preallocation = self.settings.preallocation();
+        let free = self.spares.free_bytes().await?;
         let active = self.active();
-        let (end, step) = (active.end + frame_bytes, preallocation.step_bytes());
+        let end = active.end + frame_bytes;
+        let step = preallocation.step_bytes();
         if end <= active.length && free < 2 * step {
             return Ok(());
         }
@@ -747,7 +751,8 @@ async fn later_frames(
     header: FileHeader,
     progress: &AtomicU64,
 ) -> io::Result<Option<u64>> {
-    let (generation, nonce) = (header.generation, header.nonce);
+    let generation = header.generation;
+    let nonce = header.nonce;
     let mut window = Window { file, start: 0, bytes: Bytes::new() };
     let mut found = None;
     let mut offset = offset;

@@ -63,7 +63,8 @@ fn an_append_pads_its_last_block_with_zeros() {
         for _ in 0..3 {
             let next = batch(&mut random, log.last(), 1);
             log.append(&[next]).await.unwrap();
-            let (end, block_end) = (log.active().end, log.active().end.next_multiple_of(super::BLOCK_BYTES));
+            let end = log.active().end;
+            let block_end = log.active().end.next_multiple_of(super::BLOCK_BYTES);
             let rest = file.read_at(end, (length - end) as usize).await.unwrap();
             let (block, beyond) = rest.split_at((block_end - end) as usize);
             assert!(block.iter().all(|byte| *byte == 0), "the block that ends at {block_end}");
@@ -77,12 +78,14 @@ fn a_log_takes_space_as_it_grows_and_its_files_stay_small_on_a_small_disk() {
     const FILE_BYTES: u64 = 1 << 20;
     for (capacity, is_small) in [(100 * FILE_BYTES, false), (10 * FILE_BYTES, true)] {
         simulate(async {
-            let (disk, mut random) = (SimDisk::new(3), ChaCha8Rng::seed_from_u64(3));
+            let disk = SimDisk::new(3);
+            let mut random = ChaCha8Rng::seed_from_u64(3);
             let created = create(&disk).await;
             disk.set_capacity(Path::new("/"), Some(capacity));
             let settings = LogSettings { file_bytes: FILE_BYTES, ..SETTINGS };
             let mut log = ZoneLog::open(created.directory.clone(), settings, None).await.unwrap();
-            let (spares, mut written) = (log.spares(), 0);
+            let spares = log.spares();
+            let mut written = 0;
             for goal in [FILE_BYTES / 8, FILE_BYTES * 3 / 4] {
                 while written < goal {
                     let next = batch(&mut random, log.last(), 1);
@@ -109,7 +112,9 @@ async fn run(seed: u64, rounds: usize) -> Result<(), String> {
     let mut disk = SimDisk::new(seed);
     let mut log = create(&disk).await;
     let mut model: BTreeMap<u64, Arc<Batch>> = BTreeMap::new();
-    let (mut durable, mut trimmed, mut epoch) = (0, 0, 1);
+    let mut durable = 0;
+    let mut trimmed = 0;
+    let mut epoch = 1;
     for round in 0..rounds {
         let context = format!("seed {seed} round {round}");
         disk.crash_after(random.random_range(1..120));

@@ -192,7 +192,8 @@ impl PointReadPool {
         progress: Arc<Progress>,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> PendingRead<T> {
-        let (executor, permits) = (self.executor.clone(), self.permits.of(state));
+        let executor = self.executor.clone();
+        let permits = self.permits.of(state);
         let (reading, mut task) = PendingRead::new(progress, permits.clone(), self.settings.hangs_after);
         if self.threads.available_permits() == 0 {
             // All worker threads are in use, or there are none to spare (in a simulation).

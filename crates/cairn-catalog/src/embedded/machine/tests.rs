@@ -33,13 +33,17 @@ const LONG: Duration = Duration::from_secs(60);
 /// Blocked scans do not starve the runtime, their number is limited for each store, and they do not delay scans of another store.
 #[tokio::test(flavor = "current_thread")]
 async fn blocked_scans_are_limited_and_do_not_delay_others() {
-    let (pool, stores) = (Arc::new(pool()), [store("one"), store("other")]);
+    let pool = Arc::new(pool());
+    let stores = [store("one"), store("other")];
     let started = Arc::new(AtomicUsize::new(0));
     let (release, released) = std::sync::mpsc::channel::<()>();
     let released = Arc::new(parking_lot::Mutex::new(released));
     let mut scans = Vec::new();
     for number in 0..80 {
-        let (pool, state, started, released) = (pool.clone(), stores[number % 2].clone(), started.clone(), released.clone());
+        let pool = pool.clone();
+        let state = stores[number % 2].clone();
+        let started = started.clone();
+        let released = released.clone();
         scans.push(tokio::spawn(async move {
             let blocking = move || {
                 started.fetch_add(1, Ordering::SeqCst);
@@ -68,7 +72,8 @@ async fn blocked_scans_are_limited_and_do_not_delay_others() {
 
 #[tokio::test(flavor = "current_thread")]
 async fn cancelled_and_panicked_scans_release_their_permits() {
-    let (pool, state) = (pool(), store("one"));
+    let pool = pool();
+    let state = store("one");
     for _ in 0..20 {
         let mut broken = scan::<()>(&pool, &state, || panic!("on purpose")).await;
         assert!(matches!(broken.wait(LONG).await, Ok(Err(CatalogError::Unavailable(_)))));
@@ -80,7 +85,8 @@ async fn cancelled_and_panicked_scans_release_their_permits() {
 #[tokio::test(flavor = "current_thread")]
 async fn a_scan_without_progress_is_hung() {
     let settings = ReadSettings { hangs_after: Duration::from_millis(100), scans_max: 1, ..ReadSettings::default() };
-    let (pool, state) = (ScanPool::new(Arc::new(ThreadExecutor::default()), settings), store("one"));
+    let pool = ScanPool::new(Arc::new(ThreadExecutor::default()), settings);
+    let state = store("one");
     let progress = Arc::<super::permits::Progress>::default();
     let (release, released) = std::sync::mpsc::channel::<()>();
     let permits = pool.permits(&state);

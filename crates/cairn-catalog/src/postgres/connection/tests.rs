@@ -10,7 +10,8 @@ fn only(text: &str) -> Config {
 fn tcp_timeouts_are_short_by_default_and_configurable() {
     let seconds = Duration::from_secs;
     let found = |config: &Config| {
-        let (timeout, idle) = (config.get_tcp_user_timeout().copied(), config.get_keepalives_idle());
+        let timeout = config.get_tcp_user_timeout().copied();
+        let idle = config.get_keepalives_idle();
         (timeout, idle, config.get_keepalives_interval(), config.get_keepalives_retries())
     };
     let usual = only("host=a user=cairn dbname=cairn");

@@ -30,11 +30,13 @@ pub struct Approvals {
 impl Approvals {
     /// Fails unless the record permits the server as this primary.
     pub fn check(&self, primary: &Primary) -> Result<(), String> {
-        let (Self { record, server }, ServerInstance { system, timeline, .. }) = (self, primary.instance);
+        let Self { record, server } = self;
+        let ServerInstance { system, timeline, .. } = primary.instance;
         if record.permits(system, server, timeline) {
             Ok(())
         } else if system == record.system {
-            let (approved, its_timeline) = (&record.approved.server, record.approved.timeline);
+            let approved = &record.approved.server;
+            let its_timeline = record.approved.timeline;
             Err(format!(
                 "the promotion gate has approved {approved} on timeline {its_timeline}, not {server} on timeline {timeline}"
             ))
@@ -63,8 +65,10 @@ pub(super) async fn note_break(
     connection: &Connection,
     record: &Record<String>,
 ) -> Result<(), Failure> {
-    let (first_timeline, is_override) = (record.first_timeline, excludes_any(record));
-    let (system, lock) = (connection.server.instance.system, crate::postgres::locks::new_session(settings));
+    let first_timeline = record.first_timeline;
+    let is_override = excludes_any(record);
+    let system = connection.server.instance.system;
+    let lock = crate::postgres::locks::new_session(settings);
     if connection.client().execute(NOTE_BREAK, &[&system, &first_timeline, &lock, &is_override]).await? > 0 {
         tracing::warn!(
             timeline = first_timeline,

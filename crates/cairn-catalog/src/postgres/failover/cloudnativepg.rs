@@ -109,7 +109,8 @@ impl CloudNativePg {
             (_, Some(error)) => error,
         };
         let mut queries = self.receivers.query(&status.standbys(address), primary);
-        let (mut streaming, needed) = (0, status.standby_count());
+        let mut streaming = 0;
+        let needed = status.standby_count();
         while streaming < needed {
             match queries.next().await {
                 Some(Receiver::Streaming(_)) => streaming += 1,
@@ -178,7 +179,8 @@ impl CloudNativePg {
 
     /// The addresses of this primary's standbys in the latest status.
     fn last_standbys(&self, primary: &Primary) -> Vec<IpAddr> {
-        let (last, address) = (self.last.lock(), primary.endpoint.address);
+        let last = self.last.lock();
+        let address = primary.endpoint.address;
         last.as_ref().zip(address).map(|((_, status), address)| status.standbys(address.ip())).unwrap_or_default()
     }
 }

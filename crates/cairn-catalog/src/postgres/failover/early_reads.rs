@@ -160,7 +160,8 @@ async fn caught_up(standbys: &Standbys<Link>) -> Option<&Standby<Link>> {
     };
     let statuses = try_join_all(standbys.all.iter().map(status_of)).await.ok()?;
     let (reader, mut status) = standbys.all.iter().zip(statuses).max_by_key(|(_, status)| (status.received, status.replayed))?;
-    let (needed, mut pause) = (status.received, REPLAY_POLL_INTERVAL);
+    let needed = status.received;
+    let mut pause = REPLAY_POLL_INTERVAL;
     while status.replayed < needed {
         sleep(pause).await;
         pause = POLL_INTERVAL.min(pause * 2);
@@ -174,14 +175,18 @@ async fn caught_up(standbys: &Standbys<Link>) -> Option<&Standby<Link>> {
 /// Every change of access rewrites the epoch, and every change of a version that a client can see rewrites its row. The parts
 /// of a manifest never change, and locators are hints that a reader reloads.
 async fn is_settled(connection: &Connection, query: &Query, result: &QueryResult, mark: Mark) -> Option<bool> {
-    let (mut current, mut sequence, mut other) = (None, None, None);
+    let mut current = None;
+    let mut sequence = None;
+    let mut other = None;
     if let (Query::GetVersion(request), QueryResult::GetVersion(found)) = (query, result) {
-        let (key, number) = (request.key.as_bytes(), found.version.summary.sequence);
+        let key = request.key.as_bytes();
+        let number = found.version.summary.sequence;
         current = Some(tables::current_key(request.bucket, key).to_vec());
         sequence = Some(crate::postgres::columns::signed(number));
         other = request.version_id.map(|_| tables::noncurrent_key(request.bucket, key, number).to_vec());
     }
-    let (statement, format) = (connection.statement(WRITERS).await.ok()?, cairn_types::StoreFormat::CURRENT.0.cast_signed());
+    let statement = connection.statement(WRITERS).await.ok()?;
+    let format = cairn_types::StoreFormat::CURRENT.0.cast_signed();
     let row = connection
         .client()
         .query_one(&statement, &[&current, &sequence, &other, &format, &mark.commit.0, &mark.commit.1])

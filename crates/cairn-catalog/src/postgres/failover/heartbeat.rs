@@ -106,7 +106,9 @@ async fn run(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, clock: Ar
 
 impl Heartbeats {
     fn beat(&mut self, mut connection: Connection) {
-        let (monitor, settings, clock) = (self.monitor.clone(), self.settings.clone(), self.clock.clone());
+        let monitor = self.monitor.clone();
+        let settings = self.settings.clone();
+        let clock = self.clock.clone();
         let expires_lanes = Instant::now() >= self.next_lane_expiry;
         if expires_lanes {
             self.next_lane_expiry = Instant::now() + LANE_EXPIRY_INTERVAL;
@@ -165,7 +167,9 @@ impl Heartbeats {
             }
             self.monitor.connection_attempts.add(1);
             self.failed.remove(&index);
-            let (monitor, settings, host) = (self.monitor.clone(), self.settings.clone(), host.clone());
+            let monitor = self.monitor.clone();
+            let settings = self.settings.clone();
+            let host = host.clone();
             self.openings.push(Box::pin(async move {
                 let opened = tokio::time::timeout(CONNECT_TIMEOUT, connect(&settings, &host, &monitor)).await;
                 let opened = opened.unwrap_or_else(|_| Err(Failure::Unreachable("the connection attempt timed out".to_owned())));

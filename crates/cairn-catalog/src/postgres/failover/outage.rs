@@ -26,7 +26,8 @@ const URGENT_REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Without probes, the gateway knows no standbys and can only report that.
 pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: &PostgresSettings, is_probed: bool) -> Registration {
-    let (witness, is_replicated) = (settings.witness.clone(), settings.replication == Replication::Required);
+    let witness = settings.witness.clone();
+    let is_replicated = settings.replication == Replication::Required;
     let settings = settings.clone();
     Registration::watcher("catalog-failover", move |_| {
         let handling = is_probed.then(|| handle_outages(monitor.clone(), witness.clone()));
@@ -42,7 +43,8 @@ pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: &Postgres
 
 /// Logs when standby reads and early failover become unavailable, and when they return.
 async fn report_readiness(monitor: Arc<PrimaryMonitor>) {
-    let (mut enabled_at, mut logged) = (Instant::now(), None);
+    let mut enabled_at = Instant::now();
+    let mut logged = None;
     loop {
         sleep(HEARTBEAT_INTERVAL).await;
         let reason = monitor.standby_reads_disabled();
@@ -82,7 +84,9 @@ async fn repair_standbys(monitor: Arc<PrimaryMonitor>, witness: Arc<dyn Witness>
 
 async fn handle_outages(monitor: Arc<PrimaryMonitor>, witness: Option<Arc<dyn Witness>>) {
     let early_failover = witness.as_deref().and_then(Witness::early_failover);
-    let (mut was_readable, mut next_confirmation, mut last_error) = (false, Instant::now(), None);
+    let mut was_readable = false;
+    let mut next_confirmation = Instant::now();
+    let mut last_error = None;
     loop {
         sleep(POLL_INTERVAL).await;
         let outage = monitor.standbys(OVERDUE);

@@ -215,7 +215,8 @@ impl Patroni {
             let state = self.state().await?;
             *self.lease.lock() = Some(state.lease.clone());
             let Some(ttl) = ttl.filter(|_| known.as_ref() == Some(&state.lease)) else { continue };
-            let (term, seconds) = (text(&ttl, "/header/raft_term")?, text(&ttl, "/TTL")?);
+            let term = text(&ttl, "/header/raft_term")?;
+            let seconds = text(&ttl, "/TTL")?;
             if term != state.term {
                 continue;
             }
@@ -247,7 +248,8 @@ impl Patroni {
 
     /// Reads the leader key and everything that qualifies it in one transaction.
     async fn state(&self) -> Result<LeaderState, StateError> {
-        let (key, folder) = (|name| self.range(name), |name| self.folder(name));
+        let key = |name| self.range(name);
+        let folder = |name| self.folder(name);
         let ranges =
             [key("leader"), key("config"), folder("members"), folder(VOTES), key("sync"), key("history"), key(RECORD_KEY)];
         let state = read(&self.etcd.post("/v3/kv/txn", json!({ "success": ranges })).await?, &self.prefix);

@@ -241,7 +241,8 @@ impl PrimaryMonitor {
         connection.has_warned();
         let connection = &*connection;
         let primary = &connection.server;
-        let (sent, monotonic) = (Instant::now(), clock.monotonic());
+        let sent = Instant::now();
+        let monotonic = clock.monotonic();
         let proposed = self.time.lock().propose(monotonic, clock.wall()).cast_signed();
         let acked = self.acked.lock().snapshot(sent);
         super::major_upgrade::attest(connection, &acked).await?;
@@ -305,7 +306,8 @@ impl PrimaryMonitor {
         self.time.lock().observe(time_ms, clock.monotonic(), clock.wall());
         let incarnations: Vec<i64> = row.get(4);
         let incarnations = incarnations.iter().map(|number| Incarnation(unsigned(*number))).collect::<Vec<_>>().try_into().ok();
-        let (epoch, time) = (unsigned(row.get(5)), CatalogTime(time_ms));
+        let epoch = unsigned(row.get(5));
+        let time = CatalogTime(time_ms);
         self.observe(&primary.endpoint, Some(primary.instance));
         let writes_from = self.writes_from(primary, age, sent);
         let mark = Mark { oldest_running: row.get("oldest_running"), commit: (connection.lane, number), sent };
@@ -457,7 +459,8 @@ impl PrimaryMonitor {
 
     /// The standby that serves reads now, and all standbys, which must be unchanged after each read (P6).
     pub(in crate::postgres) fn readable_standbys(&self) -> Option<(Primary, Standbys<Link>)> {
-        let (now, (_, standbys)) = (Instant::now(), self.standbys(LEASE_DURATION)?);
+        let now = Instant::now();
+        let (_, standbys) = self.standbys(LEASE_DURATION)?;
         let reader = standbys.reader(now)?;
         *self.standbys_readable_at.lock() = Some(now);
         Some((Primary { endpoint: reader.endpoint.clone(), instance: reader.status.instance }, standbys))
@@ -548,7 +551,8 @@ impl PrimaryMonitor {
     fn writes_from(&self, primary: &Arc<Primary>, age: Duration, sent: Instant) -> Instant {
         let mut seen = self.seen.lock();
         let is_known = |seen: &Seen| {
-            let (ServerInstance { system, timeline, started_us }, before) = (primary.instance, seen.primary.instance);
+            let ServerInstance { system, timeline, started_us } = primary.instance;
+            let before = seen.primary.instance;
             // A server that restarted at the same endpoint is the same server.
             system == before.system
                 && timeline == before.timeline

@@ -34,7 +34,9 @@ pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: PostgresS
     let hosts: Vec<_> = hosts.into_iter().map(|host| Arc::new((Mutex::new(vec![endpoint_of(&host)]), host))).collect();
     Registration::watcher("catalog-probes", move |context| {
         let probe = |host| probe_host(Children::new(context.clone()), monitor.clone(), settings.clone(), host);
-        let (probes, monitor, settings) = (join_all(hosts.iter().cloned().map(probe)), monitor.clone(), settings.clone());
+        let probes = join_all(hosts.iter().cloned().map(probe));
+        let monitor = monitor.clone();
+        let settings = settings.clone();
         let comparisons = election::watch(monitor.clone(), settings.clone());
         join3(probes, comparisons, async move { keep_connections_ready(&monitor, &settings).await }).map(drop)
     })
@@ -48,7 +50,8 @@ async fn probe_host(mut probes: Children<Endpoint>, monitor: Arc<PrimaryMonitor>
     loop {
         // If resolution fails, the previous addresses stay.
         if let Ok(targets) = resolve_targets(&settings, &host.1).await {
-            let (mut endpoints, mut servers) = (host.0.lock(), monitor.servers.lock());
+            let mut endpoints = host.0.lock();
+            let mut servers = monitor.servers.lock();
             let before = std::mem::replace(&mut *endpoints, targets.iter().map(|target| target.endpoint.clone()).collect());
             for gone in before.iter().filter(|endpoint| !endpoints.contains(endpoint)) {
                 servers.remove(gone);
@@ -57,7 +60,8 @@ async fn probe_host(mut probes: Children<Endpoint>, monitor: Arc<PrimaryMonitor>
             probes.retain(|endpoint| endpoints.contains(endpoint));
             for target in targets {
                 servers.add(target.endpoint.clone(), Instant::now());
-                let (monitor, settings) = (monitor.clone(), settings.clone());
+                let monitor = monitor.clone();
+                let settings = settings.clone();
                 probes.start(target.endpoint.clone(), move || probe_server(monitor.clone(), settings.clone(), target.clone()));
             }
         }
@@ -66,7 +70,8 @@ async fn probe_host(mut probes: Children<Endpoint>, monitor: Arc<PrimaryMonitor>
 }
 
 async fn probe_server(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, target: Target) {
-    let (endpoint, query) = (&target.endpoint, format!("SELECT {INSTANCE}, {POSITIONS}"));
+    let endpoint = &target.endpoint;
+    let query = format!("SELECT {INSTANCE}, {POSITIONS}");
     let mut cached: Option<Link> = None;
     loop {
         let next = Instant::now() + HEARTBEAT_INTERVAL;
@@ -136,7 +141,8 @@ async fn successor_status(
 /// beginning of a segment, below the replay position. A promotion freezes both positions.
 fn standby_status(row: &Row) -> Option<StandbyStatus> {
     let instance = ServerInstance::of(row);
-    let (received, replayed) = (row.get::<_, Option<Lsn>>(3)?, row.get::<_, Option<Lsn>>(4)?);
+    let received = row.get::<_, Option<Lsn>>(3)?;
+    let replayed = row.get::<_, Option<Lsn>>(4)?;
     let is_promoted = instance.is_primary();
     Some(StandbyStatus { instance: instance.as_standby(), received: received.max(replayed), replayed, is_promoted })
 }

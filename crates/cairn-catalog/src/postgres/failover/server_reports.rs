@@ -41,7 +41,9 @@ pub(in crate::postgres) fn all(pool: &Pool) -> Vec<ServerReport> {
 }
 
 fn of_host(pool: &Pool, host: &Config) -> Vec<ServerReport> {
-    let (monitor, name, own) = (pool.monitor(), address(host), endpoint_of(host));
+    let monitor = pool.monitor();
+    let name = address(host);
+    let own = endpoint_of(host);
     let is_verified = monitor.verified_primary().is_some();
     let heartbeat_error = (!is_verified).then(|| match monitor.connection_errors.lock().get(&name) {
         Some(error) => error.strip_prefix(&format!("{name}: ")).unwrap_or(error).to_owned(),

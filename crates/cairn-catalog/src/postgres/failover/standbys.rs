@@ -211,7 +211,8 @@ impl<Link: Clone> Servers<Link> {
         membership: Membership,
         heartbeat: Instant,
     ) -> Result<Standbys<Link>, Obstacle> {
-        let (mut all, mut processes) = (Vec::new(), BTreeSet::new());
+        let mut all = Vec::new();
+        let mut processes = BTreeSet::new();
         for (endpoint, server) in self.all.iter().filter(|(endpoint, _)| **endpoint != primary.endpoint) {
             let standby = server.standby.as_ref().filter(|_| server.is_current);
             let standby = standby.ok_or_else(|| Obstacle::NotStreaming(endpoint.clone()))?;

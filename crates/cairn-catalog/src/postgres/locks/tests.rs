@@ -77,7 +77,8 @@ fn session_of(command: &Command) -> Option<SessionId> {
 #[test]
 fn every_commit_of_a_session_locks_it() {
     let key = cairn_types::ObjectKey::try_from("a".to_owned()).expect("a key");
-    let (bucket, etag) = (BucketId(1), ETag::of_bytes([1; 16]));
+    let bucket = BucketId(1);
+    let etag = ETag::of_bytes([1; 16]);
     let upload = UploadName { bucket, key: key.clone(), upload_id: UploadId([1; 16]) };
     let source = SourceVersion { bucket, key: key.clone(), version_id: VersionId::Null, sequence: 1 };
     let attributes = VersionAttributes {
@@ -88,7 +89,9 @@ fn every_commit_of_a_session_locks_it() {
         storage_class: StorageClass::Standard,
         lock: None,
     };
-    let (content, condition, session) = (NewContent::Inline(Bytes::new()), WriteCondition::None, SESSION);
+    let content = NewContent::Inline(Bytes::new());
+    let condition = WriteCondition::None;
+    let session = SESSION;
     let commands = [
         Command::PutVersion(PutVersion {
             event: cairn_types::records::Event::Put,
@@ -122,7 +125,8 @@ fn every_commit_of_a_session_locks_it() {
 fn lifecycle_commit_excludes_what_it_depends_on() {
     use cairn_types::lifecycle::{Action, Day};
 
-    let (bucket, key) = (BucketId(1), cairn_types::ObjectKey::try_from("a".to_owned()).expect("a key"));
+    let bucket = BucketId(1);
+    let key = cairn_types::ObjectKey::try_from("a".to_owned()).expect("a key");
     let upload = UploadName { bucket, key: key.clone(), upload_id: UploadId([1; 16]) };
     let targets = vec![
         LifecycleTarget::Version { key: key.clone(), sequence: 1, successor: None, action: Action::Expire },
@@ -155,7 +159,8 @@ fn only_an_unknown_configuration_kind_excludes_writers() {
     let mut change = BucketConfigChange::delete::<LifecycleRecord>();
     for (kind, is_shared) in [(change.kind.number, None), (255, Some(&false))] {
         change.kind.number = kind;
-        let (bucket, setting) = (BucketId(1), BucketSetting::Config(change.clone()));
+        let bucket = BucketId(1);
+        let setting = BucketSetting::Config(change.clone());
         let locks = Locks::of(&Command::ConfigureBucket(crate::ConfigureBucket { bucket, setting }), 5);
         assert_eq!(locks.is_shared.get(&number(Scope::Bucket, &bucket.0.to_be_bytes(), 5)), is_shared);
     }

@@ -77,7 +77,8 @@ fn a_page_of_keys_takes_a_few_round_trips() {
     };
     let rows: BTreeMap<Bytes, Bytes> = (0..200).map(key).collect();
     let query = || Query::ListAccessKeys(ListAccessKeys { of: crate::KeysOf::Store, after: None, limit: 1000 });
-    let (mut cache, mut round_trips) = (RowCache::default(), 0);
+    let mut cache = RowCache::default();
+    let mut round_trips = 0;
     while run_query(&cache, &Limits::default(), CatalogTime(0), query()).is_err() {
         assert!(cache.is_missing());
         let (points, ranges) = cache.take_missing_of_query().unwrap();

@@ -142,7 +142,8 @@ fn count_blobs_finds_the_layout_at_offset_4() {
 /// A test beside `SubscribersRecord` pins the record that `log_change` reads.
 #[test]
 fn log_change_builds_the_encoding_of_a_change() {
-    let (key, etag) = ("k".parse::<cairn_types::ObjectKey>().unwrap(), Some(ETag::of_bytes([5; 16])));
+    let key = "k".parse::<cairn_types::ObjectKey>().unwrap();
+    let etag = Some(ETag::of_bytes([5; 16]));
     for (event, version, start) in [
         (Event::Delete, ChangedVersion::Unversioned, [1, 4, 0]),
         (Event::DeleteMarker, ChangedVersion::Derived, [1, 5, 1]),

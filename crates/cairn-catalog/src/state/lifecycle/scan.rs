@@ -58,7 +58,8 @@ impl Scanner<'_> {
 
     /// Returns where to continue, or `None` if all versions have been examined.
     fn versions(&mut self) -> CatalogResult<Option<LifecycleCursor>> {
-        let (reader, request) = (self.reader, self.request);
+        let reader = self.reader;
+        let request = self.request;
         let LifecycleCursor { from, within, .. } = &request.from;
         let at = |key: &[u8], within| Some(LifecycleCursor { is_at_uploads: false, from: Bytes::copy_from_slice(key), within });
         for prefix in request.rules.prefixes(LifecycleRule::acts_on_versions) {
@@ -152,7 +153,8 @@ impl Scanner<'_> {
 
     /// Examines the uploads from the row key `from` on. Returns where to continue, or `None` at the end.
     fn uploads(&mut self, from: &[u8]) -> CatalogResult<Option<LifecycleCursor>> {
-        let (reader, request) = (self.reader, self.request);
+        let reader = self.reader;
+        let request = self.request;
         let at = |from| Some(LifecycleCursor { is_at_uploads: true, from, within: None });
         for prefix in request.rules.prefixes(|rule| rule.abort_after_days.is_some()) {
             let prefix = rows_from_key(request.bucket, prefix);
@@ -168,7 +170,8 @@ impl Scanner<'_> {
                     return Ok(at(row_key));
                 }
                 self.found.counts.examined += 1;
-                let ((_, key, number), upload) = (read_upload_key(&row_key)?, UploadRecord::decode(&value)?);
+                let (_, key, number) = read_upload_key(&row_key)?;
+                let upload = UploadRecord::decode(&value)?;
                 if request.rules.aborts(&key, upload.initiated, self.moment) {
                     self.found.counts.uploads_aborted += 1;
                     self.found

@@ -28,7 +28,8 @@ impl Server {
     pub async fn start(scheme: &str, options: &[String]) -> Self {
         let directory = tempfile::Builder::new().prefix("cairn-etcd-").tempdir().expect("a directory");
         let port = ports::port();
-        let (url, peers) = (format!("{scheme}://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", ports::port()));
+        let url = format!("{scheme}://127.0.0.1:{port}");
+        let peers = format!("http://127.0.0.1:{}", ports::port());
         let mut command = Command::new(tool("CAIRN_ETCD_PROGRAM", "etcd"));
         command.args(["--name=one", "--data-dir=data"]).args(options).args([
             format!("--listen-client-urls={url}"),
@@ -43,7 +44,8 @@ impl Server {
     }
 
     pub fn settings(&self) -> PatroniSettings {
-        let (namespace, scope) = ("service".to_owned(), "cairn".to_owned());
+        let namespace = "service".to_owned();
+        let scope = "cairn".to_owned();
         PatroniSettings { endpoints: vec![self.url.clone()], namespace, scope, ..PatroniSettings::default() }
     }
 
@@ -151,7 +153,9 @@ async fn the_record_of_approvals_comes_with_the_lock() {
 async fn the_lock_is_released_only_behind_an_unbroken_fence() {
     let etcd = Server::start("http", &[]).await;
     etcd.elect().await;
-    let (geneva, also_geneva, gland) = (etcd.voter("geneva"), etcd.voter("geneva"), etcd.voter("gland"));
+    let geneva = etcd.voter("geneva");
+    let also_geneva = etcd.voter("geneva");
+    let gland = etcd.voter("gland");
     let without_option = Patroni::new(etcd.settings()).expect("a witness");
     vote(&[&geneva, &also_geneva], true).await;
     assert!(etcd.has("leader").await && !refuses(&without_option, "have voted").await, "one zone is no fence");
@@ -169,7 +173,9 @@ async fn the_lock_is_released_only_behind_an_unbroken_fence() {
     assert!(!geneva.next_election_consults(primary(), 3).await, "the third standby is no voter");
 
     // The gateway is paused after it has checked the standbys. Meanwhile the fence ends, and another gateway takes a lease.
-    let ((pause, is_paused), (resume, is_resumed), lost) = (oneshot::channel(), oneshot::channel(), primary());
+    let (pause, is_paused) = oneshot::channel();
+    let (resume, is_resumed) = oneshot::channel();
+    let lost = primary();
     let paused = geneva.vote(&lost, Box::pin(async { pause.send(()).is_ok() && is_resumed.await.is_ok() }));
     let _ = tokio::join!(paused, async {
         let _ = is_paused.await;
@@ -188,7 +194,8 @@ async fn the_lock_is_released_only_behind_an_unbroken_fence() {
         !etcd.has("leader").await
     })
     .await;
-    let (after, unlisted) = (member().await, STANDARD.encode(r#"{"conn_url":"postgres://127.0.0.2:5432/postgres"}"#));
+    let after = member().await;
+    let unlisted = STANDARD.encode(r#"{"conn_url":"postgres://127.0.0.2:5432/postgres"}"#);
     assert_eq!((&after["value"], &after["lease"]), (&json!(unlisted), &before["lease"]), "candidates skip it until it expires");
     assert!(!geneva.next_election_consults(primary(), 2).await, "the election has started");
     // The old primary returns and takes the lock again.
@@ -206,7 +213,8 @@ async fn the_lock_is_released_only_behind_an_unbroken_fence() {
 #[ignore = "suite: patroni"]
 async fn a_pause_and_the_v2_api_are_explained() {
     let etcd = Server::start("http", &[]).await;
-    let (geneva, gland) = (etcd.voter("geneva"), etcd.voter("gland"));
+    let geneva = etcd.voter("geneva");
+    let gland = etcd.voter("gland");
     // Keys that were written through the v2 API do not exist in v3.
     assert_refuses(&geneva, "change the section to `etcd3:`").await;
     etcd.elect().await;
@@ -228,7 +236,8 @@ async fn a_user_with_a_password_reads_and_votes() {
         let user = Some(EtcdUser { name: "cairn".to_owned(), password: password.to_owned() });
         Patroni::new(PatroniSettings { user, voting_zone: Some(zone.to_owned()), ..etcd.settings() }).expect("a witness")
     };
-    let (geneva, gland) = (signed_in("geneva", "secret"), signed_in("gland", "secret"));
+    let geneva = signed_in("geneva", "secret");
+    let gland = signed_in("gland", "secret");
     assert_confirms(&geneva).await;
     for name in ["root", "cairn"] {
         etcd.post("auth/user/add", json!({ "name": name, "password": "secret" })).await;
@@ -254,7 +263,8 @@ async fn a_user_with_a_password_reads_and_votes() {
 #[ignore = "suite: patroni"]
 async fn a_client_certificate_is_presented() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (cert, key) = (directory.path().join("cert"), directory.path().join("key"));
+    let cert = directory.path().join("cert");
+    let key = directory.path().join("key");
     let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
     std::fs::write(&cert, identity.cert.pem()).expect("a file");
     std::fs::write(&key, identity.signing_key.serialize_pem()).expect("a file");

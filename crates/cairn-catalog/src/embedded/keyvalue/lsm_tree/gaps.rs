@@ -184,7 +184,8 @@ mod tests {
     fn one_table_does_not_evict_the_gaps_of_another() {
         let mut gaps = Gaps::default();
         for number in 0..30_000_u32 {
-            let (table, key) = (if number == 0 { TABLE } else { Table::new(2) }, number.to_be_bytes());
+            let table = if number == 0 { TABLE } else { Table::new(2) };
+            let key = number.to_be_bytes();
             let search = gaps.begin(table, &key, 1).unwrap();
             gaps.end(search, Some((key.to_vec().into(), None)));
             assert!(gaps.bytes <= BYTES_MAX && gaps.searches.is_empty());

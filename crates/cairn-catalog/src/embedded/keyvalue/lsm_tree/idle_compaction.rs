@@ -88,7 +88,8 @@ impl Inner {
     pub(super) fn has_large_upper_levels(&self) -> Result<bool, KeyValueError> {
         guarded(&self.directory, || {
             let version = self.tree.current_version();
-            let (mut above, mut last) = (0, 0);
+            let mut above = 0;
+            let mut last = 0;
             for level in version.iter_levels() {
                 above += last;
                 last = level.size();

@@ -489,7 +489,8 @@ fn corrupt_table_file(directory: &Path) {
 #[test]
 fn a_failed_flush_leaves_no_files() {
     let (directory, store, strategies) = scattered(Duration::from_secs(100_000));
-    let (inner, tree) = (&store.inner, directory.path().join("tree"));
+    let inner = &store.inner;
+    let tree = directory.path().join("tree");
     let reader = store.snapshot();
     for index in 91..100 {
         store.apply(&[put(index, 2_000)], at(index.into())).unwrap();

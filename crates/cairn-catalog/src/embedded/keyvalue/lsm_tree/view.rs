@@ -33,7 +33,8 @@ fn link_all(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir(to)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
-        let (original, link) = (entry.path(), to.join(entry.file_name()));
+        let original = entry.path();
+        let link = to.join(entry.file_name());
         if original.is_dir() { link_all(&original, &link)? } else { std::os::unix::fs::symlink(&original, &link)? }
     }
     Ok(())

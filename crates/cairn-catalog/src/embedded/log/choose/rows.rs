@@ -51,8 +51,10 @@ impl Candidates {
     /// The highest sequence number up to which `chosen` has seen the versions of `other`. If it lacks one of those, it has
     /// deleted it. 0 if the logs no longer show where the histories part.
     pub async fn shared_sequence(&self, chosen: &History, other: &History) -> Result<u64, Failure> {
-        let ((_, chosen, _), (_, _, log)) = (self.member(chosen.zones.first())?, self.member(other.zones.first())?);
-        let (mut assigned, mut shared) = (0, None);
+        let (_, chosen, _) = self.member(chosen.zones.first())?;
+        let (_, _, log) = self.member(other.zones.first())?;
+        let mut assigned = 0;
+        let mut shared = None;
         let visit = |writes: &[Write], position| {
             for write in writes {
                 if let Write::Put { table: META, key, value } = write

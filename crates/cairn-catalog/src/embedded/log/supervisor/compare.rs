@@ -107,7 +107,9 @@ pub(super) async fn common_position(
     };
     // Logs that match at one index match at all earlier ones (L1). Only the tail can diverge, so search backwards in growing
     // steps.
-    let (mut probe, mut step, mut differs) = (highest, 1, highest + 1);
+    let mut probe = highest;
+    let mut step = 1;
+    let mut differs = highest + 1;
     let mut common = loop {
         if let Some(position) = shared(probe).await? {
             break position;

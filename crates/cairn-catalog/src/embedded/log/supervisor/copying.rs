@@ -90,7 +90,8 @@ impl<M: Machine> Supervisor<M> {
         let (view, base) = self.snapshot().await?;
         let epoch = self.history().await?.epoch;
         let state = self.open_state(&directory.path().join(format!("checkpoint-{catalog}")))?;
-        let (is_optional, cursor) = (old == Old::Usable, (Table::MINIMUM, None));
+        let is_optional = old == Old::Usable;
+        let cursor = (Table::MINIMUM, None);
         let mut copying = Copying { state: &*state, directory, reason, is_optional, checked_at: Instant::now(), rows: 0, cursor };
         let base = self.copy_state(&mut copying, view, base).await?;
         state.apply(&[], base.position).map_err(failed)?;
@@ -141,7 +142,9 @@ impl<M: Machine> Supervisor<M> {
     /// Copies all rows, starting with this snapshot. Returns the batch that the finished copy corresponds to.
     async fn copy_state(&mut self, copying: &mut Copying<'_>, mut view: View, mut base: Base) -> Result<Base, Failure> {
         let first = base.position.index;
-        let (mut failed_at, mut reads_by_key, mut has_read_by_key) = (None, false, false);
+        let mut failed_at = None;
+        let mut reads_by_key = false;
+        let mut has_read_by_key = false;
         loop {
             let source = view.state.clone();
             let stop = if std::mem::take(&mut reads_by_key) {
@@ -176,7 +179,8 @@ impl<M: Machine> Supervisor<M> {
             (view, base) = other;
             tracing::warn!(zone = %self.location.name(), reason = why, "continuing the catalog copy from another zone");
         }
-        let (mut next, mut copy_bytes) = (first + 1, self.settings.copy_bytes);
+        let mut next = first + 1;
+        let mut copy_bytes = self.settings.copy_bytes;
         while next <= base.position.index {
             let batches = self.batches_from(copying, next, &mut copy_bytes).await?;
             for batch in batches.iter().take_while(|batch| batch.position.index <= base.position.index) {
@@ -190,12 +194,14 @@ impl<M: Machine> Supervisor<M> {
 
     /// Copies rows from the current position onwards.
     async fn copy_rows(&mut self, copying: &mut Copying<'_>, view: View) -> Result<Stop, Failure> {
-        let (mut writes, mut stop) = (Vec::new(), Stop::Finished);
+        let mut writes = Vec::new();
+        let mut stop = Stop::Finished;
         'tables: for number in copying.cursor.0..=Table::MAXIMUM {
             if number != copying.cursor.0 {
                 copying.cursor = (number, None);
             }
-            let (table, after) = (Table::new(number), copying.cursor.1.clone());
+            let table = Table::new(number);
+            let after = copying.cursor.1.clone();
             for row in view.snapshot.range(table, after.as_deref().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded) {
                 let Ok((key, value)) = row.map_err(|error| stop = Stop::Unreadable(error)) else { break 'tables };
                 copying.cursor.1 = Some(key.clone());
@@ -217,7 +223,9 @@ impl<M: Machine> Supervisor<M> {
     /// Like [`Supervisor::copy_rows`], but reads the rest of the current table by key. A scan cannot pass a corrupt block, even
     /// after all the rows in it have been deleted.
     async fn copy_by_key(&mut self, copying: &mut Copying<'_>, view: View) -> Result<Stop, Failure> {
-        let (table, after, mut writes) = (Table::new(copying.cursor.0), copying.cursor.1.clone(), Vec::new());
+        let table = Table::new(copying.cursor.0);
+        let after = copying.cursor.1.clone();
+        let mut writes = Vec::new();
         let old_state = self.open_old_state(copying).await?;
         let keys = M::referenced_keys(&*view.snapshot);
         for (count, key) in (1_usize..).zip(keys) {

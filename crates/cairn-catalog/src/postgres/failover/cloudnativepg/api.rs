@@ -89,7 +89,8 @@ impl ClusterApi {
         let lease_path = format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases/{name}");
         let origin = settings.api_server.trim().parse().ok().and_then(|uri| Origin::of(&uri).ok());
         let origin = origin.ok_or("the API server's URL is invalid: write https://HOST:PORT")?;
-        let (mut tls, mut token_file) = (None, None);
+        let mut tls = None;
+        let mut token_file = None;
         if origin.is_https {
             let ca = settings.credentials.join("ca.crt");
             let trusted = TlsSettings::trusting(read(&ca)?.as_bytes());

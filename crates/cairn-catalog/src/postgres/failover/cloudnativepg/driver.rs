@@ -56,7 +56,8 @@ impl GateDriver {
     }
 
     async fn follow_elections(&self) {
-        let (mut election, mut errors) = (Election::default(), Errors::default());
+        let mut election = Election::default();
+        let mut errors = Errors::default();
         loop {
             let pause = self.elect(&mut election).await;
             sleep(errors.log(pause).unwrap_or(INTERVAL)).await;

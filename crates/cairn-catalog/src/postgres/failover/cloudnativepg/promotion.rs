@@ -80,7 +80,8 @@ impl CloudNativePg {
             let address = address.map(|address| SocketAddr::new(address, POSTGRESQL_PORT).to_string());
             Server { name, address, is_running: position.is_some(), position, silent_since: None }
         });
-        let (record, view) = (status.lease.record().cloned(), view.unwrap_or_default());
+        let record = status.lease.record().cloned();
+        let view = view.unwrap_or_default();
         Ok(Situation {
             how_to_stop: if record.is_some() { HOW_TO_STOP } else { WITHOUT_GATE },
             record,

@@ -43,7 +43,8 @@ impl Rejoin {
             return Some(Position { is_primary: false, timeline: Some(standby.timeline), wal_end });
         }
         let primary = self.servers.primary(address).await.ok()?;
-        let (timeline, wal_end) = (Some(primary.instance.timeline), Some(primary.flushed));
+        let timeline = Some(primary.instance.timeline);
+        let wal_end = Some(primary.flushed);
         Some(Position { is_primary: true, timeline, wal_end })
     }
 }

@@ -104,7 +104,8 @@ impl ClusterStatus {
     }
 
     pub(super) fn verdict(&self, address: IpAddr) -> Verdict {
-        let (current, target) = (&self.current_primary, &self.target_primary);
+        let current = &self.current_primary;
+        let target = &self.target_primary;
         if current.is_empty() {
             return Verdict::Refused("CloudNativePG has not started a primary yet".to_owned());
         }

@@ -84,7 +84,8 @@ impl Etcd {
     /// Tries the endpoints in turn and returns the first response. The request may therefore run more than once.
     pub async fn post(&self, path: &str, query: Value) -> Result<Value, String> {
         let first = self.first.load(Ordering::Relaxed);
-        let (mut refusal, mut last_error) = (None, String::new());
+        let mut refusal = None;
+        let mut last_error = String::new();
         for (position, endpoint) in self.endpoints.iter().enumerate().cycle().skip(first).take(self.endpoints.len()) {
             match endpoint.post_as(self.user.as_ref(), path, &query).await {
                 Ok(response) => {
@@ -104,7 +105,9 @@ impl Etcd {
         let members = list["members"].as_array().ok_or_else(|| parse_error("the members"))?;
         let mut voters: Vec<_> =
             members.iter().filter(|member| member["isLearner"] != true).map(|member| &member["ID"]).collect();
-        let (needed, query, mut working) = (voters.len() / 2 + 1, json!({ "key": key }), Vec::new());
+        let needed = voters.len() / 2 + 1;
+        let query = json!({ "key": key });
+        let mut working = Vec::new();
         let reads = self.endpoints.iter().map(|endpoint| endpoint.post_as(self.user.as_ref(), "/v3/kv/range", &query));
         for (endpoint, response) in self.endpoints.iter().zip(futures::future::join_all(reads).await) {
             // Two endpoints can reach one member.

@@ -62,7 +62,8 @@ impl Keys {
     fn situation(&self) -> Result<Situation, String> {
         let record: Option<Record<String>> = self.parse(RECORD_KEY)?;
         let listed: BTreeMap<String, String> = self.parse(SERVERS_KEY)?.unwrap_or_default();
-        let (views, sync) = (self.views(), self.json("sync"));
+        let views = self.views();
+        let sync = self.json("sync");
         let newest = views.last().cloned().unwrap_or_default();
         let mut names: BTreeSet<&str> = self.members().chain(listed.keys().map(String::as_str)).collect();
         if listed.is_empty() {
@@ -114,7 +115,8 @@ impl Patroni {
         for found in response["kvs"].as_array().into_iter().flatten() {
             // etcd omits an empty value.
             let Ok((key, value)) = row(found) else { continue };
-            let (revision, lease) = (text(found, "/mod_revision")?.to_owned(), text(found, "/lease").unwrap_or("0").to_owned());
+            let revision = text(found, "/mod_revision")?.to_owned();
+            let lease = text(found, "/lease").unwrap_or("0").to_owned();
             keys.insert(
                 key.strip_prefix(&self.prefix).unwrap_or(&key).to_owned(),
                 Entry { value: value.into(), revision, lease },
@@ -159,7 +161,8 @@ impl Patroni {
 
     /// A second command for the same server waits for the request of the first.
     async fn submit(&self, mut keys: Keys, request: &Request) -> Result<(), String> {
-        let (server, deadline) = (&request.server, Instant::now() + WAIT_MAX);
+        let server = &request.server;
+        let deadline = Instant::now() + WAIT_MAX;
         if keys.parse::<Request>(REQUEST_KEY).ok().flatten().is_none_or(|earlier| earlier.refusal.is_some()) {
             let lease = self.grant(WAIT_MAX.as_secs()).await?;
             let put = self.put(REQUEST_KEY, &json!(request).to_string(), &lease);

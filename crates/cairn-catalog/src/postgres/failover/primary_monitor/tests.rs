@@ -80,7 +80,8 @@ async fn a_write_in_flight_fails_when_the_standbys_are_gone() {
 /// without a witness neither is used.
 #[tokio::test]
 async fn a_timeline_number_does_not_identify_a_server() {
-    let (one, other) = (ServerInstance { timeline: 2, ..INSTANCE }, ServerInstance { timeline: 2, started_us: 2, ..INSTANCE });
+    let one = ServerInstance { timeline: 2, ..INSTANCE };
+    let other = ServerInstance { timeline: 2, started_us: 2, ..INSTANCE };
     let monitor = monitor();
     grant_lease(&monitor, Instant::now() + Duration::from_mins(10), one);
     assert_eq!(monitor.under_lease(one, false, async { 5 }).await, Ok(5));

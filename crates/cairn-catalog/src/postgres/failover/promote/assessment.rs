@@ -83,7 +83,8 @@ impl Assessment {
 
     /// Fails with the reason why this server cannot be chosen now.
     pub fn step(&self, server: &Server) -> Result<Step, String> {
-        let (Situation { record, servers, reports, how_to_stop, .. }, name) = (&self.situation, &server.name);
+        let Situation { record, servers, reports, how_to_stop, .. } = &self.situation;
+        let name = &server.name;
         let running: Vec<&str> = servers.iter().filter(|it| it.is_running && it.name != *name).map(|it| &*it.name).collect();
         if self.held.as_ref() == Some(name) {
             return Ok(Step::EndHold);

@@ -82,7 +82,8 @@ fn either_side_of_a_hold_can_be_chosen() {
 
 #[test]
 fn a_request_takes_effect_once_and_only_in_its_own_situation() {
-    let (reports, name) = ([standby("b", 1)], "b".to_owned());
+    let reports = [standby("b", 1)];
+    let name = "b".to_owned();
     let request = Request::new(&assessment(Some(record()), &reports).situation, "b").unwrap();
     let time = request.not_after;
     assert_eq!(request.check(&record(), &reports, time), Ok(()));

@@ -25,7 +25,8 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Self {
-        let (now, membership) = (Instant::now(), Membership { connected: 2, sufficient: 2, format: StoreFormat::CURRENT });
+        let now = Instant::now();
+        let membership = Membership { connected: 2, sufficient: 2, format: StoreFormat::CURRENT };
         let mut cluster = Self { servers: Servers::default(), membership, heartbeat: now, now };
         for host in ["p", "a", "b"] {
             cluster.servers.add(endpoint(host), now);
@@ -147,7 +148,8 @@ fn reads_outlast_a_promotion_only_if_the_new_primary_has_everything() {
 fn a_mark_covers_only_earlier_transactions_when_their_ids_wrap() {
     const WRAP: i64 = 1 << 32;
     for oldest_running in [1000, WRAP - 5, WRAP + 4, 7 * WRAP - 1] {
-        let (mark, next) = (Mark { oldest_running, commit: (1, 1), sent: Instant::now() }, oldest_running + 20);
+        let mark = Mark { oldest_running, commit: (1, 1), sent: Instant::now() };
+        let next = oldest_running + 20;
         assert!(!mark.covers(3, oldest_running), "a standby that lacks the heartbeat");
         for distance in [-(3 << 30), -500, -1, 0, 1, 19] {
             let xmin = (oldest_running + distance).rem_euclid(WRAP);
@@ -159,8 +161,10 @@ fn a_mark_covers_only_earlier_transactions_when_their_ids_wrap() {
 /// P7.
 #[test]
 fn a_primary_that_announced_its_restart_is_lost_only_if_that_takes_too_long() {
-    let (Cluster { mut servers, now, .. }, primary) = (Cluster::new(), endpoint("p"));
-    let (after, limit) = (|seconds| now + Duration::from_secs(seconds), Some(Duration::from_secs(20)));
+    let Cluster { mut servers, now, .. } = Cluster::new();
+    let primary = endpoint("p");
+    let after = |seconds| now + Duration::from_secs(seconds);
+    let limit = Some(Duration::from_secs(20));
     let failed = |is_restart| Err(ProbeFailure { error: String::new(), is_restart });
     servers.responded(&primary, None, now);
     servers.note_probe(&primary, failed(true), now);

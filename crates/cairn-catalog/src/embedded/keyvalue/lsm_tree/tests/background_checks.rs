@@ -4,7 +4,8 @@ use super::*;
 
 /// An engine that scrubs continuously.
 fn scrubbing() -> LsmTreeEngine {
-    let (scrub_after, scrub_interval) = (Duration::ZERO, Duration::from_millis(1));
+    let scrub_after = Duration::ZERO;
+    let scrub_interval = Duration::from_millis(1);
     LsmTreeEngine::new(LsmTreeOptions { scrub_after, scrub_interval, scrub_bytes_per_second: u32::MAX, ..small().options })
 }
 
@@ -194,7 +195,8 @@ fn an_idle_store_reclaims_deleted_values() {
         let store = with_values(&engine, directory.path());
         store.apply(&(0..VALUES).filter(|row| row % stride != 0).map(delete).collect::<Vec<_>>(), at(VALUES.into())).unwrap();
         run_idle_compaction(&store);
-        let (taken, alive) = (manifest::blob_bytes(&store.inner.directory), u64::from(VALUES / stride) * 2_000);
+        let taken = manifest::blob_bytes(&store.inner.directory);
+        let alive = u64::from(VALUES / stride) * 2_000;
         assert!(taken < alive * 11 / 10 + 1_000, "{taken} bytes for {alive}");
         let list = store.inner.tree.current_version().id();
         run_idle_compaction(&store);
@@ -223,7 +225,8 @@ fn few_deletions_wake_an_idle_store_whose_disk_is_nearly_full() {
 #[test]
 fn a_nearly_full_disk_is_reclaimed_a_few_files_at_a_time() {
     let options = LsmTreeOptions { free_bytes: |_| Ok(1_500_000), idle_after: Duration::from_hours(1), ..small().options };
-    let (directory, engine) = (tempfile::tempdir().unwrap(), LsmTreeEngine::new(options));
+    let directory = tempfile::tempdir().unwrap();
+    let engine = LsmTreeEngine::new(options);
     let store = with_values(&engine, directory.path());
     store.apply(&(0..VALUES).step_by(2).map(delete).collect::<Vec<_>>(), at(VALUES.into())).unwrap();
     store.persist().unwrap();
@@ -241,7 +244,8 @@ fn on_a_disk_that_was_full_a_merge_rewrites_what_fits() {
     static FREE_BYTES: AtomicU64 = AtomicU64::new(0);
     let free_bytes = |_: &Path| Ok(FREE_BYTES.load(Ordering::Relaxed));
     let options = LsmTreeOptions { free_bytes, idle_after: Duration::from_hours(1), ..small().options };
-    let (directory, engine) = (tempfile::tempdir().unwrap(), LsmTreeEngine::new(options));
+    let directory = tempfile::tempdir().unwrap();
+    let engine = LsmTreeEngine::new(options);
     let blobs = directory.path().join("tree").join("blobs");
     // Compacts everything and returns the size of the new blob files.
     let merge = |store: &LsmTreeStore| -> u64 {

@@ -23,7 +23,8 @@ impl GateDriver {
         quiescence: &mut Quiescence,
     ) -> Result<(), String> {
         let Some(request) = self.pending_override().await? else { return Ok(()) };
-        let (candidate, survey) = (&request.server, self.survey(status, None).await?);
+        let candidate = &request.server;
+        let survey = self.survey(status, None).await?;
         if let Err(refusal) = request.check(record, &survey.reports, now()) {
             return self.refuse(&request, refusal).await;
         }

@@ -152,7 +152,8 @@ impl GateDriver {
 
     /// Read for each survey, because CloudNativePG renews the certificates.
     async fn tls(&self, status: &ClusterStatus) -> Result<TlsSettings, String> {
-        let (authority, client) = (&status.certificates.authority, &status.certificates.replication);
+        let authority = &status.certificates.authority;
+        let client = &status.certificates.replication;
         let ([authority], [certificate, key]) =
             futures::try_join!(self.secret(authority, ["ca.crt"]), self.secret(client, ["tls.crt", "tls.key"]))?;
         let trusted = TlsSettings::trusting(&authority).map_err(|error| error.to_string())?;
@@ -216,7 +217,8 @@ mod tests {
     /// P14
     #[test]
     fn leases_have_ended_once_both_standbys_were_cut_off_for_a_lease_behind_one_fence() {
-        let (origin, mut quiescence) = (Instant::now(), Quiescence::default());
+        let origin = Instant::now();
+        let mut quiescence = Quiescence::default();
         for (second, fence, received, receiving, expected) in [
             (0, "a", 10, ["db-3"].as_slice(), false),
             (4, "a", 10, &["db-3"], false),

@@ -39,7 +39,8 @@ fn first_record(system: i64, server: &str, timeline: i64) -> Record<String> {
 impl GateDriver {
     /// Never returns.
     pub(super) async fn maintain_record(&self) {
-        let (mut upkeep, mut errors) = (Upkeep::default(), Errors::default());
+        let mut upkeep = Upkeep::default();
+        let mut errors = Errors::default();
         loop {
             errors.log(self.upkeep(&mut upkeep).await);
             sleep(INTERVAL).await;
