@@ -19,7 +19,8 @@ impl CompletionOptions {
     /// Prints the completion script for `command`.
     pub fn run(&self, mut command: Command) -> Result<(), String> {
         // The generator panics on a write error, so it writes to memory.
-        let (name, mut script) = (command.get_name().to_owned(), Vec::new());
+        let name = command.get_name().to_owned();
+        let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut command, name, &mut script);
         print(&script)
     }
