@@ -51,16 +51,19 @@ impl Console {
     /// Serves until `stop` is true, then waits a limited time for running requests.
     pub fn run(self: Arc<Self>, listener: TcpListener, mut stop: watch::Receiver<bool>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let (jobs, console) = (Runner::default(), self.clone());
+            let jobs = Runner::default();
+            let console = self.clone();
             jobs.start(Registration::watcher("console-traffic", move |_| admin::traffic::record(console.clone())));
             let console = self.clone();
             jobs.start(Registration::watcher("console-sessions", move |_| trust::watch(console.clone())));
             if let Ok(database) = self.settings.admin.database() {
                 database.store.jobs().attach(&jobs);
             }
-            let (slots, sources) = (connections::slots(CONNECTIONS_MAX), ConnectionCounts::new(CONNECTIONS_PER_SOURCE_MAX));
+            let slots = connections::slots(CONNECTIONS_MAX);
+            let sources = ConnectionCounts::new(CONNECTIONS_PER_SOURCE_MAX);
             while let Some((slot, (stream, peer))) = connections::next(&slots, || listener.accept(), &mut stop).await {
-                let (held, proxies) = (sources.hold(peer.ip()), &self.settings.s3.shared().config.trusted_proxies);
+                let held = sources.hold(peer.ip());
+                let proxies = &self.settings.s3.shared().config.trusted_proxies;
                 if held.is_some() || proxies.iter().any(|network| network.contains(&peer.ip().to_canonical())) {
                     let serving = self.clone().connection(stream, peer, stop.clone());
                     cairn_jobs::spawn_bounded(async move {
@@ -90,7 +93,8 @@ impl Console {
         let (parts, body) = request.into_parts();
         let client = Client::of(&self.settings.s3.shared().config, Some(peer), tls, &parts.headers);
         let mut visit = Visit { console: self, peer, tls, client, parts, fields: Fields::default() };
-        let (mut session, mut turn) = (Session::default(), Turn::default());
+        let mut session = Session::default();
+        let mut turn = Turn::default();
         let outcome = Box::pin(route(&mut visit, body, &mut session, &mut turn)).await;
         let in_path = visit.parts.uri.path().strip_prefix("/admin/buckets/").and_then(|rest| rest.split_once('/'));
         let tenant = in_path.map(|(tenant, _)| tenant).or(visit.fields.typed("tenant"));

@@ -130,7 +130,8 @@ impl OpenBucket {
 impl Record {
     fn new(ticket: &str, new: &NewRecord<'_>, now: u64) -> Self {
         let proof = new.proof.map(|proof| tag(ticket, proof.as_bytes()));
-        let (id, credential) = (tag(ticket, b"id"), tag(ticket, new.credential));
+        let id = tag(ticket, b"id");
+        let credential = tag(ticket, new.credential);
         let record = Self { id, owner: new.owner.clone(), credential, proof, expires: 0, opened: None, basis: new.basis.clone() };
         Self { expires: (now + record.lifetime()).min(new.basis.not_after.unwrap_or(u64::MAX)), ..record }
     }
@@ -321,14 +322,16 @@ mod tests {
     const NOW: u64 = 1_800_000_000;
 
     fn record(key: &str, proof: Option<&str>, now: u64) -> Record {
-        let (owner, basis) = (&Owner::Key(key.to_owned()), &Basis::default());
+        let owner = &Owner::Key(key.to_owned());
+        let basis = &Basis::default();
         Record::new("1.ticket", &NewRecord { owner, credential: b"secret", proof, basis }, now)
     }
 
     /// K4.
     #[test]
     fn a_session_expires_with_its_certificate() {
-        let (owner, basis) = (&Owner::Caller(String::new()), &Basis { not_after: Some(NOW + 60), ..Basis::default() });
+        let owner = &Owner::Caller(String::new());
+        let basis = &Basis { not_after: Some(NOW + 60), ..Basis::default() };
         let record = Record::new("64.ticket", &NewRecord { owner, credential: b"", proof: Some("proof"), basis }, NOW);
         assert!(record.is_current(NOW + 59) && !record.is_current(NOW + 60));
     }

@@ -58,8 +58,8 @@ impl Realm {
 
     /// The name has a part of the store's ID, because the consoles of several stores can share a host name.
     fn cookie(self, visit: &Visit) -> Outcome<String> {
-        let (prefix, store) =
-            (if visit.client.is_secure { "__Host-" } else { "" }, visit.database()?.backend.store().to_string());
+        let prefix = if visit.client.is_secure { "__Host-" } else { "" };
+        let store = visit.database()?.backend.store().to_string();
         Ok(format!("{prefix}{CONSOLE_COOKIE}{}-{store:.8}", self.name()))
     }
 }
@@ -77,7 +77,8 @@ pub struct Identity {
 
 impl Identity {
     fn of_token(name: &str, hash: [u8; 32]) -> Self {
-        let (anchor, tenant) = (Some(trust::token_anchor(name, &hash)), cairn_admin_api::tokens::tenant_of(name));
+        let anchor = Some(trust::token_anchor(name, &hash));
+        let tenant = cairn_admin_api::tokens::tenant_of(name);
         let basis = Basis { anchor, tenant, not_after: None };
         Self { owner: Owner::Token(name.to_owned()), key: None, opened: None, credential: hash.to_vec(), basis }
     }
@@ -155,7 +156,9 @@ pub async fn start_session(visit: &Visit, owner: Owner) -> Outcome {
 }
 
 async fn open_session(visit: &Visit, identity: Identity) -> Outcome {
-    let (console, database, realms) = (&visit.console, visit.database()?, identity.realms());
+    let console = &visit.console;
+    let database = visit.database()?;
+    let realms = identity.realms();
     let proof = sessions::secret(&*database.random);
     let turn = identity.page_turn(visit).await?;
     let ticket = turn.run(Box::pin(console.store_record(&identity, Some(&proof)))).await?;
@@ -289,7 +292,9 @@ async fn by_token(visit: &Visit) -> Outcome<Identity> {
 }
 
 async fn by_link(visit: &Visit) -> Outcome<Identity> {
-    let (console, database, ticket) = (&visit.console, visit.database()?, visit.fields.required("link")?);
+    let console = &visit.console;
+    let database = visit.database()?;
+    let ticket = visit.fields.required("link")?;
     if let Some(record) = console.sessions.find(database, ticket, console.now(), false).await?.filter(Record::is_link)
         && console.trusts(&record, sessions::is_in_catalog(ticket)).await?
         && let Some(identity) = console.identity(record.owner.clone()).await?
@@ -391,7 +396,8 @@ impl Console {
                 self.identity(Owner::Token(name)).await?.ok_or_else(|| Problem::forbidden("the token was removed"))?
             }
             LinkHolder::Certificate(certificate) => {
-                let (owner, cas) = (Owner::Caller(format!("certificate {certificate}")), self.settings.client_cas.clone());
+                let owner = Owner::Caller(format!("certificate {certificate}"));
+                let cas = self.settings.client_cas.clone();
                 let issuer = tokio::task::spawn_blocking(move || cas?.issuer(&certificate)).await.map_err(Problem::internal)?;
                 let (ca, not_after) =
                     issuer.ok_or_else(|| Problem::forbidden("the client certificate has expired, or its CA was replaced"))?;

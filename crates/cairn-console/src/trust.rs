@@ -119,7 +119,8 @@ impl Console {
     /// Reads the files, and notes what they no longer have.
     async fn accepted(&self) -> Outcome<Anchors> {
         let mut known = self.trust.accepted.lock().await;
-        let (tokens, cas) = (self.settings.tokens.clone(), self.settings.client_cas.clone());
+        let tokens = self.settings.tokens.clone();
+        let cas = self.settings.client_cas.clone();
         let read = move || {
             // With an empty or unusable file, the admin API accepts no token either.
             let tokens = tokens.and_then(|source| source.load().ok());

@@ -55,7 +55,8 @@ impl Visit {
     /// Adds the fields of a URL-encoded body.
     pub async fn read_form(&mut self, body: Incoming, bytes_max: usize) -> Outcome<()> {
         let Ok(Ok(form)) = tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, bytes_max).collect()).await else {
-            let (size, seconds) = (cairn_admin_client::bytes(bytes_max as u64), FORM_TIMEOUT.as_secs());
+            let size = cairn_admin_client::bytes(bytes_max as u64);
+            let seconds = FORM_TIMEOUT.as_secs();
             let message = format!("A form must have at most {size} and arrive within {seconds} s.");
             return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, message));
         };

@@ -52,7 +52,8 @@ impl ManagedBucket<'_> {
 
     /// Removes the keys that a stopped gateway has left behind.
     async fn revoke_expired_keys(&self) -> Outcome<()> {
-        let (administrator, now) = (self.administrator, iso8601_string(self.administrator.visit.console.now_ms()));
+        let administrator = self.administrator;
+        let now = iso8601_string(self.administrator.visit.console.now_ms());
         let filter =
             KeyFilter { tenant: Some(self.tenant.to_owned()), description: Some(DESCRIPTION.to_owned()), ..KeyFilter::default() };
         for key in administrator.list(endpoints::ListKeys(filter), None, PAGE_SIZE).await?.items {
@@ -82,7 +83,9 @@ impl Administrator<'_> {
 
     /// Revokes a key if it still exists then. The audit log records a failure.
     fn revoke_after(&self, delay: Duration, id: String) -> tokio::task::JoinHandle<()> {
-        let (admin, from, viewer) = (Arc::downgrade(&self.visit.console.settings.admin), self.address(), self.viewer.clone());
+        let admin = Arc::downgrade(&self.visit.console.settings.admin);
+        let from = self.address();
+        let viewer = self.viewer.clone();
         let request = endpoints::RevokeKey(id.clone(), KeyOwner::default()).inputs().request(&endpoints::RevokeKey::OPERATION);
         cairn_jobs::spawn_bounded(async move {
             tokio::time::sleep(delay).await;

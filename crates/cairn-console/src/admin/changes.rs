@@ -14,13 +14,14 @@ impl Administrator<'_> {
     pub(super) async fn change(&self, segments: &[&str]) -> Outcome {
         let fields = &self.visit.fields;
         let [id, tenant, created] = ["id", "tenant", "created"].map(|name| fields.exact(name).to_owned());
-        let (removal, tenant) =
-            (BucketRemoval { tenant: Some(tenant.clone()), created: Some(created) }, InTenant { tenant: Some(tenant) });
+        let removal = BucketRemoval { tenant: Some(tenant.clone()), created: Some(created) };
+        let tenant = InTenant { tenant: Some(tenant) };
         let name = || fields.required("name").map(str::to_owned);
         match segments {
             ["tenants"] => self.submit(api::CreateTenant(NewTenant { name: name()?, uid: None }), "Tenant created.").await,
             ["tenants", "quota"] => {
-                let (bytes, buckets) = (fields.parsed("bytes", size_with_unit)?, fields.count("buckets")?);
+                let bytes = fields.parsed("bytes", size_with_unit)?;
+                let buckets = fields.count("buckets")?;
                 let current = self.call(api::GetTenantLimits(id.clone())).await?;
                 if fields.has("revision") {
                     revision::check(fields, &limits::quota_values(&current))?;

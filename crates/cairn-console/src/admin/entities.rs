@@ -32,20 +32,25 @@ impl Administrator<'_> {
     }
 
     pub(super) async fn entity(&self) -> Outcome<impl Values> {
-        let (kind, tenant) = (self.kind(), self.tenant().to_owned());
+        let kind = self.kind();
+        let tenant = self.tenant().to_owned();
         let name = self.visit.fields.exact("name").to_owned();
         let entity = self.call(endpoints::GetEntity(kind.clone(), name, InTenant { tenant: Some(tenant.clone()) })).await?;
         let names = async |of: &str, is_wanted: bool| -> Outcome<Vec<String>> {
             let all = if is_wanted { self.all(self.listing(of)).await? } else { Vec::new() };
             Ok(all.into_iter().map(|entity| entity.name).collect())
         };
-        let (groups, policies) = (names("groups", kind == "users").await?, names("policies", kind != "policies").await?);
+        let groups = names("groups", kind == "users").await?;
+        let policies = names("policies", kind != "policies").await?;
         Ok(values! { kind, tenant, revision: entity.revision(), entity, groups, policies })
     }
 
     pub(super) async fn change_entity(&self, action: &str) -> Outcome {
-        let (fields, kind, tenant) = (&self.visit.fields, self.kind(), self.tenant_of_form()?);
-        let (name, none) = (fields.required("name")?.to_owned(), EntityChange::default());
+        let fields = &self.visit.fields;
+        let kind = self.kind();
+        let tenant = self.tenant_of_form()?;
+        let name = fields.required("name")?.to_owned();
+        let none = EntityChange::default();
         let other = || fields.required("other").map(str::to_owned);
         // The text is not trimmed, so that an error names the line that the editor shows.
         let document = fields.typed("document").map(|_| fields.exact("document").to_owned());
@@ -76,7 +81,8 @@ impl Administrator<'_> {
 
     pub(super) async fn create_user_key(&self) -> Outcome<CreatedKey> {
         let fields = &self.visit.fields;
-        let (user, description) = (Some(fields.required("name")?.to_owned()), fields.typed("description").map(str::to_owned));
+        let user = Some(fields.required("name")?.to_owned());
+        let description = fields.typed("description").map(str::to_owned);
         self.call(endpoints::CreateKey(NewKey { tenant: self.tenant_of_form()?, user, description, ..NewKey::default() })).await
     }
 

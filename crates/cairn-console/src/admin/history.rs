@@ -92,8 +92,10 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let wanted = fields.typed("range").unwrap_or(RANGES[0].name);
     let range = RANGES.iter().find(|range| range.name == wanted).ok_or_else(Problem::no_page)?;
     let mut periods = range.periods(administrator.visit.console.now() / HOUR_SECONDS);
-    let (from, only) = (periods.keys().next().cloned().unwrap_or_default(), fields.typed("bucket"));
-    let (tenant, bucket) = (Some(administrator.tenant().to_owned()), only.map(str::to_owned));
+    let from = periods.keys().next().cloned().unwrap_or_default();
+    let only = fields.typed("bucket");
+    let tenant = Some(administrator.tenant().to_owned());
+    let bucket = only.map(str::to_owned);
     let mut filter = UsageFilter { from, to: None, step: Some(range.step), tenant, bucket, after: None };
     let mut totals = BTreeMap::<String, UsagePeriod>::new();
     loop {
@@ -131,7 +133,8 @@ mod tests {
 
     #[test]
     fn the_size_of_the_current_day_is_averaged_over_its_hours_so_far() {
-        let (range, sixth_hour) = (&RANGES[1], 20_000 * 24 + 5);
+        let range = &RANGES[1];
+        let sixth_hour = 20_000 * 24 + 5;
         let mut periods = range.periods(sixth_hour);
         for (period, byte_hours) in periods.values_mut().rev().zip([6 * 500, 24 * 1000]) {
             period.used.byte_hours.insert("STANDARD".to_owned(), byte_hours);

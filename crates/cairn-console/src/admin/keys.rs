@@ -72,7 +72,8 @@ fn row(key: Key) -> impl Values {
 
 pub async fn create(administrator: &Administrator<'_>) -> Outcome<CreatedKey> {
     let fields = &administrator.visit.fields;
-    let (tenant, text) = (fields.required("tenant")?, |name| fields.typed(name).map(str::to_owned));
+    let tenant = fields.required("tenant")?;
+    let text = |name| fields.typed(name).map(str::to_owned);
     let manage_users = fields.has("manage_users");
     let key = NewKey {
         tenant: Some(tenant.to_owned()),

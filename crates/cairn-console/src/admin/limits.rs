@@ -17,7 +17,8 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
         let rate = bucket.problem.is_none().then(|| describe(bucket.rate.unwrap_or_default()));
         rows.push(values! { name: bucket.name, rate });
     }
-    let (rate, quota_text) = (describe(limits.rate), limits.bytes_max.map(exact_size));
+    let rate = describe(limits.rate);
+    let quota_text = limits.bytes_max.map(exact_size);
     let quota_revision = revision::of(&quota_values(&limits));
     administrator.with_tenants(values! { rows, rate, quota_revision, quota_text, limits, ..pager }).await
 }

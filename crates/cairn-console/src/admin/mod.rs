@@ -141,7 +141,8 @@ impl<'a> Administrator<'a> {
             inputs.request_if(operation, revision).map_err(|_| Problem::invalid("The name is too long."))?.map(Into::into);
         let response =
             cairn_admin_server::console::respond(&self.visit.console.settings.admin, self.address(), &self.viewer, request).await;
-        let (status, body) = (response.status(), response.into_body().collect().await.map_err(Problem::internal)?.to_bytes());
+        let status = response.status();
+        let body = response.into_body().collect().await.map_err(Problem::internal)?.to_bytes();
         if !status.is_success() {
             return Err(Problem::new(status, serde_json::from_slice::<Failure>(&body).map_err(Problem::internal)?.message));
         }
@@ -150,7 +151,8 @@ impl<'a> Administrator<'a> {
 
     /// Fetches from `after` until there are `wanted` items or the list ends.
     async fn list<T: Message, E: Listing<T>>(&self, request: E, after: Option<&str>, wanted: u32) -> Outcome<List<T>> {
-        let (mut inputs, mut all) = (request.inputs(), List::new(Vec::new(), after.map(str::to_owned)));
+        let mut inputs = request.inputs();
+        let mut all = List::new(Vec::new(), after.map(str::to_owned));
         inputs.query.insert("limit".to_owned(), wanted.min(LIST_LIMIT_MAX).into());
         loop {
             inputs.seek(all.next.as_deref());

@@ -31,7 +31,8 @@ pub fn table() -> impl Values {
 
 pub async fn step(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let fields = &administrator.visit.fields;
-    let (text, show) = (|name| fields.typed(name).map(str::to_owned), fields.exact("show"));
+    let text = |name| fields.typed(name).map(str::to_owned);
+    let show = fields.exact("show");
     let path = fields.typed("bucket").map(|path| path.trim_start_matches("s3://").trim_start_matches('/'));
     let (bucket, prefix) = path.map(|path| path.split_once('/').unwrap_or((path, ""))).unzip();
     let query = TraceQuery {

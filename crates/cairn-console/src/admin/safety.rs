@@ -42,7 +42,8 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
     let root_keys = tokio::time::timeout(CATALOG_TIMEOUT, administrator.call(endpoints::GetRootKeys()));
     let (status, catalog, weak_points, upgrade, root_keys) =
         tokio::join!(administrator.call(endpoints::GetZones()), catalog, weak_points, upgrade, root_keys);
-    let (status, catalog) = (status?, catalog.ok().and_then(Result::ok));
+    let status = status?;
+    let catalog = catalog.ok().and_then(Result::ok);
     let (weak_points, placement) = weak_points.ok().and_then(Result::ok).map(|found| (found.reasons, found.placement)).unzip();
     let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).cloned().collect();
     let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
@@ -142,7 +143,8 @@ pub struct RepairTracker(Mutex<Option<(Backlog, u64, u64)>>);
 impl RepairTracker {
     fn observe(&self, backlog: Option<Backlog>, now: u64) -> Option<Progress> {
         let mut state = self.0.lock();
-        let (earlier, backlog) = (state.take(), backlog?);
+        let earlier = state.take();
+        let backlog = backlog?;
         let continues = |(peak, _, seen): &(Backlog, u64, u64)| {
             peak.is_bytes == backlog.is_bytes && peak.amount > backlog.amount && now.abs_diff(*seen) < OBSERVATION_GAP_MAX
         };

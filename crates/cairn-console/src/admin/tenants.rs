@@ -48,7 +48,8 @@ pub async fn export(administrator: &Administrator<'_>) -> Outcome {
     };
     let by_bucket = fields.typed("by") != Some("tenant");
     let mut filter = UsageFilter { from: from.to_owned(), to: Some(to.to_owned()), ..UsageFilter::default() };
-    let (mut sums, mut is_complete) = (BTreeMap::<Subject, UsagePeriod>::new(), true);
+    let mut sums = BTreeMap::<Subject, UsagePeriod>::new();
+    let mut is_complete = true;
     loop {
         let page = administrator.call(endpoints::GetUsage(filter.clone())).await?;
         is_complete &= page.complete;

@@ -22,7 +22,8 @@ pub async fn buckets(administrator: &Administrator<'_>) -> Outcome<impl Values> 
 }
 
 pub async fn operator_keys(administrator: &Administrator<'_>, tenant: &str) -> Outcome<Vec<Key>> {
-    let (tenant, description) = (Some(tenant.to_owned()), Some("Kubernetes".to_owned()));
+    let tenant = Some(tenant.to_owned());
+    let description = Some("Kubernetes".to_owned());
     administrator.all(endpoints::ListKeys(KeyFilter { tenant, description, ..KeyFilter::default() })).await
 }
 

@@ -95,7 +95,8 @@ fn parse(text: &str) -> Outcome<(serde_json::Map<String, Value>, Vec<Value>)> {
 
 /// Adds or removes the statement of a prefix. Returns `None` if no statement is left.
 fn with_prefix(text: &str, bucket: &str, prefix: &str, is_public: bool) -> Outcome<Option<String>> {
-    let ((mut policy, mut statements), own) = (parse(text)?, statement(bucket, prefix));
+    let (mut policy, mut statements) = parse(text)?;
+    let own = statement(bucket, prefix);
     if statements.is_empty() {
         policy.insert("Version".to_owned(), VERSION.into());
     }

@@ -176,8 +176,8 @@ impl BucketPage<'_> {
             values! { url: url(&each.sections[0]), label: each.label, is_locked, is_current: each.label == tab.label }
         };
         let describe = |each: &'static Section| {
-            let (shows_objects, shows_setting) =
-                (matches!(each.content, Content::Objects(_)), matches!(each.content, Content::Setting(_)));
+            let shows_objects = matches!(each.content, Content::Objects(_));
+            let shows_setting = matches!(each.content, Content::Setting(_));
             values! { url: url(each), label: each.label, lacks: self.lacks_for(&each.content), shows_objects, shows_setting }
         };
         let expires = self.temporary.as_ref().and_then(|temporary| temporary.key.expires);

@@ -120,7 +120,8 @@ pub fn lifecycle(form: &Form<'_>, document: &mut Element) -> Outcome<()> {
 }
 
 pub fn notification(form: &Form<'_>, document: &mut Element) -> Outcome<()> {
-    let (fields, rule) = (form.fields, form.rule(document, "QueueConfiguration"));
+    let fields = form.fields;
+    let rule = form.rule(document, "QueueConfiguration");
     xml::set(rule, &["Id"], Some(fields.required("name")?));
     let destination = rule.name.trim_end_matches("Configuration").to_owned();
     xml::set(rule, &[&destination], Some(arn("arn:aws:sqs:::", fields.required("destination")?)));

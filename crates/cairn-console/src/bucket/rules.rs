@@ -233,7 +233,8 @@ async fn preview_in_steps<F: Future<Output = Outcome<LifecyclePreview>>>(
     document: String,
     send: impl Fn(PreviewLifecycle) -> F,
 ) -> Outcome<Preview> {
-    let (mut counts, mut after) = (LifecycleCounts::default(), None);
+    let mut counts = LifecycleCounts::default();
+    let mut after = None;
     let mut warnings = Vec::new();
     for _ in 0..PREVIEW_STEPS_MAX {
         let step = send(PreviewLifecycle { configuration: Some(document.clone()), after }).await?;

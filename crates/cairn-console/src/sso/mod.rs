@@ -145,13 +145,15 @@ impl SingleSignOn {
     async fn sign_on(&self, visit: &Visit) -> Outcome {
         let claims = self.authenticate(visit).await?;
         let name = ["preferred_username", "email"].iter().filter_map(|claim| claims.text(claim)).find(|name| !name.is_empty());
-        let (name, subject) = (person::shown_name(name.unwrap_or(&claims.subject)), claims.subject.as_str());
+        let name = person::shown_name(name.unwrap_or(&claims.subject));
+        let subject = claims.subject.as_str();
         let Granted { is_store_administrator, tenants } = self.granted(visit, &claims).await?;
         let from = visit.address().to_string();
         let membership = choose(&tenants, visit.fields.typed("tenant"));
         let id_in = |tenant: &str| person::id(&name, self.verifier.name(), subject, tenant);
         let role = |(tenant, access): &(String, Access)| (tenant.clone(), stored_access(*access));
-        let (roles, chosen) = (tenants.iter().map(role).collect::<Vec<_>>(), membership.as_ref().map(role));
+        let roles = tenants.iter().map(role).collect::<Vec<_>>();
+        let chosen = membership.as_ref().map(role);
         let sign_on = SignOn { id_in: &id_in, is_store_administrator, roles: &roles, membership: chosen.as_ref() };
         let (id, removed) = visit.database()?.directory.record_sign_on(&Author::job("SignOn", "single sign-on"), sign_on).await?;
         if membership.is_none() && !is_store_administrator {

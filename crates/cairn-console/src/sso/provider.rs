@@ -114,7 +114,8 @@ impl Provider {
     /// Redeems an authorization code, and returns the ID token, which is not verified yet.
     pub async fn exchange(&self, redirect: String, attempt: &Attempt, code: &str) -> Result<String, ExchangeError> {
         use ExchangeError::{CodeRejected, Failed};
-        let (client, ca_file) = (self.client(redirect).await.map_err(Failed)?, self.ca_file.clone());
+        let client = self.client(redirect).await.map_err(Failed)?;
+        let ca_file = self.ca_file.clone();
         let transport = move |request| send(ca_file.clone(), request);
         let request = client.exchange_code(AuthorizationCode::new(code.to_owned()));
         let response = request.set_pkce_verifier(PkceCodeVerifier::new(attempt.verifier())).request_async(&transport).await;

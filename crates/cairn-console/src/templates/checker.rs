@@ -104,7 +104,8 @@ impl<'a> Checker<'a> {
                 self.within(self.template, &branch.false_body, scope);
             }
             Stmt::ForLoop(each) => {
-                let (list, mut inner) = (self.evaluate(&each.iter, scope), scope.clone());
+                let list = self.evaluate(&each.iter, scope);
+                let mut inner = scope.clone();
                 self.assign(&each.target, self.element(&list, None), &mut inner);
                 inner.insert("loop".to_owned(), json!({ "properties": { "index": {}, "index0": {}, "length": {}, "last": {} } }));
                 self.evaluate_all(&each.filter_expr, &inner);
@@ -162,7 +163,8 @@ impl<'a> Checker<'a> {
                 self.field(&parent, get.name)
             }
             Expr::GetItem(get) => {
-                let (parent, key) = (self.evaluate(&get.expr, scope), self.evaluate(&get.subscript_expr, scope));
+                let parent = self.evaluate(&get.expr, scope);
+                let key = self.evaluate(&get.subscript_expr, scope);
                 self.item(&parent, &key)
             }
             Expr::Slice(slice) => self
@@ -181,7 +183,8 @@ impl<'a> Checker<'a> {
                 any_of(self.evaluate_all([&choice.true_expr].into_iter().chain(&choice.false_expr), scope))
             }
             Expr::BinOp(operation) => {
-                let (left, right) = (self.evaluate(&operation.left, scope), self.evaluate(&operation.right, scope));
+                let left = self.evaluate(&operation.left, scope);
+                let right = self.evaluate(&operation.right, scope);
                 match operation.op {
                     BinOpKind::ScAnd | BinOpKind::ScOr | BinOpKind::Add => any_of([left, right]),
                     BinOpKind::Eq | BinOpKind::Ne => self.compare(&left, &right),
@@ -216,7 +219,8 @@ impl<'a> Checker<'a> {
 
     /// Checks a macro's body with the arguments of this call.
     fn call(&mut self, call: &'a Call<'a>, scope: &Scope) -> Value {
-        let (callee, arguments) = (self.evaluate(&call.expr, scope), self.arguments(&call.args, scope));
+        let callee = self.evaluate(&call.expr, scope);
+        let arguments = self.arguments(&call.args, scope);
         let Some(index) = callee["macro"].as_u64() else { return callee };
         let (template, definition, mut inner) = self.macros[index as usize].clone();
         inner.insert("caller".to_owned(), scalar());
@@ -240,7 +244,8 @@ impl<'a> Checker<'a> {
 
     fn filter(&mut self, filter: &'a Filter<'a>, scope: &Scope) -> Value {
         let input = any_of(self.evaluate_all(&filter.expr, scope));
-        let (arguments, element) = (self.arguments(&filter.args, scope), self.element(&input, None));
+        let arguments = self.arguments(&filter.args, scope);
+        let element = self.element(&input, None);
         // Filters take the path of a field as a string.
         let path = match filter.name {
             "selectattr" | "rejectattr" | "groupby" | "attr" => arguments.first(),

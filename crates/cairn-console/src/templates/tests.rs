@@ -52,10 +52,8 @@ fn templates_read_only_fields_that_their_values_have() {
     let mut pages = Pages::default();
     let shared =
         [pages.returned(|(visit, session)| server::shared_values(visit, session)), json!({ "properties": { "assets": {} } })];
-    let (error, sign_in) = (
-        pages.returned(|problem: Problem| problem.describe_to(&minijinja::Value::UNDEFINED, None)),
-        pages.returned(server::sign_in_values),
-    );
+    let error = pages.returned(|problem: Problem| problem.describe_to(&minijinja::Value::UNDEFINED, None));
+    let sign_in = pages.returned(server::sign_in_values);
     for (template, values) in [("error.html", vec![error]), ("sign-in.html", vec![sign_in]), ("sso-callback.html", vec![])] {
         pages.add_schemas(template, values, json!({}));
     }
@@ -63,7 +61,9 @@ fn templates_read_only_fields_that_their_values_have() {
     crate::user::tests::add_pages(&mut pages);
     crate::bucket::tests::add_pages(&mut pages);
 
-    let (trees, mut visited, mut errors) = (parse(TEMPLATES), BTreeSet::new(), Vec::new());
+    let trees = parse(TEMPLATES);
+    let mut visited = BTreeSet::new();
+    let mut errors = Vec::new();
     for (template, values, documents) in pages.all {
         let checker = Checker::run(&trees, pages.generator.definitions(), template, &[&values[..], &shared].concat(), documents);
         errors.extend(checker.errors.iter().map(|error| format!("{error}, on the page {template}")));

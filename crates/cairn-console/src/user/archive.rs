@@ -92,7 +92,9 @@ pub async fn download(bucket: &InBucket<'_>) -> Outcome {
     let disposition = format!("attachment; filename*=UTF-8''{}.zip", encode(title));
 
     // The download outlives this call, so it needs its own copy of the request.
-    let (slot, key, name) = (Slot::take(bucket.user.key.tenant)?, bucket.user.key.clone(), bucket.name.to_owned());
+    let slot = Slot::take(bucket.user.key.tenant)?;
+    let key = bucket.user.key.clone();
+    let name = bucket.name.to_owned();
     let visit = bucket.user.visit;
     // An administrator's temporary key outlives their session, so S3 alone would not stop the download (K4).
     let own_key = sign_in::identify(visit, Realm::Key, false).await?.and_then(|identity| identity.key);
@@ -177,7 +179,8 @@ impl Archive {
     }
 
     async fn write(mut self, bucket: &InBucket<'_>, selection: &Selection) -> Outcome<()> {
-        let (mut cursor, mut entries) = (Cursor::default(), 0);
+        let mut cursor = Cursor::default();
+        let mut entries = 0;
         'scan: while !selection.is_finished(&cursor) {
             for entry in selection.entries(bucket, &mut cursor, listing::ENTRIES_MAX).await? {
                 let name = selection.relative(&entry.key);
@@ -228,7 +231,9 @@ impl Archive {
 fn options(modified: Option<&str>) -> SimpleFileOptions {
     let time = modified.and_then(|text| {
         let two_digits = |at: usize| text.get(at..at + 2)?.parse().ok();
-        let (year, month, day) = (text.get(..4)?.parse().ok()?, two_digits(5)?, two_digits(8)?);
+        let year = text.get(..4)?.parse().ok()?;
+        let month = two_digits(5)?;
+        let day = two_digits(8)?;
         DateTime::from_date_and_time(year, month, day, two_digits(11)?, two_digits(14)?, two_digits(17)?).ok()
     });
     SimpleFileOptions::default().compression_method(CompressionMethod::Stored).last_modified_time(time.unwrap_or_default())
@@ -249,7 +254,8 @@ struct Names {
 impl Names {
     fn file(&mut self, key: &str) -> String {
         let (folder, name) = folder::split(key);
-        let (folder, name) = (self.folder(folder), safe_segment(name));
+        let folder = self.folder(folder);
+        let name = safe_segment(name);
         let mut path = format!("{folder}{name}");
         while self.is_used(&format!("{path}/")) || !self.take(&path) {
             self.duplicates += 1;
@@ -328,7 +334,8 @@ mod tests {
 
     #[test]
     fn the_folders_of_a_deep_key_count_towards_the_memory_for_names() {
-        let (mut names, key) = (Names::default(), format!("{}f", "a/".repeat(500)));
+        let mut names = Names::default();
+        let key = format!("{}f", "a/".repeat(500));
         names.file(&key);
         assert_eq!(names.bytes, key.len() + 501 * size_of::<u64>());
     }

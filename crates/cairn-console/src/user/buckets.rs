@@ -38,7 +38,8 @@ pub async fn listed(user: &User<'_>, listing: Option<&Element>, search: Option<S
     // A policy may allow only certain names.
     let may_create =
         listing.is_some() && (may_create || user.key.user.is_some() || user.key.scope.policy.is_some() && user.key.own_buckets);
-    let (next, after) = (listing.and_then(|listing| listing.child_text("ContinuationToken")), user.visit.fields.has("after"));
+    let next = listing.and_then(|listing| listing.child_text("ContinuationToken"));
+    let after = user.visit.fields.has("after");
     Ok(values! { buckets, next, after, search, may_create, unlisted: listing.is_none() })
 }
 

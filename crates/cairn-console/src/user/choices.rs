@@ -39,7 +39,8 @@ pub async fn folders(user: &User<'_>) -> Outcome {
 /// those for notifications.
 pub async fn remotes(visit: &Visit, tenant: TenantId, replicates: bool) -> Option<impl Values + use<>> {
     let page = visit.database().ok()?.imports.remotes().list(None, REMOTES_MAX).await.ok()?;
-    let (mut remotes, mut buckets) = (BTreeSet::new(), BTreeSet::new());
+    let mut remotes = BTreeSet::new();
+    let mut buckets = BTreeSet::new();
     for (name, RemoteRecord { service, grants, .. }) in page.entries {
         if matches!(service, RemoteService::S3 { .. }) != replicates {
             continue;

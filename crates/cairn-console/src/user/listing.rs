@@ -53,7 +53,8 @@ pub struct Listing {
 
 impl Query<'_> {
     pub async fn page(self, bucket: &InBucket<'_>, position: Option<&Position>, limit: usize) -> Outcome<Listing> {
-        let (after, version) = (position.map(|at| at.after.as_str()), position.and_then(|at| at.version.as_deref()));
+        let after = position.map(|at| at.after.as_str());
+        let version = position.and_then(|at| at.version.as_deref());
         let request = self.kind.request(bucket.name, (self.prefix, self.has_folders.then_some("/")), (after, version), limit);
         let document = S3Request::new(bucket.user, request).parse(self.kind.root()).await?;
         let ListingPage { entries, is_truncated, next_marker, next_id } =

@@ -85,7 +85,8 @@ impl<'v> User<'v> {
                 "A bucket name has 3 to 63 lower-case letters, digits, hyphens and dots, and starts and ends with a letter or digit.",
             ));
         }
-        let (store, tenant) = (&self.visit.database()?.objects, self.key.tenant);
+        let store = &self.visit.database()?.objects;
+        let tenant = self.key.tenant;
         // Some pages show a bucket's size and settings without an S3 request (M4).
         self.visit.database()?.metering.check_suspension(tenant, false).await?;
         let found = Box::pin(self.visit.database()?.read_bucket(&self.key.tenant_name, name, store.bucket(tenant, name))).await?;

@@ -26,7 +26,8 @@ const TEXT_BYTES_MAX: u64 = 64 << 10;
 const SHARE_MAX: Duration = Duration::from_hours(7 * 24);
 
 pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
-    let (key, version) = (bucket.fields.exact("key"), bucket.fields.typed("version"));
+    let key = bucket.fields.exact("key");
+    let version = bucket.fields.typed("version");
     let head = head(bucket).await;
     let mut history = Listing::default();
     if bucket.offers(Action::ListBucketVersions, key) {
@@ -43,7 +44,8 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     };
     let is_public = |_: &_| version.is_none() && bucket.decide(None, Action::GetObject, key).is_allowed();
     let public = bucket.allowed(Action::GetBucketPolicyStatus).filter(is_public);
-    let (endpoint, (folder, name)) = (bucket.user.endpoint()?, folder::split(key));
+    let endpoint = bucket.user.endpoint()?;
+    let (folder, name) = folder::split(key);
     Ok(values! {
         key, name, version, breadcrumbs: folder::breadcrumbs(folder), object, problem,
         history: history.entries, next: history.next.as_ref().map(Position::query), after: bucket.fields.has("after"),
@@ -90,7 +92,8 @@ async fn text(bucket: &InBucket<'_>) -> Option<String> {
 }
 
 pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {
-    let (fields, key) = (bucket.fields, bucket.fields.exact("key"));
+    let fields = bucket.fields;
+    let key = bucket.fields.exact("key");
     let (subresource, document, message) = match action {
         "restore" => return restore(bucket).await,
         "delete" => {
@@ -132,7 +135,8 @@ pub async fn share(bucket: &InBucket<'_>) -> Outcome<impl Values> {
 
 /// Copies a version onto its key, so that it becomes current. With versioning suspended, that replaces the `null` version.
 async fn restore(bucket: &InBucket<'_>) -> Outcome {
-    let (key, version) = (bucket.fields.exact("key"), bucket.fields.required("version")?);
+    let key = bucket.fields.exact("key");
+    let version = bucket.fields.required("version")?;
     bulk::copy((bucket, key, Some(version)), (bucket, key), &Existing::Any).await?;
     Ok(Reply::done_at(&format!("{}/object?key={}", bucket.url(), encode(key)), "Version restored."))
 }

@@ -74,7 +74,8 @@ impl<'a> S3Request<'a> {
     /// Sends the request, and repeats it after `SlowDown` as an SDK would. An error response becomes a [`Problem`].
     pub async fn send(self) -> Outcome<S3Response> {
         let Self { user, request, mut stream, extensions } = self;
-        let (visit, mut request) = (user.visit, request.sign(&signer(user, HOST))?);
+        let visit = user.visit;
+        let mut request = request.sign(&signer(user, HOST))?;
         for name in FORWARDED {
             for value in visit.parts.headers.get_all(name) {
                 request.headers_mut().append(name, value.clone());
@@ -124,7 +125,8 @@ impl<'a> S3Request<'a> {
 }
 
 fn signer<'a>(user: &'a User<'_>, host: &'a str) -> Signer<'a> {
-    let (access_key_id, secret) = (&*user.key.access_key_id, user.key.secret.expose());
+    let access_key_id = &*user.key.access_key_id;
+    let secret = user.key.secret.expose();
     Signer { access_key_id, secret, region: user.region(), host, now: user.visit.console.now() }
 }
 

@@ -31,7 +31,8 @@ pub async fn step(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let part = Some(typed.trim_matches('*')).filter(|part| !part.is_empty()).unwrap_or(typed).to_lowercase();
     let selection = Selection::of(bucket, if fields.has("versions") { Kind::Versions } else { Kind::Objects })?;
     let mut progress: Progress = fields.parsed("progress", |text| serde_json::from_str(text))?.unwrap_or_default();
-    let (runs, room) = (progress.names / NAMES_PER_RUN, MATCHES_MAX.saturating_sub(progress.matches));
+    let runs = progress.names / NAMES_PER_RUN;
+    let room = MATCHES_MAX.saturating_sub(progress.matches);
     let mut matches = Vec::new();
     for _ in 0..LISTINGS_PER_STEP {
         let entries = selection.entries(bucket, &mut progress.cursor, listing::ENTRIES_MAX).await?;

@@ -28,9 +28,12 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     if prefix.len() > cairn_types::ObjectKey::LENGTH_MAX {
         return Err(Problem::invalid("The folder's name is too long."));
     }
-    let (folder, query) = (folder::split(prefix).0, Query { kind: Kind::Versions, prefix, has_folders: false });
-    let (mut sizes, mut total) = (BTreeMap::<String, Size>::new(), Size::default());
-    let (mut position, started) = (Position::of(bucket.fields), Instant::now());
+    let folder = folder::split(prefix).0;
+    let query = Query { kind: Kind::Versions, prefix, has_folders: false };
+    let mut sizes = BTreeMap::<String, Size>::new();
+    let mut total = Size::default();
+    let mut position = Position::of(bucket.fields);
+    let started = Instant::now();
     loop {
         let listing = query.page(bucket, position.as_ref(), ENTRIES_MAX).await?;
         for entry in &listing.entries {

@@ -72,7 +72,8 @@ pub async fn incomplete(bucket: &InBucket<'_>) -> Outcome<impl Values> {
 }
 
 async fn uploaded_bytes(bucket: &InBucket<'_>, upload: &Entry) -> Outcome<u64> {
-    let (mut bytes, mut after) = (0, None::<String>);
+    let mut bytes = 0;
+    let mut after = None::<String>;
     loop {
         let request = bucket.object(Method::GET, &upload.key)?.query("uploadId", upload.version.as_deref().unwrap_or_default());
         let parts = request.query("part-number-marker", after.as_deref()).parse("ListPartsResult").await?;

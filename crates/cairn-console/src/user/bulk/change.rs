@@ -89,7 +89,8 @@ pub async fn apply(bucket: &InBucket<'_>, destination: &InBucket<'_>, tasks: &[T
 async fn repeat_refused_moves(bucket: &InBucket<'_>, destination: &InBucket<'_>, tasks: &[Task], outcomes: &mut [Outcome<()>]) {
     let refusal = Problem::from(StoreError::QuotaExceeded).message;
     let is_refused = |outcome: &Outcome<()>| outcome.as_ref().is_err_and(|problem| problem.message == refusal);
-    let (mut too_large, mut has_waited) = (u64::MAX, false);
+    let mut too_large = u64::MAX;
+    let mut has_waited = false;
     for (task, outcome) in tasks.iter().zip(outcomes) {
         let size = task.entry.size.unwrap_or(0);
         if !matches!(task.change, Change::Move(_)) || !is_refused(outcome) || size >= too_large {

@@ -194,7 +194,8 @@ impl Step<'_> {
 /// response to the first change is lost.
 pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome<impl Values> {
     let operation = serde_json::from_value(operation.into()).map_err(|_| Problem::no_page())?;
-    let (fields, selection) = (bucket.fields, select(bucket, operation)?);
+    let fields = bucket.fields;
+    let selection = select(bucket, operation)?;
     let applies = fields.has("apply") && operation != Operation::Zip;
     if applies && operation == Operation::Empty && fields.typed("confirmation") != Some(bucket.name) {
         return Err(Problem::invalid(format!("Enter the bucket's name, {}, to empty it.", bucket.name)));
@@ -269,7 +270,8 @@ async fn archived(bucket: &InBucket<'_>, entries: Vec<Entry>) -> Vec<Task> {
 fn report(step: Step<'_>, operation: Operation, destination: Option<&transfer::Destination<'_>>) -> Outcome<impl Values + use<>> {
     let continues = step.continues();
     let Step { bucket, selection, progress, applies, .. } = step;
-    let (changes, is_finished) = (progress.changes(), selection.is_finished(&progress.cursor));
+    let changes = progress.changes();
+    let is_finished = selection.is_finished(&progress.cursor);
     let link = if operation == Operation::Zip { Some(archive::link(bucket, &selection, changes)?) } else { None };
     Ok(values! {
         operation, applies, changes, finished: is_finished,

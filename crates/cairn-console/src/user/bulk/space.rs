@@ -67,7 +67,8 @@ impl Space {
         } else {
             (Some("size"), bytes)
         };
-        let (temporary, keeps_versions) = (is_temporary && lacking.is_none(), source.is_some() && !is_temporary);
+        let temporary = is_temporary && lacking.is_none();
+        let keeps_versions = source.is_some() && !is_temporary;
         Ok(Some(values! { bytes, lacking, temporary, keeps_versions }))
     }
 }

@@ -24,7 +24,8 @@ fn time(bucket: &InBucket<'_>, field: &'static str) -> Outcome<Option<u64>> {
 
 /// Gives each deleted key its newest version back. The field `since` excludes earlier deletions.
 pub async fn restore(step: &mut Step<'_>) -> Outcome<Vec<Task>> {
-    let (bucket, since) = (step.bucket, time(step.bucket, "since")?.unwrap_or(0) / 1000);
+    let bucket = step.bucket;
+    let since = time(step.bucket, "since")?.unwrap_or(0) / 1000;
     let histories = step.selection.histories(bucket, &mut step.progress.cursor, step.limit, |row| !row.is_marker()).await?;
     let mut tasks = Vec::new();
     for History { newest, wanted, depth } in histories {
@@ -46,7 +47,8 @@ pub async fn restore(step: &mut Step<'_>) -> Outcome<Vec<Task>> {
 /// Gives each key of a folder the version that it had at the time in the field `time`, or a delete marker. With `only_starts`, it
 /// fixes which writes count as later than the rewind, and plans nothing.
 pub async fn rewind(step: &mut Step<'_>, only_starts: bool) -> Outcome<Vec<Task>> {
-    let (bucket, progress) = (step.bucket, &mut step.progress);
+    let bucket = step.bucket;
+    let progress = &mut step.progress;
     let to = time(bucket, "time")?.ok_or_else(|| Problem::invalid("Enter the time to return to."))?;
     let Some(folder) = step.selection.items.first().filter(|_| step.selection.is_whole) else {
         return Err(Problem::invalid("A rewind applies to a whole folder. Clear the selection."));
@@ -54,8 +56,8 @@ pub async fn rewind(step: &mut Step<'_>, only_starts: bool) -> Outcome<Vec<Task>
     // The plan reveals what this listing would (K4).
     Query { kind: Kind::Versions, prefix: &folder.key, has_folders: false }.page(bucket, None, 1).await?;
     let found = bucket.found.as_ref().ok_or(StoreError::NoSuchBucket)?;
-    let (store, now) =
-        (bucket.user.visit.database()?.stores.get(found.id.database())?, WallTime(bucket.user.visit.console.now_ms()));
+    let store = bucket.user.visit.database()?.stores.get(found.id.database())?;
+    let now = WallTime(bucket.user.visit.console.now_ms());
     let mut rewind = store.begin_rewind(found, WallTime(to), &folder.key, now).await?;
     // The page could send any prefix, so only these two fields come from it.
     if let Some((sequence, position)) = progress.rewind.take() {
