@@ -81,8 +81,8 @@ fn shuffled<S: Simd>(rows: [u32x8<S>; 8]) -> [u32x8<S>; 8] {
 fn md5_in<S: Simd>(simd: S, states: &mut [[u32; LANES]; 4], blocks: [&[Block]; LANES], count: usize) {
     let [mut a, mut b, mut c, mut d] = states.map(|word| u32x8::simd_from(simd, word));
     for index in 0..count {
-        let (first, second) =
-            (words(simd, blocks, index, 0, u32::from_le_bytes), words(simd, blocks, index, 1, u32::from_le_bytes));
+        let first = words(simd, blocks, index, 0, u32::from_le_bytes);
+        let second = words(simd, blocks, index, 1, u32::from_le_bytes);
         let word = |at: usize| if at < 8 { first[at] } else { second[at - 8] };
         let before = (a, b, c, d);
         macro_rules! steps {
@@ -123,14 +123,15 @@ fn md5_in<S: Simd>(simd: S, states: &mut [[u32; LANES]; 4], blocks: [&[Block]; L
 fn sha256_in<S: Simd>(simd: S, states: &mut [[u32; LANES]; 8], blocks: [&[Block]; LANES], count: usize) {
     let mut state = states.map(|word| u32x8::simd_from(simd, word));
     for index in 0..count {
-        let (first, second) =
-            (words(simd, blocks, index, 0, u32::from_be_bytes), words(simd, blocks, index, 1, u32::from_be_bytes));
+        let first = words(simd, blocks, index, 0, u32::from_be_bytes);
+        let second = words(simd, blocks, index, 1, u32::from_be_bytes);
         let mut words: [u32x8<S>; 16] = std::array::from_fn(|at| if at < 8 { first[at] } else { second[at - 8] });
         let [mut a, mut b, mut c, mut d, mut e, mut f, mut g, mut h] = state;
         macro_rules! step {
             ($from:expr, $at:expr, $a:ident, $b:ident, $c:ident, $d:ident, $e:ident, $f:ident, $g:ident, $h:ident) => {
                 if $from > 0 {
-                    let (near, far) = (words[($at + 14) % 16], words[($at + 1) % 16]);
+                    let near = words[($at + 14) % 16];
+                    let far = words[($at + 1) % 16];
                     let near = rotated_left(near, 15) ^ rotated_left(near, 13) ^ (near >> 10);
                     let far = rotated_left(far, 25) ^ rotated_left(far, 14) ^ (far >> 3);
                     words[$at] = words[$at] + near + words[($at + 9) % 16] + far;

@@ -102,7 +102,9 @@ fn queued_bytes_are_bounded_and_released() {
 fn sha256_is_batched_when_bodies_outnumber_cores() {
     let digests = DigestThreads { sha256_unbatched_max: 2, ..start(1) };
     let _others: Vec<_> = (0..5).map(|_| digests.begin(true, false)).collect();
-    let (one, two, three) = (digests.begin(true, true), digests.begin(false, true), digests.begin(false, true));
+    let one = digests.begin(true, true);
+    let two = digests.begin(false, true);
+    let three = digests.begin(false, true);
     assert_eq!([&one, &two, &three].map(BodyDigests::has_sha256), [false, false, true]);
     drop(two);
     assert!(digests.begin(true, true).has_sha256());
