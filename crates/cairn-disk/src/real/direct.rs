@@ -36,7 +36,8 @@ pub(super) fn read(file: &File, buffers: &ReadBuffers, offset: u64, length: usiz
     let mut padding = 0;
     let bytes = buffers.read(blocks + ALIGNMENT, |buffer| {
         padding = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
-        let (buffer, mut filled) = (&mut buffer[padding..padding + blocks], 0);
+        let buffer = &mut buffer[padding..padding + blocks];
+        let mut filled = 0;
         // Only the end of the file leaves a partial block.
         while filled < blocks && filled.is_multiple_of(ALIGNMENT) {
             match file.read_at(&mut buffer[filled..], offset - lead as u64 + filled as u64) {
@@ -56,7 +57,8 @@ pub(super) fn read(file: &File, buffers: &ReadBuffers, offset: u64, length: usiz
 pub(super) fn write(file: &File, mut offset: u64, pieces: &[Bytes]) -> io::Result<()> {
     BUFFER.with_borrow_mut(|buffer| {
         let start = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
-        let (buffer, mut filled) = (&mut buffer[start..start + BUFFER_BYTES], 0);
+        let buffer = &mut buffer[start..start + BUFFER_BYTES];
+        let mut filled = 0;
         for mut rest in pieces.iter().map(Bytes::as_ref) {
             while !rest.is_empty() {
                 filled += io::Read::read(&mut rest, &mut buffer[filled..])?;
@@ -86,7 +88,8 @@ mod tests {
 
     #[test]
     fn a_direct_read_returns_exactly_its_range() {
-        let (file, buffers) = (tempfile::tempfile().unwrap(), ReadBuffers::default());
+        let file = tempfile::tempfile().unwrap();
+        let buffers = ReadBuffers::default();
         let data: Vec<u8> = (0..=250).cycle().take(300_001).collect();
         // The pages are still dirty when they are first read.
         file.write_all_at(&data, 0).unwrap();

@@ -118,7 +118,8 @@ async fn is_foreign(disk: &dyn Disk, path: &Path, role: Option<Role>) -> bool {
 }
 
 async fn unused_name(disk: &dyn Disk, path: &Path, prefix: &str, label: &str) -> io::Result<PathBuf> {
-    let (used, mut number) = (names(disk, path).await?, 0);
+    let used = names(disk, path).await?;
+    let mut number = 0;
     while used.contains(&format!("{prefix}{label}-{number}")) {
         number += 1;
     }
