@@ -55,7 +55,8 @@ impl Attestation {
 
     /// Returns whether nothing is left to attest.
     async fn attest(&self) -> CatalogResult<bool> {
-        let (machine, catalog): (_, &dyn Catalog) = (self.catalog.machine(), &*self.catalog);
+        let machine = self.catalog.machine();
+        let catalog: &dyn Catalog = &*self.catalog;
         let Some(approved) = machine.approved_timelines().await? else { return Ok(true) };
         if self.do_seals_match() && is_short_outage(LAST_SERVED.load(catalog).await?.1, self.clock.wall().as_secs()) {
             // The last probes may have compared the zones with the catalog from before a restore.

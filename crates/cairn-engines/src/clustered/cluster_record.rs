@@ -53,7 +53,8 @@ impl ClusterRecordStore for ClusterRecord {
 
     fn save(&self, revision: u64, head: Bytes, changes: Vec<EntryChange>) -> BoxFuture<'_, Result<bool, String>> {
         Box::pin(async move {
-            let (note, access) = (CLUSTER.of(&self.subject), NoteAccess::from(&*self.catalog));
+            let note = CLUSTER.of(&self.subject);
+            let access = NoteAccess::from(&*self.catalog);
             if changes.is_empty() {
                 return self.track(note.save(access, revision, &head)).await;
             }

@@ -66,7 +66,8 @@ pub async fn matching_key(catalog: &dyn Catalog, keys: &KeyRing) -> Result<Maste
 
 /// Records the master key that a gateway must have to start (C5).
 pub async fn record_master_key(catalog: &dyn Catalog, master_key: MasterKeyId) -> Result<(), ServeError> {
-    let (master_key, mut exists) = (master_key.to_string(), false);
+    let master_key = master_key.to_string();
+    let mut exists = false;
     let change = |found: Option<Identity>| {
         exists = found.is_some();
         found.filter(|found| found.master_key != master_key).map(|found| Identity { master_key: master_key.clone(), ..found })
@@ -112,7 +113,8 @@ mod tests {
     async fn gateways_agree_on_the_store_and_mismatches_are_reported() {
         let random = SystemRandom::new();
         let catalog = InMemoryCatalog::in_memory(Limits::default(), Environment::real().clock);
-        let (key, zones) = (MasterKey::generate(&random).id(), names(["a", "b", "c"]));
+        let key = MasterKey::generate(&random).id();
+        let zones = names(["a", "b", "c"]);
         let free = || async { Ok(()) };
         let taken = || async { Err(ServeError("taken".to_owned())) };
         assert_eq!(load_or_create(&catalog, taken, &zones, key, &random).await.unwrap_err().0, "taken");
@@ -136,7 +138,8 @@ mod tests {
     async fn a_gateway_needs_the_recorded_master_key_on_any_line() {
         let random = SystemRandom::new();
         let catalog = InMemoryCatalog::in_memory(Limits::default(), Environment::real().clock);
-        let (old, new) = (MasterKey::generate(&random), MasterKey::generate(&random));
+        let old = MasterKey::generate(&random);
+        let new = MasterKey::generate(&random);
         let starts = async |keys: KeyRing| {
             let key = matching_key(&catalog, &keys).await.unwrap();
             load_or_create(&catalog, || async { Ok(()) }, &names(["a", "b", "c"]), key, &random).await.is_ok()

@@ -111,7 +111,9 @@ mod tests {
 
     #[tokio::test]
     async fn databases_join_once_and_are_verified_afterwards() {
-        let (first, one, two) = (catalog(), catalog(), catalog());
+        let first = catalog();
+        let one = catalog();
+        let two = catalog();
         let stores = [StoreId(1), StoreId(2), StoreId(3)];
         let [of_first, of_one, of_two] = stores;
         assert!(listed(&first).await.unwrap().is_empty());

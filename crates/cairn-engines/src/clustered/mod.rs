@@ -204,9 +204,13 @@ impl Site {
         let slot = || ZoneSlot::new(chunks.chunk_bytes_max, Some(seaweedfs::volume_of));
         let slots = states.clone().map(|state| Arc::new(slot().with_retired(state)));
         let supervisor = {
-            let (environment, catalog, slots, states) = (environment.clone(), catalog.clone(), slots.clone(), states.clone());
-            let (clusters, chunks, probe_interval) =
-                (zones.each_ref().map(|zone| zone.cluster.clone()), chunks.clone(), *probe_interval);
+            let environment = environment.clone();
+            let catalog = catalog.clone();
+            let slots = slots.clone();
+            let states = states.clone();
+            let clusters = zones.each_ref().map(|zone| zone.cluster.clone());
+            let chunks = chunks.clone();
+            let probe_interval = *probe_interval;
             let names = zones.each_ref().map(|zone| zone.name.clone());
             let first = first.map(|first| first.states.clone().map(|state| FirstZone { catalog: first.catalog.clone(), state }));
             move |context, zone: ZoneIndex| ClusterSupervisor {

@@ -91,7 +91,8 @@ impl Ownership {
 
     /// Records a probe of a verified cluster. `others` are the results of the other zones.
     pub fn decide(&mut self, probe: &ProbeResult, others: &[Seals]) -> Decision {
-        let (now, before) = (probe.began, self.mismatch.take());
+        let now = probe.began;
+        let before = self.mismatch.take();
         let another_differs = others.contains(&Seals::Differ);
         // A volume that cannot be checked now has not regained its seal.
         let unchecked = before.iter().flat_map(|before| &before.volumes).filter(|volume| probe.unknown.contains_key(volume));
@@ -117,7 +118,8 @@ impl Ownership {
         });
         let unchanged_since = before.as_ref().filter(|_| !has_grown).map_or(now, |before| before.unchanged_since);
         let foreign_writes = before.map_or(0, |before| before.foreign_writes) + u32::from(has_grown);
-        let (is_idle, is_refused) = (now - unchanged_since >= OBSERVATION_PERIOD, is_ahead || is_disputed);
+        let is_idle = now - unchanged_since >= OBSERVATION_PERIOD;
+        let is_refused = is_ahead || is_disputed;
         let sizes = probe.sizes.clone();
         self.mismatch = Some(Mismatch { volumes, is_ahead, is_refused, sizes, foreign_writes, unchanged_since, is_idle });
         (self.seals, self.matches_since) = (Seals::Differ, None);
@@ -204,7 +206,8 @@ mod tests {
         assert_eq!(at_startup([Match, Unknown], &[(Volume::Behind, 1); 4]), [Observe, Observe, Observe, Quarantine]);
         assert_eq!(at_startup([Match, Match], &[(Volume::Ahead, 1); 4]), [Refuse, Refuse, Refuse, Quarantine]);
         for volume in [Volume::Behind, Volume::Ahead] {
-            let (mut ownership, growing) = (Ownership::default(), [100, 200, 300, 400, 500].map(|size| (volume, size)));
+            let mut ownership = Ownership::default();
+            let growing = [100, 200, 300, 400, 500].map(|size| (volume, size));
             assert!(!decisions(&mut ownership, [Match, Match], &growing).contains(&Quarantine));
             assert_eq!((ownership.foreign_writes(), ownership.is_idle()), (4, false));
         }

@@ -325,7 +325,8 @@ impl ClusterSupervisor {
         let is_new = zone.is_new();
         loop {
             self.context.record_progress();
-            let (began, takeover) = (Instant::now(), self.state.0.read().takeover);
+            let began = Instant::now();
+            let takeover = self.state.0.read().takeover;
             if let Some(takeover) = takeover {
                 self.take_over(zone, takeover).await;
             }

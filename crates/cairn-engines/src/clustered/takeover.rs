@@ -32,7 +32,8 @@ pub async fn take_over(states: &[Arc<ClusterState>]) -> Result<(), String> {
             .to_owned());
     }
     let foreign_writes = |state: &Arc<ClusterState>| state.0.read().ownership.foreign_writes();
-    let (deadline, before): (_, Vec<u32>) = (Instant::now() + TIMEOUT, states.iter().map(foreign_writes).collect());
+    let deadline = Instant::now() + TIMEOUT;
+    let before: Vec<u32> = states.iter().map(foreign_writes).collect();
     let mut is_requested = false;
     while Instant::now() < deadline {
         if states.iter().zip(&before).any(|(state, before)| foreign_writes(state) > before + FOREIGN_WRITES_MAX) {

@@ -74,7 +74,8 @@ impl Diverged {
             return Err(ServeError(format!("{} belongs to another store. Export it separately.", other.path.display())));
         }
         let (log, unreadable_logs) = newest_log(&*environment.disk, &all, store).await?;
-        let (mut rows, mut problems) = (None, unreadable_logs.clone());
+        let mut rows = None;
+        let mut problems = unreadable_logs.clone();
         let checkpoints =
             all.iter().flat_map(|own| own.catalogs.iter().map(|number| own.path.join(format!("checkpoint-{number}"))));
         for (number, checkpoint) in checkpoints.enumerate() {
@@ -176,7 +177,8 @@ async fn newest_log(
     all: &[Contents<'_>],
     store: StoreId,
 ) -> Result<(Option<LogFound>, Vec<String>), ServeError> {
-    let (mut logs, mut unreadable) = (Vec::new(), Vec::new());
+    let mut logs = Vec::new();
+    let mut unreadable = Vec::new();
     for contents in all {
         for number in &contents.catalogs {
             let path = contents.path.join(format!("log-{number}"));

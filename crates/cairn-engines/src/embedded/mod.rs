@@ -122,7 +122,8 @@ impl Engines {
             let old_chunks = ZoneIndex::ALL.map(|zone| Arc::new(Retired::new(environment.clone(), log.store(), zone)));
             let slots = old_chunks.clone().map(|old| Arc::new(ZoneSlot::new(segments.chunk_bytes_max, None).with_retired(old)));
             let replicator = Arc::<Mutex<Weak<Replicator>>>::default();
-            let (jobs, full_zones) = (Runner::default(), watch::Sender::new(ZoneSet::EMPTY));
+            let jobs = Runner::default();
+            let full_zones = watch::Sender::new(ZoneSet::EMPTY);
             let check = space::SpaceCheck {
                 environment: environment.clone(),
                 locations: locations.clone(),
@@ -146,8 +147,12 @@ impl Engines {
                 free_bytes_min: segments.keep_free_bytes.saturating_add(segments.segment_bytes),
             });
             let supervisor = {
-                let (environment, locations, log, slots) = (environment.clone(), locations.clone(), log.clone(), slots.clone());
-                let (open, retired) = (ZoneIndex::ALL.map(|_| Arc::default()), retired.clone());
+                let environment = environment.clone();
+                let locations = locations.clone();
+                let log = log.clone();
+                let slots = slots.clone();
+                let open = ZoneIndex::ALL.map(|_| Arc::default());
+                let retired = retired.clone();
                 move |context, zone: ZoneIndex| supervisor::Supervisor {
                     environment: environment.clone(),
                     zone,

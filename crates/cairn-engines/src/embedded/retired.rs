@@ -75,7 +75,8 @@ impl Job for Check {
 impl RetiredContents {
     /// Makes the zone's present contents readable, and returns the retired ones, oldest first.
     pub(super) async fn load(&self) -> io::Result<Vec<Directory>> {
-        let (disk, path) = (self.environment.disk.clone(), self.path.clone());
+        let disk = self.environment.disk.clone();
+        let path = self.path.clone();
         let store = self.store;
         let listing = async move {
             let mut retired = Vec::new();
@@ -99,7 +100,8 @@ impl RetiredContents {
     }
 
     async fn free_bytes(&self) -> io::Result<u64> {
-        let (disk, path) = (self.environment.disk.clone(), self.path.clone());
+        let disk = self.environment.disk.clone();
+        let path = self.path.clone();
         blocking(&self.environment, async move { disk.free_bytes(&path).await }).await
     }
 
@@ -172,7 +174,9 @@ impl RetiredContents {
     }
 
     async fn remove(&self, directory: &Directory, removal: Removal) -> io::Result<()> {
-        let (disk, path, directory) = (self.environment.disk.clone(), self.path.clone(), directory.clone());
+        let disk = self.environment.disk.clone();
+        let path = self.path.clone();
+        let directory = directory.clone();
         let owner = (self.store, self.name.clone());
         blocking(&self.environment, async move { remove(&*disk, &path, (owner.0, &owner.1), &directory, removal).await }).await
     }

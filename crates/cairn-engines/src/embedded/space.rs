@@ -52,12 +52,15 @@ impl Job for SpaceCheck {
 impl SpaceCheck {
     async fn check(&self) {
         let Self { environment, locations, zones, accepts_writes, full_zones, .. } = self;
-        let (free_bytes_min, mut free_bytes, mut short) = (self.free_bytes_min, Vec::with_capacity(ZONE_COUNT), Vec::new());
+        let free_bytes_min = self.free_bytes_min;
+        let mut free_bytes = Vec::with_capacity(ZONE_COUNT);
+        let mut short = Vec::new();
         for (index, (location, zone)) in ZoneIndex::ALL.into_iter().zip(locations.iter().zip(zones)) {
             if zone.borrow().phase != ZonePhase::Voting {
                 continue;
             }
-            let (disk, path) = (environment.disk.clone(), location.path.clone());
+            let disk = environment.disk.clone();
+            let path = location.path.clone();
             let free = blocking(environment, async move { disk.free_bytes(&path).await }).await;
             if free.as_ref().is_ok_and(|free| *free < free_bytes_min) {
                 short.push(index);

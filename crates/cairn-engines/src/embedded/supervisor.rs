@@ -225,7 +225,8 @@ impl Supervisor {
         incarnation: Incarnation,
         status: &mut watch::Receiver<ZoneStatus>,
     ) -> &'static str {
-        let (mut position, mut next_file_check) = (chunks.watch_position(), Instant::now() + FILE_CHECK_PAUSE_MIN);
+        let mut position = chunks.watch_position();
+        let mut next_file_check = Instant::now() + FILE_CHECK_PAUSE_MIN;
         let mut next_report = chunks.opening().map(|_| Instant::now());
         loop {
             self.context.record_progress();

@@ -94,7 +94,8 @@ impl FileKeys {
     /// Makes a zone's copy match the wrapped keys, atomically and durably. The copy is itself a valid master key file.
     pub(super) async fn update_copy(&self, disk: &dyn Disk, directory: &Path) -> io::Result<()> {
         let lines: Vec<String> = self.wrapped().map(|(id, ciphertext)| format!("{ciphertext} # {id}\n")).collect();
-        let (text, path) = (lines.concat(), directory.join(WRAPPED_COPY));
+        let text = lines.concat();
+        let path = directory.join(WRAPPED_COPY);
         let before = match read_copy(disk, directory).await {
             Ok(before) if before == text => return Ok(()),
             Ok(before) => before,

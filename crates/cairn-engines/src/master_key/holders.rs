@@ -52,7 +52,8 @@ impl ShareSupervisor {
             let read = async move { Ok((zone, shares_in(&environment, zone, directory.path()).await)) };
             reads.push(timeout_at(deadline, blocking(&self.environment, read)));
         }
-        let (mut read, mut found) = (ZoneSet::EMPTY, Vec::new());
+        let mut read = ZoneSet::EMPTY;
+        let mut found = Vec::new();
         for (zone, shares) in futures::future::join_all(reads).await.into_iter().flatten().flatten() {
             read = read.with(zone);
             found.extend(shares.into_iter().filter(|share| share.store == self.log.store()));
@@ -88,7 +89,8 @@ pub struct SharedKey {
 pub async fn shared_keys(environment: &Environment, locations: &[ZoneLocation; ZONE_COUNT], file: &FileKeys) -> Vec<SharedKey> {
     let mut found = Vec::new();
     for (zone, location) in ZoneIndex::ALL.into_iter().zip(locations) {
-        let (own, path) = (environment.clone(), location.path.clone());
+        let own = environment.clone();
+        let path = location.path.clone();
         let read = async move { Ok(shares_in(&own, zone, &path).await) };
         found.extend(with_timeout(environment, STARTUP_TIMEOUT, read).await.unwrap_or_default());
     }

@@ -62,7 +62,8 @@ impl ShareSupervisor {
             if matches!(search, Search::Current(zones) if !zones.contains(zone)) {
                 return ShareFiles::new();
             }
-            let (disk, path) = (self.environment.disk.clone(), self.paths[zone.get()].clone());
+            let disk = self.environment.disk.clone();
+            let path = self.paths[zone.get()].clone();
             let files = with_timeout(&self.environment, READ_TIMEOUT, async move { search_zone(&*disk, &path, search).await });
             files.await.unwrap_or_else(|error| {
                 tracing::warn!(directory = %self.paths[zone.get()].display(), %error, "cannot read the zone's master key shares");
@@ -92,7 +93,8 @@ impl ShareSupervisor {
 
     /// Returns the usable shares, and logs each of the others once.
     fn valid(&self, files: Vec<ShareFiles>) -> Vec<KeyShare> {
-        let (mut found, mut problems) = (Vec::new(), BTreeSet::new());
+        let mut found = Vec::new();
+        let mut problems = BTreeSet::new();
         for (zone, files) in ZoneIndex::ALL.into_iter().zip(files) {
             for (generation, share) in files {
                 let reason = match share {

@@ -32,7 +32,9 @@ impl MissingShares {
         in_use: &BTreeSet<MasterKeyId>,
         file: &FileKeys,
     ) -> Result<Self, ServeError> {
-        let (mut found, mut wrapped, mut generation) = (Vec::new(), String::new(), 1);
+        let mut found = Vec::new();
+        let mut wrapped = String::new();
+        let mut generation = 1;
         for (index, location) in ZoneIndex::ALL.into_iter().zip(zones) {
             wrapped += &read_copy(&*environment.disk, &location.path).await.unwrap_or_default();
             for (number, share) in read_shares(&*environment.disk, &location.path).await.unwrap_or_default() {
