@@ -36,7 +36,8 @@ pub fn split(data: &[Bytes], shard_length: usize) -> [Option<Vec<Bytes>>; SHARDS
     let mut rest = Cursor::new(data);
     std::array::from_fn(|index| {
         (index < DATA_SHARDS).then(|| {
-            let (mut shard, mut left) = (Vec::new(), shard_length);
+            let mut shard = Vec::new();
+            let mut left = shard_length;
             while left > 0 {
                 let piece = rest.take(left).unwrap_or_else(|| vec![0; left].into());
                 left -= piece.len();
@@ -59,13 +60,16 @@ pub fn compute(known: &[Option<Vec<Bytes>>; SHARDS], wanted: &[usize], length: u
     }
     let coefficients = coefficients(inputs.iter().map(|(index, _)| *index).collect::<Vec<_>>().try_into().ok()?)?;
     let rows: Vec<_> = wanted.iter().map(|index| coefficients.get(*index)).collect::<Option<_>>()?;
-    let (engine, logarithms) = (DefaultEngine::new(), &tables::get_exp_log().log);
+    let engine = DefaultEngine::new();
+    let logarithms = &tables::get_exp_log().log;
     let mut cursors: Vec<Cursor<'_>> = inputs.iter().map(|(_, shard)| Cursor::new(shard)).collect();
     let mut outputs: Vec<Vec<u8>> = wanted.iter().map(|_| Vec::with_capacity(length)).collect();
-    let (mut input, mut product) = ([[0; BLOCK]; STEP_BLOCKS], [[0; BLOCK]; STEP_BLOCKS]);
+    let mut input = [[0; BLOCK]; STEP_BLOCKS];
+    let mut product = [[0; BLOCK]; STEP_BLOCKS];
     for start in (0..length / BLOCK).step_by(STEP_BLOCKS) {
         let count = STEP_BLOCKS.min(length / BLOCK - start);
-        let (input, product) = (&mut input[..count], &mut product[..count]);
+        let input = &mut input[..count];
+        let product = &mut product[..count];
         for output in &mut outputs {
             output.resize((start + count) * BLOCK, 0);
         }
