@@ -74,17 +74,20 @@ fn choose(files: &Files, number: u8) -> Option<PathBuf> {
 
 /// Reads an offset into a file of this length: a sector (high numbers count from the end) and a byte within it.
 fn offset(reader: &mut Reader<'_>, length: usize) -> usize {
-    let (unit, within) = (usize::from(reader.u8()), usize::from(reader.u16()) % UNIT);
+    let unit = usize::from(reader.u8());
+    let within = usize::from(reader.u16()) % UNIT;
     let units = length.div_ceil(UNIT).max(1);
     let unit = if unit < 128 { unit % units } else { units - 1 - (255 - unit) % units };
     (unit * UNIT + within).min(length)
 }
 
 fn change(source: &EditMaterial<'_>, edited: &mut Edited, reader: &mut Reader<'_>) {
-    let (kind, number) = (reader.u8() % 12, reader.u8());
+    let kind = reader.u8() % 12;
+    let number = reader.u8();
     let Some(path) = choose(&edited.files, number) else { return };
     let other = |reader: &mut Reader<'_>| {
-        let (which, number) = (reader.u8(), reader.u8());
+        let which = reader.u8();
+        let number = reader.u8();
         let from = if which % 2 == 0 { source.pristine } else { source.earlier };
         let name = if which % 4 < 2 { Some(path.clone()) } else { choose(from, number) };
         name.and_then(|name| from.get(&name)).cloned().unwrap_or_default()
@@ -93,14 +96,17 @@ fn change(source: &EditMaterial<'_>, edited: &mut Edited, reader: &mut Reader<'_
     let before = bytes.len();
     let modified = match kind {
         0 | 1 => {
-            let (at, bit) = (offset(reader, before), reader.u8());
+            let at = offset(reader, before);
+            let bit = reader.u8();
             bytes.get_mut(at).map(|byte| {
                 *byte ^= 1 << (bit % 8);
                 at..at + 1
             })
         }
         2 => {
-            let (at, length, value) = (offset(reader, before), usize::from(reader.u16()), reader.u8());
+            let at = offset(reader, before);
+            let length = usize::from(reader.u16());
+            let value = reader.u8();
             let end = (at + length).min(before);
             // Usually zeros.
             bytes[at..end].fill(if value < 200 { 0 } else { value });
@@ -116,7 +122,8 @@ fn change(source: &EditMaterial<'_>, edited: &mut Edited, reader: &mut Reader<'_
             Some(before..bytes.len())
         }
         5 | 6 => {
-            let (at, other) = (offset(reader, before), other(reader));
+            let at = offset(reader, before);
+            let other = other(reader);
             let from = if kind == 5 { at.min(other.len()) } else { offset(reader, other.len()) };
             let length = usize::from(reader.u16()).min(other.len() - from).min(before - at);
             bytes[at..at + length].copy_from_slice(&other[from..from + length]);
@@ -133,12 +140,14 @@ fn change(source: &EditMaterial<'_>, edited: &mut Edited, reader: &mut Reader<'_
             None
         }
         9 => {
-            let (which, is_copy) = (reader.u8(), reader.u8().is_multiple_of(2));
+            let which = reader.u8();
+            let is_copy = reader.u8().is_multiple_of(2);
             rename(source, edited, &path, which, is_copy);
             None
         }
         10 if source.reseal.is_some() => {
-            let (at, length) = (offset(reader, before), usize::from(reader.u8() % 65));
+            let at = offset(reader, before);
+            let length = usize::from(reader.u8() % 65);
             let length = length.min(before - at);
             for byte in &mut bytes[at..at + length] {
                 *byte = reader.u8();

@@ -75,8 +75,10 @@ fn checked<T: PartialEq + std::fmt::Debug>(input: &[u8], decode: fn(&[u8]) -> Op
 }
 
 fn needle_seeds() -> Vec<Vec<u8>> {
-    let (store, zone, incarnation, id) =
-        (StoreId(1), ZoneIndex(2), Incarnation(3), ChunkId::decode(&[4; ChunkId::ENCODED_LENGTH]));
+    let store = StoreId(1);
+    let zone = ZoneIndex(2);
+    let incarnation = Incarnation(3);
+    let id = ChunkId::decode(&[4; ChunkId::ENCODED_LENGTH]);
     let written = [
         ChunkHeader { store, zone, incarnation, session: SessionId(5), id }.encode().to_vec(),
         SealHeader { store, zone, incarnation, volume: 5, number: 6, nonce: [7; 16] }.encode().to_vec(),
@@ -96,7 +98,8 @@ fn remembered(input: &[u8]) {
 
 fn remembered_seeds() -> Vec<Vec<u8>> {
     let mut remembered = record::ClusterRecord::new(StoreId(1), ZoneIndex(2), Incarnation(3));
-    let (seal, mark) = (record::Seal { key: 1, cookie: 2, number: 3, nonce: [4; 16] }, record::Mark { revision: 5, bytes: 6 });
+    let seal = record::Seal { key: 1, cookie: 2, number: 3, nonce: [4; 16] };
+    let mark = record::Mark { revision: 5, bytes: 6 };
     remembered.volumes.set(7, Some(record::VolumeRecord::new_volume(seal, mark, ["a:80".to_owned()].into())));
     vec![serde_json::to_vec(&remembered).expect("encoding failed")]
 }

@@ -35,7 +35,9 @@ fn round_trip(input: &[u8]) {
     let mut reader = Reader::new(input);
     let length = reader.u32() as usize % (2 * FRAME_DATA_LENGTH + 100) + 1;
     let piece = usize::from(reader.u16()) + 1;
-    let (start, end, position) = (u64::from(reader.u32()), u64::from(reader.u32()), reader.u32());
+    let start = u64::from(reader.u32());
+    let end = u64::from(reader.u32());
+    let position = reader.u32();
     let id = ChunkId::decode(&reader.array());
     let pattern = reader.rest();
     let data: Vec<u8> =

@@ -66,7 +66,8 @@ fn batch_seeds() -> Vec<Vec<u8>> {
 /// Reads a nonce. Uses the rest as a frame header, as one with a valid checksum, and as the fields of a frame with a flipped bit.
 fn frame(input: &[u8]) {
     let mut reader = Reader::new(input);
-    let (nonce, position) = (reader.u64(), reader.u32());
+    let nonce = reader.u64();
+    let position = reader.u32();
     let mut bytes: [u8; FRAME_HEADER_LENGTH] = reader.array();
     let _ = FrameHeader::decode(&bytes, nonce);
     let (fields, checksum) = bytes.split_at_mut(FRAME_HEADER_LENGTH - 4);

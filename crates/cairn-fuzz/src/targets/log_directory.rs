@@ -76,7 +76,8 @@ async fn make() -> Pristine {
     let path = directory.log_path();
     let log = ZoneLog::create(Arc::new(directory), path, settings(1), Base::default(), 0).await;
     let mut log = log.unwrap_or_else(|error| panic!("{error}"));
-    let (mut batches, mut earlier) = (Vec::new(), Files::new());
+    let mut batches = Vec::new();
+    let mut earlier = Files::new();
     for number in 1..=22_u64 {
         let payload: Vec<u8> = (0..number * 137 % 3000).map(|at| (at * 7 + number) as u8 | 1).collect();
         let previous = log.last();
@@ -197,7 +198,8 @@ async fn open(disk: &SimDisk, edited: &Edited, process: u64) -> Option<ZoneLog> 
 
 /// Compares the whole log with what was written, and returns its last index.
 async fn check(log: &ZoneLog) -> u64 {
-    let (base, last) = (log.base_index(), log.last());
+    let base = log.base_index();
+    let last = log.last();
     assert!(base >= PRISTINE.trimmed || base == 0 || base <= last.index);
     let read =
         with_timeout(log.read(base + 1, u64::MAX)).await.unwrap_or_else(|error| panic!("cannot read the opened log: {error}"));

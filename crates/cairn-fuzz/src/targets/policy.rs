@@ -55,7 +55,8 @@ fn allows(identity: Identity<'_>, action: Action, config: &BucketConfig) -> bool
         source_ip: None,
     };
     let bucket = BucketFacts { tenant: TenantId(1), name: "assets", owner: OWNER, config, block: PublicAccessBlock::NONE };
-    let (target, key) = (Addressed::Bucket(bucket), Some("home/KEY/é.png"));
+    let target = Addressed::Bucket(bucket);
+    let key = Some("home/KEY/é.png");
     let request = Request { identity, action, target, key, object: Object::Unknown, context: &context };
     let object = Object::Found(ObjectFacts { attributes: &ExtendedAttributes::default(), tags: &tags });
     let decision = decide(&Request { object, ..request });

@@ -87,7 +87,8 @@ fn version(bytes: &Bytes) {
 fn manifest(bytes: &Bytes) {
     canonical::<ManifestRecord>(bytes);
     if let Ok(record) = ManifestRecord::decode(bytes) {
-        let (count, length) = (record.part_count(), record.length());
+        let count = record.part_count();
+        let length = record.length();
         for offset in [0, length / 2, length.saturating_sub(1), u64::MAX] {
             let spans: Vec<_> = record.spans_from(offset).take(100).collect();
             assert!(spans.is_sorted_by_key(|span| (span.ordinal, span.offset)) && spans.iter().all(|span| span.ordinal <= count));

@@ -44,8 +44,10 @@ fn keys(input: &[u8]) {
 }
 
 fn key_seeds() -> Vec<Vec<u8>> {
-    let (bucket, blob) = (BucketId(7), BlobId { session: SessionId(3), counter: 9 });
-    let (owner, due) = (ManifestId(77), CatalogTime(1_767_225_600_123));
+    let bucket = BucketId(7);
+    let blob = BlobId { session: SessionId(3), counter: 9 };
+    let owner = ManifestId(77);
+    let due = CatalogTime(1_767_225_600_123);
     let position = cairn_catalog::PendingDeletionPosition { remaining: ZoneSet::ALL, due, blob };
     let rows = [
         tables::current_key(bucket, b"a/b"),
@@ -66,7 +68,8 @@ fn key_seeds() -> Vec<Vec<u8>> {
 /// of the other, and the newest version comes first.
 fn order(input: &[u8]) {
     let mut keys = input.split(|byte| *byte == 255);
-    let (one, other) = (keys.next().unwrap_or_default(), keys.next().unwrap_or_default());
+    let one = keys.next().unwrap_or_default();
+    let other = keys.next().unwrap_or_default();
     let bucket = BucketId(1);
     let row = |key: &[u8], sequence| tables::noncurrent_key(bucket, key, sequence);
     assert!(row(one, 2) < row(one, 1));
@@ -95,7 +98,8 @@ fn payload(input: &[u8]) {
 }
 
 fn payload_seeds() -> Vec<Vec<u8>> {
-    let (one, last) = (Table::new(3), Table::new(Table::MAXIMUM));
+    let one = Table::new(3);
+    let last = Table::new(Table::MAXIMUM);
     let put = |table, key, value| Write::Put { table, key: Bytes::from_static(key), value: Bytes::from_static(value) };
     let delete = Write::Delete { table: last, key: Bytes::from_static(b"gone") };
     let written =

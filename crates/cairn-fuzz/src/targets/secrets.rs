@@ -97,7 +97,8 @@ fn key_share_seeds() -> Vec<Vec<u8>> {
 fn sealed_secret(input: &[u8]) {
     let ring = KeyRing::new(MasterKey::new(Zeroizing::new([7; MASTER_KEY_LENGTH])));
     let mut reader = Reader::new(input);
-    let (position, random) = (reader.u32(), Bits(reader.array()));
+    let position = reader.u32();
+    let random = Bits(reader.array());
     let bytes = reader.rest();
     assert!(ring.open(bytes, "AKIA").is_err(), "a forged envelope was accepted");
     let _ = ring.is_outdated(bytes);

@@ -115,7 +115,8 @@ async fn make() -> Pristine {
     let mut chunks: Vec<Chunk> = Vec::new();
     let mut earlier = Files::new();
     for (number, length) in (0..).zip([100, 5_000, 0, 9_000, 4_000, 12_000, 300, 8_000, 3_968, 16_384, 10, 7_000, 2_000, 600]) {
-        let (id, bytes) = (id(number), content(number, length));
+        let id = id(number);
+        let bytes = content(number, length);
         let placed = zone.write(SessionId(9), id, vec![bytes.clone()]).await;
         let locator = placed.unwrap_or_else(|error| panic!("{error}")).locator;
         let offset = RecordAddress::decode(&locator).map_or(0, |address| address.offset as usize);
@@ -252,7 +253,8 @@ async fn check(zone: &EmbeddedZone, edited: &Edited, deleted: &[ChunkId]) {
 async fn exercise(zone: &EmbeddedZone) -> Option<(Locator, Bytes)> {
     let _ = with_timeout(zone.usage()).await;
     for is_sparse in [false, true] {
-        let (mut from, mut pages) = (None, 0);
+        let mut from = None;
+        let mut pages = 0;
         loop {
             let page = if is_sparse { zone.sparse(from, 5).boxed() } else { zone.enumerate(SessionId(0), from, 5) };
             let Ok(page) = with_timeout(page).await else { break };

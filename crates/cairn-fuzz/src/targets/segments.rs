@@ -51,7 +51,8 @@ fn header(input: &[u8]) {
         nonce: reader.u64(),
         base_position: reader.u64(),
     };
-    let (one, other) = (made(), made());
+    let one = made();
+    let other = made();
     let block = one.encode_block();
     assert_eq!((SegmentHeader::parse_block(&block), block.len() as u64), (Ok(one), BLOCK_BYTES));
     assert!(SegmentHeader::parse(&with_bit_flipped(&block[..COPY_BYTES], position)).is_err(), "a flipped bit was not detected");

@@ -136,7 +136,8 @@ impl Fixture {
         assert!(ended.is_ok(), "the connection hangs");
         serving.await.unwrap_or_else(|error| panic!("{error}"));
         let heads = head_requests(bytes);
-        let (mut rest, mut responses) = (&received[..], Vec::new());
+        let mut rest = &received[..];
+        let mut responses = Vec::new();
         while !rest.is_empty() {
             let is_head = heads.get(responses.len()).copied().unwrap_or(false);
             match read_response(&mut rest, is_head).await {
@@ -210,7 +211,9 @@ impl Fixture {
 
 /// The text outside quotes.
 fn outside_quotes(line: &str) -> String {
-    let (mut text, mut is_quoted, mut is_escaped) = (String::new(), false, false);
+    let mut text = String::new();
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     for character in line.chars() {
         match character {
             _ if is_escaped => is_escaped = false,
@@ -237,7 +240,8 @@ fn is_bare_error(received: &[u8]) -> bool {
 /// is signed with an unrestricted key. The response is never a 500, and no name can split or forge a log line.
 fn signed(input: &[u8]) {
     let mut reader = Reader::new(input);
-    let (mode, form) = (reader.u8(), if reader.u8().is_multiple_of(2) { AccessLogFormat::Json } else { AccessLogFormat::Logfmt });
+    let mode = reader.u8();
+    let form = if reader.u8().is_multiple_of(2) { AccessLogFormat::Json } else { AccessLogFormat::Logfmt };
     let Some(mut request) = parse_request(reader.rest()) else { return };
     let checksum = [Checksum::Crc32, Checksum::Crc32c, Checksum::Crc64Nvme, Checksum::Sha256][usize::from(mode / 8 % 4)];
     if mode & 64 != 0 {

@@ -48,7 +48,8 @@ fn examples() -> impl Iterator<Item = (&'static str, &'static str)> {
 async fn converse(text: &str) -> Vec<TestResponse> {
     let mut conversation = Conversation::new().await;
     let retained = conversation.populate().await;
-    let (mut listings, mut responses) = (conversation.listings().await, Vec::new());
+    let mut listings = conversation.listings().await;
+    let mut responses = Vec::new();
     for step in text.trim_start_matches("> ").split("\n> ").take(REQUESTS_MAX) {
         let step = conversation.values.iter().fold(step.to_owned(), |step, (name, value)| step.replace(name, value));
         let Some((mode, rest)) = step.split_once(' ') else { continue };
@@ -87,7 +88,8 @@ struct Conversation {
 
 impl Conversation {
     async fn new() -> Self {
-        let (clock, random) = (Arc::new(SimClock::new()), Arc::new(SimRandom::new(1)));
+        let clock = Arc::new(SimClock::new());
+        let random = Arc::new(SimRandom::new(1));
         let TestStore { store, catalog } = TestStore::empty(clock.clone(), random, StoreConfig::default()).await;
         let root = Credentials::existing(ROOT, SECRET).expect("invalid credentials");
         store
