@@ -111,7 +111,8 @@ impl Client {
 
     /// Like [`Client::send`], for a response of any size. The deadline applies to its headers, and then to each piece.
     pub async fn stream(&self, request: Request<Bytes>) -> Result<Response<Body>, Error> {
-        let (mut request, silence_max) = (request.map(Full::new), self.limits.timeout);
+        let mut request = request.map(Full::new);
+        let silence_max = self.limits.timeout;
         request.headers_mut().entry(HOST).or_insert_with(|| self.server.host());
         let (sender, response) = timeout(silence_max, self.start(request)).await.unwrap_or(Err(Error::TimedOut(silence_max)))?;
         Ok(response
