@@ -30,7 +30,8 @@ impl<K: Ord> Children<K> {
         self.retain(|_| true);
         let context = Arc::clone(&self.context);
         let supervise = async move {
-            let (mut started, mut delay) = (Instant::now(), Duration::ZERO);
+            let mut started = Instant::now();
+            let mut delay = Duration::ZERO;
             while let Some(Err(panic)) = context.unless_stopped(catch_panic(Box::pin(create()))).await {
                 context.back_off_after_panic(&panic, started, &mut delay).await;
                 started = Instant::now();

@@ -162,7 +162,8 @@ impl Context {
 
     /// Logs an error and shows it to administrators. A job calls this for an error that does not end its round.
     pub fn record_error(&self, error: impl Display) {
-        let (error, now): (String, _) = (error.to_string().chars().take(ERROR_LENGTH_MAX).collect(), Instant::now());
+        let error: String = error.to_string().chars().take(ERROR_LENGTH_MAX).collect();
+        let now = Instant::now();
         let mut activity = self.activity.lock();
         activity.errors += 1;
         let is_repeated = activity.last_error.replace((error.clone(), now)).is_some_and(|(last, _)| last == error);

@@ -101,7 +101,8 @@ impl Lease {
 
     /// Whether `session` holds the lease. Acquires or confirms it if the last check is too old.
     async fn check(&self, holder: &dyn Leaseholder, session: Option<SessionId>) -> LeaseResult<bool> {
-        let (before, now) = (*self.last.lock(), Instant::now());
+        let before = *self.last.lock();
+        let now = Instant::now();
         if let Some(last) = before.filter(|last| last.session == session && now - last.at < CHECK_INTERVAL) {
             return Ok(last.is_held);
         }

@@ -123,7 +123,9 @@ mod tests {
     #[test]
     fn under_steady_load_the_rate_settles_at_that_of_the_load() {
         const ARRIVING_PER_SECOND: u64 = 3200;
-        let (mut limiter, mut now, mut done) = (RisingRateLimiter::new(100), Duration::from_secs(1), 0);
+        let mut limiter = RisingRateLimiter::new(100);
+        let mut now = Duration::from_secs(1);
+        let mut done = 0;
         while now < Duration::from_hours(6) {
             let waited = now.saturating_sub(Duration::from_secs(done / ARRIVING_PER_SECOND));
             // Five doublings take 35 minutes.

@@ -54,7 +54,8 @@ impl Run {
     /// Returns the task that does `work` and ends the run. The run fails if the task panics, is cancelled or never starts.
     pub fn task<F: Future<Output = Result<RunEnd, String>>>(&self, work: F) -> impl Future<Output = ()> + use<F> {
         let end = RunEnd::Failed("its task was cancelled or could not start; see the gateway's log".to_owned());
-        let (mut ending, work) = (Ending { name: self.name, sender: self.end.clone(), end }, Box::pin(work));
+        let mut ending = Ending { name: self.name, sender: self.end.clone(), end };
+        let work = Box::pin(work);
         async move {
             ending.end = catch_panic(work).await.flatten().unwrap_or_else(RunEnd::Failed);
             drop(ending);

@@ -38,7 +38,8 @@ pub fn spawn_essential<T: Send + 'static>(name: &'static str, work: impl Future<
 
 /// Like [`spawn_essential`], for a thread.
 pub fn spawn_essential_thread(name: &str, work: impl FnOnce() + Send + 'static) -> std::io::Result<std::thread::JoinHandle<()>> {
-    let (name, runtime) = (name.to_owned(), tokio::runtime::Handle::try_current());
+    let name = name.to_owned();
+    let runtime = tokio::runtime::Handle::try_current();
     // Linux allows 15 bytes.
     std::thread::Builder::new().name(name.chars().take(15).collect()).spawn(move || {
         let Err(panic) = catch_unwind(AssertUnwindSafe(work)).map_err(|payload| describe_panic(&*payload)) else { return };
