@@ -173,7 +173,8 @@ pub fn run(load: &Load, address: &str, signer: impl Fn() -> Signer + Sync) -> Re
             })
             .collect();
         barrier.wait();
-        let (started, cpu) = (clock::now(), clock::own_cpu());
+        let started = clock::now();
+        let cpu = clock::own_cpu();
         let mut results = Results::default();
         for worker in workers {
             match worker.join() {

@@ -62,7 +62,9 @@ impl Signer {
     /// or [`UNSIGNED`].
     pub fn head(&self, out: &mut String, method: &str, path: &str, query: &str, payload: &str, length: Option<u64>) {
         const NAMES: &str = "host;x-amz-content-sha256;x-amz-date";
-        let (host, date, scope) = (&self.host, &self.date, &self.scope);
+        let host = &self.host;
+        let date = &self.date;
+        let scope = &self.scope;
         out.clear();
         let _ = write!(
             out,
@@ -125,8 +127,10 @@ pub fn encode(text: &str) -> String {
 
 /// Seconds since 1970 as `YYYYMMDDTHHMMSSZ` (Howard Hinnant's `civil_from_days`, for days since 1970 only).
 fn compact(seconds: u64) -> String {
-    let (days, of_day) = (seconds / 86_400 + 719_468, seconds % 86_400);
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
+    let days = seconds / 86_400 + 719_468;
+    let of_day = seconds % 86_400;
+    let era = days / 146_097;
+    let day_of_era = days % 146_097;
     let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let month_from_march = (5 * day_of_year + 2) / 153;

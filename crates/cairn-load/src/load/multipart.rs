@@ -19,7 +19,8 @@ impl Worker<'_> {
         let created = self.expect(200, b"")?;
         let id = created.split_once("<UploadId>").and_then(|(_, rest)| rest.split_once('<'));
         let upload = format!("uploadId={}", signature::encode(id.with_context(|| format!("no upload ID: {created}"))?.0));
-        let (mut document, mut bytes) = (String::from("<CompleteMultipartUpload>"), 0);
+        let mut document = String::from("<CompleteMultipartUpload>");
+        let mut bytes = 0;
         let parts = self.load.bytes.div_ceil(PART_BYTES) as u64;
         for part in 1..=parts {
             let body = self.load.stored_number((next * parts + part) % self.load.objects);
