@@ -465,7 +465,8 @@ impl StoreMigration {
 
     /// The target lacks the data whose loss is accepted or unneeded too, and must know why (B15).
     async fn copy_losses(&self, losses: Losses) -> Result<(), MigrationError> {
-        let (source, target) = (self.from.storage().replicator(), self.to.storage().replicator());
+        let source = self.from.storage().replicator();
+        let target = self.to.storage().replicator();
         let known = target.losses().await.map_err(unavailable(Side::Target))?;
         let changes = losses.into_iter().filter(|(id, loss)| known.get(id) != Some(loss)).map(|(id, loss)| (id, Some(loss)));
         target.change_losses(changes.collect()).await.map_err(unavailable(Side::Target))?;
@@ -516,16 +517,19 @@ impl StoreMigration {
     async fn table(&self, table: Table, losses: &Losses) -> Result<u64, MigrationError> {
         let mut source = Rows::of(&self.from, Side::Source, table);
         let mut target = Rows::of(&self.to, Side::Target, table);
-        let (mut pending, mut blobs) = (PendingRows::default(), Vec::new());
+        let mut pending = PendingRows::default();
+        let mut blobs = Vec::new();
         let mut changed = 0;
         loop {
-            let (source_row, target_row) = (source.first().await?, target.first().await?);
+            let source_row = source.first().await?;
+            let target_row = target.first().await?;
             let key = match (source_row, target_row) {
                 (None, None) => break,
                 (Some((source_row, _)), Some((target_row, _))) => source_row.min(target_row).clone(),
                 (Some((key, _)), None) | (None, Some((key, _))) => key.clone(),
             };
-            let (source_row, target_row) = (source.take(&key), target.take(&key));
+            let source_row = source.take(&key);
+            let target_row = target.take(&key);
             self.report.lock().rows_compared += 1;
             if table == tables::BLOBS {
                 match self.blob(&key, source_row, target_row, losses)? {
@@ -585,7 +589,8 @@ impl StoreMigration {
         match table {
             tables::USAGE => {
                 let read = |row: Option<Bytes>| row.map(|row| UsageRecord::decode(&row)).transpose();
-                let (found, wanted) = (read(target_row)?, read(source_row)?);
+                let found = read(target_row)?;
+                let wanted = read(source_row)?;
                 // A missing usage row equals one with all counters at zero.
                 if found.unwrap_or_default() == wanted.unwrap_or_default() && wanted.is_some() {
                     return Ok(None);
@@ -609,7 +614,8 @@ impl StoreMigration {
         let Some(source_row) = source_row else { return Ok(Some(ImportedRow::Plain { table, key, value: None })) };
         let source_row = AccessKeyRecord::decode(&source_row)?;
         let id = String::from_utf8_lossy(&key).into_owned();
-        let (opening, sealing) = (self.from.key_ring(), self.to.key_ring());
+        let opening = self.from.key_ring();
+        let sealing = self.to.key_ring();
         let secret = opening.open(&source_row.sealed_secret, &id)?;
         if let Some(target_row) = target_row.map(|target_row| AccessKeyRecord::decode(&target_row)).transpose()? {
             let is_same_secret = sealing.open(&target_row.sealed_secret, &id).is_ok_and(|target_row| target_row == secret);

@@ -144,7 +144,8 @@ impl Job for Auditor {
 
 impl Share {
     fn new(audits: &Audits, run: &Run) -> Self {
-        let (bytes_per_second, settle) = (run.options.bytes_per_second, run.options.settle);
+        let bytes_per_second = run.options.bytes_per_second;
+        let settle = run.options.settle;
         let config = AuditConfig { bytes_per_second, settle, ..AuditConfig::default() };
         let reader = Arc::new(Audit::new(Arc::clone(audits.storage.replicator()), config.clone()));
         let worker = audits.storage.random().next_u64();
@@ -175,7 +176,10 @@ impl Share {
     async fn step(&mut self, audits: &Audits, context: &Context, run: &Run, now: CatalogTime) -> Result<bool, JobError> {
         let claimed = run.claimed_by(self.worker);
         self.keep_only(|task| claimed.contains(&task));
-        let (id, worker, busy, reader) = (self.run, self.worker, self.busy(), Arc::clone(&self.reader));
+        let id = self.run;
+        let worker = self.worker;
+        let busy = self.busy();
+        let reader = Arc::clone(&self.reader);
         let current = self.current.as_ref().map(|(task, _)| *task);
         // Returns whether the audit still runs.
         let keep_claims = || async {
@@ -232,7 +236,9 @@ impl Share {
     /// Counts a failure, unless the catalog is unavailable. The failed work is repeated from its saved position.
     async fn fail(&mut self, audits: &Audits, cause: String) -> Result<(), JobError> {
         self.keep_only(|_| false);
-        let (id, worker, failures) = (self.run, self.worker, self.failures + 1);
+        let id = self.run;
+        let worker = self.worker;
+        let failures = self.failures + 1;
         let release = |run: &mut Run, now| {
             run.keep_claims(worker, &BTreeSet::new(), None, now);
             if run.id == id && failures >= FAILURES_MAX {
@@ -251,7 +257,8 @@ impl Share {
         };
         self.reader.set_rate(run.rate(self.worker, now));
         let split = self.split(audits, (run, now), &task.work).await?;
-        let (id, worker) = (self.run, self.worker);
+        let id = self.run;
+        let worker = self.worker;
         let work = audits
             .notes()
             .update(|run, now| if run.id == id { run.claim(worker, task, split.clone(), now) } else { None })
@@ -349,7 +356,8 @@ impl Share {
         if audit.anomalies() > 0 {
             audit.recheck().await?;
         }
-        let (id, notes) = (self.run, audits.notes());
+        let id = self.run;
+        let notes = audits.notes();
         let mut lost = audit.lost_chunks();
         lost.retain(|_, loss| self.compares || *loss != Loss::Differing);
         let has_overflowed = !notes.add_lost(id, &lost).await?;

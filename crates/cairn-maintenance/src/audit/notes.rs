@@ -96,7 +96,8 @@ impl Notes<'_> {
         }
         let change = |saved: Option<(u64, BTreeSet<T>)>| {
             let (id, mut list) = saved.filter(|(id, _)| *id >= run).unwrap_or((run, BTreeSet::new()));
-            let (count, mut length) = (list.len(), json_length(&(id, &list)));
+            let count = list.len();
+            let mut length = json_length(&(id, &list));
             for entry in entries {
                 let added = json_length(entry) + 1;
                 if list.len() < count_max && length + added <= NOTE_LENGTH_MAX && list.insert(entry.clone()) {

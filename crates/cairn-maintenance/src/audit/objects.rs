@@ -138,7 +138,8 @@ impl Scan<'_> {
             Some(trashed) => (trashed.tenant, &trashed.name, Some(bucket.name.to_string())),
             None => (bucket.tenant, &bucket.name, None),
         };
-        let (key, version_id) = (listed.key.as_str().to_owned(), listed.row.version_id().to_string());
+        let key = listed.key.as_str().to_owned();
+        let version_id = listed.row.version_id().to_string();
         findings.damaged.push(DamagedVersion { tenant: tenant.0, bucket: name.to_string(), trash_id, key, version_id, problem });
     }
 
@@ -150,7 +151,8 @@ impl Scan<'_> {
                 .query(|catalog| catalog.rows(ListRows { table: BUCKETS, after: after.clone(), limit: BUCKETS_PAGE }))
                 .await?;
             for (key, value) in &page.rows {
-                let (id, record) = (BucketId(read_number(key)?), BucketRecord::decode(value)?);
+                let id = BucketId(read_number(key)?);
+                let record = BucketRecord::decode(value)?;
                 if self.only.is_some_and(|only| id > only) {
                     return Ok(None);
                 }
@@ -293,7 +295,8 @@ impl Scan<'_> {
         permits: &Semaphore,
     ) -> CatalogResult<Result<u64, String>> {
         let _permit = permits.acquire().await;
-        let (mut bytes, mut ordinal) = (0, 0);
+        let mut bytes = 0;
+        let mut ordinal = 0;
         loop {
             let from = ManifestPosition::Ordinal(ordinal);
             let page = self

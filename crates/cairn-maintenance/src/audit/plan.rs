@@ -370,8 +370,10 @@ mod tests {
 
     #[test]
     fn an_expired_claim_is_taken_over_and_its_work_counts_once() {
-        let (mut run, later) = (run(), START.after(CLAIM_PERIOD));
-        let (slow, renewed) = (claim(&mut run, 1, START), claim(&mut run, 2, START));
+        let mut run = run();
+        let later = START.after(CLAIM_PERIOD);
+        let slow = claim(&mut run, 1, START);
+        let renewed = claim(&mut run, 2, START);
         run.keep_claims(2, &[renewed.task].into(), Some(renewed.task), later);
         let successor = claim(&mut run, 3, later);
         assert_eq!(successor.task, slow.task);
@@ -393,7 +395,8 @@ mod tests {
     /// P5.
     #[test]
     fn a_restore_fails_a_running_audit_and_keeps_a_finished_one() {
-        let (mut running, mut finished) = (run(), run());
+        let mut running = run();
+        let mut finished = run();
         while finished.is_running() {
             let outcome = claim(&mut finished, 1, START);
             assert!(finished.add(&outcome, START));

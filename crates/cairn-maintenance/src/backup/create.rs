@@ -117,7 +117,8 @@ impl BackupRun {
     /// Prepares a backup of the store `store_id` to the directory `path`.
     #[must_use]
     pub fn new(environment: Environment, store_id: StoreId, path: PathBuf) -> Self {
-        let (id, directory) = (environment.random.next_u64(), Directory { disk: Arc::clone(&environment.disk), path });
+        let id = environment.random.next_u64();
+        let directory = Directory { disk: Arc::clone(&environment.disk), path };
         Self { store_id, id, environment, directory, progress: Mutex::default(), takes_over: false, control: Run::new("backup") }
     }
 
@@ -147,7 +148,8 @@ impl BackupRun {
         let _lock = self.claim(store).await?;
         // The hold comes first, so that it covers every blob of the snapshot (S5).
         let hold = store.storage().replicator().hold(hold);
-        let (taken_ms, keys) = (self.environment.clock.wall().as_millis() as u64, store.key_ring());
+        let taken_ms = self.environment.clock.wall().as_millis() as u64;
+        let keys = store.key_ring();
         let WrittenRows { mut manifest, keys: mut needed, mut shortfall } = self.write_catalog(store, snapshot, taken_ms).await?;
         // A key that the store has lost cannot be exported, and must not prevent a restore. A rotation may just have added one.
         let held: Vec<MasterKeyId> = keys.ids().chain(store.key_ring().ids()).collect();
@@ -307,11 +309,14 @@ impl BackupRun {
             directory.disk.create_subdirectory(&path).await.map_err(at(&path))?;
         }
         let mut catalog = directory.reader(self.store_id, &catalog_name(self.id)).await?;
-        let (mut blobs, mut group, mut group_bytes) = (Vec::new(), Vec::new(), 0);
+        let mut blobs = Vec::new();
+        let mut group = Vec::new();
+        let mut group_bytes = 0;
         while let Some(page) = catalog.next_page().await? {
             self.check_stop()?;
             for (key, value) in if page.table == tables::BLOBS { page.rows } else { Vec::new() } {
-                let (id, content) = (tables::read_blob_key(&key)?, BlobRecord::decode(&value)?.content);
+                let id = tables::read_blob_key(&key)?;
+                let content = BlobRecord::decode(&value)?.content;
                 blobs.push(id);
                 let found = directory.disk.metadata(&directory.path.join(blob_name(id))).await;
                 // A file with a gap is shorter, so each run tries its chunks again. A file that may be the last copy is verified.
@@ -387,7 +392,8 @@ impl Copier<'_> {
 
     /// Writes a blob's file, which is not durable yet. It has every intact chunk of the file that it replaces (S6).
     async fn copy(&mut self, blob: BlobId, content: &BlobContent) -> BackupResult<Records> {
-        let (run, name) = (self.run, blob_name(blob));
+        let run = self.run;
+        let name = blob_name(blob);
         let mut writer = run.directory.writer(run.store_id, &name).await?;
         let (mut earlier, mut failure) = match run.directory.reader(run.store_id, &name).await {
             Ok(file) => (Some(file).filter(|_| holds(Rule::S6Kept)), None),
@@ -396,7 +402,8 @@ impl Copier<'_> {
         let mut is_copied = false;
         for (ordinal, chunk) in (0..).zip(&content.chunks) {
             run.check_stop()?;
-            let (id, length) = (ChunkId { blob, ordinal }, u64::from(chunk.data_length));
+            let id = ChunkId { blob, ordinal };
+            let length = u64::from(chunk.data_length);
             if let Some(file) = &mut earlier {
                 match file.next_chunk(chunk.data_length).await {
                     Ok(Some(data)) => {

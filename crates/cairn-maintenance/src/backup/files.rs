@@ -203,7 +203,8 @@ impl Directory {
         let (json, _) = text.rsplit_once("\ncrc32c ").filter(|(json, _)| with_checksum(json) == text).ok_or_else(corrupt)?;
         let document: serde_json::Value = serde_json::from_str(json).map_err(|_| corrupt())?;
         if document["format"] != FORMAT {
-            let (path, format) = (path.display(), &document["format"]);
+            let path = path.display();
+            let format = &document["format"];
             return Err(BackupError::Refused(format!("{path} has backup format {format}, which needs a newer version of Cairn")));
         }
         serde_json::from_value(document).map(Some).map_err(|_| corrupt())

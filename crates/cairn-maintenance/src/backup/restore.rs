@@ -103,7 +103,8 @@ impl Backup {
     /// Fills a new store that runs no background jobs. With `skips_damage`, a damaged blob is restored without its unreadable
     /// chunks, so that an audit can name its objects. What the backup lacks is an accepted loss of the new store.
     pub async fn restore(&self, store: &Store, skips_damage: bool, mut progress: impl FnMut(u64)) -> BackupResult<Findings> {
-        let (storage, Manifest { store_format, sequence, session, .. }) = (store.storage(), &self.manifest);
+        let storage = store.storage();
+        let Manifest { store_format, sequence, session, .. } = &self.manifest;
         let mut retries = storage.retry_budget();
         while ZoneIndex::ALL.into_iter().any(|zone| storage.replicator().zones().incarnation(zone).is_none()) {
             if !retries.pause().await {
@@ -154,8 +155,10 @@ impl Backup {
         progress: &mut impl FnMut(u64),
     ) -> BackupResult<Findings> {
         let mut catalog = self.directory.reader(self.manifest.store, &catalog_name(self.manifest.run)).await?;
-        let (mut damage, mut bytes) = (Vec::new(), 0);
-        let (mut missing, mut bodies) = (BTreeSet::new(), Bodies::default());
+        let mut damage = Vec::new();
+        let mut bytes = 0;
+        let mut missing = BTreeSet::new();
+        let mut bodies = Bodies::default();
         while let Some(page) = if skips_damage { catalog.next_usable_page().await? } else { catalog.next_page().await? } {
             bodies.add(&page)?;
             bodies.add_unverified(std::mem::take(&mut catalog.skipped_bodies));
@@ -167,7 +170,8 @@ impl Backup {
                 Some(store) => Some(store.storage().session().await?),
                 None => None,
             };
-            let (table, target) = (page.table, store.zip(session.as_deref()));
+            let table = page.table;
+            let target = store.zip(session.as_deref());
             let rows = futures::stream::iter(page.rows).map(|(key, value)| async move {
                 if table == tables::BLOBS {
                     self.read_blob(target, &key, &value).await
@@ -207,7 +211,8 @@ impl Backup {
 
     /// Verifies a blob's file, and writes its intact chunks to the target.
     async fn read_blob(&self, target: Option<Target<'_>>, key: &[u8], value: &Bytes) -> BackupResult<ReadRow> {
-        let (id, record) = (tables::read_blob_key(key)?, BlobRecord::decode(value)?);
+        let id = tables::read_blob_key(key)?;
+        let record = BlobRecord::decode(value)?;
         let mut blob = Blob { id, content: record.content.clone(), pending_deletion: false };
         let mut gaps = Vec::new();
         let mut damage = None;
@@ -234,7 +239,8 @@ impl Backup {
 /// Records what the backup lacks, so that the new store is healthy and can be backed up (B15).
 async fn record_losses(store: &Store, missing: &BTreeSet<Data>, needs: &[Need], bodies: &Bodies) -> BackupResult<()> {
     let needed: BTreeSet<&Data> = needs.iter().flat_map(|need| &need.data).collect();
-    let (mut chunks, mut lost_bodies) = (Vec::new(), Vec::new());
+    let mut chunks = Vec::new();
+    let mut lost_bodies = Vec::new();
     for data in missing {
         match (*data, needed.contains(data)) {
             (Data::Chunk(id), true) => chunks.push((id, Some(KnownLoss::Accepted))),
@@ -252,7 +258,8 @@ async fn record_losses(store: &Store, missing: &BTreeSet<Data>, needs: &[Need], 
 
 /// Commits rows, in as many commits as their size requires.
 async fn import((store, session): Target<'_>, rows: Vec<ImportedRow>) -> BackupResult<()> {
-    let (mut rows, mut pending) = (rows.into_iter().peekable(), PendingRows::default());
+    let mut rows = rows.into_iter().peekable();
+    let mut pending = PendingRows::default();
     while let Some(row) = rows.next() {
         pending.push(row);
         if pending.is_full() || rows.peek().is_none() {

@@ -82,7 +82,8 @@ impl<'a> RowWriter<'a> {
     /// Reads on another thread, which a hung disk may never release.
     async fn read<T: Send + 'static>(&mut self, read: impl FnOnce(&dyn Snapshot) -> T + Send + 'static) -> CatalogResult<T> {
         let hung = || CatalogError::Unavailable("a zone's key-value store does not respond".to_owned());
-        let (snapshot, (sender, receiver)) = (self.snapshot.take().ok_or_else(hung)?, oneshot::channel());
+        let snapshot = self.snapshot.take().ok_or_else(hung)?;
+        let (sender, receiver) = oneshot::channel();
         self.run.environment.executor.spawn_blocking(Box::pin(async move {
             let result = read(&*snapshot);
             let _ = sender.send((snapshot, result));
@@ -100,7 +101,8 @@ impl<'a> RowWriter<'a> {
                 Ok(Ok(rows)) => rows,
                 Ok(Err(error)) | Err(error) => {
                     // If the catalog fails at these rows too, it moves its reads to another zone.
-                    let (storage, request) = (self.store.storage(), ListRows { table, after, limit: COMMIT_ROWS_MAX as u32 });
+                    let storage = self.store.storage();
+                    let request = ListRows { table, after, limit: COMMIT_ROWS_MAX as u32 };
                     let _ = storage.query(|catalog| catalog.rows(request.clone())).await;
                     return Err(error.into());
                 }
@@ -113,7 +115,8 @@ impl<'a> RowWriter<'a> {
 
     async fn append(&mut self, table: Table, rows: Vec<(Bytes, Bytes)>) -> BackupResult<()> {
         self.run.check_stop()?;
-        let (WrittenRows { manifest, keys, .. }, mut page) = (&mut self.written, Page { table, rows: Vec::new() });
+        let WrittenRows { manifest, keys, .. } = &mut self.written;
+        let mut page = Page { table, rows: Vec::new() };
         for (key, mut value) in rows {
             if table == tables::BLOBS {
                 let blob = BlobRecord::decode(&value)?;
@@ -192,7 +195,8 @@ impl<'a> RowWriter<'a> {
 
     /// Takes the bodies that the store has lost from the previous backup (S6). An ID means the same body in both (S7).
     async fn keep_earlier_bodies(&mut self) -> BackupResult<()> {
-        let (directory, own) = (&self.run.directory, catalog_name(self.written.manifest.run));
+        let directory = &self.run.directory;
+        let own = catalog_name(self.written.manifest.run);
         for name in directory.list("").await? {
             let is_earlier = name.starts_with(CATALOG_PREFIX) && !name.starts_with(&own) && !name.contains('.');
             if !is_earlier || !holds(Rule::S6Kept) {
@@ -219,7 +223,8 @@ impl<'a> RowWriter<'a> {
 }
 
 fn page_after(snapshot: &dyn Snapshot, table: Table, after: Option<&[u8]>) -> CatalogResult<Vec<(Bytes, Bytes)>> {
-    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
     for row in snapshot.range(table, after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded) {
         let (key, value) = row?;
         bytes += key.len() + value.len();

@@ -30,7 +30,8 @@ pub async fn moved(catalog: &dyn Catalog) -> Result<MigrationState, CatalogError
         // An embedded store has one process at a time, so the process that ran the cutover has exited.
         MigrationMark::Cutover(_) if !catalog.is_shared() => MigrationState::No,
         MigrationMark::Cutover(session) => {
-            let (now, open) = (catalog.time().await?, catalog.sessions().await?.open);
+            let now = catalog.time().await?;
+            let open = catalog.sessions().await?.open;
             let cutover_session = open.iter().find(|(open, _)| *open == session);
             let is_alive = cutover_session.is_some_and(|(_, record)| now.since(record.heartbeat) < CUTOVER_SESSION_TIMEOUT);
             if is_alive { MigrationState::Ending } else { MigrationState::No }

@@ -235,7 +235,8 @@ async fn an_interrupted_migration_resumes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_target_that_is_not_empty_is_refused() {
-    let (world, another) = (World::new().await, World::new().await);
+    let world = World::new().await;
+    let another = World::new().await;
     let moving = StoreMigration::new(world.store.clone(), another.store.clone());
     let refused = moving.begin("here").await.unwrap_err().to_string();
     assert!(refused.contains("is not empty"), "{refused}");

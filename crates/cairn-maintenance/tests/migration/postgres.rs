@@ -49,11 +49,13 @@ impl Database {
                 let locations = ["a", "b", "c"].map(|name| ZoneLocation { name: name.parse().unwrap(), path: root.join(name) });
                 let log = LogSettings { file_bytes: 1 << 20, spare_files: 1, nonce_seed: 0 };
                 let engine = Arc::new(LsmTreeEngine::new(LsmTreeOptions::default()));
-                let (settings, machine) = (Settings { log, ..Settings::default() }, CatalogMachine::new(Limits::default()));
+                let settings = Settings { log, ..Settings::default() };
+                let machine = CatalogMachine::new(Limits::default());
                 let log = Arc::new(
                     Box::pin(Replicated::open(environment.clone(), locations, settings, engine, machine)).await.unwrap(),
                 );
-                let (wait, reads) = (Duration::from_secs(30), ReadSettings::default());
+                let wait = Duration::from_secs(30);
+                let reads = ReadSettings::default();
                 let machine = LogMachine::new(log.clone(), Limits::default(), wait, reads, environment.executor.clone());
                 (Arc::new(LogCatalog::new(machine.await.unwrap())), Some(log))
             }
@@ -87,7 +89,9 @@ impl Running {
 async fn create_bucket(first: &Store, router: &dyn ObjectStore) -> Arc<Bucket> {
     let root = Credentials::existing("root", "a secret of root").unwrap();
     let owner = first.ensure_root(&"default".parse().unwrap(), "root", &root).await.unwrap();
-    let (tenant, name, object_ownership) = (TenantId::DEFAULT, "bucket".parse().unwrap(), ObjectOwnership::default());
+    let tenant = TenantId::DEFAULT;
+    let name = "bucket".parse().unwrap();
+    let object_ownership = ObjectOwnership::default();
     router
         .create_bucket(
             Author::TEST,
@@ -123,7 +127,8 @@ async fn migrate_to(source: Running, target: &Database) -> Running {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
 async fn survives_restarts_and_migration_in_both_directions() {
-    let (server, directory) = (server(), tempfile::tempdir().unwrap());
+    let server = server();
+    let directory = tempfile::tempdir().unwrap();
     let embedded = |name: &str| Database::Embedded(directory.path().join(name));
     let postgres = |schema: &str| Database::Postgres(Box::new(server.settings(schema)));
     let old = embedded("old").start(StoreConfig::default()).await;
@@ -155,7 +160,8 @@ async fn survives_restarts_and_migration_in_both_directions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
 async fn survives_a_restart_in_an_additional_database() {
-    let (server, directory) = (server(), tempfile::tempdir().unwrap());
+    let server = server();
+    let directory = tempfile::tempdir().unwrap();
     let embedded = ["first", "shard"].map(|name| Database::Embedded(directory.path().join(name)));
     let postgres = ["kind_names", "kind_shard"].map(|schema| Database::Postgres(Box::new(server.settings(schema))));
     for [first, shard] in [embedded, postgres] {
