@@ -378,7 +378,8 @@ mod tests {
     #[test]
     fn crd_schema_is_the_same_in_every_group() {
         let group: ApiGroup = "storage.example.com".parse().unwrap();
-        let (own, other) = (definition(&ApiGroup::default()), definition(&group));
+        let own = definition(&ApiGroup::default());
+        let other = definition(&group);
         assert_eq!(own.metadata.name.as_deref(), Some("buckets.apps.cozystack.io"));
         assert_eq!(other.metadata.name.as_deref(), Some("buckets.storage.example.com"));
         assert_eq!((other.spec.group.as_str(), &other.spec.versions), ("storage.example.com", &own.spec.versions));

@@ -58,7 +58,8 @@ impl kube::runtime::utils::Backoff for WatchPause {
 }
 
 async fn send(client: Client, request: Request<Body>) -> Result<Response<Body>, tower::BoxError> {
-    let (method, uri) = (request.method().clone(), request.uri().clone());
+    let method = request.method().clone();
+    let uri = request.uri().clone();
     let is_watch = uri.query().is_some_and(|query| query.split('&').any(|parameter| parameter == "watch=true"));
     let exchange = async {
         let (parts, body) = client.send(request).await?.into_parts();

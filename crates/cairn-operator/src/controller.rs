@@ -129,11 +129,13 @@ fn read_error(what: &str, error: &kube::Error) -> OperatorError {
 /// Checks that the CRD exists and that no aggregated API server serves the group.
 async fn check_crd(client: &Client, group: &ApiGroup) -> Result<(), OperatorError> {
     let services: Api<APIService> = Api::all(client.clone());
-    let (buckets, name) = (group.buckets(), format!("{}.{}", Bucket::version(group), group.as_str()));
+    let buckets = group.buckets();
+    let name = format!("{}.{}", Bucket::version(group), group.as_str());
     match services.get_opt(&name).await {
         Ok(found) => {
             if let Some(service) = found.and_then(|found| found.spec).and_then(|spec| spec.service) {
-                let (namespace, name) = (service.namespace.unwrap_or_default(), service.name.unwrap_or_default());
+                let namespace = service.namespace.unwrap_or_default();
+                let name = service.name.unwrap_or_default();
                 return Err(OperatorError(format!(
                     "the API group {} is already served by the Service {namespace}/{name}. Nothing was changed. Choose another group with --api-group, for both `cairn operator` and `cairn crd`.",
                     group.as_str()
@@ -163,7 +165,8 @@ async fn watch_all(operator: Arc<Operator>, namespaces: Vec<String>) {
 }
 
 async fn watch(operator: Arc<Operator>, namespace: Option<&str>) {
-    let (client, group) = (operator.client.clone(), operator.group.clone());
+    let client = operator.client.clone();
+    let group = operator.group.clone();
     let accounts: Api<PartialObjectMeta<ServiceAccount>> =
         namespace.map_or_else(|| Api::all(client.clone()), |name| Api::namespaced(client.clone(), name));
     let (buckets, secrets): (Api<Bucket>, Api<PartialObjectMeta<Secret>>) = match namespace {
@@ -188,7 +191,8 @@ async fn watch(operator: Arc<Operator>, namespace: Option<&str>) {
         .flatten()
         .touched_objects()
         .predicate_filter(predicates::resource_version, PredicateConfig::default());
-    let (cache, of_group) = (reader.clone(), group.clone());
+    let cache = reader.clone();
+    let of_group = group.clone();
     let buckets_of = move |account: PartialObjectMeta<ServiceAccount>| -> Vec<ObjectRef<Bucket>> {
         let listing = cache.state().into_iter().filter(|bucket| roles::is_listed(bucket, &account.metadata));
         listing.map(|bucket| ObjectRef::from_obj_with(&*bucket, of_group.clone())).collect()

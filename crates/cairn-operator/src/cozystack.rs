@@ -40,7 +40,8 @@ pub fn copies(bucket: &Bucket, group: &ApiGroup, user: &str, endpoint: &Endpoint
 /// Returns the user whose key this Secret holds, if it is a copy that the operator wrote for any Bucket.
 #[must_use]
 pub fn user_of_copy(secret: &Secret) -> Option<&str> {
-    let (bucket, user) = (secret.labels().get(BUCKET_LABEL)?, secret.annotations().get(USER_ANNOTATION)?);
+    let bucket = secret.labels().get(BUCKET_LABEL)?;
+    let user = secret.annotations().get(USER_ANNOTATION)?;
     let is_managed = secret.labels().get(MANAGED_BY.0).is_some_and(|manager| manager == MANAGED_BY.1);
     (is_managed && names(bucket, user).contains(&secret.name_any())).then_some(user)
 }
@@ -74,7 +75,8 @@ mod tests {
     fn copies_have_cozystack_names_keys_and_label() {
         let endpoint = Endpoint::parse("https://s3.example", "us-east-1", Some("PEM".to_owned())).unwrap();
         let key = Credentials { access_key_id: "ID".to_owned(), secret_access_key: "SECRET".to_owned() };
-        let (photos, group) = (bucket("photos", &["web"]), ApiGroup::default());
+        let photos = bucket("photos", &["web"]);
+        let group = ApiGroup::default();
         let [info, plain] = copies(&photos, &group, "web", &endpoint, &key);
         let data = |secret: &Secret| -> Value {
             secret.data.iter().flatten().map(|(name, value)| (name.clone(), String::from_utf8_lossy(&value.0))).collect()

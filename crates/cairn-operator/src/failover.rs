@@ -42,7 +42,8 @@ impl Failover {
     pub fn new(client: Client, cluster: String, metrics: Arc<Metrics>) -> Self {
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("postgresql.cnpg.io", "v1", "Cluster"));
         let clusters = Api::default_namespaced_with(client.clone(), &resource);
-        let (records, pods) = (Api::default_namespaced(client.clone()), Api::default_namespaced(client.clone()));
+        let records = Api::default_namespaced(client.clone());
+        let pods = Api::default_namespaced(client.clone());
         let leases = Api::default_namespaced(client.clone());
         Self { cluster, resource, clusters, records, pods, leases, client, metrics }
     }

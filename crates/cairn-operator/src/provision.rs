@@ -47,7 +47,8 @@ impl Tenants {
 
     /// Returns the tenant of a namespace that may get a new bucket, and creates it if there is none.
     pub async fn provide(&self, gateway: &Gateway, namespace: &Namespace) -> Result<Tenant, Failure> {
-        let (name, uid) = (namespace.name_any(), namespace.uid().unwrap_or_default());
+        let name = namespace.name_any();
+        let uid = namespace.uid().unwrap_or_default();
         self.lookup(gateway, &name, &uid, true).await?.ok_or_else(|| Failure::Stalled {
             reason: "TenantTaken",
             message: format!(

@@ -70,7 +70,8 @@ struct Reconcile<'a> {
 pub async fn reconcile(bucket: Arc<Bucket>, operator: Arc<Operator>) -> Result<Action, Failure> {
     let buckets: Api<Bucket> =
         Api::namespaced_with(operator.client.clone(), &bucket.namespace().unwrap_or_default(), &operator.group);
-    let (uid, started) = (bucket.uid().unwrap_or_default(), Instant::now());
+    let uid = bucket.uid().unwrap_or_default();
+    let started = Instant::now();
     if let Some(delay) = operator.startup_delay(&bucket, &uid) {
         return Ok(Action::requeue(delay));
     }
@@ -202,7 +203,8 @@ impl Operator {
                     copies,
                 ];
                 updates.extend(report.iter().map(|report| report.condition.clone()));
-                let (now, name) = (Timestamp::now(), bucket.name_any());
+                let now = Timestamp::now();
+                let name = bucket.name_any();
                 let change = |status: &mut BucketStatus| {
                     if let Some(report) = &report {
                         report.fill(status);
@@ -232,7 +234,8 @@ impl Operator {
 
     /// Reports a failure in the status and, if the status changed, in an event.
     async fn report_failure(&self, buckets: &Api<Bucket>, bucket: &Bucket, failure: &Failure, report: Option<&Report>) {
-        let (reason, message) = (failure.reason(), failure.to_string());
+        let reason = failure.reason();
+        let message = failure.to_string();
         let is_stalled = matches!(failure, Failure::Stalled { .. });
         let stalled = ConditionUpdate::new(STALLED, is_stalled, reason, if is_stalled { message.clone() } else { String::new() });
         let mut updates = vec![ConditionUpdate::new(READY, false, reason, message.clone()), stalled];

@@ -36,7 +36,8 @@ async fn wanted<'a>(
     bucket: &'a Bucket,
     failures: &mut Vec<Failure>,
 ) -> Result<BTreeMap<&'a str, Role>, kube::Error> {
-    let (owner, mut roles) = (Owner::of(bucket), BTreeMap::new());
+    let owner = Owner::of(bucket);
+    let mut roles = BTreeMap::new();
     let Some(issuer) = &operator.issuer else { return Ok(roles) };
     let accounts: Api<ServiceAccount> = Api::namespaced(operator.client.clone(), &owner.namespace);
     for account in &bucket.spec.service_accounts {

@@ -237,7 +237,8 @@ pub enum Ownership {
 #[must_use]
 pub fn ownership(secret: &Secret, bucket: &Bucket, group: &ApiGroup) -> Ownership {
     let owners = secret.owner_references();
-    let (uid, name) = (bucket.uid(), bucket.name_any());
+    let uid = bucket.uid();
+    let name = bucket.name_any();
     let is_bucket = |owner: &&OwnerReference| {
         owner.kind == Bucket::kind(group) && owner.api_version.split('/').next() == Some(group.as_str())
     };
@@ -420,7 +421,8 @@ mod tests {
             let endpoint = Endpoint::parse("https://s3.example", "us-east-1", ca_bundle.map(str::to_owned)).unwrap();
             credentials(&bucket("my-data", "1"), &group(), None, &endpoint, &key())
         };
-        let (before, now) = (of(Some("PEM")), of(None));
+        let before = of(Some("PEM"));
+        let now = of(None);
         assert!(!is_current(&before, &now) && needs_replacement(&before, &now));
         assert!(!needs_replacement(&now, &before) && !needs_replacement(&now, &now) && is_current(&now, &now));
     }

@@ -84,7 +84,8 @@ pub fn conditions(before: &[Condition], updates: &[ConditionUpdate], generation:
 #[must_use]
 pub fn usage(before: Option<&Usage>, found: &BucketState, now: Timestamp) -> Usage {
     let number = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
-    let (objects, bytes) = (number(found.objects), number(found.bytes));
+    let objects = number(found.objects);
+    let bytes = number(found.bytes);
     let differs = |old: i64, new: i64| old.abs_diff(new).saturating_mul(100) >= old.unsigned_abs().max(1);
     match before {
         Some(old) if now.duration_since(old.observed.0) < USAGE_INTERVAL => old.clone(),

@@ -185,7 +185,8 @@ mod tests {
     #[tokio::test]
     async fn only_an_abandoned_socket_is_replaced() {
         let directory = tempfile::tempdir().unwrap();
-        let (socket, file) = (directory.path().join("socket"), directory.path().join("file"));
+        let socket = directory.path().join("socket");
+        let file = directory.path().join("file");
         let first = bind(&socket).unwrap();
         assert!(bind(&socket).unwrap_err().to_string().contains("another process"));
         drop(first);

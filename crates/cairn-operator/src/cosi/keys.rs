@@ -115,14 +115,16 @@ impl Driver {
             hex::encode(bytes)
         };
         // The lengths of AWS keys, which some clients insist on.
-        let (id, secret) = (format!("COSI{}", random_text(16).to_uppercase()), random_text(40));
+        let id = format!("COSI{}", random_text(16).to_uppercase());
+        let secret = random_text(40);
         let new = Secret {
             metadata: grant.metadata(&self.settings.name),
             string_data: Some(map([(ACCESS_KEY_ID, &id), (SECRET_ACCESS_KEY, &secret)])),
             immutable: Some(true),
             ..Secret::default()
         };
-        let (secrets, name) = (self.resources.secrets(), grant.secret_name());
+        let secrets = self.resources.secrets();
+        let name = grant.secret_name();
         let stored = match secrets.create(&PostParams::default(), &new).await {
             Err(kube::Error::Api(status)) if status.is_already_exists() => secrets.get(&name).await?,
             outcome => outcome?,

@@ -54,7 +54,8 @@ impl Resources {
 
     /// The BucketAccesses of one namespace, or of all.
     pub fn accesses(&self, namespace: Option<&str>) -> Api<DynamicObject> {
-        let (client, resource) = (self.client.clone(), resource("BucketAccess", "bucketaccesses"));
+        let client = self.client.clone();
+        let resource = resource("BucketAccess", "bucketaccesses");
         match namespace {
             Some(namespace) => Api::namespaced_with(client, namespace, &resource),
             None => Api::all_with(client, &resource),

@@ -115,7 +115,8 @@ fn permissions(grants: &[Grant], mut scope: api::KeyScope) -> Option<(String, Pe
 }
 
 fn role(mut found: api::Role) -> (Role, String) {
-    let (account_uid, grant) = (found.claims.remove(ACCOUNT_UID_CLAIM), permissions(&found.grants, found.scope));
+    let account_uid = found.claims.remove(ACCOUNT_UID_CLAIM);
+    let grant = permissions(&found.grants, found.scope);
     let api::Role { name, description, issuer, subjects, arn, .. } = found;
     (Role { name, description, issuer, subjects, account_uid, grant }, arn)
 }
@@ -186,12 +187,15 @@ impl Gateway {
         permissions: &Permissions,
         credentials: &Credentials,
     ) -> Result<(), String> {
-        let (url, host) = (endpoint.url(), &endpoint.authority());
+        let url = endpoint.url();
+        let host = &endpoint.authority();
         let unreachable = |error: &dyn std::fmt::Display| format!("cannot reach {url}: {error}");
-        let (access_key_id, secret) = (&*credentials.access_key_id, credentials.secret_access_key.as_bytes());
+        let access_key_id = &*credentials.access_key_id;
+        let secret = credentials.secret_access_key.as_bytes();
         let signer = Signer { access_key_id, secret, region: &endpoint.region, host, now: self.clock.wall().as_secs() };
         let client = self.s3_client(endpoint).map_err(|error| unreachable(&error))?;
-        let (bucket, prefix) = (bucket.as_str(), permissions.prefix.as_deref());
+        let bucket = bucket.as_str();
+        let prefix = permissions.prefix.as_deref();
         let list = Request::bucket(Method::GET, bucket).query("list-type", "2").query("max-keys", "0").query("prefix", prefix);
         let write = Request::object(Method::PUT, bucket, &format!("{}{PROBED_KEY}", prefix.unwrap_or_default()))
             .header("if-match", "\"00000000000000000000000000000000\"");
@@ -305,7 +309,8 @@ impl Gateway {
 
     /// Returns a bucket's stored document.
     pub(crate) async fn configuration(&self, tenant: &str, name: &BucketName, field: Field) -> GatewayResult<Option<String>> {
-        let (name, tenant) = (name.to_string(), in_tenant(tenant));
+        let name = name.to_string();
+        let tenant = in_tenant(tenant);
         Ok(match field.kind().map(str::to_owned) {
             Some(kind) => self.admin.call(endpoints::GetBucketConfig(name, kind, tenant)).await?.document,
             None => prefixes_document(self.admin.call(endpoints::GetPublicPrefixes(name, tenant)).await?),
@@ -326,7 +331,8 @@ impl Gateway {
         field: Field,
         document: &str,
     ) -> GatewayResult<Option<String>> {
-        let (name, tenant) = (name.to_string(), in_tenant(tenant));
+        let name = name.to_string();
+        let tenant = in_tenant(tenant);
         if let Some(kind) = field.kind().map(str::to_owned) {
             let body = api::SetBucketConfig { document: document.to_owned() };
             return Ok(self.write(endpoints::SetBucketConfig(name, kind, tenant, body)).await?.document);
@@ -344,7 +350,8 @@ impl Gateway {
         stored: &str,
         rest: Option<String>,
     ) -> GatewayResult<()> {
-        let (name, tenant) = (name.to_string(), in_tenant(tenant));
+        let name = name.to_string();
+        let tenant = in_tenant(tenant);
         if let Some(kind) = field.kind() {
             let revision = api::Revision::of_document(Some(stored));
             let Some(document) = rest else {
@@ -394,7 +401,8 @@ impl Gateway {
     /// Lists the tenant's roles whose description starts with `description`, with their ARNs. A gateway that predates roles has
     /// none.
     pub(crate) async fn roles(&self, tenant: &str, description: &str) -> GatewayResult<Vec<(Role, String)>> {
-        let (tenant, description) = (Some(tenant.to_owned()), Some(description.to_owned()));
+        let tenant = Some(tenant.to_owned());
+        let description = Some(description.to_owned());
         let filter = api::RoleFilter { tenant, description, ..Default::default() };
         let roles = supported(self.admin.list(endpoints::ListRoles(filter)).await)?;
         Ok(roles.unwrap_or_default().into_iter().map(role).collect())
@@ -424,7 +432,8 @@ impl Gateway {
 
     /// Lists the tenant's keys whose description starts with `description`.
     pub(crate) async fn keys(&self, tenant: &str, description: &str) -> GatewayResult<Vec<Key>> {
-        let (tenant, description) = (Some(tenant.to_owned()), Some(description.to_owned()));
+        let tenant = Some(tenant.to_owned());
+        let description = Some(description.to_owned());
         let filter = api::KeyFilter { tenant, account: Some(DEFAULT_ACCOUNT.to_owned()), description, ..Default::default() };
         let keys = found(self.admin.list(endpoints::ListKeys(filter)).await)?;
         let now = self.now();

@@ -53,7 +53,8 @@ impl Gateway {
     /// Lists the keys of all accounts of a tenant that can sign a request now.
     pub(crate) async fn working_keys(&self, tenant: &str) -> GatewayResult<Vec<api::Key>> {
         let filter = api::KeyFilter { tenant: Some(tenant.to_owned()), ..Default::default() };
-        let (mut keys, now) = (self.admin.list(endpoints::ListKeys(filter)).await?, self.now());
+        let mut keys = self.admin.list(endpoints::ListKeys(filter)).await?;
+        let now = self.now();
         keys.retain(|key| key.enabled && !key.user_disabled && key.expires.as_ref().is_none_or(|end| *end > now));
         Ok(keys)
     }

@@ -122,7 +122,8 @@ impl Clients {
                 let keys = keys.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
                 for document in entity.documents.into_iter().filter(|document| document.in_effect) {
                     let text = document.text.unwrap_or_default();
-                    let (name, digest) = (&entity.name, digest(&[Some(&text)]));
+                    let name = &entity.name;
+                    let digest = digest(&[Some(&text)]);
                     let description = format!("{keys}, through {source} {name:?} (digest {digest})");
                     self.policies.push(UserPolicy { description, policy: Policy::parse(&text, PolicyKind::Identity).ok() });
                 }

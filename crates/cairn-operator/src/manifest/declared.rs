@@ -136,7 +136,8 @@ impl<'a> Declared<'a> {
             return Ok(());
         }
         let users = had_bucket.then(|| self.holders.iter().take(USERS_MAX).cloned().collect());
-        let (name, tenant) = (self.manifest.name.to_string(), in_tenant(self.manifest));
+        let name = self.manifest.name.to_string();
+        let tenant = in_tenant(self.manifest);
         match self.run.gateway.admin.call(endpoints::RecordDeclaredBucket(name, tenant, api::DeclaredUsers { users })).await {
             // During an upgrade, this request can reach another gateway than the first.
             Err(failure) if failure.code == FailureCode::UnknownPath => Ok(()),

@@ -124,7 +124,8 @@ struct Exporter<'a> {
 
 impl Exporter<'_> {
     async fn tenant(&self, found: &api::Tenant, names: &[String]) -> Result<Vec<Resource>, api::Failure> {
-        let (admin, name) = (&self.gateway.admin, found.name.as_str());
+        let admin = &self.gateway.admin;
+        let name = found.name.as_str();
         let own = || Some(name.to_owned());
         let mut buckets = Vec::new();
         for bucket in names.iter().collect::<BTreeSet<_>>() {
@@ -222,7 +223,8 @@ impl Exporter<'_> {
 
     /// Returns a spec with the bucket's configurations, and the documents that no field can express.
     async fn fields(&self, target: Target<'_>) -> GatewayResult<(BucketSpec, Vec<(Field, String)>)> {
-        let (mut fields, mut inexact) = (json!({}), Vec::new());
+        let mut fields = json!({});
+        let mut inexact = Vec::new();
         for field in Field::ALL {
             let Some(text) = self.gateway.configuration(target.tenant, target.name, field).await? else { continue };
             let is_valid = |value: &serde_json::Value| self.schema.check(&mut json!({ field.name(): value })).is_empty();

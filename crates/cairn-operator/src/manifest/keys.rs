@@ -253,7 +253,8 @@ impl Keys<'_> {
         let mut result = Ok(());
         for key in user.keys.iter().filter(|key| !self.run.fixed_ids.contains(key.access_key_id.as_str())) {
             let Some(grant) = user.grant(key) else { continue };
-            let (id, delete) = (&key.access_key_id, format!("`cairn admin key delete {}`", quoted(&key.access_key_id)));
+            let id = &key.access_key_id;
+            let delete = format!("`cairn admin key delete {}`", quoted(&key.access_key_id));
             if key.enabled {
                 if key.expires && user.matches(key) {
                     outcome.report_undeclared(&format!(
