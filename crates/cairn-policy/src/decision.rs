@@ -54,7 +54,9 @@ pub fn decide_own_keys(key: &KeyFacts<'_>, action: OwnKeyAction, context: &dyn C
     let Some(user) = key.user.filter(|_| key.session.is_none() && !key.scope.is_restricted()) else {
         return Decision::Deny(Reason::NothingAllows);
     };
-    let (identity, target, object) = (Identity::Key(*key), Target::Service, Object::New);
+    let identity = Identity::Key(*key);
+    let target = Target::Service;
+    let object = Object::New;
     let request = &Request { identity, action: Action::ListAllMyBuckets, target, key: None, object, context };
     let input = Input { own_key_action: Some(action), ..Input::of(request, Some(key), object, None) };
     match (search_user(user, Effect::Deny, &input), search_user(user, Effect::Allow, &input)) {

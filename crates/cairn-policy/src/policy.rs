@@ -267,7 +267,8 @@ impl Policy {
             return Search::NotFound;
         }
         let full_path = if self.depends_on_bucket_name() { resource::path(input.request) } else { String::new() };
-        let (key, path) = (Text::new(input.request.key.unwrap_or_default(), budget), Text::new(&full_path, budget));
+        let key = Text::new(input.request.key.unwrap_or_default(), budget);
+        let path = Text::new(&full_path, budget);
         let mut result = Search::NotFound;
         for (index, statement) in self.statements.iter().enumerate() {
             let is_principal = |principal: &Principal| {
@@ -304,7 +305,8 @@ impl Policy {
 
 /// Searches all policies of a user, at the cost of one. The result has the indexes of the policy and of its statement.
 pub(crate) fn search_user(user: &User, effect: Effect, input: &Input<'_>) -> Search<(usize, usize)> {
-    let (budget, mut result) = (Budget::new(), Search::NotFound);
+    let budget = Budget::new();
+    let mut result = Search::NotFound;
     for (index, own) in user.policies.iter().enumerate() {
         match own.policy.search_within(&budget, effect, input) {
             Search::Found(statement) => return Search::Found((index, statement)),

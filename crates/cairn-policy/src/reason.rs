@@ -125,7 +125,8 @@ impl Reason {
                 if self.is_explicit_deny() { "denies" } else { "allows" }
             );
         }
-        let (bucket, key) = (request.target.bucket(), request.identity.key());
+        let bucket = request.target.bucket();
+        let key = request.identity.key();
         let sid = |kind, index| {
             let policy: Option<&Policy> = match kind {
                 PolicyKind::Bucket => bucket?.policy().ok()?,

@@ -248,7 +248,8 @@ fn acls_apply_only_while_they_are_enabled() {
 #[test]
 fn the_writer_controls_its_object() {
     let case = policy("Allow", "s3:GetObject").with_acls().with_object_acl(&AclRecord::private(GUEST));
-    let (owner, guest) = (case.signed(OWNER, Authority::Account), case.signed(GUEST, Authority::Account));
+    let owner = case.signed(OWNER, Authority::Account);
+    let guest = case.signed(GUEST, Authority::Account);
     assert_eq!(case.decide(GetObject, "k"), Deny(Reason::ForeignObject));
     assert_eq!(owner.decide(GetObject, "k"), Deny(Reason::ForeignObject));
     assert!(owner.allows(DeleteObject, "k") && case.signed(OWNER, READ).allows(GetObject, "k"));

@@ -33,7 +33,9 @@ fn is_data_action(name: &str) -> bool {
 /// A plain grant keeps its text, because `mc anonymous` can remove only the statements that it recognizes.
 pub fn from_minio_bucket_policy(originals: &[Value], bucket: &str, may_be_other: bool, notes: &mut Vec<String>) -> Vec<Value> {
     let is_plain = originals.iter().all(|original| is_plain_grant(original, bucket));
-    let (mut translated, mut causes, mut denied) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    let mut translated = Vec::new();
+    let mut causes = BTreeSet::new();
+    let mut denied = BTreeSet::new();
     for (number, original) in (1..).zip(originals) {
         let effect = if original["Effect"] == "Allow" { Effect::Allow } else { Effect::Deny };
         let consequence = if effect == Effect::Allow { "allows less" } else { "denies more" };
@@ -58,7 +60,8 @@ pub fn from_minio_bucket_policy(originals: &[Value], bucket: &str, may_be_other:
         }
         let mut groups = BTreeMap::<Extent, BTreeSet<&str>>::new();
         for &action in Action::ALL {
-            let (name, is_covered) = (action.name(), parsed.covers(action, effect));
+            let name = action.name();
+            let is_covered = parsed.covers(action, effect);
             let is_named = parsed.names_literally(name);
             let applies = match effect {
                 Effect::Deny => is_covered || is_named,
@@ -138,7 +141,8 @@ fn extent(parsed: &Statement, bucket: &str, action: Action, effect: Effect, note
     let is_negated = !parsed.not_resource.is_empty();
     // In doubt, these patterns must match more keys, and the others fewer.
     let restricts = (effect == Effect::Deny) != is_negated;
-    let (mut has_bucket, mut keys) = (false, BTreeSet::new());
+    let mut has_bucket = false;
+    let mut keys = BTreeSet::new();
     for resource in parsed.resource.iter().chain(&parsed.not_resource) {
         let pattern = resource.strip_prefix("arn:aws:s3:::").unwrap_or(resource);
         let key = pattern.strip_prefix(bucket).and_then(|rest| rest.strip_prefix('/'));

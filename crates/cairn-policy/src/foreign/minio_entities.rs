@@ -13,9 +13,11 @@ use crate::policy::Effect;
 
 impl Export {
     pub fn entities(&self) -> Vec<ForeignEntity> {
-        let (mut all, mut listing) = (Vec::new(), BTreeSet::new());
+        let mut all = Vec::new();
+        let mut listing = BTreeSet::new();
         for (name, document) in &self.policies {
-            let (mut rules, mut policy) = (Rules::default(), ForeignEntity::new(EntityKind::Policy, name));
+            let mut rules = Rules::default();
+            let mut policy = ForeignEntity::new(EntityKind::Policy, name);
             let added = add_policy(&mut rules, &format!("Policy {name:?}"), document, Subject::ANY_USER, &mut policy.notes);
             listing.extend(implies_bucket_list(&rules).then_some(name.as_str()));
             add_listings(&mut rules, &mut policy.notes);
@@ -46,7 +48,8 @@ impl Export {
 
     /// One policy may list all buckets while another denies some, whose names MinIO then hides. Only a Deny can do that here.
     fn hidden_buckets(&self, user: &str) -> Result<Option<String>, String> {
-        let (all, mut denied) = (self.rules(Subject::ANY_USER, user, &mut Notes::new())?, Rules::default());
+        let all = self.rules(Subject::ANY_USER, user, &mut Notes::new())?;
+        let mut denied = Rules::default();
         if !implies_bucket_list(&all) && !all.always_allows(Action::ListAllMyBuckets) {
             denied.add(Effect::Deny, Action::ListAllMyBuckets, Extent::everything());
         }

@@ -148,7 +148,8 @@ impl Statement {
 
     fn extents(&self, action: Action, effect: Effect, subject: Subject<'_>, note: &mut impl FnMut(&str)) -> Vec<Extent> {
         let is_negated = !self.not_resource.is_empty();
-        let (mut buckets, mut objects) = (Extent { is_negated, ..Extent::default() }, Extent { is_negated, ..Extent::default() });
+        let mut buckets = Extent { is_negated, ..Extent::default() };
+        let mut objects = Extent { is_negated, ..Extent::default() };
         for resource in self.resource.iter().chain(&self.not_resource) {
             if let Some(path) = path(resource, subject) {
                 buckets.paths.extend(bucket_pattern(&path).map(str::to_owned));

@@ -71,7 +71,8 @@ pub fn from_seaweedfs(text: &str) -> Result<ForeignExport, InvalidExport> {
     let text = text[start..].trim_end_matches(|character: char| character == '>' || character.is_whitespace());
     let configuration: Configuration = serde_json::from_str(text)
         .map_err(|error| InvalidExport::json("the file, read as SeaweedFS's S3 configuration,", &error))?;
-    let (mut identities, mut users) = (Vec::new(), Vec::new());
+    let mut identities = Vec::new();
+    let mut users = Vec::new();
     for identity in &configuration.identities {
         if identity.name != "anonymous" {
             let mut user = ForeignEntity { enabled: !identity.disabled, ..ForeignEntity::new(EntityKind::User, &identity.name) };

@@ -46,7 +46,8 @@ impl Json {
 
 /// The characters of a JSON text, without the white space outside its strings.
 pub(super) fn without_white_space(text: &str) -> impl Iterator<Item = char> {
-    let (mut is_in_string, mut is_escaped) = (false, false);
+    let mut is_in_string = false;
+    let mut is_escaped = false;
     text.chars().filter(move |character| {
         is_in_string ^= *character == '"' && !is_escaped;
         is_escaped = is_in_string && *character == '\\' && !is_escaped;
@@ -56,7 +57,9 @@ pub(super) fn without_white_space(text: &str) -> impl Iterator<Item = char> {
 
 /// The line of a mistake in the statement with this index: that of the text which `problem` quotes, or else its first.
 pub(super) fn line_of(text: &str, statement: usize, problem: &str) -> Option<usize> {
-    let (mut is_in_string, mut is_escaped, mut depth) = (false, false, 0_u32);
+    let mut is_in_string = false;
+    let mut is_escaped = false;
+    let mut depth = 0_u32;
     let mut starts = text.bytes().enumerate().filter(|(_, byte)| {
         is_in_string ^= *byte == b'"' && !is_escaped;
         is_escaped = is_in_string && *byte == b'\\' && !is_escaped;
@@ -67,7 +70,8 @@ pub(super) fn line_of(text: &str, statement: usize, problem: &str) -> Option<usi
         }
         *byte == b'{' && depth == 2
     });
-    let (start, end) = (starts.nth(statement)?.0, starts.next().map_or(text.len(), |(next, _)| next));
+    let start = starts.nth(statement)?.0;
+    let end = starts.next().map_or(text.len(), |(next, _)| next);
     let mut quoted = problem.split('"').skip(1).step_by(2);
     let offset = quoted.find_map(|quoted| text[start..end].find(&format!("\"{quoted}\""))).unwrap_or(0);
     Some(text[..start + offset].matches('\n').count() + 1)

@@ -253,7 +253,8 @@ impl Key {
 
     /// The text that the value is made from.
     fn text<'a>(&self, input: &Input<'a>) -> Option<Cow<'a, str>> {
-        let (context, principal) = (input.request.context, input.principal);
+        let context = input.request.context;
+        let principal = input.principal;
         let assumed = || principal?.session.filter(|session| !session.keeps_identity());
         let text: Cow<'a, str> = match self {
             Self::EpochTime => now(input).to_string().into(),

@@ -271,7 +271,8 @@ mod tests {
             (0..random.random_range(0..8)).map(|_| alphabet[random.random_range(0..alphabet.len())]).collect()
         };
         for _ in 0..20_000 {
-            let (pattern, text) = (draw(&['a', 'é', '*', '*', '?']), draw(&['a', 'a', 'é', '*']));
+            let pattern = draw(&['a', 'é', '*', '*', '?']);
+            let text = draw(&['a', 'a', 'é', '*']);
             let actual = Pattern::glob(&String::from_iter(&pattern)).matches_fixed(&String::from_iter(&text));
             assert_eq!(actual, backtracking(&pattern, &text), "{pattern:?} on {text:?}");
         }

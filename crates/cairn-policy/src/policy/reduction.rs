@@ -51,7 +51,8 @@ mod tests {
             statement.as_object_mut().unwrap().extend(elements.as_object().unwrap().clone());
             [Policy::parse(&json!({ "Statement": statement }).to_string(), PolicyKind::Bucket).unwrap()]
         };
-        let (one, both) = ("arn:aws:s3:::b/a/*", ["arn:aws:s3:::b/a/*", "arn:aws:s3:::b/c/*"]);
+        let one = "arn:aws:s3:::b/a/*";
+        let both = ["arn:aws:s3:::b/a/*", "arn:aws:s3:::b/c/*"];
         let condition = json!({ "Bool": { "aws:SecureTransport": "true" } });
         for (wide, narrow) in [
             (json!({ "Resource": both }), json!({ "Resource": one, "Sid": "Another" })),
@@ -60,7 +61,8 @@ mod tests {
             (json!({ "Resource": one }), json!({ "Resource": one, "Condition": condition })),
         ] {
             for (effect, is_allow) in [("Allow", true), ("Deny", false)] {
-                let (wide, narrow) = (parse(effect, &wide), parse(effect, &narrow));
+                let wide = parse(effect, &wide);
+                let narrow = parse(effect, &narrow);
                 assert_eq!([only_reduces(&wide, &narrow), only_reduces(&narrow, &wide)], [is_allow, !is_allow], "{narrow:?}");
                 assert_eq!([only_reduces(&wide, &[]), only_reduces(&[], &wide)], [is_allow, !is_allow]);
             }

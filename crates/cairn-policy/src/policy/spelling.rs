@@ -27,7 +27,9 @@ pub(super) fn of_pattern<'a>(header: &str, text: &'a str) -> Cow<'a, str> {
     if text.contains(MASK) {
         return text.into();
     }
-    let (mut masked, mut variables, mut rest) = (String::new(), Vec::new(), text);
+    let mut masked = String::new();
+    let mut variables = Vec::new();
+    let mut rest = text;
     while let Some(start) = rest.find("${")
         && let Some(close) = rest[start..].find('}')
     {

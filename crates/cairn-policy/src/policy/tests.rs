@@ -316,7 +316,8 @@ fn matches_principals() {
 #[test]
 fn conditions_and_variables_take_the_canonical_id_or_the_number() {
     for spell in [|id: cairn_types::AccountId| id.to_string(), |id: cairn_types::AccountId| id.number().to_string()] {
-        let (own, other) = (spell(GUEST), spell(crate::testing::OWNER));
+        let own = spell(GUEST);
+        let other = spell(crate::testing::OWNER);
         for (operator, key, value, expected) in [
             ("StringEquals", "aws:PrincipalAccount", own.clone(), true),
             ("StringEquals", "aws:PrincipalAccount", other.clone(), false),

@@ -63,7 +63,8 @@ impl Index {
                 index.rows.resize(index.rows.len() + blocks, 0);
             }
             let kind = if text.is_char_boundary(position) { FIRST_BYTES } else { LATER_BYTES };
-            let (block, bit) = (position / BLOCK_BYTES, 1 << (position % BLOCK_BYTES));
+            let block = position / BLOCK_BYTES;
+            let bit = 1 << (position % BLOCK_BYTES);
             index.rows[usize::from(*row) * blocks + block] |= bit;
             index.rows[usize::from(kind) * blocks + block] |= bit;
         }

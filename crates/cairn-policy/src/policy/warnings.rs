@@ -55,7 +55,8 @@ impl Policy {
         let matching = |binding: Option<&PolicyBinding>| -> Vec<&KeyFacts<'_>> {
             clients.iter().filter(|client| principal.matches(Some(client), is_denied_to_it, binding)).collect()
         };
-        let (matched, named) = (matching(self.binding.as_ref()), principal.named());
+        let matched = matching(self.binding.as_ref());
+        let named = principal.named();
         if !matched.is_empty() {
             let Some(Named::User { name, access_key_id }) = named else { return None };
             let users = matched.iter().filter(|client| client.access_key_id != access_key_id).filter_map(|client| client.user);

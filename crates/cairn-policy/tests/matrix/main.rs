@@ -23,12 +23,16 @@ use case::{BUCKET, Case, Condition, Grant, KeyKind, OWNER, Patterns, Statement, 
 
 #[test]
 fn the_decision_agrees_with_the_naive_model() {
-    let (replayed, seeds) = (cairn_seeds::replayed(), cairn_seeds::range(20_000, 100_000));
+    let replayed = cairn_seeds::replayed();
+    let seeds = cairn_seeds::range(20_000, 100_000);
     let cases = seeds.end - seeds.start;
-    let (mut disagreements, mut allowed, mut allowed_anonymously) = (Vec::new(), 0, 0);
+    let mut disagreements = Vec::new();
+    let mut allowed = 0;
+    let mut allowed_anonymously = 0;
     for seed in seeds {
         let case = Case::generate(&mut ChaCha8Rng::seed_from_u64(seed));
-        let (decision, expected) = (decision(&case), case.is_allowed());
+        let decision = decision(&case);
+        let expected = case.is_allowed();
         if decision.is_allowed() != expected {
             disagreements.push(format!("seed {seed}: {decision:?} for {case:?}"));
         }

@@ -12,7 +12,8 @@ use crate::{Action, Authority, Session, User};
 type When = Option<(u64, bool)>;
 
 fn stored(statements: &Value, when: When, replaced: Option<&PolicyRecord>) -> PolicyRecord {
-    let (text, replaced) = (document(statements), replaced.map(|record| Policy::of_record(record).unwrap()));
+    let text = document(statements);
+    let replaced = replaced.map(|record| Policy::of_record(record).unwrap());
     let mut policy = Policy::parse_bucket_policy(&text, "assets").unwrap();
     if let Some((tick, names_whole_tenant)) = when {
         policy = policy.bound(tick, names_whole_tenant, replaced.as_ref());
@@ -52,7 +53,8 @@ fn matches(client: &Case, principal: &str, when: When) -> [bool; 3] {
 /// The user who released `name` at tick 1 and is now `bob`, and the one who took it then.
 fn successors(name: &str) -> [Case; 2] {
     let mut released = ReleasedNamesRecord::default();
-    let (mut first, mut second) = (UserNamesRecord::default(), UserNamesRecord::default());
+    let mut first = UserNamesRecord::default();
+    let mut second = UserNamesRecord::default();
     released.release(&mut first, name, 0);
     released.take(&mut first, "bob");
     released.take(&mut second, name);
