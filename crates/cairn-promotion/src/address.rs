@@ -55,7 +55,8 @@ fn keyword_settings(mut text: &str) -> Option<Vec<(String, String)>> {
         let (keyword, rest) = text.split_once('=')?;
         let rest = rest.trim_start();
         let is_quoted = rest.starts_with('\'');
-        let (mut characters, mut value) = (rest[usize::from(is_quoted)..].chars(), String::new());
+        let mut characters = rest[usize::from(is_quoted)..].chars();
+        let mut value = String::new();
         loop {
             match characters.next() {
                 Some('\\') => value.extend(characters.next()),

@@ -154,7 +154,9 @@ mod tests {
     fn only_a_release_or_a_demotion_since_the_approval_spares_the_wait() {
         let approved = r#"{"system": 1, "first_timeline": 1, "previous": null, "excluded": [null, null],
             "approved": {"server": "a", "timeline": 1, "permit": {"only": 1}}}"#;
-        let (record, released, demoted) = ((RECORD_KEY, approved), (RELEASED, "a"), r#"{"role": "demoted"}"#);
+        let record = (RECORD_KEY, approved);
+        let released = (RELEASED, "a");
+        let demoted = r#"{"role": "demoted"}"#;
         for (entries, expected) in [
             ([record, released], true),
             ([record, ("members/a", demoted)], true),

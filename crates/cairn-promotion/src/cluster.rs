@@ -122,7 +122,8 @@ mod tests {
 
     #[test]
     fn a_lost_member_is_remembered_until_another_one_joins() {
-        let (known, member) = ((SERVERS_KEY, r#"{"a": "old", "b": "b", "c": "c"}"#), r#"{"conn_url": "new"}"#);
+        let known = (SERVERS_KEY, r#"{"a": "old", "b": "b", "c": "c"}"#);
+        let member = r#"{"conn_url": "new"}"#;
         let servers = Cluster::of(&[known, ("members/a", member)]).servers();
         assert_eq!(servers.values().collect::<Vec<_>>(), ["new", "b", "c"]);
         let servers = Cluster::of(&[known, ("members/a", member), ("members/d", member)]).servers();

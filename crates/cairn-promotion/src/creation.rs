@@ -72,7 +72,8 @@ impl Creation {
 
 /// Checks the conditions that etcd shows.
 fn ready_leader(cluster: &Cluster) -> Result<&str, String> {
-    let (members, settings) = (cluster.members(), cluster.json(CONFIG));
+    let members = cluster.members();
+    let settings = cluster.json(CONFIG);
     let is_synchronous = is_on(&settings["synchronous_mode"]) || settings["synchronous_mode"] == "quorum";
     Err(if cluster.entry(OFF_KEY).is_some() {
         "an administrator has disabled the gate. `cairn promotion-gate enable` undoes that".to_owned()

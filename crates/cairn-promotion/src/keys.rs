@@ -79,8 +79,8 @@ impl Keys {
             }
             Change::Delete(key) => json!({ "requestDeleteRange": { "key": self.key(key) } }),
         };
-        let (conditions, requests): (Value, Value) =
-            (unchanged.iter().map(compare).collect(), changes.iter().map(request).collect());
+        let conditions: Value = unchanged.iter().map(compare).collect();
+        let requests: Value = changes.iter().map(request).collect();
         Ok(self.post("/v3/kv/txn", json!({ "compare": conditions, "success": requests })).await?["succeeded"] == true)
     }
 

@@ -29,7 +29,8 @@ pub async fn round(member: &Member, cluster: &Cluster) -> Result<(), String> {
         return readmit(member, cluster, record, data, &aside).await;
     }
     let failed = |error: io::Error| {
-        let (data, aside) = (data.display(), aside.display());
+        let data = data.display();
+        let aside = aside.display();
         format!("this member needs a new copy, but {data} cannot be moved to {aside}: {error}. Stop Patroni, and empty {data}")
     };
     if is_empty(data).map_err(failed)? {
@@ -66,7 +67,8 @@ fn is_empty(directory: &Path) -> io::Result<bool> {
 
 /// Whether Patroni can copy the permitted primary now, and no other member is doing so.
 async fn take_turn(member: &Member, cluster: &Cluster, record: &Record<String>) -> Result<bool, String> {
-    let (source, own) = (&record.approved.server, cluster.entry(&format!("members/{}", member.name)));
+    let source = &record.approved.server;
+    let own = cluster.entry(&format!("members/{}", member.name));
     let is_taken = cluster.entry(TURN_KEY).is_some_and(|turn| turn.value != member.name && record.excludes(&turn.value));
     let Some(own) = own.filter(|_| !is_taken && !cluster.is_paused() && cluster.leader() == Some(source.as_str())) else {
         return Ok(false);
@@ -120,7 +122,8 @@ mod tests {
 
     #[test]
     fn a_server_that_started_before_the_copy_does_not_run_it() {
-        let (aside, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let aside = tempfile::tempdir().unwrap();
+        let data = tempfile::tempdir().unwrap();
         let copied = cairn_catalog::postgres::promote::now() + 60;
         let is_new = |seconds: u64| runs_new_copy(data.path(), aside.path(), seconds.cast_signed() * 1_000_000);
         assert!(!is_new(copied + 1));

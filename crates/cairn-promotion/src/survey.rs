@@ -24,7 +24,8 @@ pub struct Survey {
 impl Survey {
     /// Queries each server once.
     pub async fn take(member: &Member, cluster: &Cluster) -> Self {
-        let (servers, mut survey) = (cluster.servers(), Self::default());
+        let servers = cluster.servers();
+        let mut survey = Self::default();
         let results = futures::future::join_all(servers.keys().map(|name| member.report(cluster, name))).await;
         for (name, result) in servers.keys().zip(results) {
             survey.note(name, result);
@@ -35,7 +36,9 @@ impl Survey {
     /// Queries each server repeatedly, and returns as soon as the results are enough. Otherwise it returns after `patience`,
     /// once every server has responded or failed.
     pub async fn until(member: &Member, cluster: &Cluster, patience: Duration, is_enough: impl Fn(&Self) -> bool) -> Self {
-        let (servers, mut survey, start) = (cluster.servers(), Self::default(), Instant::now());
+        let servers = cluster.servers();
+        let mut survey = Self::default();
+        let start = Instant::now();
         let query = async |name: String, delay: Duration| {
             sleep(delay).await;
             (member.report(cluster, &name).await, name)

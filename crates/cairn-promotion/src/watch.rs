@@ -39,7 +39,8 @@ pub async fn run(path: &Path) -> Result<(), String> {
 
 /// Calls `round` for ever, each time with a new read of etcd. It logs an error once, until the error changes.
 async fn repeat(path: &Path, mut round: impl AsyncFnMut(&Member, &Cluster) -> Result<(), String>) {
-    let (mut loaded, mut last_error) = (None::<(Member, Instant)>, None);
+    let mut loaded = None::<(Member, Instant)>;
+    let mut last_error = None;
     loop {
         let result = async {
             loaded.take_if(|(_, time)| time.elapsed() >= REFRESH_INTERVAL);

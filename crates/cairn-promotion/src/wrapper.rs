@@ -30,7 +30,8 @@ async fn check(member: &Member, arguments: &[OsString]) -> Result<(), String> {
         return Err("an override has excluded this member, which keeps its data until it gets a new copy".to_owned());
     }
     let source = source(arguments).ok_or("the arguments must name one server with --source-server or --dbname")?;
-    let (name, timeline) = (&record.approved.server, record.approved.timeline);
+    let name = &record.approved.server;
+    let timeline = record.approved.timeline;
     if cluster.servers().get(name).and_then(|url| Address::of(url)).as_ref() != Some(&source) {
         return Err(format!("the source {source} is not the approved server {name}"));
     }
@@ -46,7 +47,8 @@ async fn check(member: &Member, arguments: &[OsString]) -> Result<(), String> {
 
 /// The last option counts, as in both programs.
 fn source(arguments: &[OsString]) -> Option<Address> {
-    let (mut arguments, mut connection) = (arguments.iter().map(|argument| argument.to_string_lossy()), None);
+    let mut arguments = arguments.iter().map(|argument| argument.to_string_lossy());
+    let mut connection = None;
     while let Some(argument) = arguments.next() {
         match argument.split_once('=') {
             Some((option, value)) if SOURCE_OPTIONS.contains(&option) => connection = Some(value.to_owned()),
