@@ -255,7 +255,8 @@ impl Remotes {
     }
 
     fn new_client(&self, service: &RemoteService, ca: Option<&str>, secret: &str) -> RemoteResult<Client> {
-        let (environment, network) = (&self.environment, &*self.network);
+        let environment = &self.environment;
+        let network = &*self.network;
         Ok(match service {
             RemoteService::S3 { url, region, access_key_id } => {
                 Client::S3(Arc::new(S3Client::new(url, region, ca, (access_key_id, secret), environment, self.network.clone())?))

@@ -103,7 +103,8 @@ impl S3Client {
         let invalid = |cause: &dyn std::fmt::Display| {
             RemoteError::Invalid(format!("the URL must look like https://minio.example:9000, but {cause}"))
         };
-        let (is_virtual_hosted, url) = (url.contains(VIRTUAL_HOST), url.replace(VIRTUAL_HOST, "://"));
+        let is_virtual_hosted = url.contains(VIRTUAL_HOST);
+        let url = url.replace(VIRTUAL_HOST, "://");
         let uri: Uri = url.parse().map_err(|_| invalid(&"it is not a URL"))?;
         let origin = Origin::of(&uri).map_err(|error| invalid(&error))?;
         if uri.path() != "/" || uri.query().is_some() {
@@ -151,7 +152,8 @@ impl S3Client {
     }
 
     async fn list_buckets(&self) -> RemoteResult<BucketList> {
-        let (mut all, mut token) = (BTreeMap::new(), None);
+        let mut all = BTreeMap::new();
+        let mut token = None;
         loop {
             let request = Request::new(Method::GET, "/".to_owned()).query("continuation-token", token.as_deref());
             let (headers, document) = match self.fetch(&request).await? {
@@ -235,7 +237,8 @@ impl S3Client {
     }
 
     async fn stream_once(&self, request: &Request) -> RemoteResult<Answer<Response<Body>>> {
-        let (Self { access_key_id, secret, region, .. }, mut request) = (self, request.clone());
+        let Self { access_key_id, secret, region, .. } = self;
+        let mut request = request.clone();
         let host = self.host(if self.is_virtual_hosted { request.take_bucket() } else { None })?;
         let now = self.environment.clock.wall().as_secs();
         let signer = Signer { access_key_id, secret: secret.as_bytes(), region, host: &host.name, now };

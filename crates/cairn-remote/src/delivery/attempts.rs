@@ -207,7 +207,9 @@ mod tests {
     /// The turns that 50 keys get in two minutes, if each attempt fails. `probes_succeed` says whether the remote works.
     fn turns(error: &RemoteError, probes_succeed: bool, doubts_probes: bool) -> Vec<(usize, Turn)> {
         let keys: Vec<ObjectKey> = (0..50).map(|number| number.to_string().parse().unwrap()).collect();
-        let (mut attempts, mut now, mut turns) = (Attempts { doubts_probes, ..Attempts::default() }, Instant::now(), Vec::new());
+        let mut attempts = Attempts { doubts_probes, ..Attempts::default() };
+        let mut now = Instant::now();
+        let mut turns = Vec::new();
         for _ in 0..1200 {
             now += Duration::from_millis(100);
             if attempts.start_probe(now) && probes_succeed {
@@ -243,14 +245,16 @@ mod tests {
     }
 
     fn fail(attempts: &mut Attempts, key: &str, started: Instant, error: RemoteError) -> ObjectKey {
-        let (key, failed): (ObjectKey, _) = (key.parse().unwrap(), started + Duration::from_millis(1));
+        let key: ObjectKey = key.parse().unwrap();
+        let failed = started + Duration::from_millis(1);
         attempts.ended(key.clone(), (started, failed), Some(Stalled { at: 1, error }));
         key
     }
 
     #[test]
     fn one_key_that_recovers_without_an_upload_releases_all() {
-        let (mut attempts, start) = (Attempts::default(), Instant::now());
+        let mut attempts = Attempts::default();
+        let start = Instant::now();
         let [first, second] = ["1", "2"].map(|key| fail(&mut attempts, key, start, RemoteError::Busy("down".to_owned())));
         let later = start + Duration::from_secs(1);
         assert_eq!(attempts.start(&second, later, None), None);
@@ -261,7 +265,8 @@ mod tests {
     // N7
     #[test]
     fn a_webhook_whose_outage_starts_during_a_page_rejects_nothing() {
-        let (mut attempts, start) = (Attempts { doubts_probes: true, ..Attempts::default() }, Instant::now());
+        let mut attempts = Attempts { doubts_probes: true, ..Attempts::default() };
+        let start = Instant::now();
         attempts.accepted(start);
         let [key, ..] =
             ["1", "2", "3", "4", "5"].map(|key| fail(&mut attempts, key, start, RemoteError::Unavailable("500".to_owned())));

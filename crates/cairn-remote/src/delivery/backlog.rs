@@ -85,7 +85,8 @@ impl Drop for Registered<'_> {
 impl Worker {
     /// Never returns. It runs beside the delivery, which a slow remote can hold up for long.
     pub async fn watch_backlog(&self, error: &Mutex<Option<String>>) {
-        let (_registered, mut pages) = (Registered(self), VecDeque::new());
+        let _registered = Registered(self);
+        let mut pages = VecDeque::new();
         loop {
             tokio::time::sleep(self.backlogs.stretched(INTERVAL)).await;
             // The delivery reports the errors of the catalog.

@@ -44,7 +44,8 @@ pub struct Checks {
 
 impl Checks {
     pub fn new(context: Arc<Context>) -> Self {
-        let (tasks, verifications) = (Children::new(context.clone()), Arc::new(Semaphore::new(VERIFICATIONS_AT_ONCE)));
+        let tasks = Children::new(context.clone());
+        let verifications = Arc::new(Semaphore::new(VERIFICATIONS_AT_ONCE));
         Self { context, tasks, not_before: BTreeMap::new(), verifications, next: Instant::now() }
     }
 
@@ -61,8 +62,8 @@ impl Checks {
         if Instant::now() < self.next {
             return Ok(());
         }
-        let (queues, now) =
-            (template.store.queues_where(|queue| queue.purpose != Purpose::Discarded).await?, template.remotes.now());
+        let queues = template.store.queues_where(|queue| queue.purpose != Purpose::Discarded).await?;
+        let now = template.remotes.now();
         self.next = Instant::now() + INTERVAL + INTERVAL_PER_QUEUE * queues.len() as u32;
         self.not_before.retain(|_, time| *time > Instant::now());
         let [mut set_aside, mut rejected, mut differences, mut age, mut overdue, mut locks_unknown] = [0; 6];
@@ -93,7 +94,8 @@ impl Checks {
             {
                 if is_due && !self.not_before.contains_key(&(id, task)) {
                     self.not_before.insert((id, task), Instant::now() + REMOTE_INTERVAL);
-                    let (worker, permits) = (Worker { queue: id, ..template.clone() }, self.verifications.clone());
+                    let worker = Worker { queue: id, ..template.clone() };
+                    let permits = self.verifications.clone();
                     self.tasks.start((id, task), move || run(worker.clone(), queue.bucket, task, permits.clone()));
                 }
             }
@@ -110,7 +112,9 @@ async fn run(worker: Worker, bucket: BucketId, task: Task, verifications: Arc<Se
         // The queue's worker reports a destination that is down, once it has a change.
         return Sender::new(&worker).check_sample(bucket).await;
     }
-    let (_permit, mut after, mut failures) = (verifications.acquire().await, None, 0);
+    let _permit = verifications.acquire().await;
+    let mut after = None;
+    let mut failures = 0;
     loop {
         match Box::pin(worker.remotes.verify(bucket, VerifyReplica { after: after.clone(), ..VerifyReplica::default() })).await {
             Ok(page) if page.next.is_some() => (after, failures) = (page.next, 0),

@@ -74,7 +74,9 @@ impl Remotes {
         if page.entries.is_empty() {
             return Ok((Vec::new(), next));
         }
-        let (mut all, time, sequence) = (Vec::new(), date::iso8601_string(self.now().0), store.last_sequence().await?);
+        let mut all = Vec::new();
+        let time = date::iso8601_string(self.now().0);
+        let sequence = store.last_sequence().await?;
         let ids: Vec<_> = page.entries.iter().map(|(id, _)| *id).collect();
         let buckets: Vec<_> = page.entries.iter().map(|(_, queue)| queue.bucket).collect();
         let (firsts, buckets) = futures::try_join!(store.queue_heads(&ids, 1), store.buckets_by_id(&buckets))?;
@@ -88,7 +90,8 @@ impl Remotes {
             let head = heads.remove(&id).unwrap_or(first);
             let oldest = head.oldest();
             let Some(mut record) = head.queue.filter(|record| record.purpose != Purpose::Discarded) else { continue };
-            let (state, length) = (&mut record.state, head.changes.len() as u64);
+            let state = &mut record.state;
+            let length = head.changes.len() as u64;
             state.backlog = if length < PAGE.into() { length } else { state.backlog.max(length) };
             state.error = state.error.take().filter(|_| oldest.is_some());
             let mut rejected = Vec::new();
@@ -104,7 +107,8 @@ impl Remotes {
                 requested: state.requested,
                 compared: state.compared,
             };
-            let (verified, prefixes) = (state.checks.verified.map(verification_view), Vec::new());
+            let verified = state.checks.verified.map(verification_view);
+            let prefixes = Vec::new();
             let mut status =
                 QueueStatus { record, lag, is_in_trash: false, destination: None, prefixes, rejected, position, verified };
             if let Some(bucket) = buckets.get(&status.record.bucket) {
@@ -126,7 +130,8 @@ impl Remotes {
         &self,
         is_wanted: impl Fn(&QueueRecord) -> bool,
     ) -> RemoteResult<(Vec<(u64, QueueRecord)>, Vec<usize>)> {
-        let (mut found, mut unavailable) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut unavailable = Vec::new();
         for (database, store) in self.databases.all().iter().enumerate() {
             let read = async { Ok(store.queues_where(|queue| queue.purpose != Purpose::Discarded && is_wanted(queue)).await?) };
             match self.read_available(database, Box::pin(read)).await? {
@@ -171,8 +176,8 @@ impl Remotes {
     pub(crate) async fn check_unused(&self, remote: &str) -> RemoteResult<()> {
         let Some((_, queue)) = self.queues_of(remote).await?.pop() else { return Ok(()) };
         let is_in_trash = self.stored_bucket(queue.bucket).await?.is_some_and(|(_, is_in_trash)| is_in_trash);
-        let (bucket, kind) =
-            (queue.bucket_name, if queue.purpose == Purpose::Replication { "replication" } else { "notification" });
+        let bucket = queue.bucket_name;
+        let kind = if queue.purpose == Purpose::Replication { "replication" } else { "notification" };
         let advice = if is_in_trash {
             format!(
                 "it is in the trash. Wait until it expires, or run `cairn admin trash restore {bucket}` and delete its {kind} \
@@ -241,7 +246,8 @@ impl Remotes {
     pub async fn compare(&self, bucket: &Bucket, key: Option<ObjectKey>) -> RemoteResult<()> {
         let queue = self.rules(bucket).await?.queue;
         if let Some(key) = &key {
-            let (prefix, after) = (key.to_string(), Some((key.clone(), u64::MAX)));
+            let prefix = key.to_string();
+            let after = Some((key.clone(), u64::MAX));
             let page = self
                 .store(bucket.id.database())?
                 .scan_versions(ScanVersions { bucket: bucket.id, prefix, after, limit: 1 })
@@ -282,8 +288,8 @@ impl Remotes {
         bucket: &Bucket,
         after: Option<(ObjectKey, u64)>,
     ) -> RemoteResult<Page<((ObjectKey, u64), Option<(VersionId, String)>)>> {
-        let (rules, request) =
-            (self.rules(bucket).await?, ScanVersions { bucket: bucket.id, prefix: String::new(), after, limit: 1000 });
+        let rules = self.rules(bucket).await?;
+        let request = ScanVersions { bucket: bucket.id, prefix: String::new(), after, limit: 1000 };
         let failure = |key: &ObjectKey, row: &VersionRow| {
             let VersionRow::Version(version) = row else { return None };
             let candidate = Candidate::of(key.as_bytes(), version);

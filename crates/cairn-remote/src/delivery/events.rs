@@ -68,7 +68,8 @@ impl<'a> Notifier<'a> {
             "ownerIdentity": { "principalId": queue.owner.to_string() },
             "arn": format!("arn:aws:s3:::{bucket}"),
         });
-        let (region, cairn) = (json!(&*worker.region), json!({ "tenant": tenant.map(|tenant| tenant.name.to_string()) }));
+        let region = json!(&*worker.region);
+        let cairn = json!({ "tenant": tenant.map(|tenant| tenant.name.to_string()) });
         let source = format!(r#""eventVersion":"2.1","eventSource":"aws:s3","awsRegion":{region},"cairn":{cairn}"#);
         let opening = format!(r#"{{{source},"s3":{{"s3SchemaVersion":"1.0","bucket":{described}"#);
         let rules = if let Purpose::Notifications(rules) = &queue.purpose { rules.as_slice() } else { &[] };
@@ -78,7 +79,8 @@ impl<'a> Notifier<'a> {
 
     /// Divides the work among tasks. A key that has failed is sent alone, because it may have failed for another in its batch.
     pub fn groups(&self, all: Vec<Work>) -> Vec<Vec<Work>> {
-        let (mut groups, mut room) = (Vec::<Vec<Work>>::new(), 0);
+        let mut groups = Vec::<Vec<Work>>::new();
+        let mut room = 0;
         for work in all {
             let length = if work.turn == Turn::First { work.changes.len() } else { usize::MAX };
             if let Some(group) = groups.last_mut().filter(|_| length <= room) {
@@ -121,13 +123,15 @@ impl<'a> Notifier<'a> {
 
     /// Sends events in order, up to the first failure. `lane` is a partition's number and the number of partitions.
     async fn send_lane(&self, remote: &Remote, lane: (usize, usize), group: Vec<Work>) -> Vec<Outcome> {
-        let (changes, turn): (Vec<&Change>, _) = (group.iter().flat_map(|work| &work.changes).collect(), group[0].turn);
+        let changes: Vec<&Change> = group.iter().flat_map(|work| &work.changes).collect();
+        let turn = group[0].turn;
         let batch_length = match &remote.client {
             Client::Webhook(webhook) if turn == Turn::First => webhook.events_per_request.max(1),
             Client::Webhook(_) => 1,
             _ => KAFKA_BATCH,
         };
-        let (mut sent, mut error) = (0, None);
+        let mut sent = 0;
+        let mut error = None;
         for batch in changes.chunks(batch_length) {
             let events: Vec<_> = batch.iter().map(|change| self.notification(change)).collect();
             let _permit = remote.requests.acquire().await;
@@ -150,16 +154,21 @@ impl<'a> Notifier<'a> {
     }
 
     fn notification(&self, change: &Change) -> Notification {
-        let (event, key, time) = (change.record.event, &change.record.key, change.record.time);
+        let event = change.record.event;
+        let key = &change.record.key;
+        let time = change.record.time;
         let rule = self.rules.iter().find(|(subscription, _)| subscription.selects(event, key.as_bytes()));
-        let (sequencer, requester) = (format!("{:016X}", change.sequence), change.record.requester.as_ref());
+        let sequencer = format!("{:016X}", change.sequence);
+        let requester = change.record.requester.as_ref();
         let principal = requester.map_or(SERVICE, |one| one.access_key_id.as_deref().unwrap_or("Anonymous"));
         let (request_id, host_id) = requester.map_or((&*sequencer, "cairn"), |one| (&one.request_id, &one.host_id));
         let address = requester.and_then(|one| one.address.as_deref()).unwrap_or(SERVICE);
         let [principal, address, request_id, host_id, rule] =
             [principal, address, request_id, host_id, rule.map_or("", |(_, id)| id)].map(Value::from);
-        let (opening, object) = (&self.opening, object(change, &sequencer, change.version_id(self.queue.bucket)));
-        let (when, name) = (date::iso8601_string(time.0), event.name());
+        let opening = &self.opening;
+        let object = object(change, &sequencer, change.version_id(self.queue.bucket));
+        let when = date::iso8601_string(time.0);
+        let name = event.name();
         // This is text, so that the shared members are not copied and serialized for each event.
         let record = [
             format!(r#"{opening},"configurationId":{rule},"object":{object}}},"eventTime":"{when}","eventName":"{name}""#),

@@ -60,7 +60,8 @@ impl Remotes {
     pub fn start_delivery(self: &Arc<Self>, region: &str) {
         for (database, store) in self.databases.all().iter().enumerate() {
             // The remotes own the store, which owns the job.
-            let (remotes, region) = (Arc::downgrade(self), Arc::<str>::from(region));
+            let remotes = Arc::downgrade(self);
+            let region = Arc::<str>::from(region);
             let create = move |context: Arc<Context>| Delivery {
                 remotes: remotes.clone(),
                 database,
@@ -119,7 +120,9 @@ impl Job for Delivery {
                 self.take_over(&store).await?;
                 self.next_check = Instant::now() + CHECK_INTERVAL;
             }
-            let (context, backlogs, region) = (self.context.clone(), self.backlogs.clone(), self.region.clone());
+            let context = self.context.clone();
+            let backlogs = self.backlogs.clone();
+            let region = self.region.clone();
             let since = *self.since.get_or_insert_with(|| remotes.now());
             let template = Worker { remotes, store: store.clone(), context, backlogs, region, queue: 0, since };
             if is_due {

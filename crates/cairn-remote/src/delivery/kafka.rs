@@ -217,7 +217,8 @@ impl Kafka {
 
     async fn connect(&self, address: &str) -> Result<Connection, Failure> {
         let (host, port) = address.rsplit_once(':').ok_or("a broker has no port")?;
-        let (host, port): (_, u16) = (host.trim_matches(['[', ']']), port.parse()?);
+        let host = host.trim_matches(['[', ']']);
+        let port: u16 = port.parse()?;
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect((host, port))).await;
         let socket = connected.map_err(|_| format!("no connection to {address} within {} s", CONNECT_TIMEOUT.as_secs()))??;
         socket.set_nodelay(true)?;
@@ -234,7 +235,8 @@ impl Kafka {
     }
 
     fn failed(&self, cause: &Failure) -> RemoteError {
-        let (cause, advice) = (cause.to_string(), "Check the brokers, and the remote's TLS and SASL options");
+        let cause = cause.to_string();
+        let advice = "Check the brokers, and the remote's TLS and SASL options";
         RemoteError::Unavailable(format!("Kafka at {} failed: {}. {advice}", self.brokers, cause.trim_end_matches('.')))
     }
 }

@@ -141,7 +141,8 @@ impl Remotes {
         key: Option<&ObjectKey>,
         update: fn(Vec<ChangeId>) -> QueueUpdate,
     ) -> RemoteResult<u64> {
-        let (mut after, mut count) = (key.map(|key| (key.clone(), 0)), 0);
+        let mut after = key.map(|key| (key.clone(), 0));
+        let mut count = 0;
         loop {
             let page = self.store(bucket.database())?.set_aside(ListSetAside { queue, after, limit: PAGE }).await?;
             let changes = page.entries.iter().map(|entry| entry.change.id());

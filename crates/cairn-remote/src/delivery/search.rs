@@ -30,7 +30,8 @@ async fn oldest_events(
     worker: &Worker,
     is_wanted: impl Fn(&ObjectKey) -> bool,
 ) -> RemoteResult<BTreeMap<ObjectKey, Option<Change>>> {
-    let (mut oldest, mut after) = (BTreeMap::new(), 0);
+    let mut oldest = BTreeMap::new();
+    let mut after = 0;
     for _ in 0..WINDOW_PAGES {
         let page = worker.store.changes(worker.queue, after, PAGE).await?;
         let Some(last) = page.changes.last() else { break };

@@ -74,7 +74,8 @@ impl Webhook {
     /// Succeeds if the receiver responds with a 2xx status.
     pub async fn send(&self, message: String) -> RemoteResult<()> {
         // A message that is repeated has the same ID.
-        let (id, timestamp) = (format!("msg_{:032x}", xxh3_128(message.as_bytes())), self.clock.wall().as_secs());
+        let id = format!("msg_{:032x}", xxh3_128(message.as_bytes()));
+        let timestamp = self.clock.wall().as_secs();
         let signature = self.key.clone().chain_update(format!("{id}.{timestamp}.")).chain_update(&message).finalize();
         let request = Request::post(&self.target)
             .header("content-type", "application/json")

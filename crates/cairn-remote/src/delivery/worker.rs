@@ -98,10 +98,16 @@ struct Dispatcher<'a> {
 impl Worker {
     /// Runs until the queue has no work.
     pub async fn run(self) {
-        let (error, sender, event_slots) = (Mutex::new(None), Sender::new(&self), Semaphore::new(EVENT_SLOTS));
-        let ((tasks, started), (results, done)) = (mpsc::unbounded(), mpsc::unbounded());
-        let (worker, sender, event_slots, running, attempts) =
-            (&self, &sender, &event_slots, BTreeSet::new(), Attempts::default());
+        let error = Mutex::new(None);
+        let sender = Sender::new(&self);
+        let event_slots = Semaphore::new(EVENT_SLOTS);
+        let (tasks, started) = mpsc::unbounded();
+        let (results, done) = mpsc::unbounded();
+        let worker = &self;
+        let sender = &sender;
+        let event_slots = &event_slots;
+        let running = BTreeSet::new();
+        let attempts = Attempts::default();
         let mut dispatcher = Dispatcher {
             worker,
             sender,
@@ -115,7 +121,8 @@ impl Worker {
             comparison: None,
         };
         let run_tasks = async {
-            let (mut started, mut running) = (started, futures::stream::FuturesUnordered::new());
+            let mut started = started;
+            let mut running = futures::stream::FuturesUnordered::new();
             loop {
                 tokio::select! {
                     biased;
@@ -166,7 +173,8 @@ impl Worker {
 
     /// Sets a change aside (N7).
     pub async fn reject(&self, bucket: BucketId, change: Change, cause: &RemoteError) -> RemoteResult<()> {
-        let (key, update) = (change.record.key.clone(), Some(QueueUpdate::Reject(Box::new(change), cause.to_string())));
+        let key = change.record.key.clone();
+        let update = Some(QueueUpdate::Reject(Box::new(change), cause.to_string()));
         match self.store.update_queue(UpdateQueue { bucket, queue: self.queue, remove: Vec::new(), update }).await {
             Err(StoreError::UpgradeRequired(_)) => Err(RemoteError::Busy(format!(
                 "{cause}. It can be set aside after `cairn admin upgrade finalize-format --apply`"
@@ -208,7 +216,9 @@ impl<'a> Dispatcher<'a> {
 
     /// Handles one reading of the queue's first page. Returns whether more work may follow.
     async fn step(&mut self, queue: &QueueRecord, mut changes: Vec<Change>, held: &BTreeSet<u64>) -> RemoteResult<bool> {
-        let (worker, state, bucket) = (self.worker, &queue.state, queue.bucket);
+        let worker = self.worker;
+        let state = &queue.state;
+        let bucket = queue.bucket;
         let limits_backlog = state.checks.set_aside > 0 && queue.purpose != Purpose::Replication;
         if changes.is_empty() && self.task_count == 0 && !state.needs_comparison() && !limits_backlog {
             if queue.is_closed {
@@ -277,7 +287,8 @@ impl<'a> Dispatcher<'a> {
             self.attempts.retain(|_| false);
             return Ok(());
         }
-        let (notifier, slots) = (Arc::new(Notifier::new(self.worker, queue).await?), self.event_slots);
+        let notifier = Arc::new(Notifier::new(self.worker, queue).await?);
+        let slots = self.event_slots;
         let now = Instant::now();
         self.attempts.doubts_probes = true;
         // If failing keys fill the page, the remote gets no other event that it could accept.
@@ -308,7 +319,9 @@ impl<'a> Dispatcher<'a> {
 
     /// Replication takes the order of a key's changes from its versions, so it can read past the keys that are busy.
     async fn start_replication(&mut self, queue: &QueueRecord, mut changes: Vec<Change>) -> RemoteResult<()> {
-        let (worker, sender, bucket) = (self.worker, self.sender, queue.bucket);
+        let worker = self.worker;
+        let sender = self.sender;
+        let bucket = queue.bucket;
         for pages in 1..WINDOW_PAGES {
             let is_busy = |key: &ObjectKey| self.running.contains(key) || self.attempts.is_failing(key);
             let is_enough = changes.iter().filter(|change| !is_busy(&change.record.key)).count() >= PAGE as usize / 2
@@ -339,7 +352,8 @@ impl<'a> Dispatcher<'a> {
     /// Waits until the queue should be read again, and returns the changes that have arrived.
     async fn collect(&mut self, is_brief: bool) -> Vec<u64> {
         let wait = if is_brief { Duration::ZERO } else { self.worker.backlogs.poll_interval() };
-        let (mut finished, mut deadline) = (Vec::new(), Instant::now() + wait);
+        let mut finished = Vec::new();
+        let mut deadline = Instant::now() + wait;
         while let Ok(Some(done)) = tokio::time::timeout_at(deadline, self.done.next()).await {
             let now = Instant::now();
             (deadline, self.task_count) = (deadline.min(now + COMMIT_DELAY), self.task_count - 1);

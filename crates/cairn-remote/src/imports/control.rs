@@ -62,7 +62,8 @@ fn advise_force(error: RemoteError) -> RemoteError {
 }
 
 async fn imports_of(store: &Store) -> RemoteResult<Vec<(BucketId, ImportProgress)>> {
-    let (mut all, mut after) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut after = None;
     loop {
         let page = store.imports(after, PAGE).await?;
         after = page.entries.last().map(|(id, _)| *id);
@@ -82,7 +83,8 @@ impl Imports {
 
     /// Like [`Self::all`], but only those of the available databases. It also returns the numbers of the other databases.
     pub(crate) async fn known(&self) -> RemoteResult<(Vec<(BucketId, ImportProgress)>, Vec<usize>)> {
-        let (mut all, mut unavailable) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut unavailable = Vec::new();
         for (database, store) in self.remotes.databases.all().iter().enumerate() {
             match self.remotes.read_available(database, Box::pin(imports_of(store))).await? {
                 Some(imports) => all.extend(imports),
@@ -182,7 +184,8 @@ impl Imports {
     async fn refresh(&self, author: &Author, id: BucketId) -> RemoteResult<Option<WallTime>> {
         let import = self.running(id).await?;
         import.check_identity(Duration::ZERO).await?;
-        let (bucket, record): (&Bucket, _) = (&import.bucket, &import.record);
+        let bucket: &Bucket = &import.bucket;
+        let record = &import.record;
         let name = record.source_bucket.parse().unwrap_or_else(|_| bucket.name.clone());
         let to = Destination { remote: record.remote.clone(), name, tenant: bucket.tenant, owner: bucket.owner };
         let (_, mut source) = self.read_configuration(&to).await?;

@@ -113,7 +113,8 @@ impl Import {
 
     /// Stores a version's data. Errors: [`RemoteError::Untransferable`].
     pub(crate) async fn copy(&self, key: &ObjectKey, version: &SourceVersion) -> RemoteResult<Copied> {
-        let (name, id) = (key.as_str(), version.source_id.as_deref());
+        let name = key.as_str();
+        let id = version.source_id.as_deref();
         let mut response = None;
         let headers = if SourceVersion::parse_etag(&version.etag).is_some_and(|etag| etag.part_count > 0) {
             self.source.head(name, id).await?

@@ -82,7 +82,8 @@ impl Pacer {
 
 pub fn registration(imports: &Arc<Imports>) -> Registration {
     // The imports own the store, which owns the job.
-    let (weak, work) = (Arc::downgrade(imports), imports.work.clone());
+    let weak = Arc::downgrade(imports);
+    let work = imports.work.clone();
     let create = move |context| Importer {
         imports: weak.clone(),
         work: work.clone(),
@@ -345,7 +346,8 @@ impl Importer {
             let kept = kept_copies(&imports.remotes, &import.bucket, &import.record).await?;
             imports.change_note(id, |note| note.end_pass(pass.request, source_count, &kept)).await?;
         }
-        let (is_finished, ImportCounts { failed, imported, versions, bytes, .. }) = (pass.position.is_none(), pass.counts);
+        let is_finished = pass.position.is_none();
+        let ImportCounts { failed, imported, versions, bytes, .. } = pass.counts;
         let is_second =
             before.finished.as_ref().is_some_and(|last| last.phase == ImportPhase::Switched && last.counts.failed == 0);
         let completes = is_finished && pass.phase == ImportPhase::Switched && is_second && failed + imported == 0;
@@ -402,7 +404,9 @@ impl Importer {
         let oldest = keys.values().flat_map(|known| known.versions.iter().flatten()).map(|version| version.last_modified).min();
         let is_skipped = is_new && import.pass_horizon().await?.is_some_and(|horizon| oldest > Some(horizon));
 
-        let (mut counts, mut work, mut work_bytes) = (pass.counts, Vec::new(), 0);
+        let mut counts = pass.counts;
+        let mut work = Vec::new();
+        let mut work_bytes = 0;
         for known in keys.into_values() {
             let versions = known.versions.as_deref().unwrap_or_default();
             let bytes = versions.iter().fold(0, |sum: u64, version| sum.saturating_add(version.length));
@@ -423,7 +427,9 @@ impl Importer {
         // Each key has its own task, so that hashing and encryption use all cores. Dropping the set cancels them.
         let mut tasks = cairn_jobs::BoundedTasks::new();
         for known in work {
-            let (import, transfers, context) = (import.clone(), self.transfers.clone(), self.context.clone());
+            let import = import.clone();
+            let transfers = self.transfers.clone();
+            let context = self.context.clone();
             tasks.spawn(async move {
                 let _permit = transfers.acquire().await;
                 Box::pin(import.import_or_report(known)).await.inspect(|_| context.advance(counters::KEYS, 1))

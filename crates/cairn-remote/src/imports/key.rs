@@ -126,7 +126,8 @@ impl Import {
             if may_hide_versions && is_unlisted(&versions) && self.accepted_failure.is_none() && !is_accepted(&record) {
                 return Err(unlisted());
             }
-            let (key, stored) = (&known.key, &mut known.record);
+            let key = &known.key;
+            let stored = &mut known.record;
             let mut steps = Steps { import: self, key, stored, record, remove: Vec::new(), update: Vec::new() };
             let result =
                 if is_final { self.compare(&mut steps, &versions).await } else { self.mirror(&mut steps, &versions).await };
@@ -164,7 +165,8 @@ impl Import {
 
     /// Imports a key, or records why that fails. Returns whether it was copied or settled without a change after the switch.
     pub(super) async fn import_or_report(&self, mut known: Known) -> RemoteResult<(Known, bool)> {
-        let (was_settled, was_listed) = (known.record.as_ref().is_some_and(|record| record.is_settled), known.versions.is_some());
+        let was_settled = known.record.as_ref().is_some_and(|record| record.is_settled);
+        let was_listed = known.versions.is_some();
         let mut result = self.import_key(&mut known).await;
         if result.as_ref().is_err_and(RemoteError::affects_one_key) {
             // An outage of the source fails the whole page here, and is not recorded for each key.
@@ -215,7 +217,8 @@ impl Import {
     }
 
     pub(super) async fn put_record(&self, known: &mut Known, record: ImportedKeyRecord) -> RemoteResult<()> {
-        let (key, stored) = (&known.key, &mut known.record);
+        let key = &known.key;
+        let stored = &mut known.record;
         Steps { import: self, key, stored, record, remove: Vec::new(), update: Vec::new() }.commit(None).await
     }
 
@@ -239,7 +242,8 @@ impl Import {
     }
 
     async fn mirror(&self, steps: &mut Steps<'_>, newest_first: &[SourceVersion]) -> RemoteResult<()> {
-        let (key, settles) = (steps.key, self.record.phase == ImportPhase::Switched);
+        let key = steps.key;
+        let settles = self.record.phase == ImportPhase::Switched;
         let source: Vec<&SourceVersion> = newest_first.iter().rev().collect();
         (steps.record.digest, steps.record.unreadable, steps.record.revision) = (None, None, 0);
         let (kept, next) = self.remove_outdated(steps, &source).await?;
@@ -266,7 +270,8 @@ impl Import {
         };
         let mut copies = stream::iter(next..source.len()).map(copy).buffered(if are_small { SMALL_VERSIONS_AT_ONCE } else { 1 });
         while let Some((index, copied)) = copies.next().await {
-            let (version, is_last) = (source[index], index + 1 == source.len());
+            let version = source[index];
+            let is_last = index + 1 == source.len();
             let copied = match copied {
                 Err(RemoteError::Untransferable(why)) => {
                     steps.record.unreadable = Some(format!("the version {} was left out, because {why}", version.id));
@@ -311,7 +316,10 @@ impl Import {
         let local = if steps.stored.is_some() { self.local_versions(self.bucket.id, steps.key).await? } else { Vec::new() };
         let positions: HashMap<_, _> =
             source.iter().enumerate().map(|(index, version)| (version.id, (index, *version))).collect();
-        let (key, mut kept, mut next, mut is_in_order) = (steps.key.as_str(), Vec::new(), 0, true);
+        let key = steps.key.as_str();
+        let mut kept = Vec::new();
+        let mut next = 0;
+        let mut is_in_order = true;
         let mut keeper = None;
         for row in local.iter().rev() {
             let id = row.version_id();

@@ -113,7 +113,8 @@ impl Imports {
     async fn connect(&self, bucket: Arc<Bucket>, record: ImportRecord) -> RemoteResult<Import> {
         let source = SourceBucket::connect(&self.remotes, &record.remote, &record.source_bucket).await?;
         let store = self.store(bucket.id.database())?.clone();
-        let (objects, remotes) = (self.objects.clone(), self.remotes.clone());
+        let objects = self.objects.clone();
+        let remotes = self.remotes.clone();
         Ok(Import {
             bucket,
             record,

@@ -16,7 +16,8 @@ pub const TRANSLATED: &str = "translated-policy";
 /// For a policy that release 0.3.0 imported and that is unchanged, what it should be if it came from MinIO. `None` if
 /// it is the same, and an empty text if no statement remains.
 pub fn suggested_policy(bucket: &Bucket) -> Option<String> {
-    let (import, policy) = (bucket.config.get::<ImportRecord>().ok()??, bucket.config.get::<PolicyRecord>().ok()??);
+    let import = bucket.config.get::<ImportRecord>().ok()??;
+    let policy = bucket.config.get::<PolicyRecord>().ok()??;
     let imported = ("policy".to_owned(), xxh3_128(&policy.encode()).to_be_bytes());
     if !import.documents.contains(&imported) || import.documents.iter().any(|(name, _)| name == TRANSLATED) {
         return None;
@@ -129,7 +130,8 @@ mod tests {
     use super::*;
 
     fn translated(statements: &Value, blocks_public: bool) -> (Value, usize) {
-        let (text, mut notes) = (json!({ "Version": "2012-10-17", "Statement": statements }).to_string(), Vec::new());
+        let text = json!({ "Version": "2012-10-17", "Statement": statements }).to_string();
+        let mut notes = Vec::new();
         let stored = translate(&text, "data", Software::Conformant, blocks_public, &mut notes)
             .map(|change| PolicyRecord::decode(&change.value.unwrap()).unwrap());
         (
@@ -157,7 +159,8 @@ mod tests {
     fn an_unknown_server_gets_the_denials_of_both_readings() {
         let statement = |effect: &str, action: &str| json!({ "Effect": effect, "Principal": "*", "Action": action, "Resource": "arn:aws:s3:::data/*" });
         let deny = statement("Deny", "s3:GetObject");
-        let (text, mut notes) = (json!({ "Statement": [statement("Allow", "s3:Get*"), deny] }).to_string(), Vec::new());
+        let text = json!({ "Statement": [statement("Allow", "s3:Get*"), deny] }).to_string();
+        let mut notes = Vec::new();
         let change = translate(&text, "data", Software::Unknown, false, &mut notes).unwrap();
         let stored: Value = serde_json::from_str(&PolicyRecord::decode(&change.value.unwrap()).unwrap().text).unwrap();
         let denials: Vec<_> = stored["Statement"].as_array().unwrap().iter().filter(|found| found["Effect"] == "Deny").collect();

@@ -103,7 +103,9 @@ impl Keeper<'_> {
             *count -= 1;
             return Ok(());
         }
-        let (store, key, condition) = (&self.import.store, self.key.clone(), self.condition.clone());
+        let store = &self.import.store;
+        let key = self.key.clone();
+        let condition = self.condition.clone();
         let sequence = if let (ListedRow::Version(version), Some(former)) = (row, former) {
             let head = self.import.head(self.import.bucket.id, self.key, version.id).await?;
             let mut copy = restoring_copy(self.import.bucket.id, key, head, condition);

@@ -104,8 +104,8 @@ impl ImportNote {
 
     /// What the import has removed, of which it still has `kept`.
     fn removed(&self, kept: api::RemovedCopies) -> Option<api::RemovedCopies> {
-        let (versions, delete_markers) =
-            (kept.versions.max(self.removed_versions), kept.delete_markers.max(self.removed_markers));
+        let versions = kept.versions.max(self.removed_versions);
+        let delete_markers = kept.delete_markers.max(self.removed_markers);
         (versions + delete_markers > 0).then_some(api::RemovedCopies { versions, delete_markers, bucket: kept.bucket })
     }
 
@@ -114,7 +114,8 @@ impl ImportNote {
         if self.checked_request != Some(pass.request) {
             return Some("The last pass was not checked with a second listing; run `cairn admin import wait REMOTE`".to_owned());
         }
-        let (counted, listed) = (self.source_count.filter(|_| self.source_count > self.accepted_count)?, pass.counts.versions);
+        let counted = self.source_count.filter(|_| self.source_count > self.accepted_count)?;
+        let listed = pass.counts.versions;
         (counted > listed).then(|| {
             format!(
                 "The source counts {counted} objects, but lists only {listed}. Its count can lag behind deletions. If nothing is \
@@ -137,7 +138,8 @@ impl Imports {
     pub async fn remote_buckets(&self, remote: &str) -> RemoteResult<api::RemoteBuckets> {
         let buckets = self.listed_buckets(remote).await?;
         let (_, accepted) = LEFT_OUT.of(remote).load(self.store(0)?.note_access()).await.map_err(unavailable)?;
-        let (accepted, mut imported) = (accepted.unwrap_or_default(), HashSet::new());
+        let accepted = accepted.unwrap_or_default();
+        let mut imported = HashSet::new();
         for (id, _) in self.all().await? {
             let is_ended = |phase| matches!(phase, ImportPhase::Closed | ImportPhase::Cancelled);
             let found = self.stored(id).await?.filter(|(_, record)| record.remote == remote && !is_ended(record.phase));

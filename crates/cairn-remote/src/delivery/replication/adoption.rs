@@ -35,7 +35,8 @@ pub struct Adoption<'a> {
 impl<'a> Adoption<'a> {
     /// Adopts at once the replicas that are known by their IDs. With `retries`, failed versions are matched too.
     pub fn new(rows: &mut [Row], stored: &'a [Stored], is_imported: bool, retries: bool) -> Self {
-        let (by_id, mut claimed) = (Stored::by_id(stored), claimed(rows));
+        let by_id = Stored::by_id(stored);
+        let mut claimed = claimed(rows);
         for row in rows.iter_mut().filter(|row| is_wanted(row, retries)) {
             let (own, Kind::Covered(version)) = (row.id.to_string(), &mut row.kind) else { continue };
             let original = by_id.get(&*own).filter(|found| is_imported && found.has_data_of(version));
@@ -67,7 +68,8 @@ impl<'a> Adoption<'a> {
                 && let Some(candidates) = self.unclaimed.get_mut(&version.etag)
             {
                 // A replica is newer than that of the previous version.
-                let (stored, previous) = (self.stored, self.previous);
+                let stored = self.stored;
+                let previous = self.previous;
                 candidates.truncate(candidates.partition_point(|position| *position < previous));
                 if let Some(found) = candidates.last().map(|last| &stored[*last]).filter(|found| found.has_data_of(version)) {
                     return Some((index, found));

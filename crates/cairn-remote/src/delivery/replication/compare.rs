@@ -48,7 +48,8 @@ pub fn receipt(etag: &str) -> Option<u64> {
 
 impl From<SourceVersion> for Stored {
     fn from(SourceVersion { source_id, length, etag, is_marker, last_modified, .. }: SourceVersion) -> Self {
-        let (id, modified) = (source_id.unwrap_or_else(|| NULL.to_owned()), Some(last_modified));
+        let id = source_id.unwrap_or_else(|| NULL.to_owned());
+        let modified = Some(last_modified);
         Self { id, length, etag: SourceVersion::parse_etag(&etag), receipt: receipt(&etag), modified, is_marker }
     }
 }
@@ -176,7 +177,8 @@ impl Destination {
 
     /// The check of each row.
     pub async fn checks(&self, key: &ObjectKey, rows: &[Row], stored: &[Stored]) -> RemoteResult<Vec<Option<Check>>> {
-        let (mut checks, by_id) = (Vec::new(), Stored::by_id(stored));
+        let mut checks = Vec::new();
+        let by_id = Stored::by_id(stored);
         for row in rows {
             checks.push(match row.version() {
                 Some(version) => self.check(key, version, &by_id).await?,
@@ -308,7 +310,8 @@ impl Replication {
 
     /// The prefix that an administrator's command examines.
     pub fn narrowed<'a>(&'a self, prefix: &'a str) -> RemoteResult<&'a str> {
-        let (scope, name) = (self.scope(), &self.bucket.name);
+        let scope = self.scope();
+        let name = &self.bucket.name;
         if self.rules.enabled().next().is_none() {
             Err(RemoteError::Conflict(format!("every replication rule of {name} is disabled")))
         } else if !prefix.starts_with(scope) && !scope.starts_with(prefix) {
@@ -384,7 +387,8 @@ impl Comparison {
     /// The comparison that the queue's state names.
     pub fn follow(running: Option<Self>, state: &QueueState) -> Option<Self> {
         let (request, position) = state.comparing.clone()?;
-        let (pages, delay) = (VecDeque::new(), Duration::ZERO);
+        let pages = VecDeque::new();
+        let delay = Duration::ZERO;
         let new = Self { request, error: None, next: Some(position), pages, reading: None, delay, not_before: None };
         Some(running.filter(|running| running.request == request).unwrap_or(new))
     }

@@ -82,7 +82,8 @@ impl<'a> Reader<'a> {
             if Instant::now() >= self.deadline {
                 return Ok(Read { stopped: Some(first.resume(offset(first))), ..read });
             }
-            let (mut count, mut bytes) = (1, length(first));
+            let mut count = 1;
+            let mut bytes = length(first);
             while let Some(next) = replicas.get(count).filter(|next| count < most && bytes + length(next) <= BATCH_BYTES_MAX) {
                 (count, bytes) = (count + 1, bytes + length(next));
             }
@@ -95,7 +96,8 @@ impl<'a> Reader<'a> {
                     Outcome::Skipped => continue,
                     Outcome::Stopped(offset) => return Ok(Read { stopped: Some(replica.resume(offset)), ..read }),
                     Outcome::Unreadable(detail) => {
-                        let (key, version_id) = (replica.key.to_string(), replica.row.map(|row| row.id.to_string()));
+                        let key = replica.key.to_string();
+                        let version_id = replica.row.map(|row| row.id.to_string());
                         read.unreadable.push(Difference { key, version_id, kind: DifferenceKind::Unreadable, detail });
                         continue;
                     }
@@ -119,7 +121,8 @@ impl<'a> Reader<'a> {
         if self.destination.check(replica.key, version, &stored).await?.is_some_and(Check::is_loss) {
             return Ok(Outcome::Skipped);
         }
-        let (mut offset, mut attempt) = (start, 0);
+        let mut offset = start;
+        let mut attempt = 0;
         let outcome = loop {
             attempt += 1;
             match self.compare_from(replica, row, &mut offset).await {
@@ -145,7 +148,8 @@ impl<'a> Reader<'a> {
 
     async fn compare_from(&self, Replica { key, id, .. }: Replica<'_>, row: &Row, offset: &mut u64) -> RemoteResult<Outcome> {
         let silent = |_| RemoteError::Unavailable(format!("the destination sent nothing for {} s", SILENCE_MAX.as_secs()));
-        let (bucket, start) = (&self.destination.bucket, *offset);
+        let bucket = &self.destination.bucket;
+        let start = *offset;
         let (head, mut data) = self.replication.open(self.remotes, key, row.id, start).await?;
         let request = async {
             let _permit = self.destination.remote.requests.acquire().await;
@@ -206,9 +210,13 @@ impl<'a> Reader<'a> {
         }
         let Some(record) = record else { return Ok(false) };
         // A receipt must not undo a later attempt. A failure may, because it only makes the version wait.
-        let (sequence, tags, attributes) = (head.sequence, head.tags, head.metadata.attributes);
+        let sequence = head.sequence;
+        let tags = head.tags;
+        let attributes = head.metadata.attributes;
         let expected = cause.is_none().then_some(ExpectedVersion { sequence, tags, attributes });
-        let (bucket, key, change) = (self.replication.bucket.id, replica.key.clone(), VersionChange::Attribute(record.change()));
+        let bucket = self.replication.bucket.id;
+        let key = replica.key.clone();
+        let change = VersionChange::Attribute(record.change());
         match self
             .replication
             .store

@@ -117,7 +117,8 @@ pub fn expected_current(rows: &[Row]) -> Option<usize> {
 }
 
 pub fn candidate<'a>(key: &'a ObjectKey, head: &'a ObjectHead) -> Candidate<'a> {
-    let (tags, attributes) = (&head.tags, &head.metadata.attributes);
+    let tags = &head.tags;
+    let attributes = &head.metadata.attributes;
     Candidate { key: key.as_bytes(), sequence: head.sequence, tags, lock: head.lock, attributes }
 }
 
@@ -175,7 +176,8 @@ impl Replication {
 
     /// Reads a key's rows through the first for which `is_last` holds.
     pub async fn rows(&self, key: &ObjectKey, is_last: impl Fn(&Row) -> bool) -> RemoteResult<Vec<Row>> {
-        let (mut rows, mut limit) = (Vec::<Row>::new(), PAGES.0);
+        let mut rows = Vec::<Row>::new();
+        let mut limit = PAGES.0;
         'pages: loop {
             let after = Some((key.clone(), rows.last().map_or(u64::MAX, |last| last.sequence)));
             let page =

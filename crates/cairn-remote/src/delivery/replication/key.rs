@@ -50,7 +50,8 @@ impl Sender<'_> {
         let slot = self.slots.acquire().await.ok();
         let (is_accepted, stalled) = match self.current(bucket, read).await {
             Ok(replication) => {
-                let (replication, work) = (&*replication, &work);
+                let replication = &*replication;
+                let work = &work;
                 let mut attempt = Attempt {
                     sender: self,
                     replication,
@@ -86,7 +87,8 @@ impl<'a> Attempt<'a> {
     /// Sends the key's newest rows, and new tags and locks, without reading the destination's versions. Returns `false` if that
     /// is not enough.
     async fn append(&mut self) -> RemoteResult<bool> {
-        let (replication, key) = (self.replication, &self.work.key);
+        let replication = self.replication;
+        let key = &self.work.key;
         let mut rows = replication.rows(key, |row| !row.is_unsent() && !matches!(row.kind, Kind::Marker { .. })).await?;
         let mut known: HashSet<VersionId> = rows.iter().map(|row| row.id).collect();
         for id in self.work.changes.iter().filter_map(|change| change.version_id(replication.bucket.id)) {
@@ -187,7 +189,8 @@ impl<'a> Attempt<'a> {
 
     /// Makes each version pending whose replica is gone or altered, so that lifecycle rules wait for it (N4).
     async fn forget_lost(&self, rows: &mut [Row], stored: &[Stored]) -> RemoteResult<()> {
-        let (key, stored) = (&self.work.key, Stored::by_id(stored));
+        let key = &self.work.key;
+        let stored = Stored::by_id(stored);
         for row in rows {
             let Kind::Covered(version) = &mut row.kind else { continue };
             if self.destination().await?.check(key, version, &stored).await?.is_some_and(Check::is_loss) {
@@ -228,7 +231,8 @@ impl<'a> Attempt<'a> {
         self.at = row.sequence;
         if let Err(error) = self.destination().await?.hide(key.as_str()).await {
             let cause = self.rejections.cause(self.at, error)?;
-            let (event, version) = (Event::DeleteMarker, ChangedVersion::Id(row.id));
+            let event = Event::DeleteMarker;
+            let version = ChangedVersion::Id(row.id);
             let record =
                 ChangeRecord { event, version, time: row.time, length: 0, key: key.clone(), etag: None, requester: None };
             self.sender.worker.reject(self.replication.bucket.id, Change { sequence: row.sequence, record }, &cause).await?;
@@ -240,7 +244,8 @@ impl<'a> Attempt<'a> {
 
     /// Sends a version's tags and lock to its replica. Returns `false` if it needs a new replica.
     async fn update(&mut self, row: &mut Row) -> RemoteResult<bool> {
-        let (key, now) = (&self.work.key, self.sender.worker.remotes.now());
+        let key = &self.work.key;
+        let now = self.sender.worker.remotes.now();
         let (Some(head), Some(id)) = (self.replication.head(key, row.id).await?, row.replica().map(str::to_owned)) else {
             return Ok(true);
         };
@@ -277,10 +282,14 @@ impl<'a> Attempt<'a> {
 
     /// Returns what was sent, and the replica. `None` if the version's tags have changed, and no rule covers it any more.
     async fn transfer(&mut self, row: &Row) -> RemoteResult<Option<(ObjectHead, Uploaded)>> {
-        let (sender, replication, key) = (self.sender, self.replication, &self.work.key);
-        let (mut destination, fresh) = (self.destination().await?, &mut None);
+        let sender = self.sender;
+        let replication = self.replication;
+        let key = &self.work.key;
+        let mut destination = self.destination().await?;
+        let fresh = &mut None;
         let remote = destination.remote.clone();
-        let (length, began) = (row.version().map_or(0, |version| version.length), Instant::now());
+        let length = row.version().map_or(0, |version| version.length);
+        let began = Instant::now();
         let mut permit = None;
         if length > SMALL_BYTES_MAX {
             let head = replication.store.head_object(replication.request(key, row.id, Some(1))).await?;
@@ -354,7 +363,9 @@ impl<'a> Attempt<'a> {
 
     /// Stores in a version the ID of its replica, or the cause of its failure.
     async fn record(&self, row: &mut Row, head: &ObjectHead, result: Result<String, String>) -> RemoteResult<()> {
-        let (worker, key, epoch) = (self.sender.worker, &self.work.key, self.replication.rules.epoch());
+        let worker = self.sender.worker;
+        let key = &self.work.key;
+        let epoch = self.replication.rules.epoch();
         let Some(version) = row.version_mut() else { return Ok(()) };
         // A comparison counts the failures from zero.
         let is_counted = version.failure.is_some() && !self.work.is_compared;
@@ -378,9 +389,11 @@ impl<'a> Attempt<'a> {
         if update.is_some() {
             worker.update(self.replication.bucket.id, Vec::new(), update).await;
         }
-        let (digest, refuses_receipts) = (candidate(key, head).digest(), &self.replication.refuses_receipts);
+        let digest = candidate(key, head).digest();
+        let refuses_receipts = &self.replication.refuses_receipts;
         let change = |receipt| {
-            let (version_id, failure) = (version.replica.clone(), version.failure.clone());
+            let version_id = version.replica.clone();
+            let failure = version.failure.clone();
             ReplicaRecord::Sent { epoch, version_id, digest, failure, receipt }.change()
         };
         if version.replica.is_some() && version.receipt.is_some() && !refuses_receipts.load(Ordering::Relaxed) {
@@ -393,7 +406,9 @@ impl<'a> Attempt<'a> {
     }
 
     async fn store(&self, id: VersionId, change: AttributeChange) -> RemoteResult<()> {
-        let (bucket, key, change) = (self.replication.bucket.id, self.work.key.clone(), VersionChange::Attribute(change));
+        let bucket = self.replication.bucket.id;
+        let key = self.work.key.clone();
+        let change = VersionChange::Attribute(change);
         // Versioning stays enabled, so no other version can take this ID.
         let request = ChangeVersion { bucket, key, version_id: Some(id), change, expected: None };
         loop {

@@ -212,7 +212,8 @@ impl Replication {
         if row.is_none() && header(&headers, "x-amz-replication-status") != Some("REPLICA") {
             return Ok(LockState::Foreign);
         }
-        let (stored, found) = (Stored::of(&headers), lock_of(&headers));
+        let stored = Stored::of(&headers);
+        let found = lock_of(&headers);
         let default = destination.default_retention(key.as_str(), stored.length).await?;
         let require = |own| Required::new(own, default, stored.modified.unwrap_or(now), now);
         let own = row.and_then(|row| row.version()).map(|version| version.lock).unwrap_or_default();

@@ -248,7 +248,9 @@ impl<'a> Sender<'a> {
             let stored = Replication::load(&self.worker.remotes, replication.bucket.id).await?;
             return if stored.rules.epoch() == replication.rules.epoch() { Ok(()) } else { Err(changed()) };
         };
-        let (bucket, epoch, latest) = (replication.bucket.id, replication.rules.epoch(), self.latest.lock().take());
+        let bucket = replication.bucket.id;
+        let epoch = replication.rules.epoch();
+        let latest = self.latest.lock().take();
         let mut found = destination.head(key.as_str(), Some(&replica_id)).await;
         for _ in 1..SAMPLE_ATTEMPTS {
             if matches!(found, Err(RemoteError::Unavailable(_))) {
@@ -258,7 +260,8 @@ impl<'a> Sender<'a> {
         let updates = match found {
             Ok(Some(_)) => Vec::from_iter(latest.map(|(epoch, sample)| QueueUpdate::Sample(epoch, Some(sample)))),
             Ok(None) if replication.head(&key, version_id).await?.is_some() => {
-                let (name, key) = (replication.bucket.name.as_str(), key.as_str());
+                let name = replication.bucket.name.as_str();
+                let key = key.as_str();
                 tracing::warn!(bucket = name, key, "the destination has lost a replica; comparing all versions");
                 if self.worker.remotes.restart(Author::REPLICATION, &replication.bucket).await? {
                     return Err(RemoteError::Busy("the destination has lost a replica, so all versions are compared".to_owned()));

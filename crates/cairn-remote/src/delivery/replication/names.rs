@@ -109,7 +109,8 @@ impl Destination {
 
     /// Keeps a key and a key below it from being checked and uploaded at the same time.
     fn claim(&self, key: &str) -> RemoteResult<String> {
-        let (name, mut names) = (format!("{}/{key}", self.bucket.name), self.remote.uploads.names.lock());
+        let name = format!("{}/{key}", self.bucket.name);
+        let mut names = self.remote.uploads.names.lock();
         let below = format!("{name}/");
         let has_child = names.range(below.clone()..).take(2).any(|other| other.starts_with(&below) && *other != below);
         if has_child || parents(&name).any(|parent| names.contains(parent)) || !names.insert(name.clone()) {
@@ -138,7 +139,8 @@ impl Destination {
         if key.ends_with('/') {
             return Ok(None);
         }
-        let (folder, kind) = (format!("{key}/"), ListingKind::Versions);
+        let folder = format!("{key}/");
+        let kind = ListingKind::Versions;
         let _permit = self.remote.requests.acquire().await;
         match self.bucket.client.fetch(&kind.request(&self.bucket.name, (&folder, None), (None, None), 2)).await? {
             Ok((_, document)) => {

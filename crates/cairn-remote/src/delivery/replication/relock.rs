@@ -59,7 +59,8 @@ impl Remotes {
         let reads: Vec<_> = replicas.iter().map(|replica| replication.lock_state(&destination, *replica, self.now())).collect();
         let states: Vec<LockState> = stream::iter(reads).buffered(KEYS_AT_ONCE).try_collect().await?;
 
-        let (mut result, mut changes) = (LockedPage { locks, ..LockedPage::default() }, Vec::new());
+        let mut result = LockedPage { locks, ..LockedPage::default() };
+        let mut changes = Vec::new();
         for (replica, state) in replicas.into_iter().zip(states) {
             match state {
                 LockState::Locked => result.locked += 1,
@@ -71,7 +72,8 @@ impl Remotes {
             }
         }
         result.unlocked = stream::iter(changes).buffered(KEYS_AT_ONCE).collect().await;
-        let (after, sequence) = (page.end_before(stopped.as_ref(), Some(&cursor.after)), cursor.sequence);
+        let after = page.end_before(stopped.as_ref(), Some(&cursor.after));
+        let sequence = cursor.sequence;
         let resume = stopped.or(cursor.resume);
         result.next = after.map(|after| serde_json::json!(Cursor { sequence, after, resume }).to_string());
         Ok(result)
@@ -84,7 +86,8 @@ impl Remotes {
         found: Box<Unlocked>,
         apply: bool,
     ) -> ReplicaLock {
-        let (name, mut failure) = ((replica.key.as_str(), replica.id), None);
+        let name = (replica.key.as_str(), replica.id);
+        let mut failure = None;
         if apply {
             failure = match destination.set_lock(name, &found.headers, found.required, self.now()).await {
                 Ok(true) => None,

@@ -76,7 +76,8 @@ impl Queued {
 
     /// The kind under which a finding in the second rows is reported, if at all.
     pub fn confirm(&self, looks: Looks<'_>, finding: &Finding<'_>) -> Option<DifferenceKind> {
-        let (row, kind) = (finding.row, finding.kind);
+        let row = finding.row;
+        let kind = finding.kind;
         if !self.concerns(looks.key, finding) {
             return None;
         } else if kind == DifferenceKind::Current {

@@ -114,7 +114,8 @@ fn a_replica_needs_its_own_lock_and_the_default_retention() {
     use RetentionMode::{Compliance, Governance};
     let day = |number: u64| WallTime(number * 86_400_000);
     let lock = |mode, until| ObjectLock { retention: Some(Retention { mode, until: day(until) }), ..ObjectLock::default() };
-    let (none, default) = (ObjectLock::default(), Some(DefaultRetention { mode: Compliance, period: RetentionPeriod::Days(30) }));
+    let none = ObjectLock::default();
+    let default = Some(DefaultRetention { mode: Compliance, period: RetentionPeriod::Days(30) });
     let required = |own, today| Required::new(own, default, day(100), day(today));
     assert_eq!(required(lock(Governance, 102), 101).lock(), lock(Compliance, 130));
     assert_eq!(required(lock(Governance, 200), 101).lock(), lock(Governance, 200));
@@ -130,7 +131,8 @@ fn a_replica_needs_its_own_lock_and_the_default_retention() {
 
 /// What a verification that started at the sequence number 10 reports for a key whose rows stay the same.
 fn reported(rows: &[Row], there: &[Stored], waiting: &[Waiting]) -> Vec<DifferenceKind> {
-    let (key, by_id): (ObjectKey, _) = ("key".parse().unwrap(), Stored::by_id(there));
+    let key: ObjectKey = "key".parse().unwrap();
+    let by_id = Stored::by_id(there);
     let changes = (!waiting.is_empty()).then(|| (key.clone(), waiting.to_vec()));
     let queued = Queued { last: 10, changes: changes.into_iter().collect(), ..Queued::default() };
     let check = |row: &Row| {

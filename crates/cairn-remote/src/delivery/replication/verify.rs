@@ -127,7 +127,8 @@ impl Remotes {
     /// Verifies one page of a bucket's replica. The last page of the whole bucket records the result.
     pub async fn verify(&self, bucket: BucketId, request: VerifyReplica) -> RemoteResult<VerifiedPage> {
         let replication = Replication::load(self, bucket).await?;
-        let (prefix, mut cursor) = (replication.narrowed(&request.prefix)?, self.cursor(&replication, &request)?);
+        let prefix = replication.narrowed(&request.prefix)?;
+        let mut cursor = self.cursor(&replication, &request)?;
         let last = match cursor.sequence.or(request.sequence) {
             Some(sequence) => sequence,
             None => replication.store.last_sequence().await?,
@@ -161,10 +162,12 @@ impl Remotes {
         found.differences.sort_by(|first, second| first.key.cmp(&second.key));
 
         cursor.add(&found);
-        let (time, locks) = (WallTime(cursor.started), locks.filter(|_| !cursor.totals.has_unknown_locks));
+        let time = WallTime(cursor.started);
+        let locks = locks.filter(|_| !cursor.totals.has_unknown_locks);
         if after.is_none() && prefix == replication.scope() && !cursor.was_comparing {
             let Totals { versions, uncovered, unlocked, checked, .. } = cursor.totals;
-            let (left_out, locks_checked) = (uncovered + checked.received, checked.locks_checked);
+            let left_out = uncovered + checked.received;
+            let locks_checked = checked.locks_checked;
             let coverage = Some(Coverage { versions, left_out, locks_checked, unlocked, locks });
             let result = Verification { time, differences: cursor.differences, extra: cursor.extra, coverage };
             self.update_queue(bucket, replication.rules.queue, QueueUpdate::Verified(cursor.epoch, result)).await?;
@@ -172,7 +175,8 @@ impl Remotes {
         (cursor.after, cursor.sequence, cursor.reading) = (after, Some(last), read.stopped.or(cursor.reading.take()));
         let Found { versions, uncovered, checked, differences, .. } = found;
         let next = cursor.after.is_some().then(|| serde_json::json!(cursor).to_string());
-        let (started, locks) = (Some(date::iso8601_string(time.0)), locks_view(locks));
+        let started = Some(date::iso8601_string(time.0));
+        let locks = locks_view(locks);
         Ok(VerifiedPage { versions, uncovered, differences, listed: page.is_listed, next, started, checked, locks })
     }
 
@@ -198,7 +202,8 @@ impl Remotes {
 impl Verifier<'_> {
     async fn page(&self, page: &JoinedPage) -> RemoteResult<Found> {
         let keys: Vec<_> = page.keys.iter().map(|(key, (rows, stored))| self.key(key, rows, stored, page.is_listed)).collect();
-        let (mut keys, mut all) = (stream::iter(keys).buffered(KEYS_AT_ONCE), Found::default());
+        let mut keys = stream::iter(keys).buffered(KEYS_AT_ONCE);
+        let mut all = Found::default();
         while let Some(found) = keys.try_next().await? {
             (all.versions, all.uncovered) = (all.versions + found.versions, all.uncovered + found.uncovered);
             all.checked += found.checked;
@@ -227,7 +232,8 @@ impl Verifier<'_> {
             // A key that the destination denies has only failed versions.
             Err(RemoteError::Refused(_)) if first.iter().all(|row| row.replica().is_none()) => Vec::new(),
             Err(RemoteError::Refused(why)) => {
-                let (kind, detail) = (DifferenceKind::Missing, format!("its replicas are unknown: {why}"));
+                let kind = DifferenceKind::Missing;
+                let detail = format!("its replicas are unknown: {why}");
                 let differences = vec![Difference { key: key.to_string(), version_id: None, kind, detail }];
                 return Ok(Found { differences, ..self.count(key, first, &[], &[]).await? });
             }
@@ -247,7 +253,8 @@ impl Verifier<'_> {
 
     /// Counts the rows from before the verification.
     async fn count(&self, key: &ObjectKey, rows: &[Row], checks: &[Option<Check>], stored: &[Stored]) -> RemoteResult<Found> {
-        let (mut found, by_id) = (Found::default(), Stored::by_id(stored));
+        let mut found = Found::default();
+        let by_id = Stored::by_id(stored);
         let later = rows.partition_point(|row| row.sequence > self.queued.last);
         let is_deleted = rows.get(later).is_some_and(|row| row.kind == Kind::Marker { is_covered: false });
         let is_current_there = stored.first().is_some_and(|current| !current.is_marker);
@@ -291,7 +298,8 @@ impl Verifier<'_> {
             found.has_unknown_locks |= matches!(state, LockState::Unknown);
             found.checked.locks_checked += u64::from(!matches!(state, LockState::Unknown | LockState::Missing));
             if let LockState::Unlocked(unlocked) = state {
-                let (key, version_id) = (key.to_string(), Some(row.id.to_string()));
+                let key = key.to_string();
+                let version_id = Some(row.id.to_string());
                 found.differences.push(Difference { key, version_id, kind: DifferenceKind::Unlocked, detail: unlocked.detail });
             }
         }

@@ -52,7 +52,8 @@ fn rows(key: &ObjectKey, versions: Vec<SourceVersion>, skipped: usize, is_curren
         .filter(|(index, version)| !is_current || (*index == 0 && !version.is_marker));
     let convert =
         |(index, SourceVersion { id, last_modified, is_marker, length, etag, storage_class, .. }): (usize, SourceVersion)| {
-            let (sequence, created) = (NO_SEQUENCE, CatalogTime(0));
+            let sequence = NO_SEQUENCE;
+            let created = CatalogTime(0);
             let etag = SourceVersion::parse_etag(&etag).unwrap_or(ETag::of_bytes([0; 16]));
             let row = if is_marker {
                 ListedRow::Marker(MarkerRecord { sequence, id, last_modified, created })
@@ -111,7 +112,8 @@ impl Import {
     }
 
     async fn list(&self, mut listing: Listing, mut after: Option<VersionPosition>) -> RemoteResult<VersionPage> {
-        let (limit, mut entries) = (listing.scope.limit as usize, Vec::new());
+        let limit = listing.scope.limit as usize;
+        let mut entries = Vec::new();
         listing.scope.limit = listing.scope.limit.saturating_add(1).min(PAGE_MAX);
         loop {
             let (window, next) = self.window(&listing, after).await?;
@@ -135,7 +137,8 @@ impl Import {
     async fn unless_empty(&self, listing: &Listing, entry: Listed) -> RemoteResult<Option<Listed>> {
         let ListEntry::Prefix(prefix) = &entry else { return Ok(Some(entry)) };
         let scope = ListScope { bucket: listing.scope.bucket, prefix: prefix.clone(), delimiter: None, limit: 1 };
-        let (mut children, mut after) = (Listing { scope, is_current: listing.is_current }, None);
+        let mut children = Listing { scope, is_current: listing.is_current };
+        let mut after = None;
         loop {
             match self.window(&children, after).await? {
                 (found, _) if !found.is_empty() => return Ok(Some(entry)),
@@ -167,7 +170,8 @@ impl Import {
         listing: &Listing,
         after: Option<&VersionPosition>,
     ) -> RemoteResult<(BTreeMap<String, Vec<Listed>>, Option<String>)> {
-        let (ListScope { prefix, delimiter, limit, .. }, marker) = (&listing.scope, after.map(|after| listing.marker(after)));
+        let ListScope { prefix, delimiter, limit, .. } = &listing.scope;
+        let marker = after.map(|after| listing.marker(after));
         let delimiter = delimiter.as_deref().filter(|delimiter| !delimiter.is_empty());
         let page = self.source.page(prefix, delimiter, marker.as_deref(), *limit).await?;
         let mut names = BTreeMap::new();

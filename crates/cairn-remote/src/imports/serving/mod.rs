@@ -119,7 +119,8 @@ impl ImportingStore {
 
     /// Opens a key from the source if it is not settled (I3), and makes sure that the import will not end without it (I6).
     async fn open_unsettled(&self, request: &GetObject) -> StoreResult<Option<OpenObject>> {
-        let (bucket, key) = (request.bucket, &request.key);
+        let bucket = request.bucket;
+        let key = &request.key;
         let (_, Some(mut known)) = self.state(bucket, Some(key)).await? else { return Ok(None) };
         let import = self.switched(bucket).await?;
         let object = with_source(import.clone().read(request.clone())).await?;
@@ -151,7 +152,8 @@ impl ImportingStore {
             let Some(mut known) = known else { return Ok(phase) };
             let import = self.switched(bucket).await?;
             let settling = {
-                let (mut all, name) = (self.settling.lock(), (bucket, key.clone()));
+                let mut all = self.settling.lock();
+                let name = (bucket, key.clone());
                 if (all.len() >= SETTLING_MAX && !all.contains_key(&name)) || Instant::now() >= until {
                     return Err(slow());
                 }

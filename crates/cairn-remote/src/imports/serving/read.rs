@@ -66,8 +66,8 @@ impl Import {
             }
         };
         let described = self.describe(key.as_str(), version.as_deref(), &headers).await?;
-        let (VersionAttributes { etag, checksum, metadata, tags, storage_class, lock }, length) =
-            (described.attributes, described.length);
+        let VersionAttributes { etag, checksum, metadata, tags, storage_class, lock } = described.attributes;
+        let length = described.length;
         let mut part = None;
         if let Some(number) = part_number {
             let part_count = etag.part_count.max(1);

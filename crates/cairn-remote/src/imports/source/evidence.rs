@@ -45,8 +45,10 @@ impl SourceBucket {
             return Err(RemoteError::Invalid("the source's ListObjectsV2 does not advance".to_owned()));
         }
         let objects = page.entries.into_iter().filter(|entry| entry.kind == EntryKind::Contents).map(|entry| {
-            let (length, etag) = (entry.size.ok_or_else(|| invalid_entry("Size"))?, entry.etag.as_deref());
-            let (etag, last_modified) = (etag.and_then(SourceVersion::parse_etag), entry.modified_ms().map(WallTime));
+            let length = entry.size.ok_or_else(|| invalid_entry("Size"))?;
+            let etag = entry.etag.as_deref();
+            let etag = etag.and_then(SourceVersion::parse_etag);
+            let last_modified = entry.modified_ms().map(WallTime);
             Ok(CurrentObject { key: object_key(&entry.key)?, length, etag, last_modified })
         });
         Ok((objects.collect::<RemoteResult<_>>()?, next))
@@ -64,7 +66,8 @@ impl SourceBucket {
         }
         // SeaweedFS serves an object that is also a directory only to a GET.
         let Some(head) = self.current_by(Method::GET, key.as_str()).await? else { return Ok(None) };
-        let (software, version) = (Software::of(&head), unlisted(&head).ok_or_else(|| invalid_entry("length or date"))?);
+        let software = Software::of(&head);
+        let version = unlisted(&head).ok_or_else(|| invalid_entry("length or date"))?;
         // SeaweedFS stores no key with `//`. Asked for `a//b`, it lists and serves `a/b` under that name.
         if software == Software::Seaweedfs && key.as_str().contains("//") {
             return Ok(None);

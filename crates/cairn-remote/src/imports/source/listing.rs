@@ -129,7 +129,8 @@ impl SourceBucket {
 
     /// The versions that the listing has for one key, newest first.
     pub async fn listed_versions(&self, key: &str) -> RemoteResult<Vec<SourceVersion>> {
-        let (mut versions, mut limit) = (Vec::<SourceVersion>::new(), LOOKUP_PAGE);
+        let mut versions = Vec::<SourceVersion>::new();
+        let mut limit = LOOKUP_PAGE;
         loop {
             let marker = versions.last().and_then(|last| last.source_id.as_deref());
             let mut page = self.request(key, Some("/"), marker.map(|_| key), marker, limit).await?;
@@ -230,7 +231,8 @@ impl SourceBucket {
     /// and that with its next character.
     async fn first_skipped(&self, prefix: &str, after: Option<&str>, last: &str) -> RemoteResult<Option<(String, String)>> {
         for (index, _) in last.char_indices().filter(|(index, character)| *index >= prefix.len().max(1) && *character <= '/') {
-            let (shared, bound) = (&last[..index], &last[..=index]);
+            let shared = &last[..index];
+            let bound = &last[..=index];
             if after.is_some_and(|after| after >= bound) {
                 continue;
             }
@@ -332,7 +334,8 @@ fn interleave(versions: &mut Vec<SourceVersion>, latest: Option<VersionId>) {
 }
 
 fn read_page(root: &Element, software: Software) -> RemoteResult<RawPage> {
-    let (invalid, mut latest) = (invalid_entry, BTreeMap::new());
+    let invalid = invalid_entry;
+    let mut latest = BTreeMap::new();
     let listed = ListingPage::read(root).map_err(|InvalidListing(field)| invalid(field))?;
     let mut page = RawPage { is_truncated: listed.is_truncated, ..RawPage::default() };
     for entry in listed.entries {
@@ -340,7 +343,8 @@ fn read_page(root: &Element, software: Software) -> RemoteResult<RawPage> {
             page.entries.entry(entry.key).or_default();
             continue;
         }
-        let (is_marker, class) = (entry.is_marker(), entry.storage_class.as_deref());
+        let is_marker = entry.is_marker();
+        let class = entry.storage_class.as_deref();
         let version = SourceVersion {
             id: SourceVersion::id_of(entry.version.as_deref()),
             last_modified: WallTime(entry.modified_ms().ok_or_else(|| invalid("LastModified"))?),

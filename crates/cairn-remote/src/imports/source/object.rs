@@ -238,7 +238,8 @@ pub fn content_range(headers: &HeaderMap) -> Option<(Range<u64>, u64)> {
 /// ACL, and whether a grant was left out.
 pub fn public_grants(document: &Element, owner: cairn_types::AccountId) -> (Option<AclRecord>, bool) {
     let source_owner = document.child("Owner").and_then(|owner| owner.child_text("ID")).unwrap_or_default();
-    let (mut acl, mut is_narrowed) = (AclRecord::private(owner), false);
+    let mut acl = AclRecord::private(owner);
+    let mut is_narrowed = false;
     for grant in document.children_named("AccessControlList").flat_map(|list| list.children_named("Grant")) {
         let field = |name| grant.child("Grantee").and_then(|grantee| grantee.child_text(name)).unwrap_or_default();
         let permission = grant.child_text("Permission").and_then(Permission::parse);
