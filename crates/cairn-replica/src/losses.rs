@@ -88,7 +88,8 @@ impl Replicator {
 
     /// The known losses. Beyond [`IN_MEMORY_MAX`], the rest is left out.
     pub async fn losses(&self) -> PortResult<Losses> {
-        let (mut all, mut next) = (Losses::new(), Some(FIRST));
+        let mut all = Losses::new();
+        let mut next = Some(FIRST);
         while let Some(from) = next.filter(|_| all.len() < IN_MEMORY_MAX) {
             let page;
             (page, next) = self.loss_page(from, PAGE).await?;
@@ -155,7 +156,9 @@ impl Replicator {
     /// Reads a chunk's current copies or shards in these zones, and reports the corrupt ones to repair. Returns whether all of
     /// them are intact.
     pub(crate) async fn check_copies(&self, blob: &Blob, chunk: u32, zones: ZoneSet) -> PortResult<bool> {
-        let (incarnations, mut are_intact, mut faults) = (self.incarnations(), true, Vec::new());
+        let incarnations = self.incarnations();
+        let mut are_intact = true;
+        let mut faults = Vec::new();
         for (ordinal, zone) in blob.content.layout.slots(chunk).into_iter().filter(|(_, zone)| zones.contains(*zone)) {
             let found = blob.chunk(ordinal).and_then(|stored| Some((stored, stored.replica(zone, &incarnations)?)));
             let Some((stored, replica)) = found else {

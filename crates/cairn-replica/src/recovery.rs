@@ -141,8 +141,11 @@ impl Replicator {
         data: Vec<Bytes>,
     ) -> PortResult<bool> {
         let Some(session) = self.session().filter(|session| session.is_open()) else { return Ok(false) };
-        let (layout, intact) = (blob.content.layout, self.intact(blob, chunk).await);
-        let (mut moves, mut additions, mut count) = (Vec::new(), Vec::new(), 0);
+        let layout = blob.content.layout;
+        let intact = self.intact(blob, chunk).await;
+        let mut moves = Vec::new();
+        let mut additions = Vec::new();
+        let mut count = 0;
         for (slot, expected) in layout.slots(chunk).into_iter().zip(contents_of(layout, &data).unwrap_or_default()) {
             let (ordinal, zone) = slot;
             if intact.content.replica(ordinal, zone).is_some() {

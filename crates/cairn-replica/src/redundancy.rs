@@ -153,7 +153,8 @@ impl Replicator {
 
     /// One page of a scan, and the position of the next.
     pub(crate) async fn scan_page(&self, from: Position, losses: &Losses) -> PortResult<(Vec<Arc<Blob>>, Option<Position>)> {
-        let (limit, incarnations) = (self.config.survey_page, self.incarnations());
+        let limit = self.config.survey_page;
+        let incarnations = self.incarnations();
         match from {
             Position::All(after) => {
                 let page = self.catalog.blobs(after, limit).await?;

@@ -275,7 +275,8 @@ impl Replicator {
     /// This gateway as a holder of leases.
     #[must_use]
     pub fn leaseholder(&self) -> Arc<dyn Leaseholder> {
-        let (catalog, session) = (Arc::clone(&self.catalog), Arc::clone(&self.session));
+        let catalog = Arc::clone(&self.catalog);
+        let session = Arc::clone(&self.session);
         Arc::new(Gateway { catalog, session, zone: self.config.preference[0] })
     }
 

@@ -30,7 +30,8 @@ impl Replicator {
 
     /// The same for every chunk of the store, for retired contents that cannot be listed.
     pub async fn is_everything_intact(&self, context: &Context) -> PortResult<bool> {
-        let (mut after, mut are_intact) = (None, true);
+        let mut after = None;
+        let mut are_intact = true;
         loop {
             let page = self.catalog.blobs(after, self.config.survey_page).await?;
             let ids = page.blobs.iter().flat_map(|blob| blob.content.ordinals().map(|chunk| blob.chunk_id(chunk)));

@@ -97,7 +97,9 @@ impl Replicator {
     pub async fn crowded_without(&self, zone: ZoneIndex, volumes: &[u32], disks_left: usize) -> PortResult<Amount> {
         let incarnation = self.refresh_incarnations().await?[zone.get()];
         let candidates = self.catalog.candidates(zone, incarnation, volumes).await?;
-        let (volumes, mut crowded, mut after) = (BTreeSet::from_iter(volumes), Amount::default(), None);
+        let volumes = BTreeSet::from_iter(volumes);
+        let mut crowded = Amount::default();
+        let mut after = None;
         loop {
             let page = self.catalog.blobs(candidates.skip(after), self.config.survey_page).await?;
             for content in page.blobs.iter().map(|blob| &blob.content).filter(|content| content.layout == Layout::ErasureCoded) {

@@ -118,7 +118,8 @@ fn assert_some_seed_fails(first: u64, setup: &Setup) {
 /// a released volume.
 #[test]
 fn volumes_that_lose_data_are_repaired_before_release() {
-    let (mut lost_copies, seeds) = (0, some_seeds(1));
+    let mut lost_copies = 0;
+    let seeds = some_seeds(1);
     let count = seeds.end - seeds.start;
     for seed in seeds {
         let outcome = run(seed, Setup { volumes_lose_data: true, ..Setup::default() });

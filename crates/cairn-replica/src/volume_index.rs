@@ -118,7 +118,9 @@ pub(crate) fn key(blob: BlobId, zone: ZoneIndex, incarnation: Incarnation, volum
 
 /// Returns an entry's zone, incarnation and group.
 pub(crate) fn decode_key(mut key: &[u8]) -> Option<(ZoneIndex, Incarnation, BlobId)> {
-    let (zone, incarnation, _volume) = (key.try_get_u8().ok()?, key.try_get_u64().ok()?, key.try_get_u32().ok()?);
+    let zone = key.try_get_u8().ok()?;
+    let incarnation = key.try_get_u64().ok()?;
+    let _volume = key.try_get_u32().ok()?;
     let group = BlobId { session: SessionId(key.try_get_u64().ok()?), counter: key.try_get_u64().ok()? };
     Some((ZoneIndex(zone), Incarnation(incarnation), group))
 }

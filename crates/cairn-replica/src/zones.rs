@@ -423,7 +423,8 @@ impl Zones {
 
     /// Whether the zone is online, and its tripped breaker for reads has waited this long for a probe.
     pub(crate) fn is_read_probe_overdue(&self, zone: ZoneIndex, by: Duration) -> bool {
-        let (member, earlier) = (self.member(zone), self.now().saturating_sub(by));
+        let member = self.member(zone);
+        let earlier = self.now().saturating_sub(by);
         let is_online = member.is_readable();
         let breaker = &member.stats.lock().read.breaker;
         is_online && !breaker.is_closed() && breaker.would_admit(earlier)
@@ -557,7 +558,8 @@ impl Zones {
 
     /// What is known of a copy without reading it (B16). `current` is the zone's incarnation in the catalog.
     pub(crate) fn copy_state(&self, zone: ZoneIndex, replica: &Replica, current: Incarnation) -> CopyState {
-        let (engine, is_recorded) = (&self.member(zone).zone, replica.incarnation >= current);
+        let engine = &self.member(zone).zone;
+        let is_recorded = replica.incarnation >= current;
         let open = engine.incarnation();
         if is_recorded && (open == Some(replica.incarnation) || engine.is_read_only()) {
             return engine.copy_state(&replica.locator);

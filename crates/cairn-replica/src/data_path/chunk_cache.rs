@@ -110,7 +110,8 @@ impl ChunkCache {
     fn count_miss(&self, name: FrameKey, needed: u32) -> bool {
         let hash = Hashes::default().hash_one(name);
         // 0 marks an empty slot.
-        let (slot, mark) = (&self.missed[hash as usize % MISSED], ((hash >> 32) as u32 | 1 << 31) & !COUNT_BITS);
+        let slot = &self.missed[hash as usize % MISSED];
+        let mark = ((hash >> 32) as u32 | 1 << 31) & !COUNT_BITS;
         let before = slot.load(Ordering::Relaxed);
         let earlier = if before & !COUNT_BITS == mark { ((before & COUNT_BITS) + 1).min(COUNT_BITS) } else { 0 };
         let is_reached = earlier + 1 >= needed;
@@ -185,7 +186,8 @@ mod tests {
 
     #[test]
     fn a_scan_in_unaligned_ranges_caches_nothing() {
-        let (cache, data) = (ChunkCache::new(10 << 20).unwrap(), bytes(1_000_000));
+        let cache = ChunkCache::new(10 << 20).unwrap();
+        let data = bytes(1_000_000);
         for start in (0..10).map(|number| number * 100_000) {
             miss(&cache, chunk(1), &data, &(start..start + 100_000));
         }

@@ -52,7 +52,8 @@ impl Replicator {
         }
         let unreadable = |error: FrameError| ReadError::Record(error.to_string());
         let shape = blob.shape(record).map_err(unreadable)?;
-        let (span, mut error) = (shape.span(range).map_err(unreadable)?, ReadError::Lost(chunk));
+        let span = shape.span(range).map_err(unreadable)?;
+        let mut error = ReadError::Lost(chunk);
         for (zone, replica) in self.sources(record) {
             match copy::read_span(&self.zones, zone, replica, blob.chunk_id(chunk), shape, &span).await {
                 Ok((_, data)) => return Ok(data),
@@ -75,7 +76,8 @@ impl Replicator {
         range: Range<u64>,
         error: ReadError,
     ) -> Result<Vec<Bytes>, ReadError> {
-        let (slots, mut blob) = (blob.content.layout.slots(chunk), blob.clone());
+        let slots = blob.content.layout.slots(chunk);
+        let mut blob = blob.clone();
         let stored_length = slots.first().and_then(|slot| blob.chunk(slot.0)).map_or(0, |stored| u64::from(stored.data_length));
         if stored_length == 0 || range.is_empty() || !holds(Rule::B11Frames) {
             return Err(error);
@@ -87,7 +89,8 @@ impl Replicator {
             }
         }
         let Some(first) = halves(&range, stored_length) else { return Err(error) };
-        let (mut unread, mut data) = (Vec::from(first), Vec::new());
+        let mut unread = Vec::from(first);
+        let mut data = Vec::new();
         while let Some(part) = unread.pop() {
             let mut faults = Vec::new();
             if let Ok(read) = self.read_range(&blob, chunk, part.clone(), &mut faults).await {

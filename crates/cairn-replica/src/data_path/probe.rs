@@ -118,8 +118,8 @@ impl Replicator {
     pub async fn probe(&self, zone: ZoneIndex) {
         let Some(session) = self.session().filter(|session| session.is_open()) else { return };
         let bytes = self.zones.refused_bytes(zone).max(PROBE_BYTES_MIN);
-        let (writes_pass, probes_reads) =
-            (self.zones.health(zone).writes_pass, self.zones.is_read_probe_overdue(zone, READ_PROBE_DELAY));
+        let writes_pass = self.zones.health(zone).writes_pass;
+        let probes_reads = self.zones.is_read_probe_overdue(zone, READ_PROBE_DELAY);
         let is_due = if writes_pass { probes_reads } else { self.zones.admit_write(zone, bytes) == Admission::Probe };
         if !is_due {
             return;

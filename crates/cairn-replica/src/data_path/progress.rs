@@ -280,7 +280,8 @@ mod tests {
                 }
                 let mut blob = blob();
                 let mut referenced: Vec<ZoneIndex> = Vec::new();
-                let (mut registered, mut deleted) = (Vec::new(), Vec::new());
+                let mut registered = Vec::new();
+                let mut deleted = Vec::new();
                 for event in order {
                     let (disposal, zones) = match event {
                         3 if position(3) > position(4) => continue,

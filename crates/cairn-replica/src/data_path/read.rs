@@ -299,7 +299,8 @@ impl BlobReader {
 
     /// The best size of the pieces of a chunk. `covers_chunk` means that all of it is still to be read.
     fn read_size(&self, chunk: u32, covers_chunk: bool) -> ReadSize {
-        let (replicator, blob) = (&self.replicator, &self.request.blob);
+        let replicator = &self.replicator;
+        let blob = &self.request.blob;
         let is_slow = self.meter.pace == Pace::Slow || replicator.large_reads.is_paused();
         let preferred = if is_slow { ReadSize::Small } else { replicator.zones.read_size() };
         if blob.content.layout == Layout::ThreeCopies {
@@ -360,7 +361,8 @@ async fn fetch(
     if piece.data.is_empty() {
         return Ok(Fetched { slices, changed: None });
     }
-    let (blob, id) = (&request.blob, request.blob.chunk_id(piece.ordinal));
+    let blob = &request.blob;
+    let id = request.blob.chunk_id(piece.ordinal);
     let admitted = replicator
         .chunk_cache
         .as_ref()
@@ -436,7 +438,8 @@ async fn fetch_from_zones(
             }
             recheck(replicator, request).await?;
         }
-        let (mut reports, mut has_bad_frame) = (Vec::new(), false);
+        let mut reports = Vec::new();
+        let mut has_bad_frame = false;
         let mut fetched = if blob.content.layout == Layout::ErasureCoded {
             let read = ShardRead { replicator, blob: &blob, chunk: piece.ordinal, is_urgent: true };
             read.data(piece.data.clone(), &mut reports).await
@@ -459,7 +462,9 @@ async fn fetch_from_zones(
                 Err(_) => fetched = fetched.map_err(not_lost),
             }
         } else if !reports.is_empty() {
-            let (reporter, old, fresh_record) = (Arc::clone(replicator), Arc::clone(&blob), Arc::clone(fresh_record));
+            let reporter = Arc::clone(replicator);
+            let old = Arc::clone(&blob);
+            let fresh_record = Arc::clone(fresh_record);
             replicator.tasks.spawn(async move {
                 let Ok(fresh) = reporter.catalog.blob(old.id).await else { return };
                 reporter.report_if_referenced(fresh.as_deref(), reports);
@@ -485,7 +490,8 @@ async fn fetch_from_zones(
     }
     if let Some(ReadError::Lost(chunk)) = outcome {
         // Every gateway must learn of it, also while repair is paused (B15).
-        let (recorder, id) = (Arc::clone(replicator), blob.chunk_id(chunk));
+        let recorder = Arc::clone(replicator);
+        let id = blob.chunk_id(chunk);
         replicator.tasks.spawn(async move { drop(recorder.record_if_lost(id).await) });
     }
     Err(outcome.unwrap_or(ReadError::Unavailable))

@@ -155,15 +155,18 @@ impl Replicator {
         let first = slots.first().and_then(|(ordinal, _)| target.chunk(*ordinal)).ok_or("the blob has no such chunk")?;
         let shape = target.shape(first).map_err(|error| error.to_string())?;
         let contents = contents_of(target.content.layout, &data).ok_or("the parity does not give the data back")?;
-        let (blob, slots, contents) = (&*target, &slots, &contents);
+        let blob = &*target;
+        let slots = &slots;
+        let contents = &contents;
         let write_zone = |zone: ZoneIndex| async move {
-            let (mut written, mut used) = (Vec::new(), None);
+            let mut written = Vec::new();
+            let mut used = None;
             for (&(ordinal, _), data) in slots.iter().zip(contents).filter(|(slot, _)| slot.1 == zone) {
                 if blob.content.replica(ordinal, zone).is_some_and(|replica| !self.is_retired(zone, replica)) {
                     continue;
                 }
-                let (id, used) =
-                    (blob.chunk_id(ordinal), used.get_or_insert_with(|| self.disks_beside(&blob.content, ordinal, zone)));
+                let id = blob.chunk_id(ordinal);
+                let used = used.get_or_insert_with(|| self.disks_beside(&blob.content, ordinal, zone));
                 let replica = match self.write_stored((zone, session, id), frame(id, shape, data.clone()), used, spread).await {
                     Ok(replica) => replica,
                     Err(error) => return (written, Err(format!("cannot write to zone {zone}: {error}"))),

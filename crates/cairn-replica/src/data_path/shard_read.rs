@@ -47,7 +47,8 @@ fn unreadable(error: FrameError) -> ReadError {
 
 /// The bytes of `pieces` in this range.
 pub(super) fn slice(pieces: Vec<Bytes>, range: &Range<u64>) -> impl Iterator<Item = Bytes> + use<> {
-    let (mut skip, mut left) = (range.start as usize, (range.end - range.start) as usize);
+    let mut skip = range.start as usize;
+    let mut left = (range.end - range.start) as usize;
     pieces.into_iter().filter_map(move |mut piece| {
         skip -= piece.split_to(skip.min(piece.len())).len();
         piece.truncate(left);
@@ -151,17 +152,21 @@ impl<'a> ShardRead<'a> {
         range: Range<u64>,
         faults: &mut Vec<CorruptionReport>,
     ) -> Result<Vec<Vec<Bytes>>, ReadError> {
-        let (zones, config) = (&self.replicator.zones, &self.replicator.config.hedge);
+        let zones = &self.replicator.zones;
+        let config = &self.replicator.config.hedge;
         let shape = self.blob.shape_of(self.lengths()?.1).map_err(unreadable)?;
         let span = &shape.span(range.clone()).map_err(unreadable)?;
         let order = self.order(wanted, &shape.span(0..1).map_err(unreadable)?);
         let is_direct = matches!((wanted, order.first()), ([only], Some(first)) if first.index == *only);
         let mut target = if is_direct { 1 } else { DATA_SHARDS };
         let mut known: [Option<Vec<Bytes>>; SHARDS] = Default::default();
-        let (mut unsent, mut reads) = (order, FuturesUnordered::new());
+        let mut unsent = order;
+        let mut reads = FuturesUnordered::new();
         // A read is overdue once other shards have been requested in its place.
         let (mut pending, mut overdue): (Vec<StoredShard<'_>>, Vec<StoredShard<'_>>) = Default::default();
-        let (mut unavailable, mut last_sent, mut may_hedge) = (0, zones.now(), self.is_urgent);
+        let mut unavailable = 0;
+        let mut last_sent = zones.now();
+        let mut may_hedge = self.is_urgent;
         if self.is_urgent {
             self.replicator.earn_hedge();
         }

@@ -185,7 +185,9 @@ mod tests {
     #[test]
     fn known_lengths_are_cut_evenly_and_completely() {
         for length in [1, 65_536, 8 * MIB as u64, 8 * MIB as u64 + 1, 100 * MIB as u64 + 17] {
-            let (mut rest, mut chunks, mut last) = (length, 0, 0);
+            let mut rest = length;
+            let mut chunks = 0;
+            let mut last = 0;
             while rest > 0 {
                 last = chunk_data_length(KIND, 192 * MIB, 4, Some(rest), usize::MAX) as u64;
                 assert!(last > 0 && last <= rest);
@@ -204,7 +206,8 @@ mod tests {
         for (length, chunks_max) in [(5 * GIB, 40 * 1024), (5 * GIB - 1, 40 * 1024), (5 * GIB + 1, 40 * 1024), (1_000, 7), (3, 7)]
         {
             let first = least_data_length(Some(length), chunks_max);
-            let (mut rest, mut chunks) = (length, 0);
+            let mut rest = length;
+            let mut chunks = 0;
             while rest > 0 {
                 let least = least_data_length(Some(rest), chunks_max - chunks);
                 assert!(least > 0 && least <= first, "{least} bytes, and {first} at first");

@@ -27,7 +27,8 @@ type Queue<T> = Arc<Mutex<mpsc::Receiver<T>>>;
 
 /// The job that registers stragglers.
 pub(crate) fn registration_job(replicator: &Arc<Replicator>, queue: mpsc::Receiver<Straggler>) -> Registration {
-    let (replicator, queue) = (Arc::downgrade(replicator), Queue::new(queue.into()));
+    let replicator = Arc::downgrade(replicator);
+    let queue = Queue::new(queue.into());
     let create = move |_| Register { replicator: replicator.clone(), queue: queue.clone(), batch: Vec::new() };
     Registration::new("late-copies", IDLE_INTERVAL, create).cancellable()
 }
@@ -64,7 +65,8 @@ impl Job for Register {
             let Some(replicator) = self.replicator.upgrade().filter(|_| !self.batch.is_empty()) else { return Ok(false) };
             if self.batch.len() < STRAGGLERS_MAX {
                 tokio::time::sleep(replicator.config.straggler_batch_delay).await;
-                let (mut queue, room) = (self.queue.lock().await, STRAGGLERS_MAX - self.batch.len());
+                let mut queue = self.queue.lock().await;
+                let room = STRAGGLERS_MAX - self.batch.len();
                 self.batch.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
             }
             register_batch(&replicator, std::mem::take(&mut self.batch)).await;

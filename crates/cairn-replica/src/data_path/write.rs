@@ -419,7 +419,8 @@ async fn write_chunk(
         }
         for zone in step.send {
             blob.change(|progress| progress.sent(ordinal, zone, zones.now()));
-            let (session, pieces) = (blob.session.id(), chunk.pieces.clone());
+            let session = blob.session.id();
+            let pieces = chunk.pieces.clone();
             let entry = admitted.entries[zone.get()].take();
             writes.push(Box::pin(async move {
                 let result = zones.write(zone, session, chunk.id, pieces).await;

@@ -330,7 +330,10 @@ impl Audit {
 
     /// Divides a range so that the first result has about this many stored bytes. Returns `None` if the range has no more.
     pub async fn split(&self, range: Blobs, bytes: u64) -> PortResult<Option<(Blobs, Blobs)>> {
-        let (mut rest, mut count, mut sum, mut last) = (Some(range), 0, 0, None);
+        let mut rest = Some(range);
+        let mut count = 0;
+        let mut sum = 0;
+        let mut last = None;
         while let Some(range_left) = rest {
             let blobs;
             (blobs, rest) = self.page(range_left).await?;
@@ -369,7 +372,8 @@ impl Audit {
     /// Reads, verifies and compares the copies of one chunk.
     pub async fn read_copies_of(&self, blob: &Blob, ordinal: u32) {
         self.findings.lock().chunks += 1;
-        let (id, first) = (blob.chunk_id(ordinal), self.check(blob, ordinal, None).await);
+        let id = blob.chunk_id(ordinal);
+        let first = self.check(blob, ordinal, None).await;
         if first.slots.iter().any(|(_, state, _)| *state != CopyState::Good) {
             let mut anomalies = self.anomalies.lock();
             if anomalies.len() < self.config.anomalies_max {
@@ -493,11 +497,13 @@ impl Audit {
     /// Continues a listing until about `deadline`, and checks that the copies are referenced. Returns the rest of the listing.
     /// If a listing ends early, [`ZoneFindings::listed`] stays `None`.
     pub async fn list_zone(&self, mut listing: Listing, deadline: Instant) -> PortResult<Option<Listing>> {
-        let (zones, zone) = (&self.replicator.zones, listing.zone);
+        let zones = &self.replicator.zones;
+        let zone = listing.zone;
         let Some(incarnation) = listing.from.as_ref().map(|(of, _)| *of).or_else(|| zones.incarnation(zone)) else {
             return Ok(None);
         };
-        let (mut attempts, mut view) = (1, self.with_retries(|| self.replicator.catalog.sessions()).await?);
+        let mut attempts = 1;
+        let mut view = self.with_retries(|| self.replicator.catalog.sessions()).await?;
         loop {
             let from = listing.from.as_ref().map(|(_, cursor)| Bytes::copy_from_slice(cursor));
             let page = match zones.enumerate(zone, SessionId(0), from, self.config.listed_page).await {

@@ -126,7 +126,8 @@ impl ZoneState {
 
 /// The job that deletes orphaned copies. Several gateways can safely collect at the same time.
 pub fn job(replicator: &Arc<Replicator>, config: CollectorConfig) -> Registration {
-    let (replicator, page_pause) = (Arc::clone(replicator), config.page_pause);
+    let replicator = Arc::clone(replicator);
+    let page_pause = config.page_pause;
     let registration = Registration::new("orphans", config.session_check_interval, move |context| Collector {
         context,
         replicator: Arc::clone(&replicator),
@@ -320,7 +321,8 @@ impl Collector {
         }
         let count = candidates.len();
         if !self.replicator.disables(DisabledRule::Salvage) && !self.replicator.disables(DisabledRule::ReferenceCheck) {
-            let (salvage, is_restored) = (&self.replicator.salvage, self.generation > 0);
+            let salvage = &self.replicator.salvage;
+            let is_restored = self.generation > 0;
             let recovered =
                 salvage.exclude_needed_orphans(&self.replicator, (zone, incarnation), &mut candidates, is_restored).await?;
             self.context.add(CHUNKS_RECOVERED, recovered);

@@ -144,7 +144,8 @@ const SCAN_COST_BYTES: u64 = 4096;
 /// The compaction job. Several gateways can safely compact at the same time: if two move a chunk, only one commit succeeds.
 pub fn job(replicator: &Arc<Replicator>, config: CompactionConfig) -> Registration {
     let replicator = Arc::clone(replicator);
-    let (rate, burst) = (config.bytes_per_second, config.moved_bytes_max.min(config.bytes_per_second));
+    let rate = config.bytes_per_second;
+    let burst = config.moved_bytes_max.min(config.bytes_per_second);
     let registration = Registration::per_zone("compaction", config.idle_pause, move |context, zone| Compaction {
         context,
         replicator: Arc::clone(&replicator),
@@ -180,7 +181,8 @@ impl Job for Compaction {
 
 impl Compaction {
     async fn move_page(&mut self) -> PortResult<bool> {
-        let (zones, zone) = (Arc::clone(&self.replicator.zones), self.zone);
+        let zones = Arc::clone(&self.replicator.zones);
+        let zone = self.zone;
         let incarnations = self.replicator.refresh_incarnations().await?;
         let Some(session) = self.replicator.session().filter(|session| session.is_open()) else {
             return Ok(false);
@@ -233,7 +235,8 @@ impl Compaction {
         listed: Vec<Found>,
     ) -> PortResult<Option<PortError>> {
         let (records, unreadable) = self.records(listed.iter().map(|found| found.id.blob).collect()).await?;
-        let (zones, zone) = (Arc::clone(&self.replicator.zones), self.zone);
+        let zones = Arc::clone(&self.replicator.zones);
+        let zone = self.zone;
         let mut moves = Vec::new();
         let mut bytes = 0;
         for found in listed {
@@ -275,7 +278,8 @@ impl Compaction {
         }
         // One unreadable record must not block the chunks after it in every scan.
         self.replicator.refresh_incarnations().await?;
-        let (mut records, mut unreadable) = (BTreeMap::new(), None);
+        let mut records = BTreeMap::new();
+        let mut unreadable = None;
         for id in ids {
             match catalog.blob(id).await {
                 Ok(found) => records.extend(found.map(|blob| (id, blob))),
@@ -408,13 +412,15 @@ impl Compaction {
     /// Deletes some old copies that are due, and returns whether more are due. No copy is registered twice, so an old copy stays
     /// unreferenced unless the catalog has lost the move (P5). The catalog is queried to rule that out.
     async fn delete_due(&mut self) -> bool {
-        let (zones, zone) = (&self.replicator.zones, self.zone);
+        let zones = &self.replicator.zones;
+        let zone = self.zone;
         let Some(incarnation) = zones.incarnation(zone) else { return false };
         let now = zones.now();
         let count = self.waiting.iter().take(DELETES_MAX).take_while(|old| old.due <= now).count();
         // Copies of an earlier incarnation were lost with it.
         let some: Vec<OldCopy> = self.waiting.drain(..count).filter(|old| old.from.incarnation == incarnation).collect();
-        let (mut ready, mut later) = (Vec::new(), Vec::new());
+        let mut ready = Vec::new();
+        let mut later = Vec::new();
         let released = match self.released(zone, &some).await {
             Ok(released) => released,
             Err(error) => {

@@ -91,7 +91,8 @@ impl Replicator {
 
 /// The conversion job.
 pub fn job(replicator: &Arc<Replicator>, config: ConversionConfig) -> Registration {
-    let (replicator, rate) = (Arc::clone(replicator), config.bytes_per_second);
+    let replicator = Arc::clone(replicator);
+    let rate = config.bytes_per_second;
     let registration = Registration::new("conversion", config.idle_pause, move |context| Conversion {
         context,
         replicator: Arc::clone(&replicator),
@@ -136,7 +137,8 @@ impl Job for Conversion {
 impl Conversion {
     /// Runs this gateway's share of one page of tasks. Returns whether more work is ready, and what other tasks wait for.
     async fn convert_page(&mut self) -> PortResult<(bool, Option<Wait>)> {
-        let (catalog, zones) = (&self.replicator.catalog, &self.replicator.zones);
+        let catalog = &self.replicator.catalog;
+        let zones = &self.replicator.zones;
         let from = std::mem::take(&mut self.from);
         let Entries { value, page, next, .. } = CONVERSIONS.entries(catalog.notes(), &[], &from, self.config.page).await?;
         let Some(settings) = value.filter(|_| !page.entries.is_empty()) else { return Ok((false, None)) };
@@ -188,7 +190,8 @@ impl Conversion {
 
     /// Runs a task, or returns what it waits for.
     async fn convert(&self, id: BlobId, task: Task) -> Result<Option<Wait>, String> {
-        let (replicator, catalog) = (&self.replicator, &self.replicator.catalog);
+        let replicator = &self.replicator;
+        let catalog = &self.replicator.catalog;
         if self.context.should_stop() {
             return Ok(None);
         }
@@ -212,7 +215,9 @@ impl Conversion {
 
     /// Writes and commits the new form.
     async fn replace(&self, source: &Blob, mut target: Blob, task: Task) -> Result<(), String> {
-        let (replicator, catalog, id) = (&self.replicator, &self.replicator.catalog, source.id);
+        let replicator = &self.replicator;
+        let catalog = &self.replicator.catalog;
+        let id = source.id;
         // Holding the session keeps the garbage collector away from what is written (S1).
         let session = replicator.session().filter(|session| session.is_open()).ok_or("the gateway has no session")?;
         let written = self.write(session.id(), source, &mut target, task.spread).await;
@@ -249,7 +254,8 @@ impl Conversion {
         if source.content.layout != task.layout {
             return Some(Blob { content: source.content.unplaced(task.layout), ..*source });
         }
-        let (mut target, disks) = (source.clone(), self.replicator.disk_counts());
+        let mut target = source.clone();
+        let disks = self.replicator.disk_counts();
         for (ordinal, zone) in self.replicator.crowded_shards(&source.content) {
             target.content.slot_mut(ordinal, zone)?.take_if(|_| disks[zone.get()] >= DISKS_NEEDED);
         }

@@ -123,7 +123,8 @@ impl Deletion {
     /// Processes one page. Returns whether more work is ready.
     async fn page(&mut self, incarnation: Incarnation) -> PortResult<bool> {
         let catalog = Arc::clone(&self.replicator.catalog);
-        let (generation, has_resumed) = (catalog.generation().await?, self.from.is_some());
+        let generation = catalog.generation().await?;
+        let has_resumed = self.from.is_some();
         let DuePage { page, overdue } = catalog.deletions_due(self.zone, self.from.take(), self.config.page).await?;
         // Checked after the listing. A later hold does not cover these blobs, because they are no longer live (S5).
         if self.replicator.is_held() {
@@ -137,7 +138,8 @@ impl Deletion {
         let listed = Listed { generation, at: self.replicator.zones.now(), overdue };
         let gone = self.delete(incarnation, &blobs, listed).await;
         let confirmed: Vec<&Blob> = blobs.iter().zip(gone).filter_map(|(blob, gone)| gone.then_some(*blob)).collect();
-        let (count, mut size) = (confirmed.len() as u64, 0);
+        let count = confirmed.len() as u64;
+        let mut size = 0;
         // A confirmation rewrites the blob's record, and a commit has a size limit.
         let ends_commit = |blob: &&Blob| {
             size += blob.content.replicas().count();
@@ -159,7 +161,8 @@ impl Deletion {
         if !blobs.iter().any(|blob| is_replaced(blob)) {
             return Ok(blobs);
         }
-        let (losses, mut unneeded) = (self.replicator.losses().await?, Vec::new());
+        let losses = self.replicator.losses().await?;
+        let mut unneeded = Vec::new();
         for blob in blobs.into_iter().take_while(|_| !self.context.should_stop()) {
             if !is_replaced(blob) || may_delete_replaced(&self.replicator, (blob, self.zone), &losses).await? {
                 unneeded.push(blob);

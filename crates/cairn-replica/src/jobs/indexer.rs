@@ -55,7 +55,8 @@ const QUERIES_AT_ONCE: usize = 4;
 
 /// The job that maintains the index. It is needed only if the zones have volumes.
 pub fn job(replicator: &Arc<Replicator>, config: IndexerConfig) -> Registration {
-    let (catalog, page_pause) = (Arc::clone(&replicator.catalog), config.page_pause);
+    let catalog = Arc::clone(&replicator.catalog);
+    let page_pause = config.page_pause;
     let registration = Registration::new("volume-index", config.idle_pause, move |context| Indexer {
         context,
         catalog: Arc::clone(&catalog),
@@ -141,7 +142,8 @@ impl Indexer {
     }
 
     async fn prune_page(&self, progress: &mut Progress) -> PortResult<Option<Step>> {
-        let (catalog, now) = (&self.catalog, self.catalog.time().await?);
+        let catalog = &self.catalog;
+        let now = self.catalog.time().await?;
         let Some(pruned) = progress.pruned.map(CatalogTime) else {
             progress.pruned = Some(now.0);
             return Ok(Some((Vec::new(), (INDEX_ENTRIES_REMOVED, 0))));

@@ -127,7 +127,8 @@ const SCAN_COST_BYTES: u64 = 4096;
 
 /// The job that verifies and releases quarantined volumes. It reports corrupt copies to the repair job of the same gateway.
 pub fn job(replicator: &Arc<Replicator>, config: QuarantineConfig) -> Registration {
-    let (replicator, rate) = (Arc::clone(replicator), config.bytes_per_second);
+    let replicator = Arc::clone(replicator);
+    let rate = config.bytes_per_second;
     let registration = Registration::per_zone("quarantine", config.idle_pause, move |context, zone| Quarantine {
         context,
         replicator: Arc::clone(&replicator),
@@ -251,7 +252,8 @@ impl Quarantine {
         incarnation: Incarnation,
         blobs: &[Arc<Blob>],
     ) -> Option<Vec<FoundCopy>> {
-        let (zones, mut referenced) = (&self.replicator.zones, Vec::new());
+        let zones = &self.replicator.zones;
+        let mut referenced = Vec::new();
         for blob in blobs {
             referenced.extend(blob.numbered_chunks().filter_map(|(ordinal, chunk)| {
                 let replica = chunk.replicas.get(zone.get())?.as_ref().filter(|replica| replica.incarnation == incarnation)?;
@@ -287,7 +289,8 @@ impl Quarantine {
             Ok(()) if tracker.task(volume) == Some(VolumeTask::Replace) => tracker.found(volume, ScanResult::Unread),
             Ok(()) => self.context.advance(QUARANTINED_COPIES_GOOD, 1),
             Err(CopyError::Corrupt(_)) => {
-                let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
+                let incarnation = replica.incarnation;
+                let locator = replica.locator.clone();
                 let report = CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
                 // The page may be minutes old. If the catalog is unavailable, the copy counts as unchecked.
                 let fresh = self.replicator.catalog.blob(blob.id).await?;
@@ -313,7 +316,8 @@ impl Quarantine {
     }
 
     async fn release(&self, tracker: &mut Tracker, zone: ZoneIndex, volume: u32) {
-        let (zones, task) = (&self.replicator.zones, tracker.task(volume));
+        let zones = &self.replicator.zones;
+        let task = tracker.task(volume);
         // The releases before this one take time.
         if task != Some(zones.volume_task(zone, volume)) {
             return;

@@ -119,7 +119,8 @@ const COMMIT_DELAY: Duration = Duration::from_millis(500);
 
 /// The repair job. Each gateway handles its own corruption reports and its share of the incomplete blobs.
 pub fn job(replicator: &Arc<Replicator>, config: RepairConfig) -> Registration {
-    let (replicator, rate) = (Arc::clone(replicator), config.bytes_per_second);
+    let replicator = Arc::clone(replicator);
+    let rate = config.bytes_per_second;
     let configured = (!config.is_adaptive).then_some(rate);
     let registration = Registration::new("repair", config.idle_pause, move |context| {
         *replicator.repair_job.lock() = Arc::downgrade(&context);
@@ -247,7 +248,8 @@ impl Repair {
         session: &Arc<WriterSession>,
         incarnations: &Incarnations,
     ) -> PortResult<u64> {
-        let (now, available) = (self.replicator.zones.now(), self.available(incarnations));
+        let now = self.replicator.zones.now();
+        let available = self.available(incarnations);
         blobs.retain(|blob| self.is_settled(blob.id, now));
         if blobs.is_empty() {
             return Ok(0);
@@ -376,7 +378,8 @@ impl Repair {
     /// `except`. Returns `None` if too few are readable.
     async fn restore(&self, blob: &Blob, slots: &[(u32, ZoneIndex)], except: ZoneSet) -> Option<Vec<Vec<Bytes>>> {
         let first = slots.first()?.0;
-        let (stored, (layout, chunk)) = (blob.chunk(first)?, Layout::of_stored(first));
+        let stored = blob.chunk(first)?;
+        let (layout, chunk) = Layout::of_stored(first);
         let shape = blob.shape(stored).ok()?;
         let cost = shape.stored_length() * layout.needed() as u64;
         self.context.throttle(cost).await;
@@ -524,11 +527,13 @@ impl Repair {
 
     /// Checks some known losses again, because the blob may have been deleted or a zone may be back. Returns whether more remain.
     async fn recheck_losses(&mut self) -> PortResult<bool> {
-        let (replicator, zones) = (&self.replicator, &self.replicator.zones);
+        let replicator = &self.replicator;
+        let zones = &self.replicator.zones;
         let state = |zone| {
             (zones.serves_reads(zone), zones.fault_signature(zone), zones.retired(zone).and_then(RetiredContents::signature))
         };
-        let (now, states) = (zones.now(), ZoneIndex::ALL.map(state));
+        let now = zones.now();
+        let states = ZoneIndex::ALL.map(state);
         if self.recheck.next.is_none() && (now >= self.recheck.began + self.config.lost_pause || states != self.recheck.zones) {
             // They are still checked if this fails.
             let _ = replicator.flush_losses().await;
@@ -558,7 +563,9 @@ impl Repair {
             return Ok(());
         };
         let Some(chunk) = blob.chunk(report.id.ordinal) else { return Ok(()) };
-        let (replica, zone, id) = (report.replica(), report.zone, blob.chunk_id(Layout::of_stored(report.id.ordinal).1));
+        let replica = report.replica();
+        let zone = report.zone;
+        let id = blob.chunk_id(Layout::of_stored(report.id.ordinal).1);
         // The blob is incomplete if the copy is retired, and its repair records a loss.
         if chunk.replica(zone, &self.replicator.incarnations()) != Some(&replica) {
             return Ok(());

@@ -46,7 +46,8 @@ impl Salvage {
         is_restored: bool,
     ) -> PortResult<u64> {
         let chunk_of = |found: &Found| ChunkId { ordinal: Layout::of_stored(found.id.ordinal).1, ..found.id };
-        let (mut needed, mut recovered) = (BTreeSet::new(), 0);
+        let mut needed = BTreeSet::new();
+        let mut recovered = 0;
         for id in orphans.iter().map(chunk_of).collect::<BTreeSet<_>>() {
             let blob = replicator.catalog.blob(id.blob).await?;
             let Some(blob) = blob.filter(|blob| !blob.pending_deletion && blob.content.ordinals().contains(&id.ordinal)) else {
@@ -126,7 +127,8 @@ pub(super) async fn may_delete_replaced(
     };
     let mut may_delete = true;
     for chunk in blob.content.ordinals() {
-        let (id, condition) = (blob.chunk_id(chunk), replicator.condition(&blob, chunk, losses));
+        let id = blob.chunk_id(chunk);
+        let condition = replicator.condition(&blob, chunk, losses);
         let is_intact =
             condition == Condition::Healthy && replicator.check_copies(&blob, chunk, ZoneSet::EMPTY.with(zone)).await?;
         if is_intact || replicator.is_safe_elsewhere(id).await? {
@@ -206,7 +208,8 @@ pub(crate) async fn write_again(
         replicator.discard(blob.id, &new);
         return Ok(false);
     }
-    let (mut moves, mut additions) = (Vec::new(), Vec::new());
+    let mut moves = Vec::new();
+    let mut additions = Vec::new();
     for (ordinal, zone, to) in new.replicas() {
         match blob.content.replica(ordinal, zone).filter(|from| from.incarnation == to.incarnation) {
             Some(from) => moves.push(MoveLocator { chunk: blob.chunk_id(ordinal), zone, from: from.clone(), to: to.clone() }),

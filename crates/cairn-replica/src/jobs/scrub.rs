@@ -88,7 +88,8 @@ const READS_MAX: usize = 32;
 
 /// The scrub job, which continues the saved scan.
 pub fn job(replicator: &Arc<Replicator>, config: ScrubConfig) -> Registration {
-    let (replicator, rate) = (Arc::clone(replicator), config.rate(0));
+    let replicator = Arc::clone(replicator);
+    let rate = config.rate(0);
     let configured = config.bytes_per_second;
     let registration = Registration::new("scrub", POLL_INTERVAL, move |context| Scrub {
         context,
@@ -279,7 +280,9 @@ impl Scrub {
             return Ok(Some((*claim, blobs)));
         }
         let Some((zones, after)) = scan.next(zones) else { return Ok(None) };
-        let (mut bytes, mut count, mut is_last) = (0, 0, false);
+        let mut bytes = 0;
+        let mut count = 0;
+        let mut is_last = false;
         let fits = |blob: &Blob| {
             is_last = blob.id.session > scan.last_session;
             let fits = !is_last && count < CLAIM_BLOBS_MAX && bytes <= self.rate.saturating_mul(CLAIM_SECONDS);
@@ -353,7 +356,8 @@ impl Scrub {
                 self.context.add(BYTES_SCRUBBED, bytes);
             }
             Err(CopyError::Corrupt(_)) => {
-                let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
+                let incarnation = replica.incarnation;
+                let locator = replica.locator.clone();
                 let report = CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
                 // The record may be minutes old. The repair job also checks again.
                 if self.replicator.report_corruption_unless_moved(report).await {

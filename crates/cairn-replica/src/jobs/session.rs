@@ -255,7 +255,8 @@ mod tests {
 
     #[test]
     fn a_lasting_quarantine_rotates_sessions_again_and_again() {
-        let (met, delay) = (Instant::now(), Duration::from_mins(2));
+        let met = Instant::now();
+        let delay = Duration::from_mins(2);
         let times = std::iter::successors(Some(met), |opened| Some(rotation_time(met, *opened, delay)));
         assert_eq!(times.take(5).map(|time| (time - met).as_secs() / 60).collect::<Vec<_>>(), [0, 2, 4, 8, 16]);
     }

@@ -190,7 +190,8 @@ mod tests {
 
     #[test]
     fn the_first_sweep_is_full_and_needs_a_view() {
-        let (mut swept, aged) = (SweepHistory::default(), Arc::new(view(&[5, 9], 9)));
+        let mut swept = SweepHistory::default();
+        let aged = Arc::new(view(&[5, 9], 9));
         assert!(!swept.starts_full(&SessionView::default(), at(0), WEEK));
         assert_eq!(swept.incremental(&aged), None);
         assert!(swept.starts_full(&aged, at(0), WEEK));

@@ -104,7 +104,8 @@ pub async fn read_current(from: &Arc<Replicator>, id: ChunkId) -> Result<Vec<Byt
 
 /// Like a client's read, it reports corrupt copies to repair and records a loss (B15).
 async fn read(from: &Arc<Replicator>, blob: &Blob, chunk: u32) -> Result<Vec<Bytes>, TransferError> {
-    let (id, mut faults) = (blob.chunk_id(chunk), Vec::new());
+    let id = blob.chunk_id(chunk);
+    let mut faults = Vec::new();
     let error = match from.read_chunk(blob, chunk, &mut faults).await {
         Ok(data) => {
             for report in faults {
@@ -158,7 +159,8 @@ async fn write_copies(
             Ok(Replica { incarnation: placed.incarnation, locator: placed.locator })
         }
     });
-    let (mut taken, mut why) = (0, String::new());
+    let mut taken = 0;
+    let mut why = String::new();
     for (zone, written) in ZoneIndex::ALL.into_iter().zip(join_all(writes).await) {
         match (written, blob.content.slot_mut(ordinal, zone)) {
             (Ok(replica), Some(slot)) => (*slot, taken) = (Some(replica), taken + 1),

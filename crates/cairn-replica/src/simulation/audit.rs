@@ -138,7 +138,8 @@ async fn concurrent_changes_are_not_reported_as_problems() {
     // The rate is so low that all chunks are moved, and some objects are deleted, before most of a page is read.
     let audit = Arc::new(audit(&fixture, AuditConfig { bytes_per_second: 300, ..AuditConfig::default() }));
     let reading = {
-        let (audit, blobs) = (Arc::clone(&audit), Blobs::all(&fixture.catalog.sessions()));
+        let audit = Arc::clone(&audit);
+        let blobs = Blobs::all(&fixture.catalog.sessions());
         tokio::spawn(async move { audit.read_copies(blobs).await })
     };
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -223,9 +224,12 @@ async fn the_parts_of_a_range_add_up_to_the_whole() {
     read_copies(&fixture, &whole).await;
     recheck(&whole).await;
     for (bytes, expected_parts) in [(1, 12), (5 * 3 * 1_900, 3), (u64::MAX, 1)] {
-        let (mut sum, mut parts, mut rest) = (AuditFindings::default(), 0, Some(Blobs::all(&fixture.catalog.sessions())));
+        let mut sum = AuditFindings::default();
+        let mut parts = 0;
+        let mut rest = Some(Blobs::all(&fixture.catalog.sessions()));
         while let Some(range) = rest {
-            let (part, split) = (whole.next_part(), whole.split(range, bytes).await.unwrap());
+            let part = whole.next_part();
+            let split = whole.split(range, bytes).await.unwrap();
             part.read_copies(split.map_or(range, |(first, _)| first)).await.unwrap();
             recheck(&part).await;
             sum.add(&part.findings());

@@ -157,7 +157,9 @@ impl SimCatalog {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         let content = NewContent::Blobs(blobs.iter().cloned().map(|(id, content)| NewBlob { id, content }).collect());
-        let (bucket, attributes, condition) = (self.bucket, attributes(object), WriteCondition::None);
+        let bucket = self.bucket;
+        let attributes = attributes(object);
+        let condition = WriteCondition::None;
         self.round_trip(async {
             self.state
                 .put_version(PutVersion {
@@ -177,7 +179,8 @@ impl SimCatalog {
     }
 
     async fn find(&self, object: u64) -> CatalogResult<Object> {
-        let (bucket, key) = (self.bucket, key(object));
+        let bucket = self.bucket;
+        let key = key(object);
         let request = GetVersion { bucket, key: key.clone(), version_id: None, part_number: None, with_content: true };
         let found = self.state.get_version(request).await?;
         let (version, Some(FoundContent::Extents(content))) = (found.version, found.content) else { panic!("no extents") };
@@ -203,7 +206,9 @@ impl SimCatalog {
 
     /// The second step of a copy by reference. The source may have been deleted since the gateway read it (B5).
     pub async fn copy(&self, session: SessionId, source: &Object, target: u64) -> CatalogResult<()> {
-        let (bucket, attributes, condition) = (self.bucket, attributes(target), WriteCondition::None);
+        let bucket = self.bucket;
+        let attributes = attributes(target);
+        let condition = WriteCondition::None;
         let request = CopyVersion { session, source: source.source.clone(), bucket, key: key(target), attributes, condition };
         self.round_trip(self.state.copy_version(request)).await.map(drop)
     }
@@ -244,7 +249,8 @@ impl SimCatalog {
 
     /// The indexed blobs, and the keys of the index by volume.
     pub fn volume_index(&self) -> (crate::volume_index::Coverage, std::collections::BTreeSet<bytes::Bytes>) {
-        let (mut keys, mut from) = (std::collections::BTreeSet::new(), bytes::Bytes::new());
+        let mut keys = std::collections::BTreeSet::new();
+        let mut from = bytes::Bytes::new();
         loop {
             let catalog: &dyn cairn_catalog::Catalog = &*self.state;
             let found = immediately(Box::pin(crate::volume_index::NOTE.entries(catalog.into(), &[], &from, u32::MAX)));

@@ -50,7 +50,8 @@ async fn sessions_are_opened_kept_and_closed() {
 #[tokio::test(start_paused = true)]
 async fn a_lease_is_held_until_it_expires_or_is_released() {
     let (_, port) = open();
-    let (one, other) = (port.open_session().await.unwrap(), port.open_session().await.unwrap());
+    let one = port.open_session().await.unwrap();
+    let other = port.open_session().await.unwrap();
     let lease = || "repair".to_owned();
     assert!(port.take_lease(lease(), one).await.unwrap() && !port.take_lease(lease(), other).await.unwrap());
     port.release_lease(lease(), other).await.unwrap();
@@ -72,7 +73,8 @@ async fn pages_resume_where_they_ended() {
         put(&catalog, session, number, if number % 2 == 0 { &[0, 1] } else { &[0, 2] }).await;
     }
     for (zones, expected) in [(ZoneSet::ALL, 20), ([ZoneIndex(2)].into_iter().collect(), 10)] {
-        let (mut from, mut seen) = (None, Vec::new());
+        let mut from = None;
+        let mut seen = Vec::new();
         loop {
             let page = port.incomplete(zones, from, 3).await.unwrap();
             seen.extend(page.blobs.iter().map(|blob| blob.id));
@@ -89,7 +91,8 @@ async fn pages_resume_where_they_ended() {
     for number in 3..17 {
         catalog.delete(number).await.unwrap();
     }
-    let (mut after, mut seen) = (None, Vec::new());
+    let mut after = None;
+    let mut seen = Vec::new();
     loop {
         let page = port.blobs(after, 3).await.unwrap();
         seen.extend(page.blobs.iter().map(|blob| blob.id.counter));
@@ -102,7 +105,8 @@ async fn pages_resume_where_they_ended() {
 
     assert!(port.deletions_due(ZoneIndex(1), None, 100).await.unwrap().page.blobs.is_empty(), "the grace period has not passed");
     tokio::time::sleep(Duration::from_secs(61)).await;
-    let (mut from, mut due) = (None, Vec::new());
+    let mut from = None;
+    let mut due = Vec::new();
     loop {
         let page = port.deletions_due(ZoneIndex(1), from, 4).await.unwrap().page;
         assert!(page.blobs.iter().all(|blob| blob.pending_deletion));

@@ -137,7 +137,8 @@ pub(super) fn check_commit(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &
 
 /// Checks invariants 4 and 5, which hold at all times.
 pub(super) fn check(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &mut Ledger) {
-    let (blobs, view) = (catalog.blobs(), catalog.zones());
+    let blobs = catalog.blobs();
+    let view = catalog.zones();
     for (id, row) in blobs.iter().filter(|(_, row)| row.pending_deletion.is_none()) {
         let unindexed = row.content.missing(&view.incarnations()).difference(row.indexed_missing);
         // A rebuild cursor covers the blobs that it has not passed yet.
@@ -211,7 +212,8 @@ pub(super) fn check_quiet(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &m
 
 /// The live blobs that the index by volume covers, and that have a current copy without an entry (B8).
 pub(super) fn unindexed_blobs(catalog: &SimCatalog) -> Vec<BlobId> {
-    let ((indexed, keys), incarnations) = (catalog.volume_index(), catalog.zones().incarnations());
+    let (indexed, keys) = catalog.volume_index();
+    let incarnations = catalog.zones().incarnations();
     let is_indexed = |id: BlobId, row: &BlobRecord| {
         let copies =
             row.content.stored().flat_map(|(_, chunk)| ZoneIndex::ALL.map(|zone| (zone, chunk.replica(zone, &incarnations))));

@@ -121,7 +121,8 @@ async fn compaction_is_rate_limited_and_skips_garbage_and_offline_zones() {
     let worker = worker(&fixture, config);
     settle(&worker).await;
     assert_eq!((worker.counts()[CHUNKS_MOVED], worker.counts()[MOVES_FAILED]), (38, 0), "19 objects in two zones");
-    let (bytes, seconds) = (worker.counts()[BYTES_MOVED], began.elapsed().as_secs());
+    let bytes = worker.counts()[BYTES_MOVED];
+    let seconds = began.elapsed().as_secs();
     assert!(bytes > 70_000 && seconds + 1 >= bytes / 10_000, "{bytes} bytes in {seconds} s");
     for zone in ZoneIndex::ALL {
         let serials = fixture.zones[zone.get()].state.lock().chunks.len();
@@ -150,7 +151,8 @@ async fn compaction_idles_while_there_is_nothing_to_move() {
     let worker = worker(&fixture, CompactionConfig { page: 2, ..CompactionConfig::default() });
     run(&worker, 105).await;
     for ((zone, after), before) in (0..).zip(operations()).zip(before) {
-        let (pages, scan) = (after - before, if zone == 0 { 10 } else { 15 });
+        let pages = after - before;
+        let scan = if zone == 0 { 10 } else { 15 };
         assert!(pages >= 9 * scan && pages <= 11 * scan, "{pages} pages in zone {zone}");
     }
     assert_eq!(worker.counts()[CHUNKS_MOVED], 0);
@@ -244,7 +246,8 @@ async fn a_zone_that_is_full_is_compacted() {
     let fixture = Fixture::filled(20, 1_900).await;
     fixture.zones[0].set_health(Health::Full);
     let worker = worker(&fixture, CompactionConfig::default());
-    let (zone, mut next) = (ZoneIndex::ALL[0], 20);
+    let zone = ZoneIndex::ALL[0];
+    let mut next = 20;
     while fixture.replicator.zones().takes_writes(zone) {
         fixture.put(next, 1_900).await.unwrap();
         next += 1;
@@ -423,7 +426,8 @@ async fn records_are_read_by_page_and_rate_limited() {
     }
     fixture.become_sparse();
     let worker = worker(&fixture, CompactionConfig { bytes_per_second: 10 * 4096, ..CompactionConfig::default() });
-    let (began, requests) = (Instant::now(), fixture.catalog.requests.load(Ordering::Relaxed));
+    let began = Instant::now();
+    let requests = fixture.catalog.requests.load(Ordering::Relaxed);
     settle(&worker).await;
     let requests = fixture.catalog.requests.load(Ordering::Relaxed) - requests;
     // Three zones with ten pages of seven chunks. Each page needs three requests: the incarnations, the review (P5), the records.

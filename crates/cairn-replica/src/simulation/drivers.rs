@@ -643,7 +643,8 @@ async fn s2_a_late_write_is_collected_and_committed_data_stays() {
     fixture.put(1, 3_000).await.unwrap();
     drop(fixture.store(2, 3_000).await.unwrap());
     fixture.zones[2].set_health(Health::Hung);
-    let (zone, session) = (fixture.zones[2].clone(), fixture.session());
+    let zone = fixture.zones[2].clone();
+    let session = fixture.session();
     let id = ChunkId { blob: BlobId { session, counter: 99 }, ordinal: 0 };
     tokio::spawn(async move { zone.write(session, id, vec![body(3, 500)]).await });
     fixture.replace_session().await;

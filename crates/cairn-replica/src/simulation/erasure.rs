@@ -153,7 +153,8 @@ async fn b9_a_conversion_of_a_changed_blob_is_refused() {
     for (rule, change) in [None, Some(Rule::B9)].into_iter().flat_map(|rule| (0..3).map(move |change| (rule, change))) {
         disable_rule(rule);
         let fixture = Fixture::with_object(LENGTH).await;
-        let (object, job) = (fixture.catalog.get(1).await.unwrap(), fixture.job(conversion::job, ConversionConfig::default()));
+        let object = fixture.catalog.get(1).await.unwrap();
+        let job = fixture.job(conversion::job, ConversionConfig::default());
         fixture.queue(Layout::ErasureCoded).await;
         let interfere = async {
             while fixture.stored()[0] < 9 {

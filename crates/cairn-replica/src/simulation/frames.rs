@@ -126,7 +126,8 @@ async fn b11_two_damaged_copies_are_repaired_while_the_third_zone_is_offline() {
 async fn b11_damaged_copies_stay_until_their_replacements_pass_a_read() {
     for layout in LAYOUTS {
         let fixture = damaged(layout, |position| position % 3).await;
-        let (before, stored) = (fixture.blobs(1).await, fixture.stored());
+        let before = fixture.blobs(1).await;
+        let stored = fixture.stored();
         fixture.zones.iter().for_each(|zone| zone.state.lock().corrupts_writes = true);
         assert!(is_readable(&fixture).await);
         tokio::time::sleep(Duration::from_millis(200)).await;

@@ -135,7 +135,8 @@ impl Gateway {
         let jobs = Runner::default();
         jobs.use_leases(replicator.leaseholder());
         jobs.set_paused(BTreeSet::new());
-        let (seconds, millis) = (Duration::from_secs, Duration::from_millis);
+        let seconds = Duration::from_secs;
+        let millis = Duration::from_millis;
         let session = SessionConfig {
             heartbeat_interval: millis(500),
             silence_max: seconds(3),

@@ -77,7 +77,8 @@ async fn a_part_that_is_read_ahead_continues_at_the_pace_of_its_client() {
 #[tokio::test(start_paused = true)]
 async fn a_stalled_reader_holds_its_memory_and_blocks_no_other() {
     let fixture = stored(ReadSize::Large).await;
-    let (mut stalled, free) = (reader(&fixture, &ALL).await, || fixture.replicator.large_reads.budget.free());
+    let mut stalled = reader(&fixture, &ALL).await;
+    let free = || fixture.replicator.large_reads.budget.free();
     let mut received = stalled.next().await.unwrap().unwrap().len();
     assert_eq!(free(), MEMORY, "a client that reads little gets small pieces");
     while received < 4 << 20 {
@@ -104,7 +105,8 @@ async fn a_large_piece_on_a_stalled_disk_or_in_a_hung_zone_is_hedged() {
     let fixture = stored(ReadSize::Whole).await;
     let (_, serial) = parse(&fixture.blobs(1).await[0].content.replica(1, ZoneIndex(0)).unwrap().locator);
     let hedged = async || {
-        let (began, hedged) = (Instant::now(), &fixture.replicator.counters().reads_hedged);
+        let began = Instant::now();
+        let hedged = &fixture.replicator.counters().reads_hedged;
         assert_eq!(pieces(&fixture, ALL).await, 3);
         assert!(began.elapsed() < Duration::from_millis(900), "{:?}", began.elapsed());
         hedged.swap(0, Ordering::Relaxed)
@@ -128,7 +130,8 @@ async fn a_congested_link_pauses_large_pieces() {
 
 #[tokio::test(start_paused = true)]
 async fn a_large_piece_that_misses_its_deadline_is_resumed_in_small_ones() {
-    let (fixture, deadline) = (stored(ReadSize::Whole).await, ZonesConfig::default().read_deadline);
+    let fixture = stored(ReadSize::Whole).await;
+    let deadline = ZonesConfig::default().read_deadline;
     fixture.zones.iter().for_each(|zone| zone.state.lock().distance = deadline);
     let began = Instant::now();
     assert_eq!(reader(&fixture, &ALL).await.next().await, Some(Err(ReadError::Unavailable)));

@@ -110,9 +110,12 @@ async fn one_gateway_holds_a_lease_and_another_takes_over() {
 async fn a_zones_job_runs_on_a_local_gateway() {
     let fixture = Fixture::new(configuration()).await;
     fixture.catalog.conditions.lock().is_shared = true;
-    let (home, far) = (ZoneIndex::ALL[1], ZoneIndex::ALL[2]);
-    let (near, other) = (another(&fixture, home).await, another(&fixture, far).await);
-    let (local, remote) = (leases(&near).deletion, leases(&other).deletion);
+    let home = ZoneIndex::ALL[1];
+    let far = ZoneIndex::ALL[2];
+    let near = another(&fixture, home).await;
+    let other = another(&fixture, far).await;
+    let local = leases(&near).deletion;
+    let remote = leases(&other).deletion;
     assert!(!holds(&remote).await, "a remote gateway waits for a local one");
     pass(&fixture, 20, &[id(&near), id(&other)]).await;
     assert!(!holds(&remote).await);
@@ -155,7 +158,8 @@ enum Rotation {
 
 /// Whether a second gateway takes the lease of a running job. Its holder checks it every ten seconds, at this offset.
 async fn rotation_loses_the_lease(mut config: SessionConfig, rotation: Rotation, offset: u64) -> bool {
-    let (fixture, zone) = (Fixture::filled(3, 5_000).await, ZoneIndex::ALL[1]);
+    let fixture = Fixture::filled(3, 5_000).await;
+    let zone = ZoneIndex::ALL[1];
     fixture.catalog.conditions.lock().is_shared = true;
     match rotation {
         Rotation::Quarantine => {
@@ -226,8 +230,8 @@ async fn a_gateway_without_the_lease_sends_no_zone_requests() {
         }
         pass(&fixture, 1, &[id(&fixture.replicator), id(&other)]).await;
     }
-    let (collected, moved) =
-        (collectors.map(|collector| collector.counts()[COPIES_LISTED]), compactors.map(|it| it.counts()[CHUNKS_MOVED]));
+    let collected = collectors.map(|collector| collector.counts()[COPIES_LISTED]);
+    let moved = compactors.map(|it| it.counts()[CHUNKS_MOVED]);
     assert!(collected[0] >= 36 && collected[1] == 0, "{collected:?} were listed");
     assert_eq!(moved, [18, 0]);
     assert!(fixture.stored().into_iter().all(|stored| stored <= 12), "{:?}", fixture.stored());

@@ -8,7 +8,8 @@ use super::drivers::Fixture;
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_gateway_notices_that_a_zone_serves_reads_again() {
-    let (fixture, zone) = (Fixture::filled(1, 100).await, ZoneIndex::ALL[2]);
+    let fixture = Fixture::filled(1, 100).await;
+    let zone = ZoneIndex::ALL[2];
     let zones = fixture.replicator.zones();
     for _ in 0..10 {
         zones.overtaken(zone);

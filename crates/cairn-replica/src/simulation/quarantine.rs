@@ -143,7 +143,8 @@ async fn lost_copies_are_repaired_and_the_volume_is_released() {
 async fn missing_after_late_registration(of_old_blob: bool, disabled_rule: Option<DisabledRule>) -> usize {
     let store = QuarantineFixture::new(12).await;
     *store.fixture.replicator.disabled_rule.lock() = disabled_rule;
-    let (catalog, zone) = (&store.fixture.port, &store.fixture.zones[ZONE.get()]);
+    let catalog = &store.fixture.port;
+    let zone = &store.fixture.zones[ZONE.get()];
     let finished = store.fixture.store(99, 900).await.unwrap();
     let written = finished.contents()[0].1.chunks[0].replicas[ZONE.get()].clone().unwrap();
     // A repair has written a copy of the first object's first chunk.

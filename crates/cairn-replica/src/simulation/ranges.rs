@@ -19,9 +19,12 @@ const FAR: Duration = Duration::from_millis(20);
 
 /// Verifies these ranges of object 1, and returns the time of the slowest.
 async fn read(fixture: &Fixture, ranges: impl IntoIterator<Item = Range<usize>>) -> Duration {
-    let (blob, expected, mut slowest) = (fixture.blobs(1).await.remove(0), body(1, LENGTH), Duration::ZERO);
+    let blob = fixture.blobs(1).await.remove(0);
+    let expected = body(1, LENGTH);
+    let mut slowest = Duration::ZERO;
     for range in ranges {
-        let (began, reader) = (Instant::now(), fixture.reader(&blob, range.start as u64..range.end as u64).unwrap());
+        let began = Instant::now();
+        let reader = fixture.reader(&blob, range.start as u64..range.end as u64).unwrap();
         assert!(read_to_end(reader).await.unwrap() == expected[range]);
         slowest = slowest.max(began.elapsed());
     }
@@ -64,9 +67,11 @@ async fn every_range_on_a_stalled_disk_is_hedged() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_read_can_only_make_a_zone_look_slower() {
-    let (fixture, zone) = (stored(Layout::ThreeCopies, 0).await, ZoneIndex(1));
+    let fixture = stored(Layout::ThreeCopies, 0).await;
+    let zone = ZoneIndex(1);
     fixture.zones[1].state.lock().distance = FAR;
-    let (blob, zones) = (fixture.blobs(1).await.remove(0), fixture.replicator.zones());
+    let blob = fixture.blobs(1).await.remove(0);
+    let zones = fixture.replicator.zones();
     let typical_after = async |waited| {
         let _ = timeout(waited, zones.read(zone, blob.content.replica(0, zone).unwrap(), blob.chunk_id(0), 0, 1)).await;
         zones.with_read_latency(zone, 1, Latency::typical)

@@ -90,8 +90,8 @@ async fn repair_of_one_volume(objects: u64, is_indexed: bool) -> (u64, Duration)
     }
     let lost = fixture.zones[ZONE.get()].state.lock().lose(VOLUME);
     assert_eq!(lost, 50);
-    let (scan, repair) =
-        (fixture.job(quarantine::job, QuarantineConfig::default()), fixture.job(repair::job, RepairConfig::default()));
+    let scan = fixture.job(quarantine::job, QuarantineConfig::default());
+    let repair = fixture.job(repair::job, RepairConfig::default());
     let took = fixture.run_until(&[&scan, &repair], || repair.counts()[COPIES_REPAIRED] == 50).await;
     assert_eq!((fixture.in_volume(), fixture.missing(), scan.counts()[LOST_COPIES_CLEARED]), (0, 0, 50));
     assert_eq!(unindexed_blobs(&fixture.catalog), [], "the repaired copies are indexed too");
@@ -101,7 +101,8 @@ async fn repair_of_one_volume(objects: u64, is_indexed: bool) -> (u64, Duration)
 /// B8.
 #[tokio::test(start_paused = true)]
 async fn the_repair_of_a_volume_costs_the_same_in_a_store_ten_times_larger() {
-    let (small, large) = (repair_of_one_volume(400, true).await, repair_of_one_volume(4_000, true).await);
+    let small = repair_of_one_volume(400, true).await;
+    let large = repair_of_one_volume(4_000, true).await;
     assert!(large.0 == small.0 && large.1 <= small.1 + Duration::from_millis(200), "{small:?} and {large:?}");
     assert_eq!(repair_of_one_volume(1_000, false).await.0, 1_000, "without the index, every blob is visited");
 }
@@ -110,7 +111,8 @@ async fn the_repair_of_a_volume_costs_the_same_in_a_store_ten_times_larger() {
 #[tokio::test(start_paused = true)]
 async fn the_index_skips_an_open_session() {
     let fixture = Fixture::new(configuration()).await;
-    let (upload, first) = (fixture.store(7, BYTES).await.unwrap(), fixture.session());
+    let upload = fixture.store(7, BYTES).await.unwrap();
+    let first = fixture.session();
     fixture.open_session(&fixture.replicator).await;
     fixture.put_all(0..5).await;
     fixture.replace_session().await;
@@ -152,8 +154,8 @@ async fn a_lost_copy_stays_in_its_record_while_the_others_are_in_doubt() {
         fixture.zones[zone.get()].state.lock().lose(VOLUME);
     }
     fixture.corrupt_copies(ZoneIndex::ALL[2]);
-    let (scan, repair) =
-        (fixture.job(quarantine::job, QuarantineConfig::default()), fixture.job(repair::job, RepairConfig::default()));
+    let scan = fixture.job(quarantine::job, QuarantineConfig::default());
+    let repair = fixture.job(repair::job, RepairConfig::default());
     fixture.run_until(&[&scan, &repair], || repair.counts()[repair::CHUNKS_WITHOUT_COPY] == 2).await;
     assert_eq!((fixture.in_volume(), scan.counts()[LOST_COPIES_CLEARED]), (2, 0));
 }
@@ -218,7 +220,8 @@ async fn three_gateways_rebuild_a_zone_together() {
         each(&jobs, COPIES_REPAIRED).iter().sum::<u64>() == 300
     };
     let took = fixture.run_until(&Vec::from_iter(&jobs), is_done).await;
-    let (made, refused) = (each(&jobs, COPIES_REPAIRED), each(&jobs, REPAIRS_REFUSED).iter().sum::<u64>());
+    let made = each(&jobs, COPIES_REPAIRED);
+    let refused = each(&jobs, REPAIRS_REFUSED).iter().sum::<u64>();
     assert!(made.iter().all(|made| *made >= 80) && refused <= 30, "{made:?}, {refused} twice");
     assert!(took < Duration::from_secs(85), "one gateway needs 150 s, and three took {took:?}");
     assert!((5_000..7_500).contains(&rate.get()), "the rate of all three is {rate:?}");
@@ -241,7 +244,8 @@ async fn a_blob_with_one_copy_does_not_wait_for_a_rebuild() {
     let repair = Manual::new(fixture.replicator.leaseholder(), slow_repair(&fixture.replicator));
     replace_zone(&fixture);
     fixture.run_until(&[&repair], || repair.counts()[COPIES_REPAIRED] >= 10).await;
-    let (last, other) = (Arc::clone(&fixture.blobs(299).await[0]), ZoneIndex::ALL[2]);
+    let last = Arc::clone(&fixture.blobs(299).await[0]);
+    let other = ZoneIndex::ALL[2];
     let replicas = vec![(0, last.content.chunks[0].replicas[other.get()].clone().unwrap())];
     assert_eq!(fixture.port.clear_locators(vec![ClearLocators { blob: last.id, zone: other, replicas }]).await, Ok(vec![true]));
     let incarnations = fixture.catalog.zones().incarnations();

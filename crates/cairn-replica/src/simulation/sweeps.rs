@@ -21,7 +21,8 @@ async fn filled(is_shared: bool) -> Fixture {
 
 /// A collector without memory, as after a restart or on another gateway.
 fn start(fixture: &Fixture) -> Manual {
-    let (late_after, session_check_interval) = (Duration::from_secs(5), Duration::from_secs(2));
+    let late_after = Duration::from_secs(5);
+    let session_check_interval = Duration::from_secs(2);
     fixture.job(collector::job, CollectorConfig { page: 2, late_after, session_check_interval, ..CollectorConfig::default() })
 }
 
@@ -52,7 +53,8 @@ async fn leave_an_orphan(fixture: &Fixture) {
 #[tokio::test(start_paused = true)]
 async fn a_full_sweep_resumes_on_the_next_lease_holder() {
     let fixture = filled(true).await;
-    let (mut listed, mut finished) = (0, 0);
+    let mut listed = 0;
+    let mut finished = 0;
     for _ in 0..4 {
         let collector = run(&fixture, 25).await;
         listed += collector.counts()[COPIES_LISTED];
@@ -109,7 +111,8 @@ async fn p5_saved_progress_needs_its_generation_and_incarnation() {
 async fn sessions_that_close_after_a_large_sweep_share_the_next_one() {
     let fixture = filled(true).await;
     let collector = run(&fixture, 70).await;
-    let (zone, session) = (ZoneIndex::ALL[0], fixture.session());
+    let zone = ZoneIndex::ALL[0];
+    let session = fixture.session();
     for counter in 0..6_000 {
         let id = ChunkId { blob: BlobId { session, counter }, ordinal: 0 };
         fixture.replicator.zones.write(zone, session, id, vec![body(1, 10)]).await.unwrap();

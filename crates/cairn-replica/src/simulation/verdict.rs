@@ -62,7 +62,8 @@ async fn b16_a_store_without_a_fault_needs_no_survey() {
 #[tokio::test(start_paused = true)]
 async fn b16_the_figures_are_unknown_after_each_fault_until_a_survey_has_ended() {
     let (fixture, job) = store().await;
-    let (other, all) = (other_gateway(&fixture), amount(OBJECTS));
+    let other = other_gateway(&fixture);
+    let all = amount(OBJECTS);
     let expected = [
         Figures { degraded: all, ..Figures::default() },
         Figures { degraded: all, at_risk: all, ..Figures::default() },

@@ -186,7 +186,8 @@ impl World {
                 tasks.spawn(async move { client.get(object, pause).await });
             }
             7 if !known.is_empty() => {
-                let (source, target) = (pick(&mut self.random), self.next_object);
+                let source = pick(&mut self.random);
+                let target = self.next_object;
                 self.next_object += 1;
                 let pause = Duration::from_millis(self.random.random_range(0..9_000));
                 let is_unchecked = self.setup.copies_are_unchecked;
@@ -409,9 +410,11 @@ impl Client {
         let wanted = body(content, length);
         let mut offset = 0;
         for blob in found.blobs.clone() {
-            let (catalog, found) = (Arc::clone(&self.catalog), Arc::clone(&found));
+            let catalog = Arc::clone(&self.catalog);
+            let found = Arc::clone(&found);
             let recheck: Recheck = Arc::new(move || {
-                let (catalog, found) = (Arc::clone(&catalog), Arc::clone(&found));
+                let catalog = Arc::clone(&catalog);
+                let found = Arc::clone(&found);
                 Box::pin(async move { Ok(catalog.exists(&found).await?) })
             });
             let range = 0..blob.content.length();

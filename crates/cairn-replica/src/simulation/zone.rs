@@ -385,7 +385,8 @@ impl Zone for SimZone {
             self.state.lock().deletes += 1;
             let mut responses = Vec::new();
             for (locator, id) in chunks {
-                let ((incarnation, serial), id) = (parse(locator), *id);
+                let (incarnation, serial) = parse(locator);
+                let id = *id;
                 let response = self
                     .perform(move |state| {
                         if incarnation != state.incarnation {

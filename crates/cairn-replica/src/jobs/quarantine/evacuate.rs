@@ -75,12 +75,14 @@ impl Quarantine {
         if wanted.iter().any(|copy| copy.blob.content.layout == Layout::ErasureCoded) {
             accepted = self.replicator.note_moved_shards().await?.accepted_drains;
         }
-        let (tasks, accepted) = (&*tracker, &accepted);
+        let tasks = &*tracker;
+        let accepted = &accepted;
         let write = |copy: FoundCopy| async move {
             let spread = self.spread(&copy, tasks.task(copy.volume), accepted);
             (copy.volume, self.write_elsewhere(session, &copy, spread).await)
         };
-        let (mut moves, mut bytes) = (Vec::new(), 0);
+        let mut moves = Vec::new();
+        let mut bytes = 0;
         let at_once = MOVES_AT_ONCE.min(self.replicator.config.copies_at_once);
         for (volume, written) in stream::iter(wanted).map(write).buffer_unordered(at_once).collect::<Vec<_>>().await {
             match written {
@@ -128,7 +130,9 @@ impl Quarantine {
         copy: &FoundCopy,
         spread: Spread,
     ) -> Result<(MoveLocator, u64), ScanResult> {
-        let (zones, zone, id) = (&self.replicator.zones, self.zone, copy.blob.chunk_id(copy.ordinal));
+        let zones = &self.replicator.zones;
+        let zone = self.zone;
+        let id = copy.blob.chunk_id(copy.ordinal);
         let shape = copy.blob.chunk(copy.ordinal).and_then(|chunk| copy.blob.shape(chunk).ok());
         let (from, shape) = copy.replica(zone).cloned().zip(shape).ok_or(ScanResult::Unread)?;
         self.context.throttle(shape.stored_length()).await;

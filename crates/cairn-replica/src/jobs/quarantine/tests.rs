@@ -109,7 +109,8 @@ fn state_is_reset_by_a_new_quarantine_incarnation_or_generation() {
 /// B14.
 #[test]
 fn a_scan_counts_only_for_the_task_that_it_began_with() {
-    let (mut tracker, closed) = (Tracker::default(), view(&[], 5));
+    let mut tracker = Tracker::default();
+    let closed = view(&[], 5);
     assert!(update(&mut tracker, &[7, 8], &closed, 0));
     tracker.assign(|_| VolumeTask::Verify);
     tracker.assign(|volume| if volume == 7 { VolumeTask::Replace } else { VolumeTask::Verify });

@@ -128,7 +128,8 @@ impl Plan {
         // The first minutes of a scan say little about its pace.
         let running = self.scan.as_ref().filter(|scan| scan.elapsed(now) >= config.period / 20);
         let observed = running.map_or(self.duration.as_secs(), |scan| {
-            let (total, done) = (u128::from(scan.bytes.0), u128::from(scan.bytes.1).max(1));
+            let total = u128::from(scan.bytes.0);
+            let done = u128::from(scan.bytes.1).max(1);
             u64::try_from(u128::from(scan.elapsed(now).as_secs()) * total.max(done) / done).unwrap_or(u64::MAX)
         });
         Duration::from_secs(observed.max(stored_bytes / config.rate(stored_bytes))).saturating_add(config.pause)

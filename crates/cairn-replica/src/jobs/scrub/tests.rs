@@ -36,7 +36,8 @@ fn skipped_blobs_are_retried_with_backoff_when_the_zone_returns() {
 
 #[test]
 fn a_scan_that_falls_behind_raises_the_estimate() {
-    let (config, day) = (ScrubConfig::default(), |days: u64| cairn_types::CatalogTime(days * 86_400_000));
+    let config = ScrubConfig::default();
+    let day = |days: u64| cairn_types::CatalogTime(days * 86_400_000);
     let mut scan = Scan::new(day(0), SessionId(1), 1_000);
     scan.claim(SessionId(1), (ZoneSet::ALL, None), Some(blob(1)), false, 100);
     let plan = plan::Plan { scan: Some(scan), ..plan::Plan::default() };
