@@ -313,7 +313,8 @@ pub(crate) fn logged_bucket(id: u64) -> Arc<Bucket> {
 /// Fuzzes the texts that a client can put into a server access log. None may add a line or a field, or a control character.
 pub fn fuzz_log_lines(data: &[u8]) {
     let text = String::from_utf8_lossy(data).into_owned();
-    let (some, version_id) = (|| Some(text.clone()), VersionId::parse_any(&text));
+    let some = || Some(text.clone());
+    let version_id = VersionId::parse_any(&text);
     let exchange = Exchange {
         method: text.clone(),
         target: text.clone(),

@@ -103,7 +103,9 @@ pub fn parse_authorization_header(value: &[u8]) -> S3Result<AuthorizationHeader<
     if rest.split(',').count() != 3 {
         return Err(malformed("the authorization header requires three components: Credential, SignedHeaders, and Signature."));
     }
-    let (mut credential, mut signed_headers, mut signature) = (None, None, None);
+    let mut credential = None;
+    let mut signed_headers = None;
+    let mut signature = None;
     for component in rest.split(',') {
         let component = component.trim();
         let duplicate = match component.split_once('=') {

@@ -44,8 +44,10 @@ pub fn parse_presigned_query<'a>(query: &'a Query<'_>) -> S3Result<PresignedQuer
         }
     };
     let algorithm = required("X-Amz-Algorithm")?;
-    let (credential, timestamp) = (required("X-Amz-Credential")?, required("X-Amz-Date")?);
-    let (expires, signed_headers) = (required("X-Amz-Expires")?, required("X-Amz-SignedHeaders")?);
+    let credential = required("X-Amz-Credential")?;
+    let timestamp = required("X-Amz-Date")?;
+    let expires = required("X-Amz-Expires")?;
+    let signed_headers = required("X-Amz-SignedHeaders")?;
     let signature = required("X-Amz-Signature")?;
     match algorithm {
         ALGORITHM => {}

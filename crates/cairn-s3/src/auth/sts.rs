@@ -39,10 +39,12 @@ pub(crate) async fn authenticate_sts(
     };
     // As on AWS, this limits presigned requests too.
     if now.abs_diff(timestamp) > CLOCK_SKEW_SECONDS_MAX {
-        let (signed, now) = (seconds_iso8601(timestamp), seconds_iso8601(now));
+        let signed = seconds_iso8601(timestamp);
+        let now = seconds_iso8601(now);
         return Err(mismatch(format!("Signature expired: {signed} is more than 15 minutes from the server's time {now}.")));
     }
-    let (scope, timestamp) = (authorization.scope, date::compact(timestamp));
+    let scope = authorization.scope;
+    let timestamp = date::compact(timestamp);
     if scope.service != service {
         return Err(mismatch(format!("Credential should be scoped to correct service: '{service}'.")));
     }

@@ -156,7 +156,9 @@ pub fn parse_presigned_v2<'a>(query: &'a Query<'_>) -> S3Result<PresignedV2<'a>>
             )),
         }
     };
-    let (access_key_id, expires_text, signature) = (required("AWSAccessKeyId")?, required("Expires")?, required("Signature")?);
+    let access_key_id = required("AWSAccessKeyId")?;
+    let expires_text = required("Expires")?;
+    let signature = required("Signature")?;
     let is_own = |name: &str| matches!(name, "AWSAccessKeyId" | "Expires" | "Signature");
     check_query(query, |name| SIGNED.contains(&name) || is_header(name), is_own)?;
     let expires = expires_text.parse().map_err(|_| {

@@ -57,7 +57,8 @@ pub fn combine_checksums(
             Checksum::composite(algorithm, hasher.finish()?.value(), u32::try_from(parts.len()).ok()?)
         }
         ChecksumType::FullObject => {
-            let (shifts, mut combined) = (CrcShifts::new(algorithm), 0);
+            let shifts = CrcShifts::new(algorithm);
+            let mut combined = 0;
             for (checksum, length) in parts {
                 let value = own(checksum)?.value().iter().fold(0_u64, |value, byte| value << 8 | u64::from(*byte));
                 combined = shifts.shifted(combined, *length) ^ value;

@@ -275,7 +275,8 @@ fn disposition(headers: &[u8]) -> Result<Disposition, FormError> {
     if !kind.trim().eq_ignore_ascii_case("form-data") {
         return Err(FormError::Malformed);
     }
-    let (mut field_name, mut file_name) = (None, None);
+    let mut field_name = None;
+    let mut file_name = None;
     while !rest.trim().is_empty() {
         let (name, remainder) = rest.split_once('=').ok_or(FormError::Malformed)?;
         let (value, remainder) = parameter(remainder)?;

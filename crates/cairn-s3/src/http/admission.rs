@@ -229,7 +229,8 @@ impl State {
     fn evict_one(&mut self, last: Requester) {
         let of = |requester: &Requester, queue: &VecDeque<Waiter>| (queue.len(), *requester == last);
         let Some((longest, queue)) = self.queues.iter().max_by_key(|(requester, queue)| of(requester, queue)) else { return };
-        let (longest, number) = (*longest, queue.back().map_or(0, |waiter| waiter.number));
+        let longest = *longest;
+        let number = queue.back().map_or(0, |waiter| waiter.number);
         if let Some(waiter) = self.remove(longest, number) {
             let _ = waiter.decision.send(false);
         }
@@ -416,7 +417,8 @@ impl RequestPermit {
         let claim = &mut *self.claim.lock();
         let previous = std::mem::replace(&mut claim.requester, requester);
         let Some(bytes) = claim.bytes else { return false };
-        let (limits, mut state) = (&self.admission.limits, self.admission.state.lock());
+        let limits = &self.admission.limits;
+        let mut state = self.admission.state.lock();
         state.release(previous, bytes);
         if state.is_below_share(limits, requester, bytes) {
             state.acquire(requester, bytes);
@@ -453,7 +455,8 @@ impl RequestPermit {
         if more == 0 {
             return true;
         }
-        let (limits, mut state) = (&self.admission.limits, self.admission.state.lock());
+        let limits = &self.admission.limits;
+        let mut state = self.admission.state.lock();
         if !state.has_memory(limits, more) || !state.is_below_memory_share(limits, *requester) {
             return false;
         }

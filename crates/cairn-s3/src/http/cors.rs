@@ -250,7 +250,8 @@ mod tests {
             (error.code().name, field("Method"), field("ResourceType"))
         };
         let expected = |method: &str, resource: &str| ("AccessForbidden", Some(method.to_owned()), Some(resource.to_owned()));
-        let (origin, put) = (("origin", "https://b"), ("access-control-request-method", "PUT"));
+        let origin = ("origin", "https://b");
+        let put = ("access-control-request-method", "PUT");
         assert_eq!(refused(&[origin, put], None, true), expected("PUT", "OBJECT"));
         assert_eq!(refused(&[origin], None, true), ("BadRequest", None, None));
         assert_eq!(refused(&[origin, put], Some(&rules), true), expected("PUT", "OBJECT"));

@@ -17,7 +17,8 @@ pub(super) fn error_page(error: &S3Error, request_id: &RequestId, host_id: &Head
         let facts = [("Code", error.code().name), ("Message", error.message())].into_iter().chain(key);
         let items =
             facts.chain([("RequestId", request_id.as_str())]).map(|(name, value)| format!("<li>{name}: {}</li>", escape(value)));
-        let (status, items) = (error.code().status, items.collect::<Vec<_>>().join("\n"));
+        let status = error.code().status;
+        let items = items.collect::<Vec<_>>().join("\n");
         let page = format!(
             "<!DOCTYPE html>\n<html>\n<head><title>{status}</title></head>\n<body>\n<h1>{status}</h1>\n<ul>\n{items}\n</ul>\n</body>\n</html>\n"
         );

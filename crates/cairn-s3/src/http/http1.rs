@@ -44,7 +44,8 @@ pub async fn serve(
         // hyper's minimum is 8 KiB.
         .max_buf_size(limits.header_bytes_max.max(8 << 10));
     let handler = service_fn(|request: http::Request<hyper::body::Incoming>| {
-        let (service, running) = (service.clone(), phases.begin());
+        let service = service.clone();
+        let running = phases.begin();
         async move {
             running.turn().await;
             let request = request.map(|incoming| Inbound::from_connection(incoming).with_running(running.clone()));

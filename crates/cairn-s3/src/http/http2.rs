@@ -99,13 +99,15 @@ pub async fn serve(
     // The header timeout applies to the first request.
     let mut idle_timer = Box::pin(tokio::time::sleep(limits.header_timeout));
     let mut is_closing = false;
-    let (mut wide, large_body) = (WideWindows::new(&service), Arc::new(Notify::new()));
+    let mut wide = WideWindows::new(&service);
+    let large_body = Arc::new(Notify::new());
     let mut untrusted_left = i64::from(limits.http2.untrusted_requests_max);
     // The requests that a client may have sent before it receives `GOAWAY`.
     let in_flight_max = 2 * i64::from(limits.http2.streams_max) + i64::from(limits.http2.resets_max);
     loop {
         let retry_after = wide.try_widen(&mut connection, requests.is_empty());
-        let (is_idle, has_capacity) = (requests.is_empty(), requests.len() < streams_max);
+        let is_idle = requests.is_empty();
+        let has_capacity = requests.len() < streams_max;
         tokio::select! {
             biased;
             Some(ended) = requests.join_next(), if !is_idle => {
@@ -301,7 +303,8 @@ async fn serve_stream(
     }
     let response = {
         let mut calling = std::pin::pin!(service.respond(peer, Request::from_parts(parts, inbound)));
-        let (mut is_continued, mut is_notified) = (!wants_continue, !is_large || may_be_form);
+        let mut is_continued = !wants_continue;
+        let mut is_notified = !is_large || may_be_form;
         poll_fn(|context| {
             if let Poll::Ready(response) = calling.as_mut().poll(context) {
                 return Poll::Ready(Some(response));

@@ -45,7 +45,8 @@ impl Shared {
     /// Probes bypass admission, so that an overloaded gateway is not restarted. They are not counted as S3 requests. The response
     /// gives no reason, because this listener may be public.
     pub(super) async fn probe(&self, parts: &Parts) -> Option<S3Response> {
-        let (probe, health) = (Probe::of(parts)?, self.health.get()?);
+        let probe = Probe::of(parts)?;
+        let health = self.health.get()?;
         let mut endpoint = Endpoint::in_own_domain(&self.config, parts);
         if endpoint.is_none() {
             endpoint = tokio::time::timeout(DOMAIN_LOOKUP_TIMEOUT, self.custom_endpoint(parts)).await.ok().and_then(Result::ok);

@@ -116,7 +116,9 @@ impl Server {
                     }
                 };
                 let open = Open { _counted: Counted::new(&self.service), _slot: slot };
-                let (service, handshake, sources) = (self.service.clone(), self.handshake.clone(), sources.clone());
+                let service = self.service.clone();
+                let handshake = self.handshake.clone();
+                let sources = sources.clone();
                 let stop = stop.clone();
                 while connections.try_join_next().is_some() {}
                 connections.spawn(Box::pin(async move {

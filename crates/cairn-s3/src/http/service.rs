@@ -461,9 +461,13 @@ fn head_bytes(parts: &Parts) -> usize {
 }
 
 fn log(error: &S3Error, parts: &Parts, request_id: &RequestId) {
-    let (request_id, code, status) = (request_id.as_str(), error.code().name, error.code().status.as_u16());
+    let request_id = request_id.as_str();
+    let code = error.code().name;
+    let status = error.code().status.as_u16();
     // The query is not logged, because it may contain a signature.
-    let (method, path, detail) = (parts.method.as_str(), parts.uri.path(), error.log_detail().unwrap_or_default());
+    let method = parts.method.as_str();
+    let path = parts.uri.path();
+    let detail = error.log_detail().unwrap_or_default();
     let path = &*cut_at_credential(path);
     if status >= 500 && status != 501 {
         tracing::warn!(request_id, method, path, code, status, detail, "request failed");

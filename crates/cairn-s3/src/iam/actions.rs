@@ -141,7 +141,8 @@ impl Call<'_> {
         paging: Paging<'_>,
         is_wanted: impl Fn(&Entity) -> bool,
     ) -> S3Result<Vec<Entity>> {
-        let (mut wanted, mut after) = (Vec::new(), paging.marker.map(str::to_owned));
+        let mut wanted = Vec::new();
+        let mut after = paging.marker.map(str::to_owned);
         loop {
             let page = self.entities.list(kind, linked_to, after, paging.limit.max(100) + 1).await?;
             after = page.entries.last().map(position);
@@ -153,8 +154,10 @@ impl Call<'_> {
     }
 
     async fn list(&mut self, kind: EntityKind) -> S3Result<Content> {
-        let (paging, prefix) = (self.parameters.paging()?, self.parameters.optional("PathPrefix")?.unwrap_or_default());
-        let (mut scope, mut only_attached) = ("Local", false);
+        let paging = self.parameters.paging()?;
+        let prefix = self.parameters.optional("PathPrefix")?.unwrap_or_default();
+        let mut scope = "Local";
+        let mut only_attached = false;
         if kind == Policy {
             scope = self.parameters.choice("Scope", &["All", "AWS", "Local"])?.unwrap_or("All");
             only_attached = self.parameters.flag("OnlyAttached")?;
@@ -178,7 +181,8 @@ impl Call<'_> {
         let paging = self.parameters.paging()?;
         let group = self.subject(Group).await?;
         let users = Items::page(self.scan(User, Some(group.id), paging, |_| true).await?, paging, position);
-        let (group, users) = (Content::entity(group).write, users.content("Users", xml::entity).write);
+        let group = Content::entity(group).write;
+        let users = users.content("Users", xml::entity).write;
         Ok(Content::of(move |writer| {
             group(writer);
             users(writer);
@@ -187,7 +191,8 @@ impl Call<'_> {
 
     /// Lists the groups or the attached policies of an entity.
     async fn list_links(&mut self, kind: EntityKind, target: EntityKind) -> S3Result<Content> {
-        let (paging, prefix) = (self.parameters.paging()?, self.parameters.optional("PathPrefix")?.unwrap_or_default());
+        let paging = self.parameters.paging()?;
+        let prefix = self.parameters.optional("PathPrefix")?.unwrap_or_default();
         let ids = self.subject(kind).await?.record.linked(target).collect();
         let mut linked = self.entities.by_ids(ids).await?;
         linked.retain(|found| found.record.path.starts_with(prefix));
@@ -203,11 +208,13 @@ impl Call<'_> {
 
     /// Lists the groups that have a policy attached, and then the users. A marker is `KIND/NAME`.
     async fn list_attachments(&mut self) -> S3Result<Content> {
-        let (paging, prefix) = (self.parameters.paging()?, self.parameters.optional("PathPrefix")?.unwrap_or_default());
+        let paging = self.parameters.paging()?;
+        let prefix = self.parameters.optional("PathPrefix")?.unwrap_or_default();
         let only =
             self.parameters.choice("EntityFilter", &["User", "Group", "Role", "LocalManagedPolicy", "AWSManagedPolicy"])?;
         self.parameters.choice("PolicyUsageFilter", &["PermissionsPolicy"])?;
-        let (policy, mut all) = (self.subject(Policy).await?, Vec::new());
+        let policy = self.subject(Policy).await?;
+        let mut all = Vec::new();
         for kind in [Group, User].into_iter().filter(|kind| only.is_none_or(|only| only == xml::element(*kind))) {
             let marker = paging.marker.and_then(|marker| marker.strip_prefix(kind.noun())?.strip_prefix('/'));
             let is_wanted = |found: &Entity| found.record.path.starts_with(prefix);

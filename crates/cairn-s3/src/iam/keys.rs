@@ -22,7 +22,8 @@ fn write_key(writer: &mut XmlWriter, key: &AccessKeyInfo) {
 impl Call<'_> {
     /// Consumes the last parameter, `UserName`. A user may omit it, and can name no other user (A6).
     pub(super) async fn named_user(&mut self) -> S3Result<Entity> {
-        let (own, named) = (self.key.user.as_deref(), self.parameters.optional("UserName")?);
+        let own = self.key.user.as_deref();
+        let named = self.parameters.optional("UserName")?;
         self.parameters.finish()?;
         let name = named.or(own.map(|own| own.name.as_str()));
         let name = name.ok_or_else(|| invalid("Must specify userName when calling with non-User credentials."))?;

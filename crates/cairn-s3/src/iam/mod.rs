@@ -83,8 +83,11 @@ pub(crate) async fn run(incoming: &mut Incoming<'_>, key: &AccessKey, form: &Que
     };
     let outcome = outcome.await;
     if is_change {
-        let (request_id, caller, from) = (incoming.request_id.as_str(), key.signing_id(), incoming.info.client.address);
-        let (from, tenant_id) = (from.map(tracing::field::display), key.tenant.0);
+        let request_id = incoming.request_id.as_str();
+        let caller = key.signing_id();
+        let from = incoming.info.client.address;
+        let from = from.map(tracing::field::display);
+        let tenant_id = key.tenant.0;
         match &outcome {
             Ok(Content { created_key: access_key_id, .. }) => {
                 tracing::info!(target: AUDIT_LOG, request_id, from, caller, tenant_id, action, parameters = logged, access_key_id, "IAM: done");
@@ -126,7 +129,8 @@ fn authorize(incoming: &Incoming<'_>, call: &Call<'_>, action: &str) -> S3Result
     if key.expires.is_some() || key.scope.is_restricted() {
         return denied("A key with a scope or an expiry cannot call the IAM API.");
     }
-    let (client, headers) = (incoming.info.client, incoming.request.headers);
+    let client = incoming.info.client;
+    let headers = incoming.request.headers;
     let header = |name: &str| Some((name.to_owned(), String::from_utf8_lossy(headers.get(name)?.as_bytes()).into_owned()));
     let context = PlainContext {
         source_ip: client.address,

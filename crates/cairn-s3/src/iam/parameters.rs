@@ -70,7 +70,8 @@ impl<'a> Parameters<'a> {
     }
 
     pub fn tags(&mut self) -> S3Result<Tags> {
-        let (keys, values) = (self.members("Tags", ".Key"), self.members("Tags", ".Value"));
+        let keys = self.members("Tags", ".Key");
+        let values = self.members("Tags", ".Value");
         let is_valid = keys.len() == values.len()
             && keys.iter().all(|key| !key.is_empty() && is_valid_tag_text(key, TAG_KEY_CHARACTERS_MAX))
             && values.iter().all(|value| is_valid_tag_text(value, TAG_VALUE_CHARACTERS_MAX));

@@ -28,7 +28,8 @@ impl Content {
     /// One entity, with its tags.
     /// A key that manages users is described as AWS describes the root user of an account.
     pub fn root_user(key: &AccessKey) -> Self {
-        let (account, created) = (key.account.number(), key.created);
+        let account = key.account.number();
+        let created = key.created;
         Self::of(move |writer| {
             within(writer, "User", |writer| {
                 writer.value("UserId", account);

@@ -34,7 +34,8 @@ impl Bill {
     /// Takes a token from the limits of the bucket and its tenant, or without a bucket from those of the key's tenant. Errors:
     /// `SlowDown`.
     pub async fn charge(&mut self, shared: &Shared, key: Option<&AccessKey>) -> S3Result<()> {
-        let (bucket, of_key) = (self.bucket.as_deref(), key.map(|key| key.tenant));
+        let bucket = self.bucket.as_deref();
+        let of_key = key.map(|key| key.tenant);
         let tenant = bucket.map(|bucket| bucket.tenant).or(of_key);
         let (Some(metering), Some(tenant), None) = (shared.metering.get(), tenant, &self.throttle) else { return Ok(()) };
         // The key of another tenant is anonymous here (A2).

@@ -126,7 +126,9 @@ impl<'a> ActiveRequest<'a> {
         permit: Option<RequestPermit>,
     ) -> SendingRequest {
         self.has_response = true;
-        let (status, is_stream, duration) = (response.status(), response.body().is_stream(), self.duration());
+        let status = response.status();
+        let is_stream = response.body().is_stream();
+        let duration = self.duration();
         let outcome = Outcome::Status(status.as_u16());
         // These are not server failures, so they do not count against the operation's error rate.
         let label = match status {
@@ -158,7 +160,9 @@ impl<'a> ActiveRequest<'a> {
     }
 
     fn is_wanted(&self, status: u16, elapsed: Duration) -> bool {
-        let (operation, method, bucket) = (self.info.label().name(), self.parts.method.as_str(), self.info.addressed.as_deref());
+        let operation = self.info.label().name();
+        let method = self.parts.method.as_str();
+        let bucket = self.info.addressed.as_deref();
         self.shared.config.views.want(&Outline { operation, method, status, bucket, elapsed })
     }
 
@@ -170,8 +174,11 @@ impl<'a> ActiveRequest<'a> {
         facts: &Extensions,
         received: u64,
     ) -> RequestRecord {
-        let (shared, parts, elapsed) = (&**self.shared, self.parts, self.duration());
-        let (deletions, source) = (std::mem::take(&mut self.info.deletions), self.info.source.take());
+        let shared = &**self.shared;
+        let parts = self.parts;
+        let elapsed = self.duration();
+        let deletions = std::mem::take(&mut self.info.deletions);
+        let source = self.info.source.take();
         Described { shared, parts, info: &self.info, status, error, response, facts, received, elapsed }.record(deletions, source)
     }
 }
@@ -182,7 +189,8 @@ impl Drop for ActiveRequest<'_> {
             return;
         }
         let duration = self.duration();
-        let (label, bucket) = (self.info.label(), self.info.bucket);
+        let label = self.info.label();
+        let bucket = self.info.bucket;
         self.shared.metrics.count(&RequestSummary { label, bucket, outcome: Outcome::Abandoned, duration, received: 0, sent: 0 });
         if self.is_wanted(STATUS_ABANDONED, duration) {
             let waits = self.stopwatch.read();

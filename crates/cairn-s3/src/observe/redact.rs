@@ -95,7 +95,8 @@ pub(super) fn target(uri: &Uri, has_failed: bool) -> String {
 
 /// Returns a header's value, or as much of it as is no credential.
 pub(super) fn header(name: &HeaderName, value: &HeaderValue) -> String {
-    let (name, value) = (name.as_str(), latin1::decode_unless_utf8(value.as_bytes()));
+    let name = name.as_str();
+    let value = latin1::decode_unless_utf8(value.as_bytes());
     let is_plain = PLAIN_HEADERS.contains(&name) || PLAIN_HEADER_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
     match name {
         "referer" => match value.split(['?', '#']).next().unwrap_or_default() {

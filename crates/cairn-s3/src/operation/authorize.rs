@@ -326,7 +326,8 @@ impl S3Call<'_> {
         bucket: &Bucket,
         change_of: impl Fn(&ObjectHead) -> S3Result<Option<VersionChange>>,
     ) -> S3Result<Changed> {
-        let (key, version_id) = (self.key()?, self.version_id(bucket)?);
+        let key = self.key()?;
+        let version_id = self.version_id(bucket)?;
         for _ in 0..ATTEMPTS {
             // Each attempt finds another state, which needs its own decision.
             self.authorization.set_pending(true);

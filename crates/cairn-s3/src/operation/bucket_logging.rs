@@ -51,7 +51,8 @@ pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
 /// Fails unless the client may write every key under the prefix (H1). Otherwise it does not learn whether the target exists.
 async fn authorize_target(call: &S3Call<'_>, source: &Bucket, record: LoggingRecord) -> S3Result<LoggingRecord> {
     call.key_in(source).ok_or_else(|| denied("only an access key of the bucket's tenant can configure logging"))?;
-    let (name, prefix) = (record.target.as_str(), record.prefix.as_str());
+    let name = record.target.as_str();
+    let prefix = record.prefix.as_str();
     let target = call.find_bucket(name).await?.filter(|target| target.tenant == source.tenant);
     let write = call.access_request(Action::PutObject, target.as_deref(), Some(prefix));
     let every_key = Values { key_is_prefix: true, ..Values::default() };

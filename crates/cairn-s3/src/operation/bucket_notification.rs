@@ -116,7 +116,8 @@ fn parse_rule(rule: &Element) -> S3Result<NotificationRule> {
         let message = "A rule needs an event such as s3:ObjectCreated:*. Reads cause no events";
         return Err(S3Error::invalid_argument("Event", "", message));
     }
-    let (mut prefix, mut suffix) = (None, None);
+    let mut prefix = None;
+    let mut suffix = None;
     for filter in rule.child("Filter").and_then(|filter| filter.child("S3Key")).into_iter().flat_map(|key| &key.children) {
         let name = filter.child("Name").map(Element::word).unwrap_or_default();
         let slot = match name.to_ascii_lowercase().as_str() {

@@ -84,7 +84,8 @@ pub(super) fn mark_replica(call: &S3Call<'_>, bucket: &Bucket, metadata: &mut Ob
 
 /// Sets `x-amz-replication-status` for a version that has one.
 pub(super) fn set_status(headers: &mut HeaderMap, bucket: &Bucket, key: &ObjectKey, head: &ObjectHead) {
-    let (tags, attributes) = (&head.tags, &head.metadata.attributes);
+    let tags = &head.tags;
+    let attributes = &head.metadata.attributes;
     let version = Candidate { key: key.as_bytes(), sequence: head.sequence, tags, lock: head.lock, attributes };
     if let Some(status) = version.status(bucket.config.get().ok().flatten()) {
         headers.insert(STATUS, HeaderValue::from_static(status.name()));

@@ -91,7 +91,8 @@ impl SourceObject {
         let is_of_caller = call.key_in(&bucket).is_some();
         *recorded = Some(CopySource { bucket: Arc::clone(&bucket), key: name.key.to_string(), version_id, is_of_caller });
         let source = Self { bucket, name, version_id };
-        let (request, values) = (source.access_request(call, read_action(version_id), Object::Unknown), values_of(&source.name));
+        let request = source.access_request(call, read_action(version_id), Object::Unknown);
+        let values = values_of(&source.name);
         match call.decide(&request, Some(&values)) {
             Decision::Allow(_) => {}
             // Without this lookup, the errors that precede `head` would reveal that the bucket exists.

@@ -244,7 +244,9 @@ impl Encryption {
     /// Decides how a new object is encrypted: by the request, else by the bucket's default, else by the store's setting.
     pub(super) async fn of_write(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<Self> {
         let config: Option<&EncryptionRecord> = bucket.config.get().map_err(StoreError::from)?;
-        let (algorithm, key_id, context) = (call.header(ALGORITHM), call.header(KMS_KEY), call.header(CONTEXT));
+        let algorithm = call.header(ALGORITHM);
+        let key_id = call.header(KMS_KEY);
+        let context = call.header(CONTEXT);
         if let Some(customer) = customer_key(call, CUSTOMER)? {
             if algorithm.or(key_id).or(context).is_some() {
                 return Err(invalid(
@@ -317,7 +319,8 @@ impl Encryption {
     }
 
     fn of_stored(call: &S3Call<'_>, metadata: &ObjectMetadata, names: CustomerHeaders, needs_key: bool) -> S3Result<Self> {
-        let (mode, customer) = (record_of(metadata)?.map(|record| record.mode.clone()), customer_key(call, names)?);
+        let mode = record_of(metadata)?.map(|record| record.mode.clone());
+        let customer = customer_key(call, names)?;
         match (mode == Some(EncryptionMode::Customer), customer.is_some()) {
             (true, false) if needs_key => Err(S3Error::invalid_request(
                 "The object was stored using a form of Server Side Encryption. The correct parameters must be provided to retrieve \

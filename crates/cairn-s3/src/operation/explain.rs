@@ -83,7 +83,8 @@ impl Shared {
     /// Explains a request. It fails only for an invalid key or header, or if the store does.
     pub async fn explain(&self, question: Question<'_>) -> S3Result<Explanation> {
         let (method, operation) = operation_of(&question)?;
-        let (raw_query, headers) = (query_of(&question), headers_of(&question, operation)?);
+        let raw_query = query_of(&question);
+        let headers = headers_of(&question, operation)?;
         let Question { access_key, action, tenant, is_confined, bucket: bucket_name, key, client, tags, .. } = question;
         let key = key.filter(|_| action.resource_type() == ResourceType::Object).map(str::parse::<ObjectKey>);
         let key = key.transpose().map_err(|error| S3Error::invalid_request(error.to_string()))?;
@@ -101,7 +102,8 @@ impl Shared {
         let trace = Arc::new(Trace::new(action, tenant, is_confined, &parts.headers, !tags.is_empty()));
         let mut authorization = Authorization::new(operation);
         authorization.trace = Some(Arc::clone(&trace));
-        let (query, mut inbound) = (Query::parse(&raw_query)?, Inbound::from_memory([]));
+        let query = Query::parse(&raw_query)?;
+        let mut inbound = Inbound::from_memory([]);
         let call = S3Call {
             shared: self,
             parts: &parts,

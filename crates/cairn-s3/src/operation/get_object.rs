@@ -198,7 +198,8 @@ async fn body(content: ObjectContent, range: Range<u64>, length: u64) -> S3Resul
     Ok(match content {
         _ if length == 0 => ResponseBody::empty(),
         ObjectContent::Inline(bytes) => {
-            let (start, end) = (usize::try_from(range.start), usize::try_from(range.end));
+            let start = usize::try_from(range.start);
+            let end = usize::try_from(range.end);
             let inside = matches!((&start, &end), (Ok(start), Ok(end)) if start <= end && *end <= bytes.len());
             let (Ok(start), Ok(end), true) = (start, end, inside) else {
                 return Err(S3Error::new(&code::INTERNAL_ERROR).detail("the inline data is shorter than the object's length"));

@@ -189,7 +189,9 @@ pub(super) fn bypasses_governance(call: &S3Call<'_>, bucket: &Bucket, key: &Obje
 /// Parses and authorizes the lock headers of a write.
 pub(super) fn parse_for_write(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<Option<ObjectLock>> {
     let text = |name: &str| call.header(name).map(|value| String::from_utf8_lossy(value).into_owned());
-    let (mode, until, hold) = (text(MODE), text(UNTIL), text(LEGAL_HOLD));
+    let mode = text(MODE);
+    let until = text(UNTIL);
+    let hold = text(LEGAL_HOLD);
     let key = call.key.as_ref().map(ObjectKey::as_str);
     let retention = match (mode, until) {
         (None, None) => None,

@@ -169,7 +169,8 @@ async fn upload(
     file: &mut Inbound,
     form_length: u64,
 ) -> S3Result<S3Response> {
-    let (shared, form) = (call.shared, Form::new(head, call.limits().form_head_bytes_max)?);
+    let shared = call.shared;
+    let form = Form::new(head, call.limits().form_head_bytes_max)?;
     let now = shared.clock.wall().as_secs();
     let access_key = shared.authenticator().authenticate_form(&*shared.store, &form, now).await?;
     info.key.clone_from(&access_key);
@@ -280,7 +281,8 @@ fn build_response(form: &Form, bucket: &Bucket, key: &ObjectKey, written: &Writt
     let mut response = if let Some(target) = form.redirect() {
         let mut response = response::empty(StatusCode::SEE_OTHER);
         let separator = if target.contains('?') { '&' } else { '?' };
-        let (bucket, key) = (bucket.name.as_str(), percent::encode(key.as_str(), false));
+        let bucket = bucket.name.as_str();
+        let key = percent::encode(key.as_str(), false);
         let target = format!("{target}{separator}bucket={bucket}&key={key}&etag=%22{}%22", written.etag);
         response::set(response.headers_mut(), LOCATION, target);
         response

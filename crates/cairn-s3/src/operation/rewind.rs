@@ -21,7 +21,8 @@ pub(super) fn condition(call: &S3Call<'_>) -> Option<WriteCondition> {
 
 /// Makes the source of the copy current again. It is never decrypted, so this needs no key.
 pub(super) async fn restore(call: &S3Call<'_>, bucket: &Bucket, condition: WriteCondition) -> S3Result<S3Response> {
-    let (source, key) = (SourceObject::find(call, bucket, &mut None).await?, call.key()?);
+    let source = SourceObject::find(call, bucket, &mut None).await?;
+    let key = call.key()?;
     if source.bucket.id != bucket.id || source.name.key != *key {
         return Err(S3Error::invalid_request("A rewind copies a version of the same key."));
     }

@@ -78,7 +78,8 @@ macro_rules! operations {
                 };
                 let bucket = $call.state_of(bucket)?;
                 $call.charge($info, &bucket).await?;
-                let ($bucket_call, $bucket) = ($call, &*bucket);
+                let $bucket_call = $call;
+                let $bucket = &*bucket;
                 // Unboxed, the future of every request would have the size of the largest handler, and it is moved twice.
                 let result = match self {
                     $(Self::$name => Box::pin(async { $handler }).await,)*

@@ -191,7 +191,9 @@ impl ServerLogs {
     /// Writes batches until none is due. A slow target delays no other.
     async fn deliver(&self, age: Duration, context: Option<&Context>) {
         let _writing = self.writing.lock().await;
-        let (mut waiting, mut taken, mut running) = (VecDeque::new(), BTreeSet::new(), FuturesUnordered::new());
+        let mut waiting = VecDeque::new();
+        let mut taken = BTreeSet::new();
+        let mut running = FuturesUnordered::new();
         let mut sealed = Instant::now();
         loop {
             if taken.is_empty() || sealed.elapsed() >= POLL_INTERVAL {
@@ -216,8 +218,10 @@ impl ServerLogs {
     /// Tries to write a bucket's first batch. Returns whether the next one can follow at once.
     async fn attempt(&self, bucket: BucketId, age: Duration, context: Option<&Context>) -> bool {
         let Some(sealed) = self.backlog.queues.lock().first(bucket) else { return false };
-        let (Batch { source, lines, opened, .. }, counts) = (&sealed.batch, &self.backlog.counts);
-        let (name, target) = (source.name.as_str(), logging_of(source).map_or("", |logging| logging.target.as_str()));
+        let Batch { source, lines, opened, .. } = &sealed.batch;
+        let counts = &self.backlog.counts;
+        let name = source.name.as_str();
+        let target = logging_of(source).map_or("", |logging| logging.target.as_str());
         let result = Box::pin(self.write(&*self.config.objects, Some(&self.config.metering), &sealed)).await;
         let gap = result.as_ref().err().and_then(refusal).map(|cause| sealed.batch.gap(cause, self.now()));
         let counter = match result {

@@ -140,7 +140,8 @@ pub(super) fn of_gaps(gaps: &[Gap], bucket: &Bucket) -> Vec<u8> {
 
 /// AWS's name of the operation. It follows the routing, so that no parameter can disguise a request.
 fn operation_of(record: &RequestRecord) -> [&str; 3] {
-    let (name, method) = (record.operation, record.exchange.as_ref().map_or("", |exchange| &exchange.method));
+    let name = record.operation;
+    let method = record.exchange.as_ref().map_or("", |exchange| &exchange.method);
     let subject = ["Get", "Put", "Delete"].iter().find_map(|verb| name.strip_prefix(verb)).unwrap_or(name);
     let resource = match subject {
         _ if record.origin == Origin::Rewind => return ["CAIRN", "REWIND", "OBJECT"],
@@ -238,7 +239,9 @@ impl<'a> Line<'a> {
 
     fn write(&self, record: &RequestRecord, lines: &mut Lines) {
         lines.count += 1;
-        let (out, request, own) = (&mut lines.text, record.exchange.as_ref(), self.exchange);
+        let out = &mut lines.text;
+        let request = record.exchange.as_ref();
+        let own = self.exchange;
         out.reserve(512);
         let owner: [u8; 64] = hexadecimal::encode(&self.bucket.owner.0);
         for piece in [&owner[..], b" ", self.bucket.name.as_str().as_bytes(), b" ", &date::common_log(record.time.0 / 1000)] {
@@ -296,7 +299,8 @@ impl<'a> Line<'a> {
         let Some(Caller { access_key_id, identity: Some(identity), .. }) = self.caller else {
             return push_plain(out, record.exchange.is_none().then_some("Cairn"));
         };
-        let (account, session) = (identity.account.number(), identity.session.as_deref().unwrap_or_default());
+        let account = identity.account.number();
+        let session = identity.session.as_deref().unwrap_or_default();
         let _ = match identity.role {
             Some(_) => write!(out, " arn:aws:sts::{account}:assumed-role/"),
             None => write!(out, " arn:aws:iam::{account}:user/"),

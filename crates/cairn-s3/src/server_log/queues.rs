@@ -130,7 +130,8 @@ impl Queues {
     }
 
     pub fn add(&mut self, source: &Arc<Bucket>, time: WallTime, lines: &Lines, counts: &LineCounts) {
-        let (queue, day) = (self.by_bucket.entry(source.id).or_default(), WallTime(time.0 - time.0 % DAY_MS));
+        let queue = self.by_bucket.entry(source.id).or_default();
+        let day = WallTime(time.0 - time.0 % DAY_MS);
         if lines.denied.is_some_and(|denied| !queue.spend(denied, lines.text.len(), Instant::now())) {
             return counts.capped.add(lines.count);
         }
@@ -270,7 +271,9 @@ mod tests {
     /// H1.
     #[tokio::test(start_paused = true)]
     async fn strangers_get_a_mebibyte_an_hour_and_leave_the_keys_their_own_allowance() {
-        let (mut queues, counts, bucket) = (Queues::new(128 << 20), LineCounts::default(), logged_bucket(1));
+        let mut queues = Queues::new(128 << 20);
+        let counts = LineCounts::default();
+        let bucket = logged_bucket(1);
         for _ in 0..3600 {
             (0..5).for_each(|_| queues.add(&bucket, WallTime(0), &lines(1024, Some(Denied::Strangers)), &counts));
             tokio::time::advance(Duration::from_secs(1)).await;
@@ -284,7 +287,9 @@ mod tests {
 
     #[tokio::test]
     async fn an_object_has_its_lines_in_order_across_blocks() {
-        let (mut queues, counts, bucket) = (Queues::new(128 << 20), LineCounts::default(), logged_bucket(1));
+        let mut queues = Queues::new(128 << 20);
+        let counts = LineCounts::default();
+        let bucket = logged_bucket(1);
         let sizes = [10, BLOCK_BYTES - 10, 1, 3 * BLOCK_BYTES, BLOCK_BYTES, 7];
         let texts: Vec<_> = (b'a'..).zip(sizes).map(|(letter, size)| vec![letter; size]).collect();
         for text in &texts {
@@ -308,8 +313,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn without_memory_only_the_longest_queue_loses_lines() {
-        let (mut queues, counts) = (Queues::new(128 << 20), LineCounts::default());
-        let (stuck, other) = (logged_bucket(1), logged_bucket(2));
+        let mut queues = Queues::new(128 << 20);
+        let counts = LineCounts::default();
+        let stuck = logged_bucket(1);
+        let other = logged_bucket(2);
         for _ in 0..40 {
             queues.add(&stuck, WallTime(0), &lines(OBJECT_BYTES, None), &counts);
             queues.add(&other, WallTime(0), &lines(10, None), &counts);

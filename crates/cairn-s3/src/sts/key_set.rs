@@ -100,7 +100,8 @@ impl Url {
     }
 
     fn has_origin_of(&self, other: &Self) -> bool {
-        let (one, other) = (&self.origin, &other.origin);
+        let one = &self.origin;
+        let other = &other.origin;
         (one.is_https, one.port) == (other.is_https, other.port) && one.host.eq_ignore_ascii_case(&other.host)
     }
 }

@@ -62,9 +62,11 @@ pub(crate) struct Incoming<'a> {
 
 /// Authenticates and executes a request.
 pub(crate) async fn run(mut call: Incoming<'_>) -> S3Result<S3Response> {
-    let (query, headers) = (call.request.query, call.request.headers);
+    let query = call.request.query;
+    let headers = call.request.headers;
     let service = auth::claimed_service(query, headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()));
-    let (is_iam, is_sts) = (service == Some("iam"), service == Some("sts"));
+    let is_iam = service == Some("iam");
+    let is_sts = service == Some("sts");
     call.info.operation = Some(if is_iam { OperationLabel::Iam } else { OperationLabel::Sts });
     let body = call.read_body(if is_iam { iam::BODY_BYTES_MAX } else { BODY_BYTES_MAX }).await?;
     let form = parameters::parse_form(&body)?;
@@ -128,7 +130,8 @@ impl Incoming<'_> {
 
     /// Reads the body before authentication, because the signature covers its hash and no header declares that.
     async fn read_body(&mut self, bytes_max: usize) -> S3Result<Bytes> {
-        let (shared, headers) = (self.shared, self.request.headers);
+        let shared = self.shared;
+        let headers = self.request.headers;
         let length = match headers.get(CONTENT_LENGTH) {
             None if !headers.contains_key(TRANSFER_ENCODING) => Some(0),
             length => length.and_then(|length| length.to_str().ok()?.parse().ok()),

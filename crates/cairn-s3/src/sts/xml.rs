@@ -43,7 +43,8 @@ pub(crate) fn result(namespace: &str, action: &str, request_id: RequestId, conte
 
 /// Returns the ARN and the ID of a key, or of its session with this name.
 fn identity(key: &AccessKey, session: Option<&str>, is_federated: bool) -> (String, String) {
-    let (account, own) = (key.account.number(), &*key.access_key_id);
+    let account = key.account.number();
+    let own = &*key.access_key_id;
     let (id, path, name) = key.user.as_ref().map_or((own, "/", own), |user| (&user.id, &user.path, &user.name));
     let Some(session) = session else { return (format!("arn:aws:iam::{account}:user{path}{name}"), id.to_owned()) };
     if is_federated {

@@ -106,7 +106,8 @@ impl Schema {
 
     /// Reports a child that this element cannot have. It suggests another place or spelling, or lists the valid children.
     pub(super) fn unknown(&self, path: &Path<'_>, what: &str, name: &str, name_of: fn(&Self) -> &'static str) -> S3Error {
-        let (name, known) = (excerpt(name), self.children());
+        let name = excerpt(name);
+        let known = self.children();
         let names: Vec<_> = known.iter().filter(|schema| !matches!(schema.content, Content::Unchecked)).map(name_of).collect();
         let holder = known.iter().find(|schema| schema.children().iter().any(|inner| name_of(inner) == name));
         let advice = match (holder, nearest(&name, names.iter().copied())) {

@@ -65,7 +65,8 @@ async fn requests_share_a_connection_and_a_slow_one_stops_none() {
         assert_eq!(connection.send(&put).await.unwrap().status, 200);
     }
     let many = (0..50).map(|number| {
-        let (mut connection, get) = (connection.clone(), signed(&fixture, &object("GET", &format!("k{number}"))));
+        let mut connection = connection.clone();
+        let get = signed(&fixture, &object("GET", &format!("k{number}")));
         async move { connection.send(&get).await.unwrap().text() }
     });
     let texts = futures::future::join_all(many).await;
@@ -200,7 +201,8 @@ async fn excess_requests_get_slow_down_and_the_connection_survives() {
     let get = signed(&fixture, &object("GET", "k"));
     // The first request is queued and times out, and the others are rejected at once. All get `Retry-After`.
     let many = (0..10).map(|_| {
-        let (mut connection, get) = (connection.clone(), get.clone());
+        let mut connection = connection.clone();
+        let get = get.clone();
         async move { connection.send(&get).await.unwrap() }
     });
     for response in futures::future::join_all(many).await {

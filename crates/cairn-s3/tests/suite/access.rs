@@ -211,7 +211,8 @@ async fn account_key_creates_and_lists_its_own_buckets() {
 async fn expected_owner_is_checked_for_the_bucket_and_the_source() {
     let fixture = Fixture::with_clients().await;
     fixture.put("k", "x").await;
-    let (own, other) = (fixture.bucket("bucket").await.owner.to_string(), NEIGHBOUR_ID.to_string());
+    let own = fixture.bucket("bucket").await.owner.to_string();
+    let other = NEIGHBOUR_ID.to_string();
     for header in ["x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner"] {
         assert_eq!(fixture.send(&copy("bucket/k", "c").header(header, &own)).await.status, 200);
         assert_eq!(fixture.outcome(&copy("bucket/k", "c").header(header, &other)).await, refused(403, "AccessDenied"));
@@ -242,7 +243,8 @@ async fn only_a_precondition_that_takes_effect_satisfies_a_policy() {
 async fn comparing_an_etag_needs_the_permission_to_read() {
     let fixture = Fixture::with_clients().await;
     fixture.set_policy(&[allow("s3:PutObject", "/*")]).await;
-    let (etag, put) = ("d41d8cd98f00b204e9800998ecf8427e", object("PUT", "k"));
+    let etag = "d41d8cd98f00b204e9800998ecf8427e";
+    let put = object("PUT", "k");
     let cases = ["if-match", "if-none-match"].map(|name| (NEIGHBOUR, put.clone().header(name, etag), 403));
     fixture.expect(&[(NEIGHBOUR, put, 200)]).await;
     fixture.expect(&cases).await;

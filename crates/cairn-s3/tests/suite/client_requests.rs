@@ -190,7 +190,8 @@ async fn a_default_port_in_host_does_not_change_the_signature_or_the_bucket() {
             ("", ":8443", 403),
             (":8080", "", 403),
         ] {
-            let (client, request) = (fixture.client_at(&format!("{name}{signed_port}")), S3Request::new("GET", path));
+            let client = fixture.client_at(&format!("{name}{signed_port}"));
+            let request = S3Request::new("GET", path);
             for bytes in [client.signed(&request), client.presigned_request(&request, 60)] {
                 let response = fixture.send_bytes(&replace(&bytes, &client.host, format!("{name}{sent_port}"))).await;
                 assert_eq!(response.status, status, "{name}: signed {signed_port:?}, sent {sent_port:?}");

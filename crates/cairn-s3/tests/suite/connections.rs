@@ -281,12 +281,14 @@ async fn excess_requests_get_slow_down() {
     let mut raw = Raw::connect(&fixture).await;
     raw.write(&slow[..slow.len() - 1]).await;
     eventually("the request is running", || fixture.service.running() == 1).await;
-    let (start, response) = (tokio::time::Instant::now(), fixture.get("k").await);
+    let start = tokio::time::Instant::now();
+    let response = fixture.get("k").await;
     assert_eq!((response.status, response.code(), response.header("retry-after")), (503, "SlowDown".into(), Some("1")));
     assert!(start.elapsed() >= wait, "it was not waited for");
     // A queued request runs once there is capacity.
     let waiting = tokio::spawn({
-        let (client, get) = (fixture.client.clone(), object("HEAD", "none"));
+        let client = fixture.client.clone();
+        let get = object("HEAD", "none");
         async move { client.send(&get).await.unwrap().status }
     });
     eventually("the request is queued", || fixture.service.waiting() == 1 || waiting.is_finished()).await;
@@ -429,7 +431,8 @@ async fn large_response_holds_its_permit_until_it_is_read() {
         fixture.put(&format!("{number:&<1000}"), "").await;
     }
     fixture.put("large", vec![7; 500_000]).await;
-    let (list, unauthenticated) = (S3Request::new("GET", "/bucket"), fixture.client.with_key("NOBODY", "x"));
+    let list = S3Request::new("GET", "/bucket");
+    let unauthenticated = fixture.client.with_key("NOBODY", "x");
     for (client, request, status, permits) in
         [(&fixture.client, &list, 200, 1), (&fixture.client, &object("GET", "large"), 200, 1), (&unauthenticated, &list, 403, 0)]
     {

@@ -77,8 +77,9 @@ async fn invalid_requests_change_nothing() {
 #[tokio::test]
 async fn policies_decide_and_a_deny_of_the_s3_action_holds() {
     let fixture = Fixture::with_clients().await;
-    let (list, add, remove) =
-        (tags("GET", "bucket"), tag("bucket", &[("a", "b")]), tags("DELETE", "bucket").query("tagKeys", "a"));
+    let list = tags("GET", "bucket");
+    let add = tag("bucket", &[("a", "b")]);
+    let remove = tags("DELETE", "bucket").query("tagKeys", "a");
     fixture.set_policy(&[allow("s3:TagResource", "")]).await;
     fixture.expect(&[(NEIGHBOUR, add.clone(), 204), (NEIGHBOUR, list.clone(), 403), (NEIGHBOUR, remove.clone(), 403)]).await;
     fixture.expect(&[(ANONYMOUS, add.clone(), 403)]).await;

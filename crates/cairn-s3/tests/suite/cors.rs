@@ -62,7 +62,8 @@ async fn requested_method_selects_the_rule_outside_preflights_too() {
 async fn preflight_depends_only_on_the_rules() {
     let fixture = Fixture::start().await;
     fixture.put("k", "x").await;
-    let (origin, put) = (("origin", "https://a.app.example"), ("access-control-request-method", "PUT"));
+    let origin = ("origin", "https://a.app.example");
+    let put = ("access-control-request-method", "PUT");
     // A bucket without rules is indistinguishable from a missing bucket.
     let without = fixture.preflight("/bucket/k", &[origin, put]).await;
     let missing = fixture.preflight("/missing/k", &[origin, put]).await;
@@ -149,7 +150,8 @@ async fn presigned_preflight_uses_the_tenant_of_its_access_key() {
     let made = fixture.store.bucket(tenant, "theirs").await.unwrap().unwrap();
     let set = S3Request::new("PUT", "/theirs").query("cors", "").body(RULES);
     assert_eq!(client.send(&set).await.unwrap().status, 200);
-    let (origin, put) = (("origin", "https://a.app.example"), ("access-control-request-method", "PUT"));
+    let origin = ("origin", "https://a.app.example");
+    let put = ("access-control-request-method", "PUT");
     let presigned = client.presigned(&S3Request::new("PUT", "/theirs/k"), 60);
     assert_eq!(fixture.preflight(&presigned, &[origin, put]).await.status, 200);
     // In the anonymous tenant, the same name is a different bucket or none.

@@ -264,7 +264,8 @@ async fn form_requires_a_valid_signature() {
         assert_eq!(response.element("SignatureProvided").as_deref(), Some(claimed));
     }
     assert_eq!(fixture.send(&S3Request::new("PUT", "/other")).await.status, 200);
-    let (own, other) = (fixture.bucket("bucket").await.id, fixture.bucket("other").await.id);
+    let own = fixture.bucket("bucket").await.id;
+    let other = fixture.bucket("other").await.id;
     for (id, scope, access) in
         [("READER", own, Access::Read), ("STRANGER", other, Access::Administer), ("WRITER", own, Access::Write)]
     {

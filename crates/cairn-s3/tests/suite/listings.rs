@@ -129,7 +129,8 @@ async fn listings_have_common_prefixes_and_pages() {
     assert_eq!((inside.elements("Key"), prefixes(&inside)), (vec!["b/1".into()], vec!["b/2/".into()]));
     // With any page size, each key and common prefix appears exactly once.
     for size in 1..=6 {
-        let (mut token, mut seen) = (None::<String>, Vec::new());
+        let mut token = None::<String>;
+        let mut seen = Vec::new();
         loop {
             let mut request = v2().query("delimiter", "/").query("max-keys", size.to_string());
             if let Some(token) = token {
@@ -149,7 +150,8 @@ async fn listings_have_common_prefixes_and_pages() {
         assert_eq!(seen, ["a", "a/", "b/", "c", "c/", "d e"], "pages of {size}");
     }
     // `ListObjects` continues after its marker, which may be a common prefix.
-    let (mut marker, mut seen) = (String::new(), Vec::new());
+    let mut marker = String::new();
+    let mut seen = Vec::new();
     loop {
         let page =
             fixture.send(&bucket("GET").query("delimiter", "/").query("max-keys", "1").query("marker", marker.clone())).await;
@@ -211,7 +213,8 @@ async fn versions_are_kept_hidden_and_removed() {
     assert_eq!(list.elements("IsLatest"), ["true", "false", "false", "false"]);
     assert_eq!((list.elements("Version").len(), list.elements("DeleteMarker").len()), (3, 1));
     // Paginate.
-    let (mut seen, mut next) = (Vec::new(), None);
+    let mut seen = Vec::new();
+    let mut next = None;
     loop {
         let mut request = bucket("GET").query("versions", "").query("max-keys", "1");
         if let Some((key, version)) = next {

@@ -37,7 +37,8 @@ fn complete_with(upload: &str, parts: &[(u32, &str, String)]) -> S3Request {
 async fn parts_are_assembled_into_an_object() {
     let fixture = Fixture::start().await;
     let upload = create(&fixture, object("POST", "k").header("x-amz-meta-a", "b").header("content-type", "a/b")).await;
-    let (first, second) = (vec![b'1'; 150], vec![b'2'; 50]);
+    let first = vec![b'1'; 150];
+    let second = vec![b'2'; 50];
     let two = add(&fixture, &upload, 7, second.clone()).await;
     add(&fixture, &upload, 2, vec![b'x'; 10]).await;
     let one = add(&fixture, &upload, 2, first.clone()).await;
@@ -138,7 +139,8 @@ async fn invalid_part_lists_change_nothing() {
 #[tokio::test]
 async fn part_checksums_combine_into_the_object_checksum() {
     let fixture = Fixture::start().await;
-    let (first, second) = (vec![b'1'; 150], vec![b'2'; 50]);
+    let first = vec![b'1'; 150];
+    let second = vec![b'2'; 50];
     let whole = [first.clone(), second.clone()].concat();
     for (algorithm, checksum, kind) in [
         ("CRC32", Checksum::Crc32, "FULL_OBJECT"),
@@ -225,7 +227,8 @@ async fn declared_composite_checksum_must_match_the_part_count() {
 async fn upload_without_an_algorithm_gets_the_default_checksum() {
     let fixture = Fixture::start().await;
     let upload = create(&fixture, object("POST", "k")).await;
-    let (first, second) = (vec![b'1'; 150], vec![b'2'; 50]);
+    let first = vec![b'1'; 150];
+    let second = vec![b'2'; 50];
     let headers = [("x-amz-checksum-crc32", Checksum::Crc32), ("x-amz-checksum-sha256", Checksum::Sha256)];
     let mut etags = Vec::new();
     for ((number, body), (header, checksum)) in [("1", &first), ("2", &second)].into_iter().zip(headers) {

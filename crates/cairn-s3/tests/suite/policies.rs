@@ -24,7 +24,8 @@ fn tag(key: &str, name: &str, value: &str) -> S3Request {
 #[tokio::test]
 async fn policy_is_returned_as_sent_and_an_invalid_one_changes_nothing() {
     let fixture = Fixture::with_clients().await;
-    let (get, status) = (bucket("GET").query("policy", ""), bucket("GET").query("policyStatus", ""));
+    let get = bucket("GET").query("policy", "");
+    let status = bucket("GET").query("policyStatus", "");
     let valid = policy(&[allow("s3:GetObject", "/img/*")]);
     let text = format!("{}\r\n", String::from_utf8(valid.body.clone()).unwrap());
     assert_eq!(fixture.send(&valid.clone().body(format!("\u{feff}{text}"))).await.status, 204);

@@ -18,7 +18,8 @@ const GET: &[u8] = b"GET /bucket/k HTTP/1.1\r\nHost: localhost\r\nX-Forwarded-Fo
 
 /// A header of version 2 for the office, with its command, its protocol and this many bytes of extensions.
 fn binary(command: u8, protocol: u8, padding: u16) -> Vec<u8> {
-    let (addresses, padded) = ([198, 51, 100, 7, 10, 0, 0, 1, 18, 103, 1, 187], vec![0; padding.into()]);
+    let addresses = [198, 51, 100, 7, 10, 0, 0, 1, 18, 103, 1, 187];
+    let padded = vec![0; padding.into()];
     [b"\r\n\r\n\0\r\nQUIT\n", &[command, protocol][..], &(12 + padding).to_be_bytes(), &addresses, &padded].concat()
 }
 
@@ -35,8 +36,10 @@ async fn start(limits: Limits) -> Ports {
     fixture.put("k", "x").await;
     let condition = json!({"IpAddress": {"aws:SourceIp": ["198.51.100.0/24", "2001:db8::/32", BALANCER]}});
     fixture.set_policy(&[statement("Allow", "s3:GetObject", "/*", &condition)]).await;
-    let (first, listener) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
-    let (main, proxied) = (first.local_addr().unwrap(), listener.local_addr().unwrap());
+    let first = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let main = first.local_addr().unwrap();
+    let proxied = listener.local_addr().unwrap();
     let server = Server::new(fixture.service.clone()).with_proxy_protocol(ProxyPort { listener, from });
     tokio::spawn(server.run(first, fixture.stop.subscribe()));
     Ports { fixture, main, proxied }
@@ -46,7 +49,8 @@ async fn start(limits: Limits) -> Ports {
 async fn send(from: &str, to: SocketAddr, parts: &[&[u8]]) -> (Option<u16>, TcpStream) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(format!("{from}:0").parse().unwrap()).unwrap();
-    let (mut stream, mut line) = (socket.connect(to).await.unwrap(), [0; 12]);
+    let mut stream = socket.connect(to).await.unwrap();
+    let mut line = [0; 12];
     let _ = stream.write_all(&parts.concat()).await;
     let read = tokio::time::timeout(Duration::from_mins(1), stream.read_exact(&mut line)).await.expect("a response or the end");
     (read.ok().map(|_| std::str::from_utf8(&line[9..]).unwrap().parse().unwrap()), stream)

@@ -20,7 +20,8 @@ pub(crate) const CORS: &str = "<CORSConfiguration><CORSRule><AllowedOrigin>https
 
 impl Fixture {
     pub(crate) async fn with_domains() -> Self {
-        let (domains, website_domains) = (vec!["s3.test".to_owned()], vec!["web.test".to_owned()]);
+        let domains = vec!["s3.test".to_owned()];
+        let website_domains = vec!["web.test".to_owned()];
         Self::with(Config { domains, website_domains, limits: small_limits(), ..Config::default() }).await
     }
 
@@ -167,7 +168,8 @@ async fn a_block_covers_its_tenant_or_the_whole_service() {
     fixture.put("img/a", "ours").await;
     fixture.publish(&*fixture.bucket("bucket").await, "").await;
     for (level, expected) in [(Some(theirs.tenant), [200, 403]), (Some(TenantId::DEFAULT), [403, 200]), (None, [403, 403])] {
-        let (name, record) = (PublicBlockRecord::name(level), PublicBlockRecord { block: PublicAccessBlock::ALL });
+        let name = PublicBlockRecord::name(level);
+        let record = PublicBlockRecord { block: PublicAccessBlock::ALL };
         fixture.store.put_setting(Author::TEST, &name, &record, SettingCondition::None).await.unwrap();
         let status = async |name: &str| fixture.visit("s3.test", &get(path(name, "img/a"))).await.status;
         assert_eq!([status("bucket").await, status(&theirs.alias()).await], expected, "{level:?}");

@@ -171,7 +171,8 @@ async fn error_echoes_a_whole_key_and_truncates_longer_input() {
 async fn slow_down_response_does_not_echo_the_request() {
     let limits = Limits { requests_max: 0, requests_waiting_max: 0, ..small_limits() };
     let environment = cairn_disk::Environment::real();
-    let (store, config) = (Fixture::start().await.store.clone(), Config { limits, ..Config::default() });
+    let store = Fixture::start().await.store.clone();
+    let config = Config { limits, ..Config::default() };
     let service = S3Service::new(store, config, environment.clock, &*environment.random);
     let (mut near, far) = tokio::io::duplex(1 << 16);
     let (_stop, stopped) = tokio::sync::watch::channel(false);

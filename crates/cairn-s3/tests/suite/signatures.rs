@@ -41,7 +41,8 @@ impl Fixture {
 #[tokio::test]
 async fn version_2_digests_are_verified_in_the_query_too() {
     let fixture = Fixture::start().await;
-    let (crc32, sha256) = (Checksum::Crc32.value(b"signed"), hex::encode(Sha256::digest("signed")));
+    let crc32 = Checksum::Crc32.value(b"signed");
+    let sha256 = hex::encode(Sha256::digest("signed"));
     for digest in [("x-amz-checksum-crc32", crc32.as_str()), ("x-amz-content-sha256", sha256.as_str())] {
         let url = fixture.presigned_v2(object("PUT", "k"), &[digest]);
         for request in [with_headers(url.clone(), &[digest]), with_query(url, &[digest])] {

@@ -11,7 +11,8 @@ async fn every_write_limits_its_stored_headers() {
     let fixture = Fixture::start().await;
     fixture.put("k", "x").await;
     let replace = copy("bucket/k", "c").header("x-amz-metadata-directive", "REPLACE");
-    let (half, too_large) = (format!("/{}", "a".repeat(4100)), refused(400, "RequestHeaderSectionTooLarge"));
+    let half = format!("/{}", "a".repeat(4100));
+    let too_large = refused(400, "RequestHeaderSectionTooLarge");
     for write in [object("PUT", "c"), object("POST", "c").query("uploads", ""), replace] {
         let write = write.header("content-language", &half);
         assert_eq!(fixture.send(&write).await.status, 200);
@@ -33,7 +34,8 @@ async fn every_write_limits_its_stored_headers() {
 async fn a_version_beyond_the_limit_is_read_and_copied() {
     let fixture = Fixture::start().await;
     fixture.put("k", "x").await;
-    let (bucket, long) = (fixture.bucket("bucket").await.id, "a".repeat(20_000));
+    let bucket = fixture.bucket("bucket").await.id;
+    let long = "a".repeat(20_000);
     let lookup = GetObject { bucket, key: "k".parse().unwrap(), version_id: None, part_number: None };
     let head = fixture.store.head_object(lookup).await.unwrap();
     let old = CopyObject {

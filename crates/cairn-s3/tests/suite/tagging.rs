@@ -62,7 +62,8 @@ async fn invalid_tags_change_nothing() {
     assert_eq!(fixture.send(&put).await.status, 200);
     let many: Vec<(String, String)> = (0..11).map(|number| (format!("k{number}"), String::new())).collect();
     let many: Vec<(&str, &str)> = many.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
-    let (long_key, long_value) = ("k".repeat(129), "v".repeat(257));
+    let long_key = "k".repeat(129);
+    let long_value = "v".repeat(257);
     for (document, code) in [
         (tagging(&many), "BadRequest"),
         (tagging(&[(&long_key, "")]), "InvalidTag"),
@@ -156,7 +157,8 @@ async fn tagging_permissions_follow_the_access_level() {
     let fixture = Fixture::start().await;
     fixture.put("k", "x").await;
     assert_eq!(fixture.send(&S3Request::new("PUT", "/other")).await.status, 200);
-    let (own, other) = (fixture.bucket("bucket").await.id, fixture.bucket("other").await.id);
+    let own = fixture.bucket("bucket").await.id;
+    let other = fixture.bucket("other").await.id;
     let grant = |bucket, access| vec![Grant { scope: GrantScope::Bucket(bucket), access }];
     fixture.add_key("READER", grant(own, Access::Read)).await;
     fixture.add_key("WRITER", grant(own, Access::Write)).await;

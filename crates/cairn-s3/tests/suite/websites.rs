@@ -93,7 +93,9 @@ async fn ranges_and_preconditions_apply_to_the_page_only() {
     {
         let browse =
             async |target: &str| fixture.browse(&get(target).header(name, value).header("origin", "https://app.example")).await;
-        let (page, missing, moved) = (browse("/").await, browse("/none").await, browse("/old.html").await);
+        let page = browse("/").await;
+        let missing = browse("/none").await;
+        let moved = browse("/old.html").await;
         assert_eq!(page.status, status, "{name}");
         assert_eq!(
             (missing.status, missing.text().as_str(), missing.header("etag")),

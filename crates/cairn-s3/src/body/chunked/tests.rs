@@ -11,7 +11,9 @@ type Decoded = (Vec<u8>, Vec<Option<[u8; 32]>>, Trailer);
 /// Decodes a body in reads of `piece` bytes.
 fn decode(framing: Framing, length: u64, body: &[u8], piece: usize) -> Result<Option<Decoded>, ChunkedError> {
     let mut decoder = ChunkedDecoder::new(framing, length);
-    let (mut data, mut signatures, mut trailer) = (Vec::new(), Vec::new(), None);
+    let mut data = Vec::new();
+    let mut signatures = Vec::new();
+    let mut trailer = None;
     for piece in body.chunks(piece.max(1)) {
         let mut input = Bytes::copy_from_slice(piece);
         while let Some(event) = decoder.decode(&mut input)? {

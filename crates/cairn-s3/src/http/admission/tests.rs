@@ -129,7 +129,8 @@ async fn bodiless_request_overtakes_those_waiting_for_memory() {
     let read = admitted(try_admit(&admission, 2, 0).1);
     assert_eq!((admission.running(), admission.waiting(), admission.bytes()), (2, 2, 80));
     drop(large);
-    let (waits, small) = (admitted(poll_once(&mut waits)), admitted(poll_once(&mut small)));
+    let waits = admitted(poll_once(&mut waits));
+    let small = admitted(poll_once(&mut small));
     assert_eq!((admission.running(), admission.bytes()), (3, 40));
     drop((waits, small, read));
     assert_eq!((admission.running(), admission.bytes()), (0, 0));
@@ -172,7 +173,8 @@ async fn cancelled_waiter_unblocks_later_ones() {
 #[tokio::test(start_paused = true)]
 async fn reservation_grows_into_free_memory() {
     let admission = admission(10, 100, 10);
-    let (one, other) = (admitted(try_admit(&admission, 1, 10).1), admitted(try_admit(&admission, 2, 10).1));
+    let one = admitted(try_admit(&admission, 1, 10).1);
+    let other = admitted(try_admit(&admission, 2, 10).1);
     assert_eq!((one.hold(60).await, admission.bytes()), (Ok(()), 70));
     assert_eq!((one.hold(20).await, admission.bytes()), (Ok(()), 70), "the reservation never shrinks");
     assert_eq!((other.hold(41).await, admission.bytes()), (Err(Refused), 60));
@@ -249,7 +251,8 @@ async fn writes_that_fill_the_permits_and_the_queue_leave_room_for_reads() {
 
 /// Admits a request from one of a proxy's clients, and assigns it. Returns `None` if it has to wait.
 fn try_assign(admission: &Arc<Admission>, address: u8, party: Party) -> Option<RequestPermit> {
-    let (admission, source) = (admission.clone(), source(address).source);
+    let admission = admission.clone();
+    let source = source(address).source;
     let mut assigning: Admitting = Box::pin(tokio::task::unconstrained(async move {
         let permit = admission.admit(source.into(), 0).await?;
         permit.assign(party, false).await.map(|()| permit)
@@ -260,7 +263,8 @@ fn try_assign(admission: &Arc<Admission>, address: u8, party: Party) -> Option<R
 
 #[tokio::test(start_paused = true)]
 async fn a_party_leaves_capacity_to_the_others_behind_the_same_address() {
-    let (admission, tenant) = (admission(90, 9000, 1000), TenantId(1));
+    let admission = admission(90, 9000, 1000);
+    let tenant = TenantId(1);
     let flood: Vec<_> = (0..200).filter_map(|_| try_assign(&admission, 1, Party::Anonymous(tenant))).collect();
     assert_eq!(flood.len(), 80);
     for party in [Party::Tenant(tenant), Party::Tenant(TenantId(2)), Party::Anonymous(TenantId(2))] {

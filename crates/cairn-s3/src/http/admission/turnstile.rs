@@ -70,10 +70,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_overtakes_the_flood_of_another_party() {
-        let (turnstiles, order) = (Turnstiles::default(), Arc::new(Mutex::new(Vec::new())));
+        let turnstiles = Turnstiles::default();
+        let order = Arc::new(Mutex::new(Vec::new()));
         assert!(turnstiles.of(Party::Tenant(TenantId(2))).is_none(), "a party that is alone does not wait");
         let start = |tenant| {
-            let (turnstile, order) = (turnstiles.of(Party::Tenant(TenantId(tenant))).unwrap(), order.clone());
+            let turnstile = turnstiles.of(Party::Tenant(TenantId(tenant))).unwrap();
+            let order = order.clone();
             tokio::spawn(async move {
                 turnstile.pass().await;
                 order.lock().push(tenant);

@@ -146,7 +146,8 @@ pub(in crate::operation) fn parse_filter(rule: &Element) -> S3Result<LifecycleFi
     }
     let mut tags: Vec<(String, String)> = Vec::new();
     for tag in conditions.children_named("Tag") {
-        let (key, value) = (required(text(tag, "Key"), tag, "Key")?, text(tag, "Value").unwrap_or_default());
+        let key = required(text(tag, "Key"), tag, "Key")?;
+        let value = text(tag, "Value").unwrap_or_default();
         if !(1..=TAG_KEY_CHARACTERS_MAX).contains(&key.chars().count()) || value.chars().count() > TAG_VALUE_CHARACTERS_MAX {
             return Err(S3Error::invalid_request("A Tag's Key must have 1 to 128 characters, and its Value at most 256."));
         }
@@ -158,7 +159,8 @@ pub(in crate::operation) fn parse_filter(rule: &Element) -> S3Result<LifecycleFi
         }
         tags.push((key.to_owned(), value.to_owned()));
     }
-    let (larger_than, smaller_than) = (integer::<u64>(conditions, LARGER, 0)?, integer::<u64>(conditions, SMALLER, 1)?);
+    let larger_than = integer::<u64>(conditions, LARGER, 0)?;
+    let smaller_than = integer::<u64>(conditions, SMALLER, 1)?;
     if larger_than.zip(smaller_than).is_some_and(|(lower, upper)| lower >= upper) {
         return Err(S3Error::invalid_request(format!("'{SMALLER}' has to be a value greater than '{LARGER}'.")));
     }
@@ -228,7 +230,8 @@ fn check_order(
     expiration_name: &str,
     expiration: Option<(&'static str, u64)>,
 ) -> S3Result<()> {
-    let (mut classes, mut first_unit) = (BTreeSet::new(), expiration.map(|(unit, _)| unit));
+    let mut classes = BTreeSet::new();
+    let mut first_unit = expiration.map(|(unit, _)| unit);
     for ((unit, time), class) in transitions {
         if !classes.insert(class) {
             return Err(S3Error::invalid_request(format!(

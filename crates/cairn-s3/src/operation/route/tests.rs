@@ -98,7 +98,8 @@ fn find(method: &str, path: &str, copy: bool) -> Result<Operation, &'static str>
     if copy {
         headers.insert("x-amz-copy-source", HeaderValue::from_static("a/b"));
     }
-    let (has_bucket, has_key) = (path.len() > 1, path.matches('/').count() > 1);
+    let has_bucket = path.len() > 1;
+    let has_key = path.matches('/').count() > 1;
     route(&method, has_bucket, has_key, &Query::parse(query).unwrap(), &headers).map_err(|error| error.code().name)
 }
 

@@ -141,7 +141,8 @@ async fn a_signature_must_be_for_sts_and_cover_the_body() {
 #[tokio::test]
 async fn invalid_and_unsupported_parameters_are_rejected() {
     let world = World::new(&[]).await;
-    let (long, huge) = (format!("{READ_A}{}", " ".repeat(2049 - READ_A.len())), "a".repeat(50_000));
+    let long = format!("{READ_A}{}", " ".repeat(2049 - READ_A.len()));
+    let huge = "a".repeat(50_000);
     assert_eq!(world.read(&Signer::issued(&world.assume(&world.root, &[("Policy", &long[..2048])]).await)).await, "");
     for (name, value, expected) in [
         ("Policy", "", "ValidationError"),
@@ -189,7 +190,8 @@ async fn scopes_and_sessions_wait_for_the_upgrade() {
 async fn the_last_use_is_recorded_rarely_and_keeps_the_settings_epoch() {
     let world = World::new(&[]).await;
     let key = world.key(KeyDetails::default()).await;
-    let (epoch, start) = (world.catalog.settings_epoch().await.unwrap(), world.wall.wall().as_secs());
+    let epoch = world.catalog.settings_epoch().await.unwrap();
+    let start = world.wall.wall().as_secs();
     let last_use = async || {
         tokio::time::sleep(Duration::from_millis(50)).await;
         let info = world.store.access_key_info(&key.id).await.unwrap().unwrap();

@@ -44,7 +44,8 @@ async fn a_deny_names_a_role_by_the_arn_that_opens_it() {
 async fn finalizing_binds_the_stored_policies() {
     let world = World::before_finalizing(&[]).await;
     world.store.raise_format(StoreFormat::V4).await.unwrap();
-    let (entities, now) = (world.store.entities_of(TenantId::DEFAULT), WallTime(1));
+    let entities = world.store.entities_of(TenantId::DEFAULT);
+    let now = WallTime(1);
     let account = world.new_key(KeyDetails::default()).account;
     let create = async |name: &str| {
         let user = entities.create(Author::TEST, EntityRecord::new(EntityKind::User, name, account, now), &[]).await.unwrap();
@@ -60,7 +61,8 @@ async fn finalizing_binds_the_stored_policies() {
     assert_eq!(world.s3(&world.root, policy(&statements)).await.status, 204);
     let bucket = world.store.bucket(TenantId::DEFAULT, "bucket").await.unwrap().unwrap();
     assert_eq!(bucket.config.get::<PolicyRecord>().unwrap().unwrap().binding, None);
-    let (early, cy) = (create("ann").await, create("cy").await);
+    let early = create("ann").await;
+    let cy = create("cy").await;
     rename("ann", "early").await;
     let ann = create("ann").await;
     assert!(entities.edit(Author::TEST, EntityKind::User, "ann", &put_new_action, now).await.is_err());

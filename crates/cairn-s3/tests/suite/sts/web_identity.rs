@@ -48,7 +48,9 @@ async fn a_token_opens_its_role_until_the_role_is_deleted() {
 
 #[tokio::test]
 async fn issuer_audience_subject_and_time_are_checked() {
-    let (issuer, second, untrusted) = (MockIssuer::start().await, MockIssuer::start().await, MockIssuer::start().await);
+    let issuer = MockIssuer::start().await;
+    let second = MockIssuer::start().await;
+    let untrusted = MockIssuer::start().await;
     let world = World::new(&[issuer.config(), second.config()]).await;
     world.role(&issuer.url, &[]).await;
     let now = world.wall.wall().as_secs();
@@ -97,7 +99,8 @@ async fn a_role_can_require_further_claims() {
 
 #[tokio::test]
 async fn only_a_signature_by_a_published_private_key_counts() {
-    let (issuer, untrusted) = (MockIssuer::start().await, MockIssuer::start().await);
+    let issuer = MockIssuer::start().await;
+    let untrusted = MockIssuer::start().await;
     let shared = json!({"kty": "oct", "kid": "shared", "k": base64url(b"a published secret")});
     issuer.publish(&[json!({"kty": "unknown"}), shared, issuer.signer.jwk()]);
     let world = trusting(&issuer, issuer.config()).await;
@@ -127,7 +130,8 @@ async fn only_a_signature_by_a_published_private_key_counts() {
 
 #[tokio::test]
 async fn keys_are_cached_and_refreshed_at_a_limited_rate() {
-    let (issuer, next) = (MockIssuer::start().await, TokenSigner::new("next"));
+    let issuer = MockIssuer::start().await;
+    let next = TokenSigner::new("next");
     let world = trusting(&issuer, issuer.config()).await;
     let at_once = futures::future::join_all((0..5).map(|_| outcome(&world, &issuer, &issuer.signer))).await;
     assert_eq!((at_once, issuer.request_count()), (vec![String::new(); 5], 2));
@@ -151,7 +155,8 @@ async fn keys_are_cached_and_refreshed_at_a_limited_rate() {
 /// The fetch succeeds in the end, so the other requests did not wait for its timeout.
 #[tokio::test]
 async fn only_one_request_waits_for_an_issuer_that_hangs() {
-    let (issuer, next) = (MockIssuer::start().await, TokenSigner::new("next"));
+    let issuer = MockIssuer::start().await;
+    let next = TokenSigner::new("next");
     let world = trusting(&issuer, issuer.config()).await;
     assert_eq!(outcome(&world, &issuer, &issuer.signer).await, "");
     issuer.publish(&[issuer.signer.jwk(), next.jwk()]);
@@ -171,7 +176,8 @@ async fn only_one_request_waits_for_an_issuer_that_hangs() {
 
 #[tokio::test]
 async fn keys_come_only_from_the_configured_server() {
-    let (issuer, elsewhere) = (MockIssuer::start().await, MockIssuer::start().await);
+    let issuer = MockIssuer::start().await;
+    let elsewhere = MockIssuer::start().await;
     let world = trusting(&issuer, issuer.config()).await;
     let refused = async |why: &str| {
         world.wall.advance(10);
@@ -195,7 +201,8 @@ async fn keys_come_only_from_the_configured_server() {
 
 #[tokio::test]
 async fn an_explicit_url_gets_the_current_bearer_token() {
-    let (issuer, directory) = (MockIssuer::start().await, tempfile::tempdir().unwrap());
+    let issuer = MockIssuer::start().await;
+    let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("token");
     std::fs::write(&file, "first\n").unwrap();
     let config =
@@ -211,7 +218,8 @@ async fn an_explicit_url_gets_the_current_bearer_token() {
 fn settings_that_cannot_work_are_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let of = |issuer: &str| IssuerConfig { issuer: issuer.to_owned(), audience: "cairn".to_owned(), ..IssuerConfig::default() };
-    let (missing, url) = (Some(directory.path().join("missing")), Some("https://issuer.test/keys".to_owned()));
+    let missing = Some(directory.path().join("missing"));
+    let url = Some("https://issuer.test/keys".to_owned());
     for (config, expected) in [
         (of("http://issuer.test"), "must start with https://"),
         (of("https://user:hunter2@issuer.test"), "user name or password"),

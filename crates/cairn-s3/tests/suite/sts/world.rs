@@ -109,11 +109,13 @@ impl MockIssuer {
         let issuer = Self { url, signer, responses: Arc::default(), requests: Arc::default(), stall: Arc::default() };
         issuer.serve(Self::DISCOVERY, "200 OK", &json!({"issuer": issuer.url, "jwks_uri": format!("{}/keys", issuer.url)}));
         issuer.publish(&[issuer.signer.jwk()]);
-        let (responses, requests) = (Arc::clone(&issuer.responses), Arc::clone(&issuer.requests));
+        let responses = Arc::clone(&issuer.responses);
+        let requests = Arc::clone(&issuer.requests);
         let stall = Arc::clone(&issuer.stall);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (mut stream, mut head) = (BufReader::new(stream), String::new());
+                let mut stream = BufReader::new(stream);
+                let mut head = String::new();
                 while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await.unwrap_or(0) > 0 {}
                 let (status, body) =
                     responses.lock().get(head.split(' ').nth(1).unwrap_or_default()).cloned().unwrap_or_default();
@@ -184,7 +186,8 @@ impl World {
 
     /// A store of format 1 with the object `bucket/a/1`.
     pub async fn before_finalizing(issuers: &[IssuerConfig]) -> Self {
-        let (wall, catalog_clock) = (Arc::new(ManualClock::default()), Arc::new(ManualClock::default()));
+        let wall = Arc::new(ManualClock::default());
+        let catalog_clock = Arc::new(ManualClock::default());
         let random = Environment::real().random;
         let mut config = StoreConfig { runs_jobs: false, ..StoreConfig::default() };
         // Every request then sees a jump of catalog time.
@@ -198,7 +201,9 @@ impl World {
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = watch::channel(false);
         tokio::spawn(Server::new(service).run(listener, stopped));
-        let (access_key_id, secret_access_key, region) = (String::new(), String::new(), "us-east-1".to_owned());
+        let access_key_id = String::new();
+        let secret_access_key = String::new();
+        let region = "us-east-1".to_owned();
         let client =
             S3Client { address, host: address.to_string(), access_key_id, secret_access_key, region, clock: wall.clone() };
         let world = Self { store, catalog, wall, catalog_clock, root: Signer::of(&root), client, account, _stop: stop };
@@ -269,7 +274,8 @@ impl World {
         for (name, value) in &headers[1..] {
             request = request.header(name, *value);
         }
-        let (id, signature) = (&signer.id, hex::encode(signature));
+        let id = &signer.id;
+        let signature = hex::encode(signature);
         request.header(
             "authorization",
             format!("AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}"),
