@@ -57,7 +57,9 @@ pub struct Request {
 impl Request {
     /// Starts a request to a path that is already encoded.
     pub fn new(method: Method, path: String) -> Self {
-        let (query, headers, body) = (Vec::new(), Vec::new(), Bytes::new());
+        let query = Vec::new();
+        let headers = Vec::new();
+        let body = Bytes::new();
         Self { method, path, query, headers, unsigned_headers: Vec::new(), body, payload_hash: EMPTY_SHA256_HEXADECIMAL }
     }
 
@@ -111,7 +113,8 @@ impl Request {
 
     /// Sets the body, with its length and its MD5. This hashes all of it.
     pub fn body(self, body: Bytes) -> Self {
-        let (length, digest) = (body.len().to_string(), base64::encode(&Md5::digest(&body)));
+        let length = body.len().to_string();
+        let digest = base64::encode(&Md5::digest(&body));
         // The signed Content-MD5 covers a body, so it needs no second digest.
         let request = if body.is_empty() { self } else { self.unsigned_payload() };
         Self { body, ..request }.header("content-length", &*length).header("content-md5", &*digest)
@@ -140,7 +143,8 @@ impl Request {
         let mut names: Vec<_> = headers.keys().map(HeaderName::as_str).collect();
         names.sort_unstable();
         let names = names.join(";");
-        let (credential, signature) = (signer.credential(), self.signature(signer, &headers, &names, self.payload_hash));
+        let credential = signer.credential();
+        let signature = self.signature(signer, &headers, &names, self.payload_hash);
         let authorization = format!("{ALGORITHM} Credential={credential}, SignedHeaders={names}, Signature={signature}");
         headers.extend(header_map([("authorization", &*authorization)])?);
         headers.extend(self.unsigned_headers.iter().map(|(name, value)| (HeaderName::from_static(name), value.clone())));
@@ -171,7 +175,8 @@ impl Request {
     fn signature(&self, signer: &Signer<'_>, headers: &HeaderMap, signed_headers: &str, payload_hash: &str) -> String {
         let request = Signable { method: self.method.as_str(), raw_path: &self.path, query: &self.query, headers };
         let canonical = canonical_request(request, signed_headers, payload_hash.as_bytes(), Variant::default());
-        let (Signer { access_key_id, secret, region, now, .. }, date) = (*signer, &signer.date());
+        let Signer { access_key_id, secret, region, now, .. } = *signer;
+        let date = &signer.date();
         let scope = CredentialScope { access_key_id, date, region, service: "s3", terminal: "aws4_request" };
         hex::encode(SigningKey::derive(secret, date, region).sign(&string_to_sign(&date::compact(now), &scope, &canonical)))
     }

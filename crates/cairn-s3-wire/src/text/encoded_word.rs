@@ -49,7 +49,9 @@ fn encode(text: &str) -> String {
 fn decode(value: &[u8]) -> Option<Vec<u8>> {
     let word = value.strip_prefix(b"=?")?.strip_suffix(b"?=")?;
     let mut parts = word.splitn(3, |byte| *byte == b'?');
-    let (charset, coding, text) = (parts.next()?, parts.next()?, parts.next()?);
+    let charset = parts.next()?;
+    let coding = parts.next()?;
+    let text = parts.next()?;
     if !charset.eq_ignore_ascii_case(b"UTF-8") || text.contains(&b'?') {
         return None;
     }
