@@ -55,7 +55,8 @@ pub fn first() -> u64 {
 /// If `CAIRN_SEEDS` is not a positive number.
 #[must_use]
 pub fn range(default: u64, long: u64) -> Range<u64> {
-    let (first, count) = (first(), number("CAIRN_SEEDS").unwrap_or(size(default, long)));
+    let first = first();
+    let count = number("CAIRN_SEEDS").unwrap_or(size(default, long));
     assert!(count > 0, "a test without seeds checks nothing");
     first..first + if replayed().is_some() { 1 } else { count }
 }
