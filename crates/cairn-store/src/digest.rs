@@ -108,7 +108,9 @@ mod tests {
         let text: Vec<u8> = (0..1000_u32).map(|byte| u8::try_from(byte % 251).unwrap()).collect();
         for length in [0, 1, 55, 56, 63, 64, 65, 111, 112, 127, 128, 1000] {
             let text = &text[..length];
-            let (mut small, mut medium, mut large) = (Sha1::new(), Sha256::new(), Sha512::new());
+            let mut small = Sha1::new();
+            let mut medium = Sha256::new();
+            let mut large = Sha512::new();
             for piece in text.chunks(61) {
                 small.update(piece);
                 medium.update(piece);

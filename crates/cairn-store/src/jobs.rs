@@ -79,7 +79,8 @@ pub struct Jobs {
 
 impl Jobs {
     pub(crate) fn new(core: &Arc<Core>, sessions: &Arc<SessionSupervisor>) -> Arc<Self> {
-        let (replicator, config) = (&core.replicator, &core.config);
+        let replicator = &core.replicator;
+        let config = &core.config;
         let jobs = Arc::new(Self {
             core: Arc::clone(core),
             runner: Runner::default(),
@@ -150,7 +151,8 @@ impl Jobs {
 
     /// Lists each job with its holder. Without the catalog, it has only what this gateway knows.
     pub async fn list(&self) -> Vec<ListedJob> {
-        let (is_shared, gateway) = (self.core.catalog.is_shared(), &self.core.config.gateway);
+        let is_shared = self.core.catalog.is_shared();
+        let gateway = &self.core.config.gateway;
         let asks = is_shared && self.core.outage().is_none();
         let found = if asks { tokio::time::timeout(LIST_TIMEOUT, self.holders_and_reports()).await.ok() } else { None };
         let (holders, reports) = found.and_then(Result::ok).unwrap_or_default();

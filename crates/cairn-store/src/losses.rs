@@ -166,7 +166,8 @@ impl Row {
             return Ok(Some(Self { found, digests, extents: Vec::new(), parts: Some(ManifestId(number)) }));
         }
         let VersionRow::Version(version) = VersionRow::decode(value)? else { return Ok(None) };
-        let (summary, details) = (version.summary, version.details);
+        let summary = version.summary;
+        let details = version.details;
         Ok(Some(Self {
             found: found(Holder::Version(summary.id), summary.length, details.metadata),
             digests: Digests { etag: summary.etag, checksum: summary.checksum },
@@ -194,7 +195,8 @@ impl Classifier<'_> {
 
     async fn blobs_of(&self, extents: Vec<&Extent>) -> StoreResult<Blobs> {
         let id_of = |extent: &Extent| if let Extent::Blob { id, .. } = extent { Some(*id) } else { None };
-        let (ids, mut blobs) = (extents.into_iter().filter_map(id_of).collect::<BTreeSet<_>>(), Blobs::new());
+        let ids = extents.into_iter().filter_map(id_of).collect::<BTreeSet<_>>();
+        let mut blobs = Blobs::new();
         for some in Vec::from_iter(ids).chunks(BATCH) {
             blobs.extend(by_id(self.core.query(|catalog| catalog.blobs(some.to_vec())).await?.into_iter().flatten()));
         }
@@ -203,10 +205,13 @@ impl Classifier<'_> {
 
     /// The parts of a manifest or an upload that cannot be read, and the size of all its parts.
     async fn unreadable_parts(&self, owner: ManifestId) -> StoreResult<(Vec<StoredBody>, u64)> {
-        let (mut bodies, mut length, mut after) = (Vec::new(), 0, Some(0));
+        let mut bodies = Vec::new();
+        let mut length = 0;
+        let mut after = Some(0);
         while let Some(number) = after {
             let request = ListRows { table: PARTS, after: Some(part_key(owner, number)), limit: BATCH as u32 };
-            let (page, mut parts) = (self.core.query(|catalog| catalog.rows(request.clone())).await?, Vec::new());
+            let page = self.core.query(|catalog| catalog.rows(request.clone())).await?;
+            let mut parts = Vec::new();
             for (key, value) in &page.rows {
                 let (of, number) = read_part_key(key).map_err(store_error)?;
                 if of == owner {
@@ -248,7 +253,8 @@ impl Store {
             rows.extend(Row::decode(from.stage, row, value).map_err(store_error)?);
         }
         let extents = rows.iter().flat_map(|row| &row.extents).collect();
-        let (blobs, mut unreadable) = (classifier.blobs_of(extents).await?, Vec::new());
+        let blobs = classifier.blobs_of(extents).await?;
+        let mut unreadable = Vec::new();
         for Row { mut found, digests, extents, parts } in rows {
             match parts {
                 Some(owner) => (found.bodies, found.length) = classifier.unreadable_parts(owner).await?,
@@ -276,9 +282,12 @@ impl Store {
 
     /// The part of [`Store::accept_losses`] after the scan. It checks each loss again.
     pub async fn accept_found(&self, found: LostBlobs, is_dry_run: bool) -> StoreResult<Amount> {
-        let (core, replicator) = (&self.core, &self.core.replicator);
+        let core = &self.core;
+        let replicator = &self.core.replicator;
         let mut amount = replicator.accept_found(found, is_dry_run).await.map_err(unavailable)?;
-        let (mut accepted, mut deletions, deadline) = (Vec::new(), Vec::new(), Instant::now() + REJOIN_WAIT);
+        let mut accepted = Vec::new();
+        let mut deletions = Vec::new();
+        let deadline = Instant::now() + REJOIN_WAIT;
         for (id, body) in replicator.lost_rows().await.map_err(unavailable)?.bodies {
             // The note may be out of date, and the deletion below is final.
             let read = loop {

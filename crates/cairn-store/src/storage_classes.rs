@@ -134,7 +134,8 @@ impl Store {
 
     /// Sets the layout of a class. Call it on the first database's store.
     pub async fn set_class_layout(&self, author: &Author, class: StorageClass, record: StorageClassRecord) -> StoreResult<()> {
-        let (name, change) = (class.name().to_owned(), KindChange::put(&record));
+        let name = class.name().to_owned();
+        let change = KindChange::put(&record);
         let request = ChangeStoreSetting { name, change, condition: SettingCondition::None };
         self.core.change_by(author, |catalog| catalog.change_store_setting(request.clone())).await
     }

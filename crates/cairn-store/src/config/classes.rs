@@ -24,7 +24,8 @@ pub struct ClassesConfig {
 
 impl Default for ClassesConfig {
     fn default() -> Self {
-        let (pause_min, check_interval) = (Duration::from_secs(20), Duration::from_secs(5));
+        let pause_min = Duration::from_secs(20);
+        let check_interval = Duration::from_secs(5);
         Self {
             defaults: Layouts::default(),
             blob_bytes_min: 1 << 20,

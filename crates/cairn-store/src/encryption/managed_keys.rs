@@ -114,7 +114,8 @@ impl Store {
 
     /// Generates a version. The caller holds `changing_secrets` until it is committed, so that its master key is not destroyed.
     pub(super) async fn new_version(&self, setting: &str, created: WallTime) -> StoreResult<KeyVersion> {
-        let (id, key) = (random()?, Zeroizing::new(random::<KEY_LENGTH>()?));
+        let id = random()?;
+        let key = Zeroizing::new(random::<KEY_LENGTH>()?);
         let sealed = self.sealing_ring().await?.seal(key.as_slice(), &binding(setting, id), &*self.core.random);
         Ok(KeyVersion { id, created_ms: created.0, sealed: sealed.map_err(unusable)? })
     }
@@ -148,7 +149,8 @@ impl Store {
             _ => (STORE_KEY.to_owned(), ""),
         };
         let mut stored = self.settings.store_setting(&self.core, KeyRecord::KIND, &setting).await?;
-        let (cache, selector) = (&self.settings.managed_keys, (setting.clone(), id));
+        let cache = &self.settings.managed_keys;
+        let selector = (setting.clone(), id);
         if let Some(key) = stored.as_ref().and_then(|stored| cache.get(&selector, stored, &self.settings.key_ring())) {
             return Ok(key);
         }
@@ -190,7 +192,8 @@ impl Store {
             let rule = "a key's name must have 1 to 128 characters of A-Z, a-z, 0-9, '-', '_' and '.'";
             return Err(AdministrationError::Invalid(rule.to_owned()));
         }
-        let (_guard, setting) = (self.changing_secrets.lock().await, setting_name(tenant, name));
+        let _guard = self.changing_secrets.lock().await;
+        let setting = setting_name(tenant, name);
         let record = KeyRecord { enabled: true, versions: vec![self.new_version(&setting, now).await?] };
         match self.put_setting(author, &setting, &record, SettingCondition::Absent).await {
             Err(StoreError::PreconditionFailed) => Err(AdministrationError::Exists("KMS key")),

@@ -54,7 +54,8 @@ impl MasterKeys {
 /// Counts the records under each master key. It reads every access key and key record.
 pub fn master_keys_in_use(catalog: &dyn Catalog) -> CatalogFuture<'_, BTreeMap<MasterKeyId, MasterKeyUse>> {
     Box::pin(async move {
-        let (mut uses, mut next) = (BTreeMap::new(), Some(Scan::AccessKeys(None)));
+        let mut uses = BTreeMap::new();
+        let mut next = Some(Scan::AccessKeys(None));
         while let Some(scan) = next {
             next = scan.page(catalog).await?.add_to(&mut uses);
         }
@@ -132,7 +133,8 @@ impl Store {
     /// Like [`master_keys_in_use`], with retries. Each page has its own deadline, so that a gateway starts with any number of
     /// keys.
     async fn count_master_key_uses(&self) -> StoreResult<BTreeMap<MasterKeyId, MasterKeyUse>> {
-        let (mut uses, mut next) = (BTreeMap::new(), Some(Scan::AccessKeys(None)));
+        let mut uses = BTreeMap::new();
+        let mut next = Some(Scan::AccessKeys(None));
         while let Some(scan) = next {
             next = self.core.query(|catalog| Box::pin(scan.page(catalog))).await?.add_to(&mut uses);
         }
@@ -281,7 +283,8 @@ pub fn migrated_setting<E: From<DecodeError> + From<SecretError>>(
         (Ok((kind, _)), _) if kind == MASTER_KEY.number => Ok(target.cloned()),
         (Ok((kind, name)), Some(source)) if kind == KEYS.number => {
             let known = target.map(KeyRecord::decode).transpose()?.map(|record| record.versions).unwrap_or_default();
-            let (opening, sealing) = (from.settings.key_ring(), to.settings.key_ring());
+            let opening = from.settings.key_ring();
+            let sealing = to.settings.key_ring();
             Ok(Some(rewrap(name, &KeyRecord::decode(&source)?, &known, (&opening, &sealing), &*to.core.random)?.encode()))
         }
         (_, source) => Ok(source),

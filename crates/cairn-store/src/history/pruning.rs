@@ -66,7 +66,8 @@ fn select(rows: &[Stored], bytes_max: u64) -> Vec<usize> {
     newest_first.sort_by_key(|index| std::cmp::Reverse(rows[*index].summary.last));
     let mut grouped: BTreeMap<&str, BTreeMap<_, Share<Vec<usize>>>> = BTreeMap::new();
     for index in newest_first {
-        let (row, caller) = (&rows[index], &rows[index].summary.caller);
+        let row = &rows[index];
+        let caller = &rows[index].summary.caller;
         let stream = grouped.entry(&caller.name).or_default().entry((&caller.access_key_id, row.bucket(), row.is_settings));
         let stream = stream.or_default();
         stream.bytes += row.bytes;
@@ -76,7 +77,8 @@ fn select(rows: &[Stored], bytes_max: u64) -> Vec<usize> {
     let total_of = |streams: &BinaryHeap<Share<Vec<usize>>>| streams.iter().map(|stream| stream.bytes).sum();
     let mut callers: BinaryHeap<Share<usize>> =
         streams.iter().enumerate().map(|(parts, streams)| Share { bytes: total_of(streams), parts }).collect();
-    let (mut total, mut selected) = (callers.iter().map(|caller| caller.bytes).sum::<u64>(), Vec::new());
+    let mut total = callers.iter().map(|caller| caller.bytes).sum::<u64>();
+    let mut selected = Vec::new();
     while total > bytes_max
         && let Some(mut caller) = callers.peek_mut()
         && let Some(mut stream) = streams[caller.parts].peek_mut()
@@ -92,7 +94,8 @@ fn select(rows: &[Stored], bytes_max: u64) -> Vec<usize> {
 
 /// Counts a row that goes in its caller's summary, and returns the change that stores that.
 fn summarize(summaries: &mut BTreeMap<Bytes, DroppedRecord>, tenant: TenantId, row: &Stored) -> (Bytes, Option<Bytes>) {
-    let (mut new, mut key) = (row.summary.clone(), rows::dropped_key(tenant, row.bucket(), &row.summary.caller));
+    let mut new = row.summary.clone();
+    let mut key = rows::dropped_key(tenant, row.bucket(), &row.summary.caller);
     if summaries.len() >= SUMMARIES_MAX && !summaries.contains_key(&key) {
         new.caller = Caller { name: new.caller.name, ..Caller::default() };
         key = rows::dropped_key(tenant, "", &new.caller);

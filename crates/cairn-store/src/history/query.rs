@@ -136,7 +136,8 @@ impl History {
         times.sort_unstable_by(|first, second| second.cmp(first));
         let mut gaps: Vec<_> = (!head.is_finalized).then_some(Gap::NotFinalized).into_iter().collect();
         for (bucket, gap) in [(query.bucket.as_str(), Gap::Dropped as fn(_) -> _), ("", Gap::DroppedInTenant)] {
-            let (prefix, mut from) = (rows::prefix(query.tenant, bucket, Section::Dropped), Some(Bytes::new()));
+            let prefix = rows::prefix(query.tenant, bucket, Section::Dropped);
+            let mut from = Some(Bytes::new());
             while let Some(start) = from {
                 let found = NOTE.entries(self.core.notes(), &prefix, &start, PAGE).await.map_err(store_error)?;
                 for (_, value) in &found.page.entries {
@@ -168,7 +169,9 @@ impl History {
     }
 
     async fn collect(&self) -> CatalogResult<Collected> {
-        let (notes, now, started) = (self.core.notes(), self.now(), Instant::now());
+        let notes = self.core.notes();
+        let now = self.now();
+        let started = Instant::now();
         self.save(Occasion::Query).await?;
         let load = async || CatalogResult::Ok(NOTE.load(notes).await?.1.unwrap_or_else(|| Head::new(now.0)));
         // In embedded mode, every other process has ended (L10).
@@ -205,7 +208,9 @@ impl History {
     async fn search(&self, query: &HistoryQuery) -> StoreResult<HistoryPage> {
         let prefix = rows::prefix(query.tenant, query.bucket.as_str(), Section::Changes);
         let first = query.from.map(|position| position.key(&prefix)).unwrap_or_default();
-        let (until, mut changes, mut from) = (Instant::now() + SEARCH_TIME, Vec::new(), Some(first.clone()));
+        let until = Instant::now() + SEARCH_TIME;
+        let mut changes = Vec::new();
+        let mut from = Some(first.clone());
         while let Some(start) = from {
             let found = NOTE.entries(self.core.notes(), &prefix, &start, PAGE).await.map_err(store_error)?;
             for (key, value) in found.page.entries {

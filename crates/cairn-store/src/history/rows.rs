@@ -98,7 +98,8 @@ mod tests {
     /// Invariant 8. H1: no bucket's rows have the prefix of another's, or of another tenant's.
     #[test]
     fn a_key_keeps_its_encoding_and_sorts_the_newest_first() {
-        let (position, start) = ("1-2-3-0".parse::<Position>().unwrap(), prefix(TenantId(7), "abc", Section::Changes));
+        let position = "1-2-3-0".parse::<Position>().unwrap();
+        let start = prefix(TenantId(7), "abc", Section::Changes);
         let key = position.key(&start);
         assert_eq!(
             key,

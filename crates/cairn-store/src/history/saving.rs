@@ -234,7 +234,8 @@ impl History {
     }
 
     pub(super) async fn save(&self, occasion: Occasion) -> CatalogResult<()> {
-        let (saver, catalog) = (&mut *self.saver.lock().await, &self.core.catalog);
+        let saver = &mut *self.saver.lock().await;
+        let catalog = &self.core.catalog;
         // This is read before the entries are taken, so that the acknowledgement covers every change before the query.
         let head = if catalog.is_shared() { NOTE.load(self.core.notes()).await?.1 } else { None };
         let queries = head.map_or(saver.acknowledged, |head| head.queries);
@@ -321,7 +322,9 @@ impl History {
             bytes <= COMMIT_BYTES
         };
         let rows: Vec<&Row> = saver.rows.iter().take_while(fits).collect();
-        let (now, is_finalized, loss) = (self.now().0, saver.format >= Some(StoreFormat::V5), saver.loss);
+        let now = self.now().0;
+        let is_finalized = saver.format >= Some(StoreFormat::V5);
+        let loss = saver.loss;
         let catalog = with_timeout(self.core.config.catalog_deadline, self.core.catalog.time()).await?;
         let clocks = Now { catalog, wall: self.now() };
         let mut added = BTreeMap::new();
@@ -416,7 +419,8 @@ mod tests {
     /// H2.
     #[test]
     fn a_crash_that_leaves_the_list_moves_the_start_behind_it() {
-        let (hour, running) = (3_600_000, Writer { saved: 100 * 3_600_000, acknowledged: 0 });
+        let hour = 3_600_000;
+        let running = Writer { saved: 100 * 3_600_000, acknowledged: 0 };
         let crashed = (1..=60).map(|id| (id, Writer { saved: id * hour, acknowledged: 0 }));
         let mut head = Head { writers: crashed.chain([(0, running)]).collect(), ..Head::default() };
         head.trim(clocks(running.saved, running.saved), Duration::from_hours(1000));

@@ -637,7 +637,8 @@ impl Store {
         let found = self.stored_key(&credentials.access_key_id).await?;
         let Some(found) = found else {
             let owner = self.find_or_create_account(Author::SETUP, TenantId::DEFAULT, account).await?.id;
-            let (description, details) = (super::root_keys::DESCRIPTION.to_owned(), KeyDetails::default());
+            let description = super::root_keys::DESCRIPTION.to_owned();
+            let details = KeyDetails::default();
             let key = NewAccessKey { account: owner, grants: vec![ROOT_GRANT], expires: None, description, details };
             self.add_access_key(Author::SETUP, key, credentials).await?;
             return Ok(owner);

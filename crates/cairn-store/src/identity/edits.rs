@@ -87,7 +87,8 @@ impl Entities<'_> {
 }
 
 fn not_linked(record: &EntityRecord, kind: EntityKind, name: &str) -> String {
-    let (holder, is_in_group) = (format!("{} {}", record.kind, record.name), record.linked(EntityKind::Group).next().is_some());
+    let holder = format!("{} {}", record.kind, record.name);
+    let is_in_group = record.linked(EntityKind::Group).next().is_some();
     match kind {
         EntityKind::Policy if is_in_group => {
             format!("The policy {name} is not attached to the {holder}. Its groups may have it.")

@@ -231,7 +231,8 @@ impl Entities<'_> {
             return Err(Refusal::Limit.because(format!("A user can have {USER_KEYS_MAX} access keys.")));
         }
         let origin = KeyOrigin { creator: Some(creator), owner: Some(KeyOwner::User(user.id)), ..KeyOrigin::default() };
-        let (account, details) = (user.record.account, KeyDetails { origin, ..KeyDetails::default() });
+        let account = user.record.account;
+        let details = KeyDetails { origin, ..KeyDetails::default() };
         let key = NewAccessKey { account, grants: Vec::new(), expires: None, description: String::new(), details };
         let credentials = Credentials::generate(&*self.store.core.random);
         Ok((self.store.import_access_key(author, key, &credentials).await?, credentials))

@@ -93,7 +93,8 @@ pub struct Recovered {
 // -- arithmetic in GF(256), modulus x^8 + x^4 + x^3 + x + 1 ---------------------------------------------------------------------
 
 fn multiply(one: u8, other: u8) -> u8 {
-    let (mut one, mut product) = (one, 0_u8);
+    let mut one = one;
+    let mut product = 0_u8;
     for bit in 0..8 {
         product ^= one & (other >> bit & 1).wrapping_neg();
         one = one << 1 ^ 0x1b & (one >> 7).wrapping_neg();
@@ -134,7 +135,8 @@ pub fn split(key: &MasterKey, store: StoreId, generation: u64, random: &dyn Rand
 /// Recovers the key from two shares of one generation.
 fn join(one: &KeyShare, other: &KeyShare) -> MasterKey {
     let across = invert(one.point ^ other.point);
-    let (weight, other_weight) = (multiply(other.point, across), multiply(one.point, across));
+    let weight = multiply(other.point, across);
+    let other_weight = multiply(one.point, across);
     let mut key = Zeroizing::new([0; MASTER_KEY_LENGTH]);
     for (byte, (one, other)) in key.iter_mut().zip(one.share.iter().zip(other.share.iter())) {
         *byte = multiply(*one, weight) ^ multiply(*other, other_weight);

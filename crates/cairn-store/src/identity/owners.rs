@@ -51,8 +51,11 @@ impl ParsedPolicies {
             }
         }
         let record = &user.record;
-        let (name, path, tags) = (record.name.clone(), record.path.clone(), record.tags.clone());
-        let (id, names) = (user.unique_id(), user.names.clone());
+        let name = record.name.clone();
+        let path = record.path.clone();
+        let tags = record.tags.clone();
+        let id = user.unique_id();
+        let names = user.names.clone();
         Ok(Some(Arc::new(User { id, name, names, path, tags, policies, is_imported: record.source.is_some() })))
     }
 }

@@ -113,7 +113,9 @@ impl Entities<'_> {
                 names.insert(name.to_ascii_lowercase());
             }
         }
-        let (mut clients, mut after, mut has_more) = (Vec::new(), None, !names.is_empty());
+        let mut clients = Vec::new();
+        let mut after = None;
+        let mut has_more = !names.is_empty();
         while has_more {
             let page = self.list(EntityKind::User, None, after, PAGE).await?;
             (after, has_more) = (page.entries.last().map(|last| last.record.name.clone()), page.is_truncated);

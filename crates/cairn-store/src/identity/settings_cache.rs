@@ -275,7 +275,8 @@ impl SettingsCache {
         let is_enabled =
             |found: &FoundAccessKey| found.record.enabled && found.entities.first().is_none_or(|user| user.record.enabled);
         let Some(found) = found.filter(is_enabled) else { return Ok(None) };
-        let (tenant, expires) = (found.record.tenant, found.record.expires);
+        let tenant = found.record.tenant;
+        let expires = found.record.expires;
         let person = found.record.details.origin.person().map(|id| PersonRecord::name(Some(tenant), id));
         let mut key = Some(self.unsealed(found)?);
         if let Some(name) = person {
@@ -326,7 +327,8 @@ impl SettingsCache {
             return Ok(None);
         };
         let bucket = Arc::new(Bucket::from(found));
-        let (entry, mut state) = (Entry { epoch: confirmed.epoch, local, value: Arc::clone(&bucket) }, self.state.lock());
+        let entry = Entry { epoch: confirmed.epoch, local, value: Arc::clone(&bucket) };
+        let mut state = self.state.lock();
         // A write looks its limits up by the ID.
         state.buckets_by_id.insert(bucket.id, entry.clone());
         state.buckets.insert(key, entry);

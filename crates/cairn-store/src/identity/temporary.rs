@@ -282,7 +282,8 @@ impl CredentialService for Store {
         let Ok(permit) = Arc::clone(&self.settings.credentials.recordings).try_acquire_owned() else { return };
         key.last_use.set(now);
         let request = UpdateAccessKey { last_used: Some(now), ..UpdateAccessKey::of(&key.access_key_id) };
-        let (catalog, timeout) = (Arc::clone(&self.core.catalog), self.core.config.catalog_deadline);
+        let catalog = Arc::clone(&self.core.catalog);
+        let timeout = self.core.config.catalog_deadline;
         cairn_jobs::spawn_bounded(async move {
             // It fails in a store of format 1, which has no field for the time.
             if let Err(error) = with_timeout(timeout, catalog.update_access_key(request)).await {

@@ -229,7 +229,8 @@ async fn prove(
     (candidates, selection): (&Candidates, &Selection),
     mut proof: Proof,
 ) -> Option<BTreeMap<ChunkId, u128>> {
-    let (replicator, mut digests) = (&core.replicator, BTreeMap::new());
+    let replicator = &core.replicator;
+    let mut digests = BTreeMap::new();
     for piece in &body.pieces {
         let data = match piece {
             Piece::Inline(id) => match core.query(|catalog| catalog.inline_body(*id)).await {
@@ -237,7 +238,8 @@ async fn prove(
                 _ => return None,
             },
             Piece::Chunk(blob, chunk, range) => {
-                let (id, found) = (blob.chunk_id(*chunk), candidates.get(&blob.chunk_id(*chunk)));
+                let id = blob.chunk_id(*chunk);
+                let found = candidates.get(&blob.chunk_id(*chunk));
                 let data = match found {
                     Some(found) => replicator.read_candidates((blob, *chunk), found, selection).await,
                     None => replicator.read_recorded(blob, *chunk).await,

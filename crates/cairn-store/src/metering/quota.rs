@@ -208,7 +208,8 @@ impl Metering {
     /// Returns the size in each database. An unavailable one has the size in `known` or that of its last sample, whichever is
     /// larger, so that it affects only its own buckets.
     async fn read_tenant_size(&self, tenant: TenantId, known: &[Size]) -> StoreResult<Vec<Size>> {
-        let (buckets, mut sizes) = (self.buckets_of_tenant(tenant).await?, Vec::new());
+        let buckets = self.buckets_of_tenant(tenant).await?;
+        let mut sizes = Vec::new();
         for (database, store) in self.databases.all().iter().enumerate() {
             let own: Vec<BucketId> = buckets.iter().copied().filter(|id| id.database() == database).collect();
             let size = if let Some(found) = store.sizes_if_available(&own).await? {
@@ -224,7 +225,8 @@ impl Metering {
     }
 
     async fn buckets_of_tenant(&self, tenant: TenantId) -> StoreResult<Vec<BucketId>> {
-        let (prefix, mut ids) = (tables::tenant_key(tenant), Vec::new());
+        let prefix = tables::tenant_key(tenant);
+        let mut ids = Vec::new();
         // Most tenants have few buckets, and the rows after them belong to other tenants.
         let mut request = ListRows { table: tables::BUCKET_NAMES, after: Some(prefix.clone()), limit: 64 };
         loop {
@@ -251,8 +253,8 @@ mod tests {
     #[test]
     fn metadata_counts_only_beyond_its_allowance_and_only_in_a_new_quota() {
         let new = SizeLimit { scope: Scope::Tenant(TenantId(1)), bytes: 1_000_000, counts_metadata: true };
-        let (old, of_bucket) =
-            (SizeLimit { counts_metadata: false, ..new }, SizeLimit { scope: Scope::Bucket(BucketId(1)), ..new });
+        let old = SizeLimit { counts_metadata: false, ..new };
+        let of_bucket = SizeLimit { scope: Scope::Bucket(BucketId(1)), ..new };
         for (used, data, metadata, expected) in [
             ((0, 0), Some(1_000_000), 10_000, [true, true, true]),
             ((0, 0), Some(1_000_000), 10_001, [false, true, false]),
@@ -261,7 +263,8 @@ mod tests {
             ((0, 1_009_900), Some(0), 100, [true, true, true]),
             ((0, 1_009_900), None, 101, [false, true, false]),
         ] {
-            let (used, added) = (Size { data: used.0, metadata: used.1 }, Addition { data, metadata });
+            let used = Size { data: used.0, metadata: used.1 };
+            let added = Addition { data, metadata };
             assert_eq!([new, old, of_bucket].map(|limit| limit.allows(used, added)), expected, "{used:?} {added:?}");
         }
     }

@@ -76,7 +76,8 @@ impl Limiters {
         let limit = limit? as f64;
         let new = || {
             self.added.notify_one();
-            let (mut limiter, now) = (Limiter::new(limit), Instant::now());
+            let mut limiter = Limiter::new(limit);
+            let now = Instant::now();
             (limiter.share, limiter.burst) = (self.equal_part(), self.equal_part());
             Entry { limiter: Arc::new(Mutex::new(limiter)), demand: Demand::default(), measured: now, used: now, is_new: true }
         };
@@ -87,7 +88,8 @@ impl Limiters {
 
     /// Returns the demand under each limit, and drops the idle limiters.
     fn measure(&self) -> Vec<(Subject, Demand)> {
-        let (mut entries, now) = (self.entries.lock(), Instant::now());
+        let mut entries = self.entries.lock();
+        let now = Instant::now();
         entries.retain(|_, entry| now - entry.used < IDLE_MAX || Arc::strong_count(&entry.limiter) > 1);
         let measure = |(subject, entry): (&Subject, &mut Entry)| {
             let mut limiter = entry.limiter.lock();
@@ -117,7 +119,8 @@ impl Limiters {
         }
         let equal_part = self.equal_part();
         for (subject, entry) in &mut *self.entries.lock() {
-            let (others, mut limiter) = (totals.get(subject).copied().unwrap_or_default(), entry.limiter.lock());
+            let others = totals.get(subject).copied().unwrap_or_default();
+            let mut limiter = entry.limiter.lock();
             limiter.share = share(entry.demand, others);
             // Any gateway may need the part of the limit that is unused.
             let used = entry.demand.iter().chain(&others).sum::<f64>().min(1.0);
@@ -184,7 +187,8 @@ impl Job for Exchange {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
             let Some(metering) = self.metering.upgrade() else { return Ok(false) };
-            let (core, own) = (&metering.databases.first().core, metering.limiters.measure());
+            let core = &metering.databases.first().core;
+            let own = metering.limiters.measure();
             if core.catalog.is_shared() && !own.is_empty() {
                 let request = ExchangeDemand { writer: metering.writer, demand: serde_json::to_vec(&own)?.into() };
                 let others = with_timeout(EXCHANGE_TIMEOUT, core.catalog.exchange_demand(request)).await;
@@ -219,7 +223,9 @@ mod tests {
 
     #[test]
     fn without_the_catalog_a_gateway_keeps_its_share_or_takes_an_equal_part() {
-        let (limiters, busy, idle) = (Limiters::default(), Subject::Requests(1, None), Subject::Requests(2, None));
+        let limiters = Limiters::default();
+        let busy = Subject::Requests(1, None);
+        let idle = Subject::Requests(2, None);
         let each = [busy, idle].map(|subject| limiters.get(subject, Some(100)).unwrap());
         let percentages = || each.each_ref().map(|limiter| format!("{:.0}", 100.0 * limiter.lock().share));
         limiters.entries.lock().get_mut(&busy).unwrap().demand = [3.0, 0.0];
@@ -232,7 +238,8 @@ mod tests {
     /// The requests that three gateways admit in each second, when these of them get 100 each in every tenth of a second.
     async fn admitted(flooded: &[usize]) -> [usize; 3] {
         let gateways = [(); 3].map(|()| Limiters { gateways: AtomicU32::new(3), ..Limiters::default() });
-        let (mut published, mut admitted) = ([const { Vec::new() }; 3], [0; 3]);
+        let mut published = [const { Vec::new() }; 3];
+        let mut admitted = [0; 3];
         for tick in 0..30 {
             for &own in flooded {
                 let throttle = Throttle {

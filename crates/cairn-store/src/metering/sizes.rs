@@ -110,9 +110,11 @@ async fn read_sizes(store: &Store) -> StoreResult<Vec<(BucketSize, bool)>> {
     let classes = store.bucket_classes().await?;
     let sizes = buckets.into_iter().map(|UsedBucket { id, record, usage }| {
         let Size { data, metadata } = usage.size();
-        let (is_in_trash, trash) = (record.trashed.is_some(), if record.trashed.is_some() { data } else { 0 });
+        let is_in_trash = record.trashed.is_some();
+        let trash = if record.trashed.is_some() { data } else { 0 };
         let (tenant, name) = record.trashed.map_or((record.tenant, record.name), |trashed| (trashed.tenant, trashed.name));
-        let ((bytes, physical_bytes), other) = (classes.divide(id, data - trash), OtherBytes { trash, metadata });
+        let (bytes, physical_bytes) = classes.divide(id, data - trash);
+        let other = OtherBytes { trash, metadata };
         (BucketSize { bucket: MeteredBucket { tenant, id, name }, bytes, physical_bytes, other }, is_in_trash)
     });
     Ok(sizes.collect())
@@ -166,7 +168,8 @@ impl Sampler {
             return Ok(false);
         }
         // The buckets of an offline database keep their last size.
-        let (mut sizes, mut offline) = (Vec::new(), Vec::new());
+        let mut sizes = Vec::new();
+        let mut offline = Vec::new();
         for (database, store) in metering.databases.all().iter().enumerate() {
             match store.if_available(read_sizes(store)).await {
                 Ok(found) => sizes.extend(found),
@@ -180,7 +183,8 @@ impl Sampler {
         let kept = earlier.iter().filter(|size| offline.contains(&size.bucket.id.database()));
         let live = sizes.iter().filter(|(_, is_in_trash)| !is_in_trash).map(|(size, _)| size);
         *metering.sizes.lock() = live.chain(kept).cloned().collect();
-        let (mut sizes, now): (Vec<_>, _) = (sizes.into_iter().map(|(size, _)| size).collect(), metering.now());
+        let mut sizes: Vec<_> = sizes.into_iter().map(|(size, _)| size).collect();
+        let now = metering.now();
         if !metering.is_supported().await? {
             return Ok(false);
         }
@@ -206,7 +210,8 @@ impl Sampler {
 
 /// Reads the samples of this hour and of the one before it.
 async fn load(first: &Store, hour: Hour, tenant: Option<TenantId>) -> StoreResult<Saved> {
-    let (mut saved, previous) = (Saved::new(), Hour(hour.0.saturating_sub(1)));
+    let mut saved = Saved::new();
+    let previous = Hour(hour.0.saturating_sub(1));
     for day in previous.day()..=hour.day() {
         let mut request = ListMeters { resolution: Resolution::Hours, day, tenant, after: None, limit: 2000 };
         loop {

@@ -54,7 +54,8 @@ impl Limiter {
 
     /// How many tokens are missing before a client may take one.
     fn shortfall(&mut self, is_anonymous: bool) -> f64 {
-        let (now, capacity) = (Instant::now(), (self.limit * self.burst).max(2.0));
+        let now = Instant::now();
+        let capacity = (self.limit * self.burst).max(2.0);
         self.tokens = capacity.min(self.tokens + (now - self.refilled).as_secs_f64() * self.limit * self.share);
         self.refilled = now;
         1.0 + if is_anonymous { capacity / 2.0 } else { 0.0 } - self.tokens
@@ -196,7 +197,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_request_that_one_limit_refuses_spends_nothing_of_the_other() {
-        let (bucket, tenant) = (limiter(5.0), limiter(20.0));
+        let bucket = limiter(5.0);
+        let tenant = limiter(20.0);
         let both = Throttle { requests: [bucket, tenant.clone()], ..Throttle::default() };
         let other_bucket = Throttle { requests: [None, tenant], ..Throttle::default() };
         assert_eq!((0..100).filter(|_| both.admit_request()).count(), 5);
@@ -205,7 +207,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_bodies_share_the_rate() {
-        let (throttle, started) = (Throttle { bytes: [limiter(1e6), None], ..Throttle::default() }, Instant::now());
+        let throttle = Throttle { bytes: [limiter(1e6), None], ..Throttle::default() };
+        let started = Instant::now();
         let send = async |mut pacer: Pacer| {
             for _ in 0..25 {
                 std::future::poll_fn(|context| pacer.poll_ready(context)).await.unwrap();

@@ -143,7 +143,8 @@ impl Saver {
         } else if !metering.has_format(StoreFormat::V4).await? {
             self.backlog.lock().waiting.values_mut().flat_map(BTreeMap::values_mut).for_each(|all| all.bytes_replicated = 0);
         }
-        let (core, next_batch) = (&metering.databases.first().core, || self.backlog.lock().next_batch(metering.writer));
+        let core = &metering.databases.first().core;
+        let next_batch = || self.backlog.lock().next_batch(metering.writer);
         while let Some(batch) = next_batch() {
             let requests = batch.buckets.iter().map(|(_, all)| all.reads + all.writes + all.lists + all.deletes).sum();
             with_timeout(core.config.catalog_deadline, core.catalog.add_traffic(batch)).await?;

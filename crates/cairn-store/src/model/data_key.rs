@@ -114,7 +114,8 @@ impl NewKey {
 
     /// Encrypts a short secret. `context` says what it is for, and must be the same when it is opened.
     pub fn seal_secret(self, secret: &[u8], context: &str) -> StoreResult<SealedSecret> {
-        let (mut text, (cipher, nonce)) = (Zeroizing::new(secret.to_vec()), self.key.secret_cipher()?);
+        let mut text = Zeroizing::new(secret.to_vec());
+        let (cipher, nonce) = self.key.secret_cipher()?;
         let tag = cipher.seal_in_place_separate_tag(nonce, Aad::from(context), &mut text).map_err(cipher_failure)?;
         Ok(SealedSecret { key: self.record, ciphertext: [text.as_slice(), tag.as_ref()].concat().into() })
     }

@@ -70,7 +70,8 @@ pub struct EncryptingBody<'a> {
 impl<'a> EncryptingBody<'a> {
     pub(super) fn new(plaintext: &'a mut dyn ObjectBody, data_key: DataKey, body: (u32, Salt)) -> StoreResult<Self> {
         let frame_key = data_key.frame_key(body)?;
-        let (pending, frame) = (Bytes::new(), Vec::new());
+        let pending = Bytes::new();
+        let frame = Vec::new();
         Ok(Self {
             plaintext,
             data_key,
@@ -157,7 +158,8 @@ pub(crate) fn decrypt(
     if range.is_empty() {
         return stream::empty().boxed();
     }
-    let (first, end) = (range.start / DATA_LENGTH as u64, range.end.div_ceil(DATA_LENGTH as u64));
+    let first = range.start / DATA_LENGTH as u64;
+    let end = range.end.div_ceil(DATA_LENGTH as u64);
     let ciphertext = read(first * STORED_LENGTH..encrypted_length(length).min(end * STORED_LENGTH));
     let decrypting = Decrypting { key, length, range, ciphertext, pending: Bytes::new() };
     stream::try_unfold(decrypting, |mut decrypting| async move { Ok(decrypting.next().await?.map(|bytes| (bytes, decrypting))) })

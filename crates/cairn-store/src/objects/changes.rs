@@ -18,7 +18,8 @@ impl Store {
 
     /// Reads all queues, and returns those that are wanted.
     pub async fn queues_where(&self, is_wanted: impl Fn(&QueueRecord) -> bool) -> StoreResult<Vec<(u64, QueueRecord)>> {
-        let (mut found, mut after) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut after = None;
         loop {
             let page = self.queues(after, 500).await?;
             after = page.entries.last().map(|(id, _)| *id);

@@ -15,7 +15,8 @@ use crate::encryption::frames::{self, WHOLE_OBJECT};
 use crate::encryption::{DataKey, EncryptionMode, Salt, record_of};
 
 pub(super) fn open(version: Version, head: &ObjectHead, content: FoundContent) -> StoreResult<ObjectContent> {
-    let (length, record) = (head.length, record_of(&head.metadata)?);
+    let length = head.length;
+    let record = record_of(&head.metadata)?;
     let stored = match &content {
         FoundContent::Inline(bytes) => Some(bytes.len() as u64),
         FoundContent::Extents(extents) => Some(stored_length(extents)),
@@ -65,7 +66,8 @@ impl ObjectReader for (Arc<Unlocked>, FoundContent) {
         }
         match content {
             FoundContent::Manifest(id, count) => {
-                let (parts, core) = (version.parts(id, count, length), version.core.clone());
+                let parts = version.parts(id, count, length);
+                let core = version.core.clone();
                 parts.stream(core, range, move |part, within, earlier| Box::pin(unlocked.clone().part(part, within, earlier)))
             }
             _ if range.is_empty() => stream::empty().boxed(),

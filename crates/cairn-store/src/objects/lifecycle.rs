@@ -70,7 +70,9 @@ pub mod counters {
 
 /// The job is cancellable, because an abandoned commit happens completely or not at all, together with its cursor.
 pub(crate) fn job(core: &Arc<Core>) -> Registration {
-    let (catalog, config, deadline) = (Arc::clone(&core.catalog), core.config.lifecycle.clone(), core.config.catalog_deadline);
+    let catalog = Arc::clone(&core.catalog);
+    let config = core.config.lifecycle.clone();
+    let deadline = core.config.catalog_deadline;
     let LifecycleConfig { check_interval, actions_per_second, actions_max, .. } = config;
     let core = Arc::downgrade(core);
     let create = move |context| Lifecycle {

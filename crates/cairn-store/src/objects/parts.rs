@@ -99,8 +99,10 @@ impl Parts {
         }
         // Clients use parts of one size, so the offsets tell which parts these probably are.
         let ordinal = |offset: u64| (u128::from(offset) * u128::from(self.count) / u128::from(self.length.max(1))) as u32;
-        let (first, last) = (ordinal(range.start), ordinal(range.end));
-        let (from, limit) = (ManifestPosition::Offset(range.start, first), core.config.manifest_page.clamp(1, last - first + 2));
+        let first = ordinal(range.start);
+        let last = ordinal(range.end);
+        let from = ManifestPosition::Offset(range.start, first);
+        let limit = core.config.manifest_page.clamp(1, last - first + 2);
         let request = ManifestParts { manifest: self.name.0, from, limit, with_content: true };
         let ManifestPage { parts, blobs, .. } = core.query(|catalog| catalog.manifest_parts(request.clone())).await?;
         let parts = parts.into_iter().filter(|part| part.span.length > 0).map(|part| {
@@ -204,7 +206,8 @@ impl<Open: Fn(Arc<Part>, Range<u64>, Option<Delivered>) -> BoxFuture<'static, St
 
     /// Opens what a part holds of the range, and removes that from the range.
     fn open(&mut self, part: Arc<Part>, earlier: Option<Delivered>) -> StoreResult<BoxFuture<'static, StoreResult<Pieces>>> {
-        let (offset, end) = (part.span.offset, self.range.end.min(part.end()));
+        let offset = part.span.offset;
+        let end = self.range.end.min(part.end());
         if !(offset..end).contains(&self.range.start) {
             return Err(mismatch());
         }

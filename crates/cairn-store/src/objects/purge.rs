@@ -86,7 +86,8 @@ impl Purge<'_> {
     async fn turn(&self, bucket: BucketId, mut after: Option<VersionPosition>) -> CatalogResult<Purged> {
         self.abort_uploads(bucket).await?;
         let limit = u32::try_from(self.catalog.limits().delete_count_max).unwrap_or(u32::MAX).max(1);
-        let (mut pages, mut has_retained) = (0, false);
+        let mut pages = 0;
+        let mut has_retained = false;
         while !self.context.should_stop() {
             let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit };
             let page = with_timeout(self.deadline, self.catalog.list_versions(ListVersions { scope, after })).await?;

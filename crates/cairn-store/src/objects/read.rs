@@ -61,7 +61,8 @@ impl Version {
 
     fn read_extents(self, FoundExtents { extents, blobs, inline }: FoundExtents, range: Range<u64>) -> Pieces {
         let Self { core, name, began, earlier, .. } = self;
-        let (recheck, Range { start: position, end }) = (recheck(&core, name), range);
+        let recheck = recheck(&core, name);
+        let Range { start: position, end } = range;
         let mut reading = Reading { core, recheck, began, earlier, position, end, segments: VecDeque::new(), current: None };
         if let Err(error) = reading.queue(&extents, &port_blobs(blobs), inline) {
             return stream::iter([Err(error)]).boxed();
@@ -101,9 +102,11 @@ impl ObjectReader for VersionReader {
 
 /// Checks that the version still exists (S4).
 fn recheck(core: &Arc<Core>, version: SourceVersion) -> Recheck {
-    let (catalog, deadline) = (Arc::clone(&core.catalog), core.config.catalog_deadline);
+    let catalog = Arc::clone(&core.catalog);
+    let deadline = core.config.catalog_deadline;
     Arc::new(move || {
-        let (catalog, version) = (Arc::clone(&catalog), version.clone());
+        let catalog = Arc::clone(&catalog);
+        let version = version.clone();
         Box::pin(async move { Ok(with_timeout(deadline, catalog.version_exists(version)).await?) })
     })
 }
@@ -213,7 +216,8 @@ impl Reading {
 
     /// Queues the pieces of these extents that are in the range.
     fn queue(&mut self, extents: &[Extent], blobs: &BTreeMap<BlobId, Arc<Blob>>, inline: Vec<Bytes>) -> StoreResult<()> {
-        let (mut inline, mut start) = (inline.into_iter(), 0_u64);
+        let mut inline = inline.into_iter();
+        let mut start = 0_u64;
         for extent in extents {
             let end = start.saturating_add(extent.length());
             let from = self.position.max(start);

@@ -207,7 +207,8 @@ impl Store {
     /// Plans the next page of keys. It advances the rewind's position, and adds its warnings.
     pub async fn plan_rewind(&self, bucket: &Bucket, rewind: &mut Rewind, now: WallTime) -> StoreResult<Vec<RewindStep>> {
         check_bucket(bucket)?;
-        let (to, started) = (WallTime(rewind.to), rewind.sequence);
+        let to = WallTime(rewind.to);
+        let started = rewind.sequence;
         let fold = |history: &mut History, _: &ObjectKey, row: VersionRow| {
             history.newest.get_or_insert_with(|| row.clone());
             match (&history.wanted, &row) {
@@ -271,7 +272,8 @@ impl Store {
 
     /// Without an author to apply it, the step is only previewed.
     async fn rewind_key(&self, bucket: BucketId, step: RewindStep, applier: Option<&Author>) -> StoreResult<Outcome> {
-        let (key, condition) = (step.key, WriteCondition::Newest(step.newest));
+        let key = step.key;
+        let condition = WriteCondition::Newest(step.newest);
         let changed = match (step.action, applier) {
             (RewindAction::Keep, _) => Ok(Outcome::Unchanged),
             (RewindAction::Skip, _) => Ok(Outcome::Skipped),

@@ -80,7 +80,8 @@ impl Trash {
         if self.core.awaits_review().await? {
             return Ok(());
         }
-        let (mut after, mut outcome) = (None, Ok(()));
+        let mut after = None;
+        let mut outcome = Ok(());
         loop {
             let request =
                 ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit: BUCKETS_AT_ONCE, with_owners: false };
@@ -149,7 +150,8 @@ impl Trash {
         }
         match self.core.delete_purged(Author::TRASH, bucket.id).await {
             Ok(()) => {
-                let (name, trash_id) = (bucket.record.trashed.as_ref().map(|trashed| trashed.name.as_str()), &bucket.record.name);
+                let name = bucket.record.trashed.as_ref().map(|trashed| trashed.name.as_str());
+                let trash_id = &bucket.record.name;
                 tracing::info!(
                     target: cairn_types::AUDIT_LOG, job = "trash", action = "purge a bucket from the trash", bucket = name,
                     trash_id = trash_id.as_str(), "administration: done"

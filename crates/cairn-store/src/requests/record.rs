@@ -280,7 +280,9 @@ impl RequestRecord {
     /// The record of deletions that a lifecycle rule or a rewind has made.
     #[must_use]
     pub fn of_store(origin: Origin, time: WallTime, bucket: Arc<Bucket>, deletions: Vec<Deletion>) -> Self {
-        let (operation, tenant, bucket_name) = (origin.name(), Some(bucket.tenant), Some(bucket.name.to_string()));
+        let operation = origin.name();
+        let tenant = Some(bucket.tenant);
+        let bucket_name = Some(bucket.name.to_string());
         Self { origin, time, operation, tenant, bucket: Some(bucket), bucket_name, deletions, ..Self::default() }
     }
 

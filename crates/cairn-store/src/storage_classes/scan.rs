@@ -117,7 +117,8 @@ impl Scan {
 
     /// Examines one page of versions, if a scan is due. Returns whether more remain.
     async fn step(&mut self) -> Result<bool, JobError> {
-        let (core, running) = (Arc::clone(&self.core), self.running.take());
+        let core = Arc::clone(&self.core);
+        let running = self.running.take();
         let ((layouts, has_setting), (revision, mut progress)) = futures::try_join!(core.layouts(), load(&core))?;
         *core.classes.seen.lock() = (layouts, progress.finished.clone());
         let has_layout = has_setting || layouts != Layouts::default() || progress.finished.is_some();
@@ -142,7 +143,8 @@ impl Scan {
         };
         let is_finished = self.examine_page(&mut running).await?;
         if is_finished || running.saved.elapsed() >= SAVE_INTERVAL {
-            let (usage, began) = (running.tally.lock().usage, running.position.began);
+            let usage = running.tally.lock().usage;
+            let began = running.position.began;
             progress.running = (!is_finished).then(|| Position { usage, ..running.position.clone() });
             if is_finished {
                 let ended = self.query(core.catalog.time()).await?.0;
@@ -170,7 +172,8 @@ impl Scan {
         if let Some(position) = progress.running.as_ref().filter(|position| position.continues(layouts, only_counts)) {
             return Ok(Some(position.clone()));
         }
-        let (now, config) = (self.query(self.core.catalog.time()).await?, &self.core.config.classes);
+        let now = self.query(self.core.catalog.time()).await?;
+        let config = &self.core.config.classes;
         let (last, pause_min) = if only_counts {
             (progress.counted, config.count_pause_min)
         } else {
@@ -204,15 +207,19 @@ impl Scan {
 
     /// Returns whether it was the last page.
     async fn examine_page(&self, running: &mut Running) -> Result<bool, JobError> {
-        let (position, tally, config) = (&mut running.position, &running.tally, &self.core.config.classes);
+        let position = &mut running.position;
+        let tally = &running.tally;
+        let config = &self.core.config.classes;
         let table = if position.is_noncurrent { NONCURRENT } else { CURRENT };
         let request = ListRows { table, after: position.after.clone().map(Bytes::from), limit: config.page };
         let page = self.query(self.core.catalog.rows(request)).await?;
-        let (mut extents, mut manifests) = (Vec::new(), Vec::new());
+        let mut extents = Vec::new();
+        let mut manifests = Vec::new();
         let bucket_of = |key: &[u8]| read_number(key.get(..8).unwrap_or_default());
         for (key, row) in &page.rows {
             let VersionRow::Version(version) = VersionRow::decode(row)? else { continue };
-            let (class, length) = (version.summary.storage_class, version.summary.length);
+            let class = version.summary.storage_class;
+            let length = version.summary.length;
             tally.lock().add_version(class, length);
             position.buckets.add(bucket_of(key)?, class, length);
             match version.details.body {
@@ -270,7 +277,8 @@ impl Scan {
         blobs: &BTreeMap<BlobId, BlobRecord>,
         sharers: u64,
     ) {
-        let (replicator, mut tally) = (&self.core.replicator, tally.lock());
+        let replicator = &self.core.replicator;
+        let mut tally = tally.lock();
         let disks = replicator.disk_counts();
         for (class, extent) in extents {
             match *extent {

@@ -55,7 +55,9 @@ impl Tally {
 
     pub fn add_reference(&mut self, reference: &Reference<'_>, blob_bytes_min: u64) {
         let Reference { class, id, blob, sharers, is_crowded, can_spread } = *reference;
-        let (usage, wanted, references) = (&mut self.usage[class as usize], self.layouts.get(class), blob.references);
+        let usage = &mut self.usage[class as usize];
+        let wanted = self.layouts.get(class);
+        let references = blob.references;
         let share = |bytes: u64| bytes / sharers.saturating_mul(references).max(1);
         let length = blob.content.length();
         usage.physical_bytes += share(blob.content.stored_length());
@@ -75,8 +77,8 @@ impl Tally {
             }
             (Layout::ThreeCopies, Layout::ErasureCoded) if length >= blob_bytes_min => {
                 let (seen, is_required) = self.shared.remove(&id).unwrap_or_default();
-                let (seen, is_required) =
-                    (seen + WHOLE.div_ceil(sharers.max(1).into()), is_required || !wanted.accepts_shared_disks);
+                let seen = seen + WHOLE.div_ceil(sharers.max(1).into());
+                let is_required = is_required || !wanted.accepts_shared_disks;
                 if seen >= WHOLE * u128::from(references) {
                     usage.waiting_bytes += length;
                     self.tasks.insert(id, task(is_required));

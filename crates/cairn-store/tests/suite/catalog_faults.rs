@@ -28,7 +28,8 @@ async fn a_short_outage_is_waited_out() {
         tokio::time::sleep(Duration::from_secs(20)).await;
         faults.heal();
     });
-    let (one, other) = (sample(100, 2), sample(3 * MIB, 3));
+    let one = sample(100, 2);
+    let other = sample(3 * MIB, 3);
     let (inline, stored, back) = tokio::join!(world.put("one", &one), world.put("other", &other), world.get("key"));
     inline.unwrap();
     stored.unwrap();
@@ -133,7 +134,8 @@ async fn a_stale_cache_grants_no_access() {
 async fn a_multipart_read_survives_an_outage() {
     let world = World::new().await;
     let upload = world.begin("key").await;
-    let (mut parts, mut all) = (Vec::new(), Vec::new());
+    let mut parts = Vec::new();
+    let mut all = Vec::new();
     for number in 1..=100 {
         let bytes = sample(100 * KIB, u64::from(number));
         parts.push(world.part(&upload, number, &bytes).await.unwrap());

@@ -199,7 +199,8 @@ async fn what_a_dead_process_left_is_collected() {
         zone.inject(Rule::on(Operation::Write, Fault::HangAfter).chance(0.5));
     }
     let unfinished = {
-        let (store, request) = (world.store.clone(), world.put_request("unfinished"));
+        let store = world.store.clone();
+        let request = world.put_request("unfinished");
         tokio::spawn(async move {
             store.put_object(Author::TEST, request, &mut Body::new(&sample(40 * MIB, 2)).delay(Duration::from_millis(1))).await
         })

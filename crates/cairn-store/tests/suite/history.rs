@@ -39,7 +39,8 @@ async fn serving() -> (World, Arc<History>) {
 }
 
 fn query(world: &World) -> HistoryQuery {
-    let (tenant, bucket) = (world.bucket.tenant, world.bucket.name.clone());
+    let tenant = world.bucket.tenant;
+    let bucket = world.bucket.name.clone();
     HistoryQuery {
         tenant,
         bucket,

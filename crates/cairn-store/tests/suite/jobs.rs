@@ -72,7 +72,8 @@ async fn a_job_that_panics_restarts_and_every_gateway_lists_the_error() {
 async fn a_pause_reaches_another_gateway() {
     let world = world().await;
     world.faults.is_shared.store(true, Ordering::SeqCst);
-    let (rounds, other) = (start_counting(&world.store, false), world.another_gateway());
+    let rounds = start_counting(&world.store, false);
+    let other = world.another_gateway();
     sleep(Duration::from_secs(10)).await;
     assert!(other.jobs().set_paused(Author::TEST, "counting", true).await.unwrap());
     assert!(!world.store.jobs().set_paused(Author::TEST, "scrub", false).await.unwrap(), "it was not paused");

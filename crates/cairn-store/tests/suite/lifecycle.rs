@@ -63,7 +63,8 @@ async fn preview_counts_in_parts_and_deletes_nothing() {
     let world = with_objects(5, LifecycleConfig { rows_max: 2, ..LifecycleConfig::default() }).await;
     world.clock.jump_wall(3 * DAY_SECONDS);
     let wall = WallTime(world.catalog.time().await.unwrap().0);
-    let (mut next, mut parts) = (Some(LifecycleCursor::default()), Vec::new());
+    let mut next = Some(LifecycleCursor::default());
+    let mut parts = Vec::new();
     while let Some(from) = next {
         let counts;
         (counts, next) =

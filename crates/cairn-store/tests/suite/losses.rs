@@ -37,7 +37,9 @@ async fn lose_last_chunk(world: &World, zones: &[usize]) {
 }
 
 async fn listed(store: &Store) -> Vec<(String, Holder, Condition)> {
-    let (losses, mut next, mut all) = (store.replicator().losses().await.unwrap(), Some(Cursor::default()), Vec::new());
+    let losses = store.replicator().losses().await.unwrap();
+    let mut next = Some(Cursor::default());
+    let mut all = Vec::new();
     while let Some(cursor) = next {
         let page;
         (page, next) = store.unreadable_versions(cursor, &losses).await.unwrap();
@@ -56,9 +58,11 @@ async fn known_losses(world: &World) -> Vec<KnownLoss> {
 
 /// Stores `z` with a lost last chunk, and `excerpt` as a copy of its first bytes.
 async fn with_excerpt(format: StoreFormat) -> World {
-    let (world, bytes) = (world(format).await, sample(9 * MIB, 1));
+    let world = world(format).await;
+    let bytes = sample(9 * MIB, 1);
     world.put("z", &bytes).await.unwrap();
-    let (upload, source) = (world.begin("excerpt").await, world.source("z").await.unwrap());
+    let upload = world.begin("excerpt").await;
+    let source = world.source("z").await.unwrap();
     let digests = Digests { etag: md5(&bytes[..100]), checksum: None };
     let part =
         world.store.copy_part(Author::TEST, CopyPart { upload: upload.clone(), part_number: 1, source, range: 0..100, digests });
@@ -160,7 +164,8 @@ async fn b15_an_acceptance_stays_until_the_upgrade_is_finalized() {
 #[tokio::test(start_paused = true)]
 async fn b15_a_lost_part_is_listed_with_its_upload_and_ends_with_its_object() {
     let world = world(StoreFormat::CURRENT).await;
-    let (intact, upload) = (world.begin("intact").await, world.begin("video").await);
+    let intact = world.begin("intact").await;
+    let upload = world.begin("video").await;
     world.part(&intact, 1, &sample(20 * KIB, 1)).await.unwrap();
     // The lost part is beyond the first page of parts.
     let mut parts = Vec::new();
@@ -196,7 +201,8 @@ async fn b15_a_lost_inline_body_is_listed_until_it_is_accepted_or_deleted() {
     world.get("one").await.unwrap_err();
     assert_eq!(world.store.replicator().verdict().await.figures, None, "the rows are not checked yet");
     sleep(SETTLE).await;
-    let (other, both) = (world.another_gateway(), Amount { chunks: 2, bytes: 200 });
+    let other = world.another_gateway();
+    let both = Amount { chunks: 2, bytes: 200 };
     assert_eq!(other.replicator().verdict().await.figures, Some(Figures { unreadable: both, ..Figures::default() }));
     assert_eq!(listed_keys(&other).await, ["one", "two"]);
 
@@ -240,7 +246,8 @@ async fn b15_found_corruption_outlives_its_gateway() {
     world.get("key").await.unwrap();
     sleep(Duration::from_secs(1)).await;
     world.restart();
-    let (verdict, chunk) = (world.store.replicator().verdict().await, Amount { chunks: 1, bytes: 20 << 10 });
+    let verdict = world.store.replicator().verdict().await;
+    let chunk = Amount { chunks: 1, bytes: 20 << 10 };
     assert_eq!((verdict.figures, verdict.reports), (Some(Figures { degraded: chunk, at_risk: chunk, ..Figures::default() }), 2));
 
     // Repair cannot check a copy while its zone is offline, and must not forget it.

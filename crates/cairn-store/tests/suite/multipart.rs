@@ -11,7 +11,8 @@ use cairn_store::api::{
 async fn many_parts_become_one_object() {
     let world = World::new().await;
     let upload = world.begin("key").await;
-    let (mut all, mut parts) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut parts = Vec::new();
     for number in 1..=1_000_u32 {
         let bytes = sample(1_000 + number as usize * 37, u64::from(number));
         all.extend_from_slice(&bytes);
@@ -137,12 +138,15 @@ async fn a_source_with_too_many_extents_is_copied_by_value() {
 async fn small_extents_are_shared_only_while_they_are_cheap() {
     for (count, length, is_shared) in [(64, 300, true), (65, 300, false), (16, 16 * KIB, true), (17, 16 * KIB, false)] {
         let world = World::new().await;
-        let (source_upload, piece, mut parts) = (world.begin("source").await, sample(length, 1), Vec::new());
+        let source_upload = world.begin("source").await;
+        let piece = sample(length, 1);
+        let mut parts = Vec::new();
         for number in 1..=count {
             parts.push(world.part(&source_upload, number, &piece).await.unwrap());
         }
         world.complete(&source_upload, &parts).await.unwrap();
-        let (upload, source) = (world.begin("target").await, world.source("source").await.unwrap());
+        let upload = world.begin("target").await;
+        let source = world.source("source").await.unwrap();
         let digests = Digests { etag: md5(b""), checksum: None };
         let request =
             CopyPart { upload: upload.clone(), part_number: 1, source, range: 0..(parts.len() * length) as u64, digests };

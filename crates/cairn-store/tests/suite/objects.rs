@@ -210,7 +210,8 @@ async fn clients_that_stall_do_not_hold_the_memory_of_others() {
     let world = World::with(config, crate::common::limits()).await;
     let stalled: Vec<_> = (0..4_u64)
         .map(|writer| {
-            let (store, request) = (world.store.clone(), world.put_request(&format!("stalled {writer}")));
+            let store = world.store.clone();
+            let request = world.put_request(&format!("stalled {writer}"));
             // One piece a minute, and the first does not fill a chunk.
             let body = Body::new(&sample(MIB, writer)).pieces(249 * KIB).delay(Duration::from_secs(60));
             tokio::spawn(async move { store.put_object(Author::TEST, request, &mut { body }).await })

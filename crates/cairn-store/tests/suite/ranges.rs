@@ -50,7 +50,8 @@ async fn make(world: &World, name: &str, creation: &Creation) -> Bytes {
         }
         Creation::Parts(lengths) => {
             let upload = world.begin(name).await;
-            let (mut all, mut parts) = (Vec::new(), Vec::new());
+            let mut all = Vec::new();
+            let mut parts = Vec::new();
             for (number, length) in (1..).step_by(3).zip(lengths) {
                 let bytes = sample(*length, u64::from(number));
                 parts.push(world.part(&upload, number, &bytes).await.unwrap());
@@ -73,7 +74,8 @@ async fn make(world: &World, name: &str, creation: &Creation) -> Bytes {
 async fn copy_cuts(world: &World, name: &str, bytes: &Bytes, cuts: &[(f64, f64)]) -> Bytes {
     let source = world.source("source").await.unwrap();
     let upload = world.begin(name).await;
-    let (mut all, mut parts) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut parts = Vec::new();
     for (part_number, fractions) in (1..).zip(cuts) {
         let range = cut(bytes.len(), *fractions);
         let digests = Digests { etag: md5(&bytes[range.clone()]), checksum: None };

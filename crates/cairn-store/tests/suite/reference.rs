@@ -176,10 +176,13 @@ impl Run {
 
     /// Returns `None` if the step failed as expected or did not apply.
     async fn apply(&mut self, step: &Step) -> Option<()> {
-        let (store, bucket) = (self.world.store.clone(), self.world.bucket.id);
+        let store = self.world.store.clone();
+        let bucket = self.world.bucket.id;
         match *step {
             Step::Put { name, length, seed, condition } => {
-                let (name, bytes, tags) = (NAMES[name], sample(length, seed), tags(length % 3));
+                let name = NAMES[name];
+                let bytes = sample(length, seed);
+                let tags = tags(length % 3);
                 let (condition, expected) = self.condition(name, condition);
                 let content_type = Some(Bytes::from(format!("{seed}")));
                 let metadata = ObjectMetadata { content_type: content_type.clone(), ..ObjectMetadata::default() };
@@ -200,7 +203,9 @@ impl Run {
                 self.record_version(NAMES[to], &written, Object { content_type: None, ..object }, details);
             }
             Step::Tag { name, version, count } => {
-                let (name, version_id, change) = (NAMES[name], self.version(version), VersionChange::Tags(tags(count)));
+                let name = NAMES[name];
+                let version_id = self.version(version);
+                let change = VersionChange::Tags(tags(count));
                 let request = ChangeVersion { bucket, key: key(name), version_id, change, expected: None };
                 let (changed, (version, _)) =
                     both(store.change_object(Author::TEST, request).await, self.find(name, version_id))?;
@@ -217,7 +222,8 @@ impl Run {
                 self.uploads.push((upload, tags(name % 3)));
             }
             Step::PutPart { upload, number, length, seed } => {
-                let ((upload, open), bytes) = (self.upload(upload)?, sample(length, seed));
+                let (upload, open) = self.upload(upload)?;
+                let bytes = sample(length, seed);
                 let (part, open) = both(self.world.part(&upload, number, &bytes).await, open)?;
                 self.record_part(open, number, &part, md5(&bytes), Content::of_bytes(&bytes));
             }
@@ -225,7 +231,8 @@ impl Run {
                 let (upload, open) = self.upload(upload)?;
                 let (source, (_, object)) = both(self.world.source(NAMES[from]).await, self.find(NAMES[from], None))?;
                 let [one, other] = [share.0, share.1].map(|permille| object.content.length() * permille / 1000);
-                let (range, etag) = (one.min(other)..one.max(other), md5(&one.to_be_bytes()));
+                let range = one.min(other)..one.max(other);
+                let etag = md5(&one.to_be_bytes());
                 let digests = Digests { etag, checksum: None };
                 let request = CopyPart { upload, part_number: number, source, range: range.clone(), digests };
                 let (part, open) = both(store.copy_part(Author::TEST, request).await, open)?;
@@ -383,7 +390,8 @@ proptest! {
     #[test]
     fn the_store_agrees_with_the_model(steps in prop::collection::vec(step(), 1..60)) {
         simulate(async {
-            let (world, model) = (World::new().await, ReferenceBucket::default());
+            let world = World::new().await;
+            let model = ReferenceBucket::default();
             let mut run = Run { world, model, details: BTreeMap::new(), uploads: Vec::new(), sequences: BTreeMap::new() };
             for step in &steps {
                 run.apply(step).await;

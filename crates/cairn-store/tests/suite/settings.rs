@@ -258,7 +258,8 @@ async fn a_tenants_keys_are_listed_without_those_of_other_tenants() {
     let store = &world.store;
     let mut tenants = Vec::new();
     for name in ["one", "other"] {
-        let (tenant, mut ids) = (store.create_tenant(Author::TEST, name.parse().unwrap(), None).await.unwrap().id, Vec::new());
+        let tenant = store.create_tenant(Author::TEST, name.parse().unwrap(), None).await.unwrap().id;
+        let mut ids = Vec::new();
         for name in ["first", "second", "third"] {
             let account = store.create_account(Author::TEST, tenant, name).await.unwrap().id;
             for _ in 0..4 {

@@ -147,7 +147,8 @@ async fn copies_between_databases_copy_the_bytes() {
         assert_eq!(two.router.copy_object(Author::TEST, request).await.unwrap().etag, md5(&bytes));
         assert_eq!(two.get(to, "copy").await.unwrap(), bytes);
 
-        let (metadata, storage_class) = (ObjectMetadata::default(), StorageClass::Standard);
+        let metadata = ObjectMetadata::default();
+        let storage_class = StorageClass::Standard;
         let attributes = UploadAttributes { metadata, tags: Vec::new(), checksum: None, lock: None, storage_class };
         let request = CreateUpload { bucket: to.id, key: key("parts"), initiator: two.first.account, attributes };
         let upload_id = two.router.create_upload(Author::TEST, request).await.unwrap();
@@ -223,8 +224,9 @@ async fn a_name_whose_bucket_was_removed_is_free() {
 #[tokio::test(start_paused = true)]
 async fn names_that_the_first_database_has_lost_are_restored() {
     let two = Two::new().await;
-    let (full, taken, empty) =
-        (two.create("full").await.unwrap(), two.create("taken").await.unwrap(), two.create("empty").await.unwrap());
+    let full = two.create("full").await.unwrap();
+    let taken = two.create("taken").await.unwrap();
+    let empty = two.create("empty").await.unwrap();
     let bytes = sample(MIB, 4);
     two.put(&full, "a", &bytes).await.unwrap();
     two.put(&taken, "a", &bytes).await.unwrap();
@@ -249,7 +251,8 @@ async fn names_that_the_first_database_has_lost_are_restored() {
 async fn an_offline_database_affects_only_its_own_buckets() {
     let two = Two::new().await;
     let far = two.create("far").await.unwrap();
-    let (near, bytes) = (two.first.bucket.clone(), sample(100, 5));
+    let near = two.first.bucket.clone();
+    let bytes = sample(100, 5);
     two.faults.on_all(Fault::Offline);
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
     two.put(&near, "a", &bytes).await.unwrap();

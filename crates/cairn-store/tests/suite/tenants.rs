@@ -59,13 +59,16 @@ impl Provider {
 #[tokio::test(start_paused = true)]
 async fn a_tenants_changes_do_not_make_each_request_of_another_read_the_catalog() {
     let provider = Provider::new().await;
-    let (world, user) = (&provider.world, provider.create(EntityKind::User, "ann", &[]).await);
-    let (store, entities) = (&world.store, world.store.entities_of(provider.acme.id));
+    let world = &provider.world;
+    let user = provider.create(EntityKind::User, "ann", &[]).await;
+    let store = &world.store;
+    let entities = world.store.entities_of(provider.acme.id);
     let (own, _) = entities.create_key(Author::TEST, &user, "a test".to_owned()).await.unwrap();
     for kind in ["user", "key", "bucket", "setting of the store"] {
         let mut reads = 0;
         for number in 0..500 {
-            let (text, is_even) = (number.to_string(), number % 2 == 0);
+            let text = number.to_string();
+            let is_even = number % 2 == 0;
             let tags = vec![("number".to_owned(), text.clone())];
             match kind {
                 "user" => drop(
@@ -85,8 +88,8 @@ async fn a_tenants_changes_do_not_make_each_request_of_another_read_the_catalog(
             reads += world.faults.settings_reads.load(Ordering::SeqCst) - before;
 
             // The tenant itself sees its change at once.
-            let (key, bucket) =
-                (store.access_key(&own.access_key_id).await.unwrap(), store.bucket(provider.acme.id, "data").await);
+            let key = store.access_key(&own.access_key_id).await.unwrap();
+            let bucket = store.bucket(provider.acme.id, "data").await;
             match kind {
                 "user" => assert_eq!(key.unwrap().user.as_ref().unwrap().tags, tags),
                 "key" => assert_eq!(key.is_none(), is_even),
@@ -153,7 +156,8 @@ async fn a_read_only_tenant_can_only_take_access_away_from_users() {
 #[tokio::test(start_paused = true)]
 async fn a_read_only_tenant_cannot_lift_a_block_by_removing_a_statement() {
     let provider = Provider::new().await;
-    let (store, bucket) = (&provider.world.store, provider.bucket);
+    let store = &provider.world.store;
+    let bucket = provider.bucket;
     let public = r#"{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::data/*"}"#;
     let local = public.replace('}', r#","Condition":{"IpAddress":{"aws:SourceIp":"192.0.2.0/24"}}}"#);
     let put = |author, statements: &str| {
@@ -179,14 +183,16 @@ async fn a_read_only_tenant_cannot_lift_a_block_by_removing_a_statement() {
 #[tokio::test(start_paused = true)]
 async fn a_read_only_tenant_can_add_a_deny_for_the_whole_tenant() {
     let provider = Provider::new().await;
-    let (store, bucket) = (&provider.world.store, provider.bucket);
+    let store = &provider.world.store;
+    let bucket = provider.bucket;
     let entities = store.entities_of(provider.acme.id);
     provider.create(EntityKind::User, "ann", &[]).await;
     let statement = |effect: &str, name: &str| {
         let principal = format!(r#"{{"AWS":"arn:aws:iam::acme:{name}"}}"#);
         format!(r#"{{"Effect":"{effect}","Principal":{principal},"Action":"s3:GetObject","Resource":"arn:aws:s3:::data/*"}}"#)
     };
-    let (allow, deny) = (statement("Allow", "user/ann"), statement("Deny", "root"));
+    let allow = statement("Allow", "user/ann");
+    let deny = statement("Deny", "root");
     for statements in [allow.clone(), format!("{allow},{deny}")] {
         let text = format!(r#"{{"Statement":[{statements}]}}"#);
         let policy = cairn_policy::Policy::parse_bucket_policy(&text, "data").unwrap();
@@ -202,7 +208,9 @@ async fn a_read_only_tenant_can_add_a_deny_for_the_whole_tenant() {
 #[tokio::test(start_paused = true)]
 async fn a_write_that_started_before_a_retention_cap_obeys_it() {
     let provider = Provider::new().await;
-    let (world, bucket, data) = (&provider.world, provider.bucket, sample(10, 1));
+    let world = &provider.world;
+    let bucket = provider.bucket;
+    let data = sample(10, 1);
     let lock = |days: u64| {
         let until = WallTime::default().after(world.clock.wall() + Duration::from_hours(24 * days));
         Some(ObjectLock { retention: Some(Retention { mode: RetentionMode::Compliance, until }), ..ObjectLock::default() })

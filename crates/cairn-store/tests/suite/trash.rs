@@ -58,7 +58,8 @@ async fn exists(world: &World, bucket: BucketId) -> bool {
 #[tokio::test(start_paused = true)]
 async fn a_bucket_is_restorable_only_until_it_expires() {
     let world = World::new().await;
-    let (bucket, bytes) = (world.bucket.id, sample(3 * MIB, 1));
+    let bucket = world.bucket.id;
+    let bytes = sample(3 * MIB, 1);
     world.put("large", &bytes).await.unwrap();
     world.put("small", &sample(10, 2)).await.unwrap();
     world.settled(Duration::from_secs(60)).await;
@@ -82,7 +83,8 @@ async fn a_bucket_is_restorable_only_until_it_expires() {
 async fn a_locked_version_keeps_its_bucket_in_the_trash_after_expiry() {
     let world = World::new().await;
     let lock = Some(LockConfiguration::default());
-    let (refused, caught) = (make_bucket(&world, "refused", lock).await, make_bucket(&world, "caught", lock).await);
+    let refused = make_bucket(&world, "refused", lock).await;
+    let caught = make_bucket(&world, "caught", lock).await;
     for bucket in [refused, caught] {
         put(&world, bucket, "retained").await;
         put(&world, bucket, "other").await;

@@ -39,7 +39,8 @@ impl Directory {
         let Some(tenant) = self.tenant_of_caller(tenant, token).await?.filter(|_| demand != Demand::Bill) else { return Ok(()) };
         self.metering.check_suspension(tenant.id, demand == Demand::Change).await?;
         if matches!(demand, Demand::Reduction | Demand::Change) {
-            let (throttle, deadline) = (self.metering.throttle(tenant.id, None, false).await?, Instant::now() + WAIT_MAX);
+            let throttle = self.metering.throttle(tenant.id, None, false).await?;
+            let deadline = Instant::now() + WAIT_MAX;
             while !throttle.admit_request() {
                 if Instant::now() >= deadline {
                     return Err(

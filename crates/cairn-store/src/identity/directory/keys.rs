@@ -62,7 +62,9 @@ struct Selection<'a> {
 
 impl<'a> Selection<'a> {
     async fn new(store: &Store, filter: &'a KeyFilter) -> AdministrationResult<Self> {
-        let (tenant, account, bucket) = (filter.tenant.as_deref(), filter.account.as_deref(), filter.bucket.as_deref());
+        let tenant = filter.tenant.as_deref();
+        let account = filter.account.as_deref();
+        let bucket = filter.bucket.as_deref();
         let description = filter.description.as_deref();
         let mut selection = Self { tenant: None, account: None, bucket: None, description: description.unwrap_or_default() };
         if tenant.or(account).or(bucket).is_none() {
@@ -153,7 +155,8 @@ impl Directory {
 
     /// Returns all keys and roles of a tenant, or of the store.
     pub async fn all_keys(&self, tenant: Option<TenantId>) -> AdministrationResult<Vec<AccessKeyInfo>> {
-        let (mut all, mut after) = (Vec::new(), None);
+        let mut all = Vec::new();
+        let mut after = None;
         loop {
             let page = self.store.list_access_keys(keys_of(tenant), after, PAGE).await?;
             after = page.entries.last().map(|last| last.access_key_id.clone());

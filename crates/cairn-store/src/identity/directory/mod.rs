@@ -103,7 +103,8 @@ impl Directory {
         metering: Arc<Metering>,
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
-        let (store, databases) = (Arc::clone(databases.first()), databases.clone());
+        let store = Arc::clone(databases.first());
+        let databases = databases.clone();
         Arc::new(Self {
             store,
             databases,

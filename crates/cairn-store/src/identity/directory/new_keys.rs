@@ -148,7 +148,8 @@ impl Directory {
         request: KeyRequest,
         actor: &Actor,
     ) -> AdministrationResult<CreatedKey> {
-        let (store, name) = (&self.store, role.name.clone());
+        let store = &self.store;
+        let name = role.name.clone();
         check_role_name(&name)?;
         check_identities(&role)?;
         if request.grants.iter().any(|grant| grant.scope == NamedScope::Store) {
@@ -246,7 +247,8 @@ pub(super) fn creation_error(error: AdministrationError, credentials: &Credentia
 
 /// The keys of users have their own limit, and do not count.
 pub(super) async fn check_key_count(store: &Store, account: AccountId) -> AdministrationResult<()> {
-    let (mut count, mut after) = (0, None);
+    let mut count = 0;
+    let mut after = None;
     loop {
         let page = store.list_access_keys(KeysOf::Account(account), after, PAGE).await?;
         count += page.entries.iter().filter(|key| key.details.origin.user().is_none()).count();
@@ -317,7 +319,8 @@ pub(super) async fn resolve_grants(
     if grants.is_empty() || grants.len() > GRANTS_MAX {
         return Err(Refusal::Invalid.because(format!("a key must have 1 to {GRANTS_MAX} grants, got {}", grants.len())));
     }
-    let (mut resolved, mut scopes) = (ResolvedGrants::default(), BTreeSet::new());
+    let mut resolved = ResolvedGrants::default();
+    let mut scopes = BTreeSet::new();
     for grant in grants {
         let scope = match &grant.scope {
             NamedScope::Bucket(name) => {
@@ -432,7 +435,8 @@ mod tests {
     #[test]
     fn a_scope_that_cannot_work_is_rejected() {
         let check = |prefix: Option<&str>, no_delete, allow_delete: Option<&str>| {
-            let (prefix, allow_delete) = (prefix.map(str::to_owned), allow_delete.map(str::to_owned));
+            let prefix = prefix.map(str::to_owned);
+            let allow_delete = allow_delete.map(str::to_owned);
             check_scope(&KeyScopeRecord { prefix, no_delete, deletable_prefix: allow_delete, policy: None }).is_ok()
         };
         assert!(

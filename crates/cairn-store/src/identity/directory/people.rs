@@ -129,7 +129,9 @@ impl Directory {
         tenant: Option<&str>,
         actor: &Actor,
     ) -> AdministrationResult<RemovedPerson> {
-        let (store, now, is_confined) = (&self.store, self.wall_time(), actor.is_confined());
+        let store = &self.store;
+        let now = self.wall_time();
+        let is_confined = actor.is_confined();
         let only = selected_tenant(store, tenant).await?.map(|tenant| tenant.id);
         self.record_older_people().await?;
         let own = find(store, wanted, only).await?;
@@ -150,8 +152,8 @@ impl Directory {
         let made = all.iter().filter(|key| is_theirs(key.details.origin.creator.as_deref()));
         let through_keys: BTreeSet<_> = made.map(|key| Some(format!("key {}", key.access_key_id))).collect();
         for key in all {
-            let (origin, is_session) =
-                (&key.details.origin, key.access_key_id == key.account_name && is_theirs(Some(&key.account_name)));
+            let origin = &key.details.origin;
+            let is_session = key.access_key_id == key.account_name && is_theirs(Some(&key.account_name));
             if is_session && !key.enabled {
                 // It keeps the person from signing on.
             } else if is_session || is_theirs(origin.person()) {

@@ -47,7 +47,8 @@ impl Directory {
         let Some((tenant, access)) = sign_on.membership else {
             return Ok(of_store.map_or_else(|| ((sign_on.id_in)(""), None), |record| (record.id, record.removed)));
         };
-        let (id, tenant) = ((sign_on.id_in)(tenant), find_tenant(store, Some(tenant)).await?);
+        let id = (sign_on.id_in)(tenant);
+        let tenant = find_tenant(store, Some(tenant)).await?;
         let record = match people::read(store, &PersonRecord::name(Some(tenant.id), &id)).await? {
             Some(record) => record,
             None => PersonRecord { id: established_id(store, tenant.id, id).await?, ..PersonRecord::default() },
@@ -58,7 +59,9 @@ impl Directory {
 
     /// Writes the person's role to their record for each tenant in which they have or had one. Returns that for the store.
     async fn record_roles(&self, author: &Author, sign_on: &SignOn<'_>) -> AdministrationResult<Option<PersonRecord>> {
-        let (store, now, is_store_administrator) = (&self.store, self.wall_time(), sign_on.is_store_administrator);
+        let store = &self.store;
+        let now = self.wall_time();
+        let is_store_administrator = sign_on.is_store_administrator;
         self.record_older_people().await?;
         let mut roles = Vec::new();
         for (name, access) in sign_on.roles {
@@ -124,7 +127,9 @@ impl Directory {
         person: &PersonRecord,
         access: Access,
     ) -> AdministrationResult<()> {
-        let (store, grants, id) = (&self.store, session_grants(access), person.id.as_str());
+        let store = &self.store;
+        let grants = session_grants(access);
+        let id = person.id.as_str();
         let existing = store.access_key_info(id).await?;
         if existing.as_ref().is_some_and(|key| !key.enabled) {
             let message =
@@ -143,7 +148,8 @@ impl Directory {
             None => (store.ensure_own_account(tenant, id).await?.id, KeyOrigin::default()),
             Some(account) => match store.create_account_with_id(author, account, tenant.id, id).await {
                 Ok(_) | Err(AdministrationError::Exists(_)) => {
-                    let (creator, owner) = (Some(id.to_owned()), Some(KeyOwner::Person(id.to_owned())));
+                    let creator = Some(id.to_owned());
+                    let owner = Some(KeyOwner::Person(id.to_owned()));
                     (account, KeyOrigin { creator, owner, ..KeyOrigin::default() })
                 }
                 Err(error) => return Err(error),
@@ -155,7 +161,8 @@ impl Directory {
         let credentials = Credentials { access_key_id: id.to_owned(), ..Credentials::generate(&*store.core.random) };
         match store.import_access_key(author, new, &credentials).await {
             Ok(_) => {
-                let (tenant, action) = (tenant.name.as_str(), "create a person's session key");
+                let tenant = tenant.name.as_str();
+                let action = "create a person's session key";
                 tracing::info!(target: AUDIT_LOG, person = id, action, tenant, access_key_id = id, ?access, "administration: done");
                 Ok(())
             }

@@ -177,7 +177,8 @@ impl Directory {
     }
 
     pub(super) async fn remove_tenant(&self, author: &Author, found: &Tenant) -> AdministrationResult<()> {
-        let (store, name) = (&self.store, found.name.as_str());
+        let store = &self.store;
+        let name = found.name.as_str();
         check_not_default(found)?;
         let in_use = |what: &str| Refusal::InUse.because(format!("the tenant {name:?} {what}"));
         let accounts = store.accounts_where(Some(found.id), |_| true).await?;

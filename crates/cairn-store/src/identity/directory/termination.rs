@@ -207,7 +207,8 @@ async fn expire_trash(directory: &Directory, tenant: TenantId) -> Administration
 }
 
 async fn expire_trash_in(store: &Store, tenant: TenantId) -> AdministrationResult<Vec<BucketId>> {
-    let (mut found, mut after) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut after = None;
     loop {
         let request = ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit: PAGE, with_owners: false };
         let page = store.core.catalog.list_buckets(request).await?;

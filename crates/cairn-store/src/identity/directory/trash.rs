@@ -100,7 +100,8 @@ impl Directory {
     }
 
     async fn trash_in(store: &Store, tenant: TenantId) -> AdministrationResult<Vec<TrashedBucket>> {
-        let (mut found, mut after) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut after = None;
         loop {
             let page = store.trash(after, PAGE).await?;
             after = page.entries.last().filter(|_| page.is_truncated).map(|last| trash_id(last.id));
@@ -261,7 +262,8 @@ impl Directory {
         if found.terms.is_withheld {
             return refused("a store administrator has deleted this bucket");
         }
-        let (now, since) = (self.now().await?.catalog, found.since.catalog);
+        let now = self.now().await?.catalog;
+        let since = found.since.catalog;
         if now.since(since) >= found.tenants_period() {
             return refused("with its earlier stays, this bucket has been in the trash for the whole retention");
         }

@@ -64,7 +64,8 @@ fn share_point() -> u8 {
 
 #[test]
 fn generations_do_not_mix() {
-    let (old, new) = (shares(1, 1), shares(2, 2));
+    let old = shares(1, 1);
+    let new = shares(2, 2);
     assert!(matches!(recover(&[old[0].clone(), new[1].clone()]), Err(ShareError::TooFew(_))));
     let of_old = recover(&[old[0].clone(), old[1].clone(), new[2].clone()]).unwrap();
     assert_eq!((of_old.generation, of_old.key.id()), (1, key(1).id()), "the new generation is not in two zones yet");
@@ -89,7 +90,8 @@ fn an_altered_share_is_detected_and_ignored() {
 
 #[test]
 fn a_share_of_an_unused_key_is_ignored() {
-    let (unused, used) = (shares(1, 1), shares(2, 1));
+    let unused = shares(1, 1);
+    let used = shares(2, 1);
     let recovered = recover(&[unused[0].clone(), used[1].clone(), used[2].clone()]).unwrap();
     assert_eq!((recovered.key.expose(), recovered.zones.len()), (key(2).expose(), 2));
     assert!(matches!(recover(&[unused[0].clone(), used[1].clone()]), Err(ShareError::TooFew(_))));

@@ -8,7 +8,8 @@ fn ring(seed: u64) -> KeyRing {
 
 #[test]
 fn a_secret_decrypts_only_for_its_own_key_id() {
-    let (ring, random) = (ring(1), SimRandom::new(2));
+    let ring = ring(1);
+    let random = SimRandom::new(2);
     for secret in [&b""[..], b"s", &[7; 300]] {
         let sealed = ring.seal(secret, "AKIA", &random).unwrap();
         assert_eq!(ring.open(&sealed, "AKIA").unwrap().as_slice(), secret);
@@ -34,7 +35,8 @@ fn every_flipped_bit_is_detected() {
 #[test]
 fn keys_are_rotated_one_secret_at_a_time() {
     let random = SimRandom::new(9);
-    let (old, new) = (MasterKey::generate(&SimRandom::new(1)), MasterKey::generate(&SimRandom::new(2)));
+    let old = MasterKey::generate(&SimRandom::new(1));
+    let new = MasterKey::generate(&SimRandom::new(2));
     let sealed = KeyRing::new(old.clone()).seal(b"secret", "AKIA", &random).unwrap();
     let both = KeyRing::with_former(new.clone(), vec![old.clone()]);
     assert!(both.is_outdated(&sealed));

@@ -15,7 +15,8 @@ impl World {
     }
 
     pub async fn put_encrypted(&self, name: &str, mode: EncryptionMode, mut body: Body) -> StoreResult<Written> {
-        let (new_key, mut request) = (self.new_key(mode).await?, self.put_request(name));
+        let new_key = self.new_key(mode).await?;
+        let mut request = self.put_request(name);
         new_key.attach(&mut request.metadata);
         self.store.put_object(Author::TEST, request, &mut new_key.encrypt(&mut body)?).await
     }

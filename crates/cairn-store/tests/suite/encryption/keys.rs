@@ -26,9 +26,12 @@ fn master_keys() -> [MasterKey; 2] {
 // C4, C6
 #[tokio::test(start_paused = true)]
 async fn a_named_key_keeps_its_versions_and_can_be_disabled_on_every_gateway() {
-    let (world, bytes, mode) = (World::finalized().await, sample(100, 1), kms(TenantId::DEFAULT, "app"));
+    let world = World::finalized().await;
+    let bytes = sample(100, 1);
+    let mode = kms(TenantId::DEFAULT, "app");
     world.faults.is_shared.store(true, Ordering::Relaxed);
-    let (store, other) = (&world.store, world.another_gateway());
+    let store = &world.store;
+    let other = world.another_gateway();
     let missing = StoreError::Key(KeyRefusal::NotFound("app".to_owned()));
     assert_eq!(NewKey::generate(mode.clone(), WrappingKey::Managed(&*other)).await.unwrap_err(), missing);
     store.create_named_key(Author::TEST, TenantId::DEFAULT, "app", WallTime(1)).await.unwrap();
@@ -56,7 +59,8 @@ async fn a_named_key_keeps_its_versions_and_can_be_disabled_on_every_gateway() {
 // C4
 #[tokio::test(start_paused = true)]
 async fn a_key_whose_commit_has_an_unknown_outcome_encrypts_nothing() {
-    let (world, bytes) = (World::finalized().await, sample(100, 1));
+    let world = World::finalized().await;
+    let bytes = sample(100, 1);
     for fault in [Fault::UnknownUndone, Fault::UnknownDone] {
         world.faults.on_commands(fault, 1, |command| matches!(command, Command::ChangeStoreSetting(_)));
         assert!(world.put_encrypted("object", EncryptionMode::Store, Body::new(&bytes)).await.is_err());
@@ -68,7 +72,8 @@ async fn a_key_whose_commit_has_an_unknown_outcome_encrypts_nothing() {
 // C5
 #[tokio::test(start_paused = true)]
 async fn a_rotation_can_stop_at_any_commit() {
-    let ([old, new], bytes) = (master_keys(), sample(100, 1));
+    let [old, new] = master_keys();
+    let bytes = sample(100, 1);
     let both = KeyRing::with_former(old.clone(), vec![new.clone()]);
     let root = Credentials::existing("root", "a secret of root").unwrap();
     // The commits are: the current key, the store key, the named key and the root key.
@@ -107,9 +112,11 @@ async fn a_rotation_can_stop_at_any_commit() {
 // C5
 #[tokio::test(start_paused = true)]
 async fn every_gateway_encrypts_with_the_master_key_that_the_catalog_names() {
-    let (world, [old, new]) = (World::finalized().await, master_keys());
+    let world = World::finalized().await;
+    let [old, new] = master_keys();
     world.faults.is_shared.store(true, Ordering::Relaxed);
-    let (prepared, unprepared) = (world.another_gateway(), world.another_gateway());
+    let prepared = world.another_gateway();
+    let unprepared = world.another_gateway();
     world.store.set_keys(KeyRing::with_former(new.clone(), vec![old.clone()]));
     assert_eq!(world.store.select_master_key().await.unwrap().current, old.id(), "the order of the keys is irrelevant");
     prepared.set_keys(KeyRing::with_former(old, vec![new.clone()]));

@@ -108,7 +108,8 @@ async fn every_size_and_range_reads_back_and_counts_its_plaintext() {
     let world = World::finalized().await;
     let lengths = [0, 1, 16 * KIB - 16, 16 * KIB - 15, 16 * KIB, FRAME - 1, FRAME, FRAME + 1, 2 * FRAME, 9 * MIB];
     for length in lengths {
-        let (name, bytes) = (length.to_string(), sample(length, 3));
+        let name = length.to_string();
+        let bytes = sample(length, 3);
         for body in [Body::new(&bytes), Body::new(&bytes).pieces(7001).at_most(length as u64 + 100_000)] {
             let written = world.put_encrypted(&name, EncryptionMode::Store, body).await.unwrap();
             assert_eq!(written.etag, md5(&bytes));
@@ -130,10 +131,12 @@ async fn every_size_and_range_reads_back_and_counts_its_plaintext() {
 async fn parts_with_gaps_and_uneven_sizes_read_back() {
     let world = World::finalized().await;
     let upload = world.begin_encrypted("parts").await;
-    let (mut parts, mut whole) = (Vec::new(), Vec::new());
+    let mut parts = Vec::new();
+    let mut whole = Vec::new();
     // More parts than one page of the manifest.
     for (index, length) in (0..).zip([FRAME + 5, 0, 7, 2 * FRAME, 20_000].repeat(4)) {
-        let (number, bytes) = (3 * index + 1, sample(length, index.into()));
+        let number = 3 * index + 1;
+        let bytes = sample(length, index.into());
         parts.push(world.store_part(&upload, number, world.encrypt_part(&upload, number, &bytes).await).await);
         whole.extend_from_slice(&bytes);
     }
@@ -149,7 +152,8 @@ async fn parts_with_gaps_and_uneven_sizes_read_back() {
 // C1
 #[tokio::test(start_paused = true)]
 async fn the_catalog_holds_no_plaintext_digest_or_customer_key() {
-    let (world, bytes) = (World::finalized().await, sample(4 * KIB, 1));
+    let world = World::finalized().await;
+    let bytes = sample(4 * KIB, 1);
     let new_key = NewKey::generate(EncryptionMode::Customer, WrappingKey::Customer(&customer_key(0x5c))).await.unwrap();
     let mut request = world.put_request("secret");
     new_key.attach(&mut request.metadata);
@@ -171,7 +175,8 @@ async fn the_catalog_holds_no_plaintext_digest_or_customer_key() {
 // C2
 #[tokio::test(start_paused = true)]
 async fn the_same_data_never_gets_the_same_keystream() {
-    let (world, zeros) = (World::finalized().await, Bytes::from(vec![0; 2 * FRAME]));
+    let world = World::finalized().await;
+    let zeros = Bytes::from(vec![0; 2 * FRAME]);
     let upload = world.begin_encrypted("parts").await;
     let mut bodies = Vec::new();
     for number in [1, 1, 2] {
@@ -201,7 +206,8 @@ async fn altered_swapped_and_truncated_frames_are_detected() {
         }),
     ];
     for (name, length, change) in changes {
-        let (new_key, mut request) = (world.new_key(EncryptionMode::Store).await.unwrap(), world.put_request(name));
+        let new_key = world.new_key(EncryptionMode::Store).await.unwrap();
+        let mut request = world.put_request(name);
         new_key.attach(&mut request.metadata);
         let mut body = Ciphertext::of(&mut new_key.encrypt(&mut Body::new(&sample(length, 1))).unwrap()).await;
         world.store.put_object(Author::TEST, request.clone(), &mut body.clone()).await.unwrap();
@@ -215,7 +221,8 @@ async fn altered_swapped_and_truncated_frames_are_detected() {
 // C3
 #[tokio::test(start_paused = true)]
 async fn a_part_of_another_number_upload_or_attempt_is_detected() {
-    let (world, bytes) = (World::finalized().await, sample(FRAME + 1, 1));
+    let world = World::finalized().await;
+    let bytes = sample(FRAME + 1, 1);
     for case in ["number", "upload", "attempt"] {
         let upload = world.begin_encrypted(case).await;
         let own = world.encrypt_part(&upload, 1, &bytes).await;
@@ -290,7 +297,8 @@ async fn the_stored_format_does_not_change() {
     let mut part = Ciphertext::of(&mut open().await.encrypt_part(&mut Body::new(&"frozen".into()), 3).unwrap()).await;
     assert_eq!(part.digests.etag.to_string(), "e560dff360292da3f7267f973b52766f");
     (part.bytes, part.encryption.salt) = (bytes("3e4039a76bc992a3de725ba706927f5a5c0ecd7acfff").into(), [5; 16]);
-    let (world, mut metadata) = (World::finalized().await, ObjectMetadata::default());
+    let world = World::finalized().await;
+    let mut metadata = ObjectMetadata::default();
     metadata.attributes.apply(KindChange::put(&record));
     let upload = world.begin_with("frozen", metadata, Vec::new()).await;
     let part = world.store_part(&upload, 3, part).await;

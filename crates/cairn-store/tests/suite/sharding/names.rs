@@ -81,7 +81,8 @@ async fn a_database_that_is_down_blocks_new_buckets_after_a_restore_until_that_i
     two.router.start_reconciliation();
     sleep(Duration::from_secs(30)).await;
     assert_eq!(two.unreachable().await, [(newer.id, Unreachable::NameTaken)]);
-    let (directory, id) = (two.directory(), trash_id(newer.id));
+    let directory = two.directory();
+    let id = trash_id(newer.id);
     assert_eq!([trash(&directory, Reach::Store).await, trash(&directory, Reach::Tenant).await], [vec![newer.id], vec![]]);
     let restore = async |name: &str, reach| {
         directory
@@ -137,7 +138,8 @@ async fn the_buckets_of_a_lost_tenant_are_reported_and_can_join_another_or_be_pu
 async fn the_trash_spans_the_databases_and_survives_a_failed_second_commit() {
     let two = Two::new().await;
     let directory = two.directory();
-    let (near, far) = (two.first.bucket.clone(), two.filled("far").await);
+    let near = two.first.bucket.clone();
+    let far = two.filled("far").await;
     directory.trash_bucket(Author::TEST, &near, DeletedBy::Tenant).await.unwrap();
     two.first.faults.on_commands(Fault::UnknownUndone, u32::MAX, is_removal);
     let half = directory.trash_bucket(Author::TEST, &far, DeletedBy::Tenant).await;
@@ -189,7 +191,8 @@ async fn a_restore_that_loses_its_name_to_a_new_bucket_leaves_the_bucket_in_the_
         }
         two.create("far").await.unwrap()
     };
-    let (id, tenant) = (trash_id(far.id), actor(Reach::Tenant));
+    let id = trash_id(far.id);
+    let tenant = actor(Reach::Tenant);
     let (restored, other) = tokio::join!(directory.restore_bucket(Author::TEST, &id, None, None, &tenant), create);
     assert!(restored.unwrap_err().to_string().contains("still in the trash"));
     assert_eq!((two.find("far").await.unwrap().id, trash(&directory, Reach::Tenant).await), (other.id, vec![far.id]));
