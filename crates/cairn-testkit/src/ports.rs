@@ -79,7 +79,8 @@ fn outside_of(ephemeral_ports: Range<u16>) -> Range<u16> {
     if wanted.len() >= MINIMUM_COUNT {
         return wanted;
     }
-    let (low, high) = (below(1_024, u16::MAX), ephemeral_ports.end..u16::MAX);
+    let low = below(1_024, u16::MAX);
+    let high = ephemeral_ports.end..u16::MAX;
     let rest = if low.len() > high.len() { low } else { high };
     // If nearly all ports are ephemeral, any free port has to do.
     if rest.len() >= MINIMUM_COUNT { rest } else { PREFERRED }

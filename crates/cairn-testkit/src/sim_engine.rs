@@ -158,7 +158,8 @@ impl KeyValueEngine for SimEngine {
             self.disk.write_inside(directory, &BTreeMap::from([(FILE.into(), number.to_string().into_bytes())]));
             number
         });
-        let (inner, damage) = (self.model.open(&name(number))?, self.damage(number));
+        let inner = self.model.open(&name(number))?;
+        let damage = self.damage(number);
         damage.lock().check_readable()?;
         damage.lock().is_found = false;
         Ok(Arc::new(SimStore { inner, directory: directory.to_owned(), disk: self.disk.clone(), damage, scrubs: self.scrubs }))
@@ -232,7 +233,8 @@ impl Snapshot for SimSnapshot {
     }
 
     fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Rows<'_> {
-        let (damage, mut has_failed) = (self.damage.clone(), false);
+        let damage = self.damage.clone();
+        let mut has_failed = false;
         Box::new(self.inner.range(table, from, to).filter_map(move |row| {
             if has_failed {
                 return None;

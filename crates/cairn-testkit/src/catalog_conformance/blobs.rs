@@ -217,7 +217,8 @@ pub async fn indexes_under_replicated_blobs(world: &World<'_>) {
 pub async fn adds_locators_once(world: &World<'_>) {
     let id = commit(world, "a", world.blob(&[1, 1], &[0, 1])).await.unwrap();
     let session = world.catalog.open_session(OpenSession { gateway: "repair".to_owned() }).await.unwrap();
-    let (first, second) = (replica(1, "first"), replica(1, "second"));
+    let first = replica(1, "first");
+    let second = replica(1, "second");
     // A request adds all of its locators or none.
     let partly_wrong = addition(id, ZONE_C, &[(0, first.clone()), (7, first.clone())]);
     assert_eq!(add(world, session, partly_wrong).await, Ok(AddOutcome::Refused));
@@ -284,7 +285,8 @@ pub async fn moves_locators_within_a_zone(world: &World<'_>) {
             .await
             .map(|responses| responses[0])
     };
-    let (new, newer) = (replica(1, "moved"), replica(1, "moved again"));
+    let new = replica(1, "moved");
+    let newer = replica(1, "moved again");
     for (chunk, zone, from, to) in [
         (chunk, ZONE_A, &replica(1, "another"), &new),
         (ChunkId { ordinal: 7, ..chunk }, ZONE_A, &old, &new),

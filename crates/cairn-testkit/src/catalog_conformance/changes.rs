@@ -17,7 +17,10 @@ struct Queue<'a>(&'a World<'a>, u64);
 impl<'a> Queue<'a> {
     async fn subscribe(world: &'a World<'a>) -> Self {
         world.catalog.raise_format(StoreFormat::V3).await.unwrap();
-        let (id, arn, remote, events) = (String::new(), String::new(), "hook".to_owned(), vec!["s3:ObjectCreated:*".to_owned()]);
+        let id = String::new();
+        let arn = String::new();
+        let remote = "hook".to_owned();
+        let events = vec!["s3:ObjectCreated:*".to_owned()];
         let rules = vec![NotificationRule { id, element: 0, arn, remote, events, prefix: None, suffix: None }];
         let setting = BucketSetting::Config(KindChange::put(&NotificationRecord { rules }));
         world.catalog.configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.unwrap();
@@ -39,7 +42,8 @@ impl<'a> Queue<'a> {
     /// The sequence numbers of the changes in the queue, of those among them that are held, and of those that are set aside.
     async fn sequences(&self) -> [Vec<u64>; 3] {
         let QueuePage { queue, changes, held } = self.read().await;
-        let (mut set_aside, mut after) = (Vec::new(), None);
+        let mut set_aside = Vec::new();
+        let mut after = None;
         while let Some(entry) =
             self.0.catalog.set_aside(ListSetAside { queue: self.1, after, limit: 1 }).await.unwrap().entries.pop()
         {

@@ -36,7 +36,8 @@ fn key(id: &str) -> AccessKeyName {
 
 /// U1, R3: entities need format 4, and each change raises the epoch. A key's lookup has everything that decides for it.
 pub async fn are_linked_only_while_they_exist(world: &World<'_>) {
-    let (catalog, tenant) = (&world.catalog, world.tenant);
+    let catalog = &world.catalog;
+    let tenant = world.tenant;
     expect_error(create(world, User, "early", &[]).await, &CatalogError::UpgradeRequired(EntityRecord::KIND));
     catalog.raise_format(StoreFormat::V4).await.unwrap();
     let epoch = catalog.settings_epoch().await.unwrap();

@@ -77,7 +77,9 @@ async fn ids_after(world: &World<'_>, after: Option<VersionId>) -> Vec<VersionId
 /// Imported versions keep their ids and dates, and clients can address, replace and delete them.
 pub async fn keep_foreign_ids(world: &World<'_>) {
     enter(world, ImportPhase::Switched).await;
-    let (marker, hexadecimal, uuid) = (id("marker.1"), VersionId::Id([7; 16]), id("1b4e28ba-2fa1-11d2-883f-0016d3cca427"));
+    let marker = id("marker.1");
+    let hexadecimal = VersionId::Id([7; 16]);
+    let uuid = id("1b4e28ba-2fa1-11d2-883f-0016d3cca427");
     let deletion = Some(ImportedVersion { id: marker, last_modified: DATE, object: None });
     for append in
         [version(VersionId::Null, attributes(1)), version(hexadecimal, attributes(2)), deletion, version(uuid, attributes(3))]

@@ -20,7 +20,9 @@ async fn another(world: &World<'_>) -> SessionId {
 
 /// A gateway keeps its lease while it sends heartbeats, and the next holder gets a different token.
 pub async fn are_held_while_their_session_sends_heartbeats(world: &World<'_>) {
-    let (catalog, one, other) = (&world.catalog, world.session, another(world).await);
+    let catalog = &world.catalog;
+    let one = world.session;
+    let other = another(world).await;
     let first = catalog.take_lease(take("repair", one)).await.unwrap();
     assert_eq!(first.session, one);
     assert_eq!(catalog.take_lease(take("repair", one)).await.unwrap(), first, "the holder keeps the same lease");
@@ -55,7 +57,9 @@ pub async fn are_held_while_their_session_sends_heartbeats(world: &World<'_>) {
 
 /// A closed session holds no lease and cannot acquire one.
 pub async fn end_with_their_session(world: &World<'_>) {
-    let (catalog, one, other) = (&world.catalog, world.session, another(world).await);
+    let catalog = &world.catalog;
+    let one = world.session;
+    let other = another(world).await;
     let first = catalog.take_lease(take("collect", other)).await.unwrap();
     catalog.close_session(other).await.unwrap();
     expect_error(catalog.take_lease(take("collect", other)).await, &CatalogError::SessionClosed);

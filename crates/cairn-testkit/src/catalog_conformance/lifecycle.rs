@@ -65,7 +65,8 @@ async fn change(world: &World<'_>, name: &str, version_id: Option<VersionId>, ch
 }
 
 async fn begin_upload(world: &World<'_>, name: &str) -> UploadName {
-    let (bucket, attributes) = (world.bucket, UploadAttributes::default());
+    let bucket = world.bucket;
+    let attributes = UploadAttributes::default();
     let request = CreateUpload { bucket, key: key(name), initiator: world.account, nonce: [3; 8], attributes };
     UploadName { bucket, key: key(name), upload_id: world.catalog.create_upload(request).await.unwrap() }
 }

@@ -151,7 +151,8 @@ pub async fn validates_changes_of_locks(world: &World<'_>) {
 
     let world = world.in_bucket(make_bucket(world, LockConfiguration::default()).await);
     let now = WallTime(world.catalog.time().await.unwrap().0).before(Duration::from_secs(1));
-    let (hour, day) = (now.after(Duration::from_hours(1)), now.after(DAY));
+    let hour = now.after(Duration::from_hours(1));
+    let day = now.after(DAY);
     let mut request = world.put_request("a", 1, NewContent::Inline(Bytes::from_static(b"y")));
     let own =
         ObjectLock { retention: Some(Retention { mode: RetentionMode::Governance, until: hour }), legal_hold: LegalHold::On };

@@ -14,7 +14,8 @@ use super::{World, expect_error, key};
 
 /// Reads all rows of a table in pages.
 async fn rows(world: &World<'_>, table: Table, limit: u32) -> Vec<(Bytes, Bytes)> {
-    let (mut all, mut after) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut after = None;
     loop {
         let page = world.catalog.rows(ListRows { table, after, limit }).await.unwrap();
         assert!(page.rows.len() <= limit as usize && (!page.is_truncated || !page.rows.is_empty()));

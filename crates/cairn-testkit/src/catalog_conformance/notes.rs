@@ -81,7 +81,8 @@ pub async fn change_their_entries_atomically(world: &World<'_>) {
 
 /// B8: a commit of locators writes its index entries, and a migration makes the index job start again.
 pub async fn hold_the_index_by_volume(world: &World<'_>) {
-    let (catalog, session) = (&world.catalog, world.session);
+    let catalog = &world.catalog;
+    let session = world.session;
     let index = async || {
         let request = ListNoteEntries { name: VOLUME_INDEX.name.to_owned(), prefix: Bytes::new(), from: Bytes::new(), limit: 9 };
         catalog.note_entries(request).await.unwrap()

@@ -188,7 +188,8 @@ pub async fn deletes_several_independently(world: &World<'_>) {
     ];
     let results = world.catalog.delete_versions(DeleteVersions { bucket: world.bucket, targets }).await.unwrap();
     let changed: Vec<_> = results.iter().map(|result| result.as_ref().map(|deleted| deleted.changed)).collect();
-    let (failed, missing) = (CatalogError::PreconditionFailed, CatalogError::NoSuchKey);
+    let failed = CatalogError::PreconditionFailed;
+    let missing = CatalogError::NoSuchKey;
     assert_eq!(changed, [Ok(true), Err(&failed), Ok(false), Err(&missing), Ok(true)]);
     assert_eq!(world.object_names("", None).await, ["b"]);
     let limit = world.catalog.limits().delete_count_max;
@@ -274,7 +275,8 @@ pub async fn keeps_attributes(world: &World<'_>) {
     let expected = request.attributes.clone();
     let written = world.catalog.put_version(request).await.unwrap();
     let found = world.get("a", None).await.unwrap();
-    let (summary, details) = (found.version.summary, found.version.details);
+    let summary = found.version.summary;
+    let details = found.version.details;
     assert_eq!(
         (summary.etag, summary.checksum, summary.storage_class),
         (expected.etag, expected.checksum, expected.storage_class)

@@ -391,7 +391,8 @@ impl Run<'_> {
         let id = self.version(from, version);
         let content = self.source_object(from, id).map(|object| object.content);
         let length = content.as_ref().map_or(0, Content::length);
-        let (one, other) = (u64::from(range.0) % (length + 1), u64::from(range.1) % (length + 1));
+        let one = u64::from(range.0) % (length + 1);
+        let other = u64::from(range.1) % (length + 1);
         let range: Range<u64> = one.min(other)..one.max(other);
         let request = CopyPart {
             session: self.world.session,

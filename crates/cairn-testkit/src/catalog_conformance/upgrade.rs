@@ -138,12 +138,14 @@ pub async fn writes_format_1_until_finalized(world: &World<'_>) {
 
     // A conditional change applies only to the state that the caller read. The first change makes that state stale.
     let version = world.get("plain", None).await.unwrap().version;
-    let (tags, attributes) = (version.details.tags, version.details.metadata.attributes);
+    let tags = version.details.tags;
+    let attributes = version.details.metadata.attributes;
     let expected = ExpectedVersion { sequence: version.summary.sequence, tags, attributes };
     let replaced = ExpectedVersion { sequence: expected.sequence + 1, ..expected.clone() };
     let stale = Err(CatalogError::SourceChanged);
     for (expected, outcome) in [(replaced, stale.clone()), (expected.clone(), Ok(())), (expected, stale)] {
-        let (change, expected) = (VersionChange::Attribute(put_motto("late")), Some(expected));
+        let change = VersionChange::Attribute(put_motto("late"));
+        let expected = Some(expected);
         let request = ChangeVersion { bucket: world.bucket, key: key("plain"), version_id: None, change, expected };
         assert_eq!(world.catalog.change_version(request).await.map(drop), outcome);
     }

@@ -186,7 +186,9 @@ pub async fn repeats_a_completion(world: &World<'_>) {
 /// A rewritten part replaces the earlier one, and parts that a completion omits are released.
 pub async fn replaces_and_drops_parts(world: &World<'_>) {
     let upload = create(world, "a").await;
-    let (replaced, kept, unnamed) = (world.blob(&[10], &[0, 1, 2]), world.blob(&[20], &[0, 1, 2]), world.blob(&[30], &[0, 1, 2]));
+    let replaced = world.blob(&[10], &[0, 1, 2]);
+    let kept = world.blob(&[20], &[0, 1, 2]);
+    let unnamed = world.blob(&[30], &[0, 1, 2]);
     let ids = [replaced.id, kept.id, unnamed.id];
     put_part(world, &upload, 1, NewContent::Blobs(vec![replaced])).await.unwrap();
     let part = put_part(world, &upload, 1, NewContent::Blobs(vec![kept])).await.unwrap();

@@ -52,7 +52,8 @@ pub fn request(bytes: &[u8]) -> io::Result<(Request<()>, Bytes)> {
     let head = std::str::from_utf8(&bytes[..end]).map_err(io::Error::other)?;
     let mut lines = head.split("\r\n");
     let mut first = lines.next().unwrap_or_default().split(' ');
-    let (method, target) = (first.next().unwrap_or_default(), first.next().unwrap_or_default());
+    let method = first.next().unwrap_or_default();
+    let target = first.next().unwrap_or_default();
     let headers = lines.filter_map(|line| line.split_once(':')).map(|(name, value)| (name.to_ascii_lowercase(), value.trim()));
     let headers: Vec<_> = headers.collect();
     let host = headers.iter().find(|(name, _)| name == "host").map_or("localhost", |(_, value)| *value);

@@ -128,7 +128,8 @@ impl SigningTime {
 
 /// Formats seconds since 1970 as `YYYYMMDDTHHMMSSZ`.
 fn compact(seconds: u64) -> String {
-    let (mut days, of_day) = (seconds / 86_400, seconds % 86_400);
+    let mut days = seconds / 86_400;
+    let of_day = seconds % 86_400;
     let is_leap = |year: u64| (year.is_multiple_of(4) && !year.is_multiple_of(100)) || year.is_multiple_of(400);
     let mut year = 1970;
     while days >= 365 + u64::from(is_leap(year)) {

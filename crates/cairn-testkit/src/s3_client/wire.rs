@@ -40,7 +40,8 @@ impl TestResponse {
     #[must_use]
     pub fn elements(&self, name: &str) -> Vec<String> {
         let text = self.text();
-        let (open, close) = (format!("<{name}>"), format!("</{name}>"));
+        let open = format!("<{name}>");
+        let close = format!("</{name}>");
         text.split(&open).skip(1).filter_map(|rest| rest.split(&close).next()).map(str::to_owned).collect()
     }
 

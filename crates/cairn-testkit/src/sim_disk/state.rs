@@ -186,7 +186,8 @@ impl State {
     }
 
     fn lookup(&self, path: &Path) -> io::Result<Inode> {
-        let (mut inode, mut parents) = (self.root, Vec::new());
+        let mut inode = self.root;
+        let mut parents = Vec::new();
         for component in path.components() {
             match component {
                 Component::RootDir | Component::CurDir => {}
@@ -581,7 +582,8 @@ impl State {
         let Some(file) = self.files.get_mut(&inode) else {
             return false;
         };
-        let (byte, mask) = (usize::try_from(bit / 8).unwrap_or(usize::MAX), 1 << (bit % 8));
+        let byte = usize::try_from(bit / 8).unwrap_or(usize::MAX);
+        let mask = 1 << (bit % 8);
         if let Some(value) = file.durable.get_mut(byte) {
             *value ^= mask;
         }

@@ -29,7 +29,9 @@ async fn content(disk: &SimDisk) -> Vec<u8> {
 
 #[tokio::test]
 async fn power_loss_keeps_synced_bytes_and_may_lose_or_tear_others() {
-    let (mut lost, mut kept, mut torn) = (0, 0, 0);
+    let mut lost = 0;
+    let mut kept = 0;
+    let mut torn = 0;
     for seed in 0..200 {
         let disk = SimDisk::new(seed);
         let expected = written(&disk, true).await;
@@ -160,7 +162,8 @@ async fn removing_a_tree_unlinks_open_files_and_restore_recreates_them() {
 
 #[tokio::test]
 async fn external_changes_leave_other_directories_unsynced() {
-    let (mut lost, mut renamed) = (0, 0);
+    let mut lost = 0;
+    let mut renamed = 0;
     for seed in 0..50 {
         let disk = SimDisk::new(seed);
         let expected = written(&disk, false).await;

@@ -15,7 +15,8 @@ pub async fn writes_and_reads_whole_chunks(subject: &dyn Subject) {
     let mut kept = Vec::new();
     for (number, length) in [1, 2, 511, 512, 513, 4095, 4096, 4097, 65_536, 65_540, longest].into_iter().enumerate() {
         let length = length.min(longest);
-        let (id, bytes) = (chunk_id(number as u64), payload(number as u64, length));
+        let id = chunk_id(number as u64);
+        let bytes = payload(number as u64, length);
         kept.push((id, put(&*zone, id, &bytes).await, bytes));
     }
     for (id, locator, bytes) in &kept {
@@ -56,7 +57,8 @@ pub async fn refuses_an_oversized_chunk(subject: &dyn Subject) {
 pub async fn reads_ranges_and_refuses_those_past_the_end(subject: &dyn Subject) {
     let zone = subject.zone();
     let length = 200_000.min(zone.capabilities().chunk_bytes_max);
-    let (id, bytes) = (chunk_id(0), payload(3, length));
+    let id = chunk_id(0);
+    let bytes = payload(3, length);
     let locator = put(&*zone, id, &bytes).await;
     put(&*zone, chunk_id(1), &payload(4, length)).await;
     let end = length as u64;
@@ -87,7 +89,8 @@ pub async fn reads_ranges_and_refuses_those_past_the_end(subject: &dyn Subject) 
 /// A locator reads and deletes only its own chunk (B7).
 pub async fn refuses_another_chunks_locator(subject: &dyn Subject) {
     let zone = subject.zone();
-    let (one, two) = (payload(1, 3000), payload(2, 3000));
+    let one = payload(1, 3000);
+    let two = payload(2, 3000);
     let first = put(&*zone, chunk_id(1), &one).await;
     let second = put(&*zone, chunk_id(2), &two).await;
     for round in 0..2 {
@@ -133,7 +136,8 @@ pub async fn deletes_idempotently(subject: &dyn Subject) {
 /// Two writes of one ID, as by a retry or a repair, are independent: deleting one leaves the other.
 pub async fn keeps_each_write_of_one_id(subject: &dyn Subject) {
     let zone = subject.zone();
-    let (one, two) = (payload(1, 9000), payload(2, 9000));
+    let one = payload(1, 9000);
+    let two = payload(2, 9000);
     let first = put(&*zone, chunk_id(1), &one).await;
     let second = put(&*zone, chunk_id(1), &two).await;
     assert_ne!(first, second);

@@ -99,10 +99,13 @@ pub async fn survives_cancelled_writes(subject: &dyn Subject) {
 pub async fn never_returns_a_partly_deleted_chunk(subject: &dyn Subject) {
     let zone = subject.zone();
     for round in 0..12 {
-        let (id, bytes) = (chunk_id(round), payload(round, 150_000.min(zone.capabilities().chunk_bytes_max)));
+        let id = chunk_id(round);
+        let bytes = payload(round, 150_000.min(zone.capabilities().chunk_bytes_max));
         let locator = put(&*zone, id, &bytes).await;
         let readers = join_all((0..12_usize).map(|reader| {
-            let (zone, locator, bytes) = (zone.clone(), locator.clone(), bytes.clone());
+            let zone = zone.clone();
+            let locator = locator.clone();
+            let bytes = bytes.clone();
             async move {
                 for _ in 0..reader % 4 {
                     tokio::task::yield_now().await;
