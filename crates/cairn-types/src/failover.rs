@@ -144,7 +144,8 @@ impl ManagerReport {
 
     /// Replaces the report in these annotations.
     pub fn write(&self, annotations: &mut BTreeMap<String, String>) {
-        let (zones, is_blocked) = (self.zones.map(|zones| zones.to_string()), self.is_blocked.map(|is| is.to_string()));
+        let zones = self.zones.map(|zones| zones.to_string());
+        let is_blocked = self.is_blocked.map(|is| is.to_string());
         for (key, value) in [(VERSION, self.version.clone()), (ZONES, zones), (BLOCKED, is_blocked)] {
             annotations.remove(key);
             annotations.extend(value.map(|value| (key.to_owned(), value)));
@@ -212,7 +213,8 @@ mod tests {
     /// P9
     #[test]
     fn only_two_zones_against_the_same_primary_are_a_quorum() {
-        let (address, timeline) = (IpAddr::from([10, 0, 0, 1]), Timeline { system: 7, number: 1 });
+        let address = IpAddr::from([10, 0, 0, 1]);
+        let timeline = Timeline { system: 7, number: 1 };
         let next = Timeline { number: 2, ..timeline };
         let one = FailoverRecord::default().with_vote("geneva", "db-1", address, timeline).unwrap();
         assert!(!one.has_quorum() && one.with_vote("geneva", "db-1", address, timeline).is_none());

@@ -232,12 +232,14 @@ impl ChunkShape {
             let length = self.frame_data_length(index);
             let frame_start = u64::from(index) * FRAME_DATA_LENGTH as u64;
             let wanted = span.data.start.saturating_sub(frame_start)..span.data.end.saturating_sub(frame_start);
-            let (mut at, mut checksum) = (0, 0);
+            let mut at = 0;
+            let mut checksum = 0;
             while at < length {
                 let run = runs.next(length - at).ok_or(FrameError::Corrupt { index })?;
                 checksum = crate::crc::append(checksum, &run);
                 let within = |end: u64| usize::try_from(end).unwrap_or(usize::MAX).clamp(at, at + run.len()) - at;
-                let (from, to) = (within(wanted.start), within(wanted.end));
+                let from = within(wanted.start);
+                let to = within(wanted.end);
                 if from < to {
                     slices.push(run.slice(from..to));
                 }

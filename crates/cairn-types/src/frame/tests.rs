@@ -135,8 +135,10 @@ proptest! {
         let chunk = encode(chunk_id(4, 2), &data, piece);
         let stored = joined(&chunk.pieces);
         prop_assert_eq!(stored.len() as u64, chunk.shape.stored_length());
-        let (one, other) = (one % (length + 1), other % (length + 1));
-        let (from, to) = (one.min(other), one.max(other));
+        let one = one % (length + 1);
+        let other = other % (length + 1);
+        let from = one.min(other);
+        let to = one.max(other);
         prop_assume!(from < to);
         let span = chunk.shape.span(from as u64..to as u64).unwrap();
         let part = stored.slice(span.stored.start as usize..span.stored.end as usize);

@@ -42,7 +42,9 @@ impl<'a> Filter<'a> {
 
     /// How many tags both filters have, or `None` if no version can match both.
     fn shared_tags(&self, other: &Self) -> Option<usize> {
-        let (mut own, mut others, mut shared) = (self.tags.as_slice(), other.tags.as_slice(), 0);
+        let mut own = self.tags.as_slice();
+        let mut others = other.tags.as_slice();
+        let mut shared = 0;
         while let ([(key, value), own_rest @ ..], [(other_key, other_value), others_rest @ ..]) = (own, others) {
             match key.cmp(other_key) {
                 Ordering::Less => own = own_rest,

@@ -125,7 +125,8 @@ fn transitions_go_one_way_and_spare_small_objects() {
     let action = |rules: &LifecycleRecord, length, class, day: u64| {
         rules.action(b"k", &version(length, &[], class), Standing::Current, at((101 + day) * DAY))
     };
-    let (large, standard) = (TRANSITION_BYTES_MIN, StorageClass::Standard);
+    let large = TRANSITION_BYTES_MIN;
+    let standard = StorageClass::Standard;
     assert_eq!(action(&rules, large, standard, 29), None);
     assert_eq!(action(&rules, large, standard, 30), Some(Action::Transition(infrequent)));
     assert_eq!(action(&rules, large, standard, 90), Some(Action::Transition(instant)));

@@ -342,7 +342,9 @@ mod tests {
     fn the_records_that_sql_knows_keep_their_encoding() {
         let subscriptions = vec![Subscription { queue: 300, events: 3, prefix: "a/".into(), suffix: Bytes::new() }];
         assert_encoding(&SubscribersRecord { subscriptions }, b"\x01\x01\xac\x02\x03\x02a/\x00");
-        let (event, version, key) = (Event::DeleteMarker, ChangedVersion::Derived, "k".parse().unwrap());
+        let event = Event::DeleteMarker;
+        let version = ChangedVersion::Derived;
+        let key = "k".parse().unwrap();
         let change = ChangeRecord { event, version, time: WallTime(7), length: 0, key, etag: None, requester: None };
         assert_encoding(&change, b"\x01\x05\x01\x07\x00\x01k\x00");
         let requester = Requester { request_id: "r".into(), host_id: "h".into(), address: None, access_key_id: Some("a".into()) };
@@ -357,7 +359,8 @@ mod tests {
         let locks = Some(LockConfiguration::default());
         let coverage = Coverage { versions: 4, left_out: 5, locks_checked: 6, unlocked: 7, locks };
         for (coverage, stored) in [(None, &b"\x01\x02\x03"[..]), (Some(coverage), b"\x01\x02\x03\x01\x04\x05\x06\x07\x01\x00")] {
-            let (result, mut encoded) = (Verification { time: WallTime(1), differences: 2, extra: 3, coverage }, Vec::new());
+            let result = Verification { time: WallTime(1), differences: 2, extra: 3, coverage };
+            let mut encoded = Vec::new();
             result.write(&mut encoded);
             assert_eq!(encoded, stored);
             assert_eq!(Verification::read(&mut encoded.into()), Ok(result));

@@ -295,7 +295,9 @@ impl Record for TenantRecord {
     }
 
     fn read_fields(format: u8, from: &mut Bytes) -> Result<Self, Problem> {
-        let (name, uid, created) = (Field::read(from)?, Field::read(from)?, Field::read(from)?);
+        let name = Field::read(from)?;
+        let uid = Field::read(from)?;
+        let created = Field::read(from)?;
         let buckets_max = match format {
             1 => None,
             2 => Some(Field::read(from)?),
@@ -345,8 +347,11 @@ impl Record for BucketRecord {
     }
 
     fn read_fields(format: u8, from: &mut Bytes) -> Result<Self, Problem> {
-        let (name, tenant, owner) = (Field::read(from)?, Field::read(from)?, Field::read(from)?);
-        let (created, versioning) = (Field::read(from)?, Field::read(from)?);
+        let name = Field::read(from)?;
+        let tenant = Field::read(from)?;
+        let owner = Field::read(from)?;
+        let created = Field::read(from)?;
+        let versioning = Field::read(from)?;
         let (lock, quota, trashed) = match format {
             1 => {
                 let lock: Option<Option<(RetentionMode, u32)>> = Field::read(from)?;
@@ -356,7 +361,9 @@ impl Record for BucketRecord {
             2 => (Field::read(from)?, Field::read(from)?, Field::read(from)?),
             other => return Err(Problem::Format(other)),
         };
-        let (public_access_block, object_ownership, revision) = (Field::read(from)?, Field::read(from)?, Field::read(from)?);
+        let public_access_block = Field::read(from)?;
+        let object_ownership = Field::read(from)?;
+        let revision = Field::read(from)?;
         let record = Self {
             name,
             tenant,

@@ -148,7 +148,8 @@ mod tests {
     fn the_history_keeps_its_encoding() {
         let caller = Caller { name: "u".to_owned(), address: Some("::1".to_owned()), ..Caller::default() };
         let entry = |key: &str, effect| {
-            let (request_id, key) = ("AB".to_owned(), key.to_owned());
+            let request_id = "AB".to_owned();
+            let key = key.to_owned();
             HistoryEntry { time: WallTime(9), request_id, key, version_id: None, effect }
         };
         let entries = vec![entry("aé", Effect::Deleted), entry("aè", Effect::Unknown)];

@@ -118,7 +118,8 @@ impl BlobContent {
         (0..).zip(&self.chunks).filter_map(move |(chunk, record)| {
             let start = end;
             end += u64::from(record.data_length);
-            let (from, to) = (offset.max(start), offset.saturating_add(length).min(end));
+            let from = offset.max(start);
+            let to = offset.saturating_add(length).min(end);
             (from < to).then(|| (chunk, (from - start) as usize..(to - start) as usize))
         })
     }
@@ -234,7 +235,9 @@ impl Field for BlobContent {
     }
 
     fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        let (layout, frame_kind, encryption_key) = (Field::read(from)?, Field::read(from)?, Field::read(from)?);
+        let layout = Field::read(from)?;
+        let frame_kind = Field::read(from)?;
+        let encryption_key = Field::read(from)?;
         let listed = Self { layout, frame_kind, encryption_key, chunks: Field::read(from)?, shards: Vec::new() };
         if layout == Layout::ThreeCopies {
             return Ok(listed);

@@ -39,7 +39,8 @@ mod tests {
     /// Invariant 8: these bytes are store format 5.
     #[test]
     fn a_logging_configuration_keeps_its_encoding() {
-        let (target, key_format) = ("logs".parse().unwrap(), Some(LogKeyFormat::PartitionedByEventTime));
+        let target = "logs".parse().unwrap();
+        let key_format = Some(LogKeyFormat::PartitionedByEventTime);
         let record = LoggingRecord { target, target_id: BucketId(7), prefix: "a/".to_owned(), key_format };
         assert_encoding(&record, b"\x01\x04logs\x07\x02a/\x01\x02");
     }

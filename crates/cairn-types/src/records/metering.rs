@@ -110,7 +110,8 @@ impl Field for ByClass {
     }
 
     fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        let (bits, mut all) = (u8::read(from)?, Self::default());
+        let bits = u8::read(from)?;
+        let mut all = Self::default();
         for (_, number) in all.0.iter_mut().enumerate().filter(|(class, _)| bits >> class & 1 == 1) {
             *number = Some(u64::read(from)?).filter(|number| *number > 0).ok_or(Problem::Value("a storage class"))?;
         }

@@ -127,7 +127,8 @@ impl<'a> Candidate<'a> {
     /// Describes a stored version.
     #[must_use]
     pub fn of(key: &'a [u8], version: &'a VersionRecord) -> Self {
-        let (tags, attributes) = (&version.details.tags, &version.details.metadata.attributes);
+        let tags = &version.details.tags;
+        let attributes = &version.details.metadata.attributes;
         Self { key, sequence: version.summary.sequence, tags, lock: version.lock(), attributes }
     }
 
@@ -279,7 +280,9 @@ impl Field for ReplicationRecord {
     }
 
     fn read(from: &mut Bytes) -> Result<Self, Problem> {
-        let (role, remote, bucket) = (Field::read(from)?, Field::read(from)?, Field::read(from)?);
+        let role = Field::read(from)?;
+        let remote = Field::read(from)?;
+        let bucket = Field::read(from)?;
         let (queue, rules) = Field::read(from)?;
         let Added { restarted, received_through } = read_added(from)?;
         Ok(Self { role, remote, bucket, queue, rules, restarted, received_through })
@@ -316,7 +319,9 @@ mod tests {
         assert_eq!([None, Some(9)].map(|receipt| sent(receipt).change().kind.since), [StoreFormat::V3, StoreFormat::V5]);
 
         let rules = |restarted, received_through| {
-            let (role, remote, bucket) = ("a".into(), "b".into(), "c".into());
+            let role = "a".into();
+            let remote = "b".into();
+            let bucket = "c".into();
             ReplicationRecord { role, remote, bucket, queue: 5, rules: Vec::new(), restarted, received_through }
         };
         assert_encoding(&rules(None, None), b"\x01\x01a\x01b\x01c\x05\x00");

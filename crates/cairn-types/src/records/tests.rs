@@ -284,7 +284,8 @@ fn access_key() -> AccessKeyRecord {
 
 fn key_details() -> KeyDetails {
     let text = |text: &str| Some(text.to_owned());
-    let (subjects, claims) = (vec!["s".to_owned()], vec![("c".to_owned(), "v".to_owned())]);
+    let subjects = vec!["s".to_owned()];
+    let claims = vec![("c".to_owned(), "v".to_owned())];
     KeyDetails {
         own_buckets: true,
         scope: KeyScopeRecord { prefix: text("a/"), no_delete: true, deletable_prefix: text("a/l"), policy: text("{}") },

@@ -150,7 +150,8 @@ impl ManifestRecord {
         let mut ordinal: u32 = 0;
         let mut offset: u64 = 0;
         self.runs.iter().flat_map(move |run| {
-            let (first_ordinal, first_offset) = (ordinal, offset);
+            let first_ordinal = ordinal;
+            let first_offset = offset;
             ordinal = ordinal.saturating_add(run.count);
             offset = offset.saturating_add(run.length.saturating_mul(u64::from(run.count)));
             (skip(first_offset, run)..run.count).map(move |index| PartSpan {
@@ -228,9 +229,13 @@ impl Record for UploadRecord {
     }
 
     fn read_fields(format: u8, from: &mut Bytes) -> Result<Self, Problem> {
-        let (nonce, initiator, initiated) = (Field::read(from)?, Field::read(from)?, Field::read(from)?);
-        let (metadata, tags) = (Field::read(from)?, Field::read(from)?);
-        let (storage_class, checksum) = (Field::read(from)?, Field::read(from)?);
+        let nonce = Field::read(from)?;
+        let initiator = Field::read(from)?;
+        let initiated = Field::read(from)?;
+        let metadata = Field::read(from)?;
+        let tags = Field::read(from)?;
+        let storage_class = Field::read(from)?;
+        let checksum = Field::read(from)?;
         let lock = match format {
             1 => None,
             2 => Some(Field::read(from)?),

@@ -113,7 +113,8 @@ mod tests {
     /// Invariant 8: these bytes are store format 5.
     #[test]
     fn names_keep_their_encoding() {
-        let (mut released, mut user) = (ReleasedNamesRecord::default(), UserNamesRecord::default());
+        let mut released = ReleasedNamesRecord::default();
+        let mut user = UserNamesRecord::default();
         released.release(&mut UserNamesRecord::default(), "b", 0);
         released.release(&mut user, "a", 0);
         released.take(&mut user, "b");
@@ -136,7 +137,9 @@ mod tests {
     /// A7, P5: the policy is in another database, and has a tick that the restored one has lost.
     #[test]
     fn a_release_after_a_restore_is_later_than_every_lost_tick() {
-        let (mut released, mut user, lost_tick) = (ReleasedNamesRecord::default(), UserNamesRecord::default(), 7);
+        let mut released = ReleasedNamesRecord::default();
+        let mut user = UserNamesRecord::default();
+        let lost_tick = 7;
         released.release(&mut user, "ann", 1);
         released.take(&mut user, "bob");
         assert!(user.has_had("bob", "ann", lost_tick) && !new_user(&released, "ann").is_first_with("ann", "ann", lost_tick));
@@ -144,7 +147,8 @@ mod tests {
 
     #[test]
     fn changing_back_and_forth_adds_no_former_name() {
-        let (mut released, mut user) = (ReleasedNamesRecord::default(), UserNamesRecord::default());
+        let mut released = ReleasedNamesRecord::default();
+        let mut user = UserNamesRecord::default();
         for (old, new) in [("ann", "bob"), ("bob", "ann")].repeat(3) {
             released.release(&mut user, old, 0);
             released.take(&mut user, new);

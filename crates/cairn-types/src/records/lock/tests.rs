@@ -54,7 +54,8 @@ fn is_released(version: &VersionRecord, now: Now) -> bool {
 #[test]
 fn retention_can_be_extended_or_bypassed_in_governance_mode() {
     let may_become = |old: Retention, new, hour, bypasses| old.check_change(new, at(0, 0), at(hour, hour), bypasses).is_ok();
-    let (governance, compliance) = (until(RetentionMode::Governance, 100), until(RetentionMode::Compliance, 100));
+    let governance = until(RetentionMode::Governance, 100);
+    let compliance = until(RetentionMode::Compliance, 100);
     for old in [governance, compliance] {
         assert!(may_become(old, Some(until(old.mode, 101)), 50, false));
         assert!(!may_become(old, Some(until(old.mode, 99)), 50, false));
