@@ -87,9 +87,12 @@ async fn is_unchanged(shared: &Shared, segment: &Segment) -> io::Result<bool> {
 pub(super) async fn find(shared: Arc<Shared>, from: u64, compares: bool) -> io::Result<(Vec<ChangedFile>, u64)> {
     let segments: Vec<Arc<Segment>> = shared.table.read().segments.values().cloned().collect();
     let names: BTreeSet<String> = shared.environment.disk.read_directory(&shared.directory).await?.into_iter().collect();
-    let (mut changed, mut sealed, mut next) = (Vec::new(), 0, 0);
+    let mut changed = Vec::new();
+    let mut sealed = 0;
+    let mut next = 0;
     for segment in segments {
-        let (name, is_sealed) = (file_name(segment.slot), segment.stored().is_some());
+        let name = file_name(segment.slot);
+        let is_sealed = segment.stored().is_some();
         let is_due = !is_sealed || (segment.generation >= from && sealed < SEALED_MAX);
         if is_due && is_sealed {
             sealed += 1;
@@ -111,7 +114,8 @@ pub(super) async fn find(shared: Arc<Shared>, from: u64, compares: bool) -> io::
 /// Reads every chunk that a segment's index lists, and returns those that fail their checksum.
 pub(super) async fn corrupt_chunks(shared: Arc<Shared>, generation: u64) -> io::Result<Vec<Found>> {
     let Some(segment) = shared.segment(generation) else { return Ok(Vec::new()) };
-    let (file, mut corrupt) = (shared.file(&segment).await?, Vec::new());
+    let file = shared.file(&segment).await?;
+    let mut corrupt = Vec::new();
     for entry in lookup::entries(&shared, &segment, &*file).await? {
         if entry.state != RecordState::Dead && !matches!(read_intact(&*file, &entry).await, Ok(Some(_))) {
             let locator = shared.address(&segment, &entry).encode();

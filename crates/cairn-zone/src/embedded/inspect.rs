@@ -78,7 +78,8 @@ pub(super) async fn inspect_all(
         }
     }
     let inspections = futures::stream::iter(slots.into_iter().map(|slot| {
-        let (environment, path) = (environment.clone(), directory.join(file_name(slot)));
+        let environment = environment.clone();
+        let path = directory.join(file_name(slot));
         async move {
             let disk = environment.disk.clone();
             let work = Box::pin(async move {

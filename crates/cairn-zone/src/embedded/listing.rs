@@ -63,7 +63,8 @@ pub(super) async fn sparse(shared: Arc<Shared>, from: Option<Bytes>, count_max: 
     // only segments that free more than they need, and only as many as fit.
     let is_short = available < settings.segment_bytes;
     let mut space_left = free.saturating_sub(settings.keep_free_always()).saturating_add(allocated_free_bytes(&shared));
-    let (newest, can_punch) = (shared.table.read().newest(), shared.can_punch.load(Ordering::Relaxed));
+    let newest = shared.table.read().newest();
+    let can_punch = shared.can_punch.load(Ordering::Relaxed);
     let is_sparse = |segment: &Segment| {
         let inner = segment.inner.lock();
         if Some(segment.generation) == newest || !inner.is_sparse(settings.sparse_percent, can_punch) {

@@ -519,7 +519,8 @@ async fn mark(
 
 /// Punches holes for the marked payloads. Returns false if a retry could reclaim more.
 async fn punch_payloads(shared: &Shared, file: &dyn File, marks: &Marks) -> bool {
-    let (mut all, mut failures) = (true, 0);
+    let mut all = true;
+    let mut failures = 0;
     for (offset, payload_length) in &marks.marked {
         let (start, length) = punchable(*offset, *payload_length);
         if length == 0 || !shared.can_punch.load(Ordering::Relaxed) {

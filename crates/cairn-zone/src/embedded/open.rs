@@ -82,7 +82,9 @@ async fn decide(
     let mut slot_max = summary.iter().flat_map(|summary| &summary.segments).map(|sealed| sealed.slot).max().max(guard);
     let inspected = inspect_all(opening, names, summary, progress).await?;
     let mut candidates = Vec::new();
-    let (mut leftovers, mut unreadable, mut retired) = (Vec::new(), Vec::new(), Vec::new());
+    let mut leftovers = Vec::new();
+    let mut unreadable = Vec::new();
+    let mut retired = Vec::new();
     let mut generation_max = 0;
     let mut pool = Pool::default();
     for file in inspected {
@@ -158,10 +160,8 @@ pub(super) async fn open(opening: Opening, progress: Arc<Progress>) -> Result<Re
         return Ok(Err(Behind { position: position - lost_records }));
     }
     // The files with those records may be put back, so their generations and numbers are not used again.
-    let (generation_max, slot_max) = (
-        generation_max.saturating_add(lost_records),
-        slot_max.map(|slot| slot.saturating_add(lost_records.min(SLOTS_SKIPPED_MAX) as u32)),
-    );
+    let generation_max = generation_max.saturating_add(lost_records);
+    let slot_max = slot_max.map(|slot| slot.saturating_add(lost_records.min(SLOTS_SKIPPED_MAX) as u32));
     if position > COUNT_MAX {
         return Err(OpenError::Refused(format!("implausible position {position}")));
     }

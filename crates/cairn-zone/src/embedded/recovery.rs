@@ -78,7 +78,8 @@ pub(super) async fn recover(
                 corruption.push(candidate.corruption(gap.offset, "records are unreadable", Some(missing)));
             }
         }
-        let (mut entries, mut unsynced) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut unsynced = Vec::new();
         for entry in scan.entries.iter().take_while(|entry| entry.sequence <= limit) {
             let is_cut = entry.payload_end() > candidate.length;
             if entry.sequence <= known {

@@ -90,7 +90,9 @@ impl Retired {
     /// Makes these directories the contents. It inspects only the files that it does not know yet.
     pub async fn load(&self, directories: Vec<PathBuf>) -> io::Result<()> {
         let _loading = self.loading.lock().await;
-        let (environment, owner, before) = (self.environment.clone(), self.owner, self.loaded.read().clone());
+        let environment = self.environment.clone();
+        let owner = self.owner;
+        let before = self.loaded.read().clone();
         if directories.is_empty() {
             *self.loaded.write() = Some(Arc::default());
             return Ok(());
@@ -122,7 +124,8 @@ impl Retired {
 
     /// A segment's live records, and whether it has no others.
     async fn entries(&self, segment: &Arc<Segment>) -> Result<(Vec<Entry>, bool), OpenError> {
-        let (disk, segment) = (self.environment.disk.clone(), Arc::clone(segment));
+        let disk = self.environment.disk.clone();
+        let segment = Arc::clone(segment);
         let work = async move {
             let file = disk.open(&segment.path, OpenMode::Read).await?;
             let length = file.metadata().await?.length;
@@ -151,7 +154,8 @@ impl Retired {
         if index.unlisted.is_empty() || self.environment.clock.monotonic() < index.due {
             return;
         }
-        let (mut records, mut unlisted) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut unlisted = Vec::new();
         for segment in &index.unlisted {
             match self.entries(segment).await {
                 Ok((entries, _)) => {
@@ -175,7 +179,9 @@ async fn load(
     directories: &[PathBuf],
     before: Arc<Loaded>,
 ) -> io::Result<Arc<Loaded>> {
-    let (disk, mut loaded, mut hasher) = (&environment.disk, Loaded::default(), DefaultHasher::new());
+    let disk = &environment.disk;
+    let mut loaded = Loaded::default();
+    let mut hasher = DefaultHasher::new();
     for directory in directories.iter().map(|directory| directory.join("segments")) {
         let names = match disk.read_directory(&directory).await {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => continue,
@@ -234,7 +240,8 @@ async fn read(
     address: RecordAddress,
     (offset, length): (u64, usize),
 ) -> Result<Bytes, ZoneError> {
-    let (mut result, start) = (Err(ZoneError::NotFound), address.offset + RECORD_HEADER_BYTES as u64);
+    let mut result = Err(ZoneError::NotFound);
+    let start = address.offset + RECORD_HEADER_BYTES as u64;
     for segment in &holders {
         let attempt = async {
             let file = environment.disk.open(&segment.path, OpenMode::Read).await?;

@@ -182,7 +182,8 @@ impl Shared {
     /// L6 for a new file: checks that a restart would find it by name in the directory that was opened.
     async fn check_linked(&self, slot: u32, file: &dyn File) -> io::Result<()> {
         // `check_present` covers the device.
-        let (found, made) = (self.environment.disk.metadata(&self.path(slot)).await?, file.metadata().await?);
+        let found = self.environment.disk.metadata(&self.path(slot)).await?;
+        let made = file.metadata().await?;
         if found.inode != made.inode {
             return Err(io::Error::other(format!("{} was created in another directory", file_name(slot))));
         }

@@ -124,7 +124,8 @@ impl Writer {
     /// Writes as many of the first requests as fit in the active segment, starting a new segment if needed, and responds to them.
     async fn write_some(&mut self, waiting: &mut VecDeque<Request>) {
         let Some(first) = waiting.front() else { return };
-        let (needed, purpose) = (first.record_bytes(), first.purpose);
+        let needed = first.record_bytes();
+        let purpose = first.purpose;
         let records_max = self.shared.settings.segment_records_max;
         if let Err(error) = self.make_room(needed, purpose).await {
             if let Some(request) = waiting.pop_front() {

@@ -27,7 +27,8 @@ pub struct Observed {
 
 impl Observed {
     pub fn state(&self, record: &ClusterRecord, volume: u32) -> CopyState {
-        let (known, is_reachable) = (record.volumes.get(&volume), self.is_online && !self.unavailable.contains(&volume));
+        let known = record.volumes.get(&volume);
+        let is_reachable = self.is_online && !self.unavailable.contains(&volume);
         if record.declared_lost.contains(&volume) {
             // Only accepted losses can reference a volume that the record has forgotten.
             if is_reachable && (known.is_some() || self.listed_lost.contains(&volume)) {
@@ -72,7 +73,8 @@ impl Core {
 
     /// See [`crate::Zone::volume_faults`].
     pub fn volume_faults(&self) -> Option<VolumeFaults> {
-        let (seen, observed) = (self.record_cache.seen(), self.observed.read());
+        let seen = self.record_cache.seen();
+        let observed = self.observed.read();
         if !observed.is_online {
             return None;
         }

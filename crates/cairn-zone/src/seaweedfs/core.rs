@@ -287,7 +287,8 @@ impl Core {
             if sync.is_scheduled.swap(true, Ordering::SeqCst) {
                 continue;
             }
-            let (core, server) = (self.clone(), server.clone());
+            let core = self.clone();
+            let server = server.clone();
             cairn_jobs::spawn_bounded(async move {
                 tokio::time::sleep(span).await;
                 sync.is_scheduled.store(false, Ordering::SeqCst);

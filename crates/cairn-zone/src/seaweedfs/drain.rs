@@ -70,7 +70,8 @@ impl SeaweedZone {
     /// unavailable.
     pub async fn plan_drain(&self, address: &str) -> Result<DrainPlan, ZoneError> {
         let refuse = |why: String| Err(ZoneError::Refused(why));
-        let (recorded, listing) = (self.core.record_cache.load().await?, self.core.volumes.list_cluster().await?);
+        let recorded = self.core.record_cache.load().await?;
+        let listing = self.core.volumes.list_cluster().await?;
         // The record can be a cycle of probes behind a `volume.move`.
         let is_here = |volume: &u32| {
             listing.volumes.get(volume).is_some_and(|found| found.servers.iter().any(|server| server.http == address))
@@ -165,7 +166,8 @@ impl SeaweedZone {
 impl Core {
     /// Fails for a volume on a server that is being drained, and tells the master to assign others.
     pub async fn refuse_if_draining(&self, record: &ClusterRecord, assigned: &Assigned) -> Result<(), ZoneError> {
-        let (volume, is_draining) = (assigned.volume, is_draining(record, assigned));
+        let volume = assigned.volume;
+        let is_draining = is_draining(record, assigned);
         // A volume that was drained before a cancellation must not be assigned forever either.
         if (is_draining || record.declared_lost.contains(&volume)) && self.access().may_delete().is_ok() {
             for server in assigned.servers.iter() {

@@ -201,7 +201,8 @@ impl NeedleAddress {
         out.push(LOCATOR_VERSION);
         out.extend_from_slice(&self.fid.key.to_be_bytes());
         out.extend_from_slice(&self.fid.cookie.to_be_bytes());
-        let (id, blob) = (self.id, self.id.blob);
+        let id = self.id;
+        let blob = self.id.blob;
         for number in [
             u64::from(self.fid.volume),
             u64::from(self.length),
@@ -288,7 +289,9 @@ impl NeedleHeader {
     /// Parses the needle header and the data length, and returns the remaining bytes.
     #[must_use]
     pub fn decode(mut bytes: &[u8]) -> Option<(Self, &[u8])> {
-        let (cookie, key, _size) = (bytes.try_get_u32().ok()?, bytes.try_get_u64().ok()?, bytes.try_get_u32().ok()?);
+        let cookie = bytes.try_get_u32().ok()?;
+        let key = bytes.try_get_u64().ok()?;
+        let _size = bytes.try_get_u32().ok()?;
         Some((Self { key, cookie, data_bytes: bytes.try_get_u32().ok()? }, bytes))
     }
 }

@@ -12,7 +12,8 @@ use super::{core, grpc, index, masters, usage};
 pub fn index(data: &[u8]) {
     let Some((piece, index)) = data.split_first() else { return };
     for offset_bytes in [4, 5] {
-        let (mut parser, mut entries) = (index::Parser::new(offset_bytes), Vec::new());
+        let mut parser = index::Parser::new(offset_bytes);
+        let mut entries = Vec::new();
         for piece in index.chunks(usize::from(*piece) + 1) {
             parser.take(piece, |entry| entries.push(Some(entry)));
         }

@@ -110,7 +110,8 @@ pub struct HttpRequest {
 impl HttpRequest {
     /// A request without headers or a body, whose response is not a chunk.
     pub fn new(method: Method, server: &str, path: String) -> Self {
-        let (server, response_bytes_max) = (server.to_owned(), OTHER_BYTES_MAX);
+        let server = server.to_owned();
+        let response_bytes_max = OTHER_BYTES_MAX;
         Self { method, server, path, headers: HeaderMap::new(), body: Pieces::default(), response_bytes_max }
     }
 }
@@ -194,7 +195,8 @@ async fn read_body(mut body: hyper::body::Incoming, bytes_max: usize) -> Result<
     if expected > bytes_max {
         return Err(format!("a response of {expected} bytes exceeds the limit of {bytes_max}"));
     }
-    let (mut pieces, mut length) = (Vec::new(), 0);
+    let mut pieces = Vec::new();
+    let mut length = 0;
     while let Some(frame) = next_frame(&mut body).await {
         let Ok(data) = frame.map_err(|error| described(&error))?.into_data() else { continue };
         length += data.len();

@@ -66,7 +66,8 @@ impl Core {
         if let Some(reason) = self.access().read_only_reason() {
             return Err(ZoneError::Refused(reason));
         }
-        let (recorded, listing) = (self.record_cache.load().await?, self.volumes.list_cluster().await?);
+        let recorded = self.record_cache.load().await?;
+        let listing = self.volumes.list_cluster().await?;
         let held = self.held_volumes(&recorded.record, &listing).await;
         let holds = |address: &str, number: u32| held.get(address).is_some_and(|volumes| volumes.contains(&number));
         let mut volumes = Vec::new();

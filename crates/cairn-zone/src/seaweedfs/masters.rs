@@ -289,8 +289,8 @@ impl Masters {
         if *paused_until > Some(began) {
             return Err(CallError::NoResponse("the master has stopped creating volumes".to_owned()));
         }
-        let (Node { data_center, rack, id: data_node, .. }, AssignRequest { replication, collection, disk_type, .. }) =
-            (node.clone(), self.assign.clone());
+        let Node { data_center, rack, id: data_node, .. } = node.clone();
+        let AssignRequest { replication, collection, disk_type, .. } = self.assign.clone();
         let request =
             VolumeGrowRequest { writable_volume_count: 1, replication, collection, data_center, rack, data_node, disk_type };
         let result = self.call(&request, self.assign_timeout).await;

@@ -181,7 +181,8 @@ impl SeaweedZone {
     /// Whether some volume is [`CopyState::Unverified`]. Does no I/O.
     #[must_use]
     pub fn has_unverified_volumes(&self) -> bool {
-        let (seen, observed) = (self.core.record_cache.seen(), self.core.observed.read());
+        let seen = self.core.record_cache.seen();
+        let observed = self.core.observed.read();
         seen.closed_volumes
             .iter()
             .chain(&observed.unverified)

@@ -288,7 +288,8 @@ impl Core {
     /// Checks the collection names for evidence that the cluster is not this zone's.
     fn ownership_conflict(&self, listing: &Listing, begins: bool) -> Option<String> {
         let incarnations: BTreeSet<_> = listing.collections.iter().filter_map(|name| incarnation_of(self.store, name)).collect();
-        let (own, current) = (self.zone, self.incarnation);
+        let own = self.zone;
+        let current = self.incarnation;
         if let Some((_, later)) = incarnations.iter().find(|(zone, incarnation)| *zone == own && *incarnation > current) {
             return Some(format!(
                 "the cluster holds chunks of the zone's incarnation {}, but the catalog records {}: the catalog is older than the cluster",
@@ -332,7 +333,9 @@ impl Core {
         seen: Vec<(u32, VolumeResult)>,
         began: Instant,
     ) -> Result<(), ZoneError> {
-        let (mut verified, mut behind, mut findings) = (Vec::new(), Vec::new(), Vec::new());
+        let mut verified = Vec::new();
+        let mut behind = Vec::new();
+        let mut findings = Vec::new();
         let mut missed = self.trust.missed.lock().clone();
         let has_full_access = self.access().require_full_access().is_ok();
         for (volume, seen) in seen {

@@ -75,8 +75,8 @@ impl SeaweedZone {
             if servers.len() < known.copies {
                 return Err(ZoneError::Offline(too_few_replicas(volume, &servers, known.copies)));
             }
-            let (first, latest) =
-                (core.sealed(volume, &servers, &known.first_seal).await, core.sealed(volume, &servers, &known.seal).await);
+            let first = core.sealed(volume, &servers, &known.first_seal).await;
+            let latest = core.sealed(volume, &servers, &known.seal).await;
             if first != Sealed::Everywhere && latest != Sealed::Everywhere {
                 return Err(ZoneError::Offline(format!("not all replicas of volume {volume} have its first seal")));
             }

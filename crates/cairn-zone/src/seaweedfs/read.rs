@@ -134,7 +134,8 @@ impl Core {
         let mut request = self.needle_read(method, server, address.fid, "");
         // Recent versions read a needle twice for a partial range (trap 25), so a whole chunk is requested with its header.
         let header_bytes = if length > 0 && length == address.length as usize { HEADER_BYTES } else { 0 };
-        let (first, length) = (offset + (HEADER_BYTES - header_bytes) as u64, length + header_bytes);
+        let first = offset + (HEADER_BYTES - header_bytes) as u64;
+        let length = length + header_bytes;
         if length > 0 {
             let range = format!("bytes={first}-{}", first + length as u64 - 1);
             let Ok(range) = HeaderValue::from_str(&range) else { return ReadOutcome::Offline(range) };

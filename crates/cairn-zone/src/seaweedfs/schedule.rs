@@ -98,7 +98,8 @@ impl Schedule {
     }
 
     pub fn needs_listing(&self, recorded: &VersionedRecord) -> bool {
-        let (record, volumes) = (&recorded.record, recorded.record.volumes.size());
+        let record = &recorded.record;
+        let volumes = recorded.record.volumes.size();
         let is_closed = |volume| recorded.closed_volumes.contains(&volume) || record.expected_volume(volume).is_none();
         let is_draining = self.listing.servers.iter().any(|server| record.draining.contains(&server.http));
         self.is_listing_requested
@@ -219,7 +220,8 @@ impl Schedule {
 
     /// The next volumes of the cycle. That is all of them while gateways can write without announcements.
     fn in_turn<'a>(&self, recorded: &'a VersionedRecord) -> impl Iterator<Item = u32> + use<'a> {
-        let (volumes, first) = (&recorded.record.volumes, self.cycle.0);
+        let volumes = &recorded.record.volumes;
+        let first = self.cycle.0;
         let count = if recorded.has_entries() { self.per_probe } else { usize::MAX };
         volumes.range(first..).chain(volumes.range(..first)).map(|(volume, _)| *volume).take(count)
     }
@@ -259,7 +261,8 @@ impl Schedule {
 
     /// The state of the zone according to the latest checks.
     pub fn report(&self, began: Instant, recorded: &VersionedRecord, is_listing_current: bool) -> ProbeResult {
-        let (record, mut probed) = (&recorded.record, ProbeResult::empty(began));
+        let record = &recorded.record;
+        let mut probed = ProbeResult::empty(began);
         let is_quarantined = |volume: &u32| record.expected_volume(*volume).is_some_and(|known| known.quarantine.is_some());
         probed.quarantined_volumes = recorded.closed_volumes.iter().copied().filter(is_quarantined).collect();
         for (volume, finding) in &self.findings {

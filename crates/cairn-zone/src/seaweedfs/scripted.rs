@@ -94,7 +94,8 @@ impl ClusterRecordStore for SharedRecord {
 
 /// Starts a cluster and opens a new zone on it.
 async fn start(settings: Settings) -> (Fake, SharedRecord, SeaweedZone) {
-    let (fake, record) = (Fake::start().await, SharedRecord::default());
+    let fake = Fake::start().await;
+    let record = SharedRecord::default();
     let zone = open_with(&fake, settings, &record).await;
     (fake, record, zone)
 }
@@ -257,7 +258,8 @@ async fn with_skip_index_sync_only_an_old_version_gets_a_sync_request() {
     let cluster = Cluster { skip_index_sync: true, ..Cluster::new(vec![fake.grpc.clone()]) };
     let zone = opened_on(cluster, StoreId(1), Settings::default(), &SharedRecord::default()).await.expect("opening");
     probe(&zone).await;
-    let (recent, old) = (Put::Server("SeaweedFS Volume 30GB 4.53"), Put::Server("SeaweedFS Volume 30GB 4.48"));
+    let recent = Put::Server("SeaweedFS Volume 30GB 4.53");
+    let old = Put::Server("SeaweedFS Volume 30GB 4.48");
     let requests_of = async |counter, puts: &[Put]| {
         fake.clear_log();
         fake.puts(puts);

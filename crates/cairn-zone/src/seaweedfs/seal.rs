@@ -69,7 +69,8 @@ impl Core {
             return Err(ZoneError::Offline(format!("volume {volume} has no server")));
         };
         let random = &self.environment.random;
-        let (high, low) = (random.next_u64(), random.next_u64());
+        let high = random.next_u64();
+        let low = random.next_u64();
         let seal = Seal {
             key: seal_key(random.next_u64()),
             cookie: (random.next_u64() as u32).max(1),

@@ -71,7 +71,8 @@ impl Core {
         if volumes <= COUNTED_AT_ONCE_MAX {
             return self.count_usage().await;
         }
-        let (cache, age_max) = (&self.usage_cache, Duration::from_secs(volumes as u64) / COUNTED_PER_SECOND);
+        let cache = &self.usage_cache;
+        let age_max = Duration::from_secs(volumes as u64) / COUNTED_PER_SECOND;
         let last = cache.last.lock().clone();
         let is_due =
             last.as_ref().is_none_or(|(at, usage)| at.elapsed() * if usage.is_ok() { 1 } else { RETRY_FACTOR } > age_max);

@@ -84,7 +84,8 @@ mod tests {
     fn one_slot_of_the_disk_must_stay_unused() {
         for volumes in [&[][..], &[8, 500], &[1_100; 9]] {
             let used = volumes.len() as u64;
-            let (fits, too_many) = (reserve(9 - used, volumes, 11_000), reserve(10 - used, volumes, 11_000));
+            let fits = reserve(9 - used, volumes, 11_000);
+            let too_many = reserve(10 - used, volumes, 11_000);
             assert!(fits.is_sufficient() && !too_many.is_sufficient(), "{fits:?}, {too_many:?}");
             assert_eq!((fits.slots, fits.slots_max, too_many.slots_max), (9, 9, 9));
         }

@@ -105,7 +105,8 @@ impl Core {
             return VolumeResult::Unknown(quarantine_reason(volume), true);
         }
         if marks.iter().all(|mark| mark.is_behind(known.mark)) {
-            let (now, then) = (marks.iter().max().map_or(0, |mark| mark.bytes), known.mark.bytes);
+            let now = marks.iter().max().map_or(0, |mark| mark.bytes);
+            let then = known.mark.bytes;
             return VolumeResult::Behind(format!("it ends at byte {now}, but byte {then} was durable"), true);
         }
         match self.check_recent_writes(volume, servers, &failures).await {
@@ -170,7 +171,8 @@ impl Core {
     /// Seals a volume that has grown. Checks the recorded seal again after writing the new one: a volume that lost data before
     /// the new seal would lack the old one.
     async fn reseal(&self, volume: u32, mut verified: Box<Verified>) -> VolumeResult {
-        let (known, servers) = (verified.known.clone(), verified.servers.clone());
+        let known = verified.known.clone();
+        let servers = verified.servers.clone();
         let covered = self.trust.fresh(volume);
         if let Some(previous) = known.previous {
             let _ = self.remove(&[previous.fid(volume)]).await;

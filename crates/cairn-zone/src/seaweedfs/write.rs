@@ -322,7 +322,8 @@ impl UnacknowledgedNeedle<'_> {
 
 impl Drop for UnacknowledgedNeedle<'_> {
     fn drop(&mut self) {
-        let (core, fid) = (self.core.clone(), self.fid);
+        let core = self.core.clone();
+        let fid = self.fid;
         if tokio::runtime::Handle::try_current().is_ok() {
             cairn_jobs::spawn_bounded(async move {
                 let _ = core.remove(&[fid]).await;

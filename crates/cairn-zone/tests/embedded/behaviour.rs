@@ -123,7 +123,8 @@ fn pages_left_by_a_failed_sync_are_rewritten() {
 /// clean too, so the next sync must not report success.
 #[test]
 fn a_failed_sync_fails_all_changes_to_that_file() {
-    let (mut failed, mut confirmed) = (0, 0);
+    let mut failed = 0;
+    let mut confirmed = 0;
     for seed in 0..150 {
         simulate(async {
             let mut machine = Machine::new(seed);
@@ -165,7 +166,8 @@ async fn closed_with_one_chunk() -> (Machine, cairn_types::Locator) {
 fn a_moved_directory_is_neither_behind_nor_recreated() {
     simulate(async {
         let (mut machine, locator) = closed_with_one_chunk().await;
-        let (path, aside) = (Path::new("/data/gland"), Path::new("/data/aside"));
+        let path = Path::new("/data/gland");
+        let aside = Path::new("/data/aside");
         machine.disk.boot().rename(path, aside).await.expect("moving it away");
         // The recorded position lags, and a new zone has none.
         for recorded_position in [1, 0] {
@@ -191,7 +193,8 @@ impl Presence for MovedWhenChecked {
 fn a_directory_that_comes_or_goes_while_it_is_opened_is_refused() {
     simulate(async {
         let (mut machine, locator) = closed_with_one_chunk().await;
-        let (path, aside) = (Path::new("/data/gland"), Path::new("/data/aside"));
+        let path = Path::new("/data/gland");
+        let aside = Path::new("/data/aside");
         for recorded_position in [1, 0] {
             for (from, to) in [(path, aside), (aside, path)] {
                 let presence = Arc::new(MovedWhenChecked(machine.disk.boot(), from, to));
@@ -248,7 +251,8 @@ fn a_hung_sync_blocks_its_writer_but_not_reads() {
         let locator = put(&*zone, chunk_id(1), &bytes).await;
         let fault = machine.disk.hang(Path::new(DIRECTORY), &[Operation::Sync]);
         let writing = tokio::spawn({
-            let (zone, bytes) = (zone.clone(), bytes.clone());
+            let zone = zone.clone();
+            let bytes = bytes.clone();
             async move { put(&*zone, chunk_id(2), &bytes).await }
         });
         tokio::time::sleep(Duration::from_secs(60)).await;

@@ -51,9 +51,11 @@ fn b16_no_chunk_of_a_changed_file_passes_for_intact() {
     // The second file is active after 24 chunks, and sealed after 40.
     for (change, count) in changes.into_iter().flat_map(|change| [(change, 24), (change, 40)]) {
         simulate(async {
-            let (mut machine, settings) = (Machine::new(1), Settings { reserve_bytes: 0, ..small() });
+            let mut machine = Machine::new(1);
+            let settings = Settings { reserve_bytes: 0, ..small() };
             let zone = machine.open(settings.clone()).await;
-            let (mut locators, mut older) = (Vec::new(), None);
+            let mut locators = Vec::new();
+            let mut older = None;
             for number in 0..count {
                 locators.push(put(&zone, chunk_id(number), &payload(number, LENGTH)).await);
                 if number == 18 {
@@ -69,13 +71,15 @@ fn b16_no_chunk_of_a_changed_file_passes_for_intact() {
 
             let (path, older) = older.unwrap();
             apply(&machine.disk, &path, change, older).await;
-            let (changed, recorded_position) = (zone.changed_files(true).await, zone.position());
+            let changed = zone.changed_files(true).await;
+            let recorded_position = zone.position();
             assert!(matches!(&changed[..], [file] if path.ends_with(&file.name)), "{change:?}, {count}: {changed:?}");
             zone.close().await;
             let (zone, _) = ready(Opening { recorded_position, ..machine.opening(settings) }).await;
             assert_eq!(zone.changed_files(true).await, [], "{change:?}, {count}: it would be reopened for ever");
 
-            let (corrupt, mut unreadable) = (zone.corrupt_chunks(&changed[0]).await.unwrap(), 0);
+            let corrupt = zone.corrupt_chunks(&changed[0]).await.unwrap();
+            let mut unreadable = 0;
             for (number, locator) in (0..).zip(&locators).skip(1) {
                 let is_readable = zone.read(locator, chunk_id(number), 0, LENGTH).await.ok() == Some(payload(number, LENGTH));
                 let is_known =

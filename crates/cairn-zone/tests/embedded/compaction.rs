@@ -23,7 +23,8 @@ fn held(machine: &Machine) -> u64 {
 }
 
 async fn listed(zone: &EmbeddedZone, is_sparse: bool) -> Vec<Found> {
-    let (mut all, mut from) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut from = None;
     loop {
         let page = if is_sparse { zone.sparse(from, 5).await } else { zone.enumerate(SessionId(0), from, 100).await };
         let page = page.expect("a page");
@@ -130,7 +131,8 @@ fn mostly_live_segments_are_not_compacted() {
 
 /// Writes chunks of 100,000 bytes that start with this many zeros.
 async fn write_with_zeros(zone: &EmbeddedZone, zeros: usize) -> (Vec<(Locator, ChunkId)>, Vec<bytes::Bytes>) {
-    let (mut chunks, mut payloads) = (Vec::new(), Vec::new());
+    let mut chunks = Vec::new();
+    let mut payloads = Vec::new();
     for number in 0..40 {
         let bytes = [vec![0; zeros], payload(number, 100_000 - zeros).to_vec()].concat();
         payloads.push(bytes::Bytes::from(bytes));

@@ -419,7 +419,8 @@ fn b13_a_corrupt_retired_record_does_not_hide_an_intact_one() {
         let zone = machine.open(no_reserve()).await;
         let chunks = fill(&zone, 0..2).await;
         zone.close().await;
-        let (files, file) = (machine.disk.backup(Path::new(DIRECTORY)), only_file(&machine));
+        let files = machine.disk.backup(Path::new(DIRECTORY));
+        let file = only_file(&machine);
         let directories = ["/data/retired-1-0", "/data/retired-2-0"].map(PathBuf::from);
         for (directory, (locator, _)) in directories.iter().zip(chunks.values()) {
             machine.disk.write_inside(&directory.join("segments"), &files);
@@ -597,7 +598,8 @@ fn b7_a_restored_directory_reuses_no_locator_of_the_lost_history() {
         machine.disk.restore(Path::new("/data/gland"), &copy);
         let zone = machine.open(settings).await;
         let again = put(&zone, chunk_id(2), &payload(2, 5000)).await;
-        let (one, two) = (address(&lost), address(&again));
+        let one = address(&lost);
+        let two = address(&again);
         assert_eq!(
             (one.incarnation, one.generation, one.offset, one.sequence),
             (two.incarnation, two.generation, two.offset, two.sequence),

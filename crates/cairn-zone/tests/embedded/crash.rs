@@ -369,7 +369,8 @@ fn seeds(count: u64) -> std::ops::Range<u64> {
 
 #[test]
 fn acknowledged_writes_survive_crashes_and_kills() {
-    let (mut confirmed, mut moved) = (0, 0);
+    let mut confirmed = 0;
+    let mut moved = 0;
     for seed in seeds(60) {
         let options = Options { rounds: 6, ..Options::default() };
         let of_seed = run(seed, options).unwrap_or_else(|message| panic!("CAIRN_SEED={seed}: {message}"));

@@ -66,7 +66,8 @@ fn the_fixture_opens() {
         let zone = machine.open(settings()).await;
         assert_eq!(zone.position(), 4);
         for (number, length) in LENGTHS.into_iter().enumerate() {
-            let (locator, id) = (&locators()[number], chunk_id(number as u64));
+            let locator = &locators()[number];
+            let id = chunk_id(number as u64);
             if number == 1 {
                 assert!(matches!(zone.read(locator, id, 0, 10).await, Err(ZoneError::NotFound)));
             } else {

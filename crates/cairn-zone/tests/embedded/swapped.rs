@@ -43,7 +43,8 @@ fn open_as(machine: &mut Machine, two: Option<StoreId>, reserve_bytes: u64) -> O
 async fn fill(zone: &EmbeddedZone, seed: u64) -> Vec<Chunk> {
     let mut chunks = Vec::new();
     for number in 0..60 {
-        let (id, bytes) = (chunk_id(number), payload(seed + number, 30_000));
+        let id = chunk_id(number);
+        let bytes = payload(seed + number, 30_000);
         chunks.push(Chunk { id, locator: put(zone, id, &bytes).await, bytes });
     }
     chunks
@@ -114,7 +115,8 @@ fn l6_no_new_segment_is_made_in_a_directory_that_was_swapped_in() {
                 let mut machine = machine_of_two(seed);
                 let (one, _) = ready(open_as(&mut machine, None, reserve_bytes)).await;
                 let (two, _) = ready(open_as(&mut machine, Some(StoreId(0xca11)), reserve_bytes)).await;
-                let (of_one, of_two) = (fill(&one, 1000).await, fill(&two, 2000).await);
+                let of_one = fill(&one, 1000).await;
+                let of_two = fill(&two, 2000).await;
                 // The other zone has fewer files, so a new file name here is also unused there.
                 write_much(&one, 2000).await;
                 tokio::time::sleep(Duration::from_secs(60)).await;
@@ -151,7 +153,8 @@ fn l9_swapped_directories_are_neither_trusted_nor_changed() {
                 let reserve_bytes = if seed % 2 == 0 { 0 } else { 512 * 1024 };
                 let (one, _) = ready(open_as(&mut machine, None, reserve_bytes)).await;
                 let (two, _) = ready(open_as(&mut machine, Some(store), reserve_bytes)).await;
-                let (of_one, of_two) = (fill(&one, 1000).await, fill(&two, 2000).await);
+                let of_one = fill(&one, 1000).await;
+                let of_two = fill(&two, 2000).await;
                 tokio::time::sleep(Duration::from_secs(60)).await;
                 let disk = machine.disk.boot();
                 swap(&disk).await;

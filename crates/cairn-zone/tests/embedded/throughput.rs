@@ -31,7 +31,8 @@ async fn measures_writes_a_second() {
                 let each = count / writers;
                 let tasks: Vec<_> = (0..writers)
                     .map(|writer| {
-                        let (zone, bytes) = (zone.clone(), bytes.clone());
+                        let zone = zone.clone();
+                        let bytes = bytes.clone();
                         tokio::spawn(async move {
                             for number in 0..each {
                                 zone.write(WRITER, chunk_id(writer * each + number), vec![bytes.clone()]).await.expect("a write");

@@ -63,7 +63,8 @@ async fn a_corrupt_chunk_is_not_mistaken_for_an_offline_server() {
     let zone = subject.zone();
     // A server streams needles above 1 MiB, and may read smaller ones in one step.
     for (number, padding) in [(1, 30_000), (2, 1_400_000)] {
-        let (id, marker) = (chunk_id(number), b"the bytes to corrupt");
+        let id = chunk_id(number);
+        let marker = b"the bytes to corrupt";
         let bytes = Bytes::from([marker, &payload(number, padding)[..]].concat());
         let locator = put(&*zone, id, &bytes).await;
         corrupt(&weed, marker);

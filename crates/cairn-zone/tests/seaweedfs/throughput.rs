@@ -27,7 +27,8 @@ async fn measures_writes_a_second() {
                     zone.write(WRITER, chunk_id(0), vec![bytes.clone()]).await.expect("writing");
                     let begun = tokio::time::Instant::now();
                     let counts = join_all((0..writers).map(|_| {
-                        let (zone, bytes) = (zone.clone(), bytes.clone());
+                        let zone = zone.clone();
+                        let bytes = bytes.clone();
                         tokio::spawn(async move {
                             let mut count = 0_u32;
                             while begun.elapsed() < SPAN {

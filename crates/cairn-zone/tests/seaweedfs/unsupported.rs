@@ -33,7 +33,8 @@ async fn a_leveldb_index_is_refused_for_a_new_zone_and_reported_for_one_with_dat
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan::default());
     let existing = TestZone::new(Cluster::new(weed.masters()), settings()).await;
-    let (zone, bytes) = (existing.zone(), payload(1, 30_000));
+    let zone = existing.zone();
+    let bytes = payload(1, 30_000);
     let locator = put(&*zone, chunk_id(1), &bytes).await;
     assert!(existing.engine().unsupported_servers().is_empty());
 

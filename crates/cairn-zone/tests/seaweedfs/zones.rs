@@ -78,7 +78,9 @@ impl TestZone {
     pub async fn probed_every(probe_interval: Duration, cluster: Cluster, settings: Settings) -> Self {
         let store = StoreId(u128::from(STORES.fetch_add(1, Ordering::SeqCst)));
         let incarnation = Incarnation(4);
-        let (kept, zone, watching) = (Arc::default(), None, None);
+        let kept = Arc::default();
+        let zone = None;
+        let watching = None;
         let mut subject = Self { cluster, settings, store, incarnation, probe_interval, kept, zone, watching };
         // A new leader needs some time before it responds.
         for turn in 0.. {
@@ -106,7 +108,8 @@ impl TestZone {
         };
         let zone = Arc::new(SeaweedZone::open(opening).await?);
         zone.probe(true).await?;
-        let (watched, every) = (zone.clone(), self.probe_interval);
+        let watched = zone.clone();
+        let every = self.probe_interval;
         self.watching = Some(tokio::spawn(async move { watched.watch(every, true).await }));
         self.zone = Some(zone);
         Ok(())

@@ -104,7 +104,8 @@ fn the_later_header_copy_wins() {
         SegmentHeader::parse_block(&block).expect("two good copies")
     };
     let spare = SegmentHeader { generation: 0, ..segment(SegmentState::Spare, 0) };
-    let (used, retired) = (segment(SegmentState::InUse, 4), segment(SegmentState::Retired, 4));
+    let used = segment(SegmentState::InUse, 4);
+    let retired = segment(SegmentState::Retired, 4);
     for (one, two, counts) in [(spare, used, used), (used, retired, retired), (spare, retired, retired)] {
         assert_eq!((mix(one, two), mix(two, one)), (counts, counts));
     }

@@ -50,7 +50,8 @@ proptest! {
 
     #[test]
     fn keys_are_ordered_by_session((one, two) in any::<(u64, u64)>(), (first, second) in any::<(u64, u64)>()) {
-        let (earlier, later) = (SessionId(one.min(two).max(1)), SessionId(one.max(two).max(1)));
+        let earlier = SessionId(one.min(two).max(1));
+        let later = SessionId(one.max(two).max(1));
         prop_assert!(key(later, first) >= first_key(earlier), "whatever the counters are");
         prop_assert!(key(earlier, second) < 1 << 63 && key(earlier, second) > 0);
         if later.0 < (1 << HINT_BITS) - 1 && earlier != later {

@@ -62,7 +62,8 @@ fn a_topology_becomes_the_volumes_of_one_collection() {
 
 #[test]
 fn an_assign_request_books_only_its_bytes_and_grows_few_volumes() {
-    let (cluster, settings) = (Cluster::new(Vec::new()), Settings::default());
+    let cluster = Cluster::new(Vec::new());
+    let settings = Settings::default();
     let masters = Masters::new(&cluster, &settings, "c", Arc::new(GrpcClient::new(&cluster, &settings, Arc::default())));
     for (servers, growth) in [(0, 3), (1, 3), (2, 4), (50, 7)] {
         masters.server_count.store(servers, Ordering::Relaxed);

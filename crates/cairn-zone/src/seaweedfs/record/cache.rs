@@ -150,7 +150,8 @@ impl RecordCache {
     }
 
     async fn fetch(&self, loaded: &mut Loaded) -> Result<Arc<VersionedRecord>, ZoneError> {
-        let (began, before) = (Instant::now(), self.seen());
+        let began = Instant::now();
+        let before = self.seen();
         for is_reload in [!before.has_entries(), true] {
             let (page, changed) = self.fetch_entries(if is_reload { 0 } else { before.revision + 1 }).await?;
             let (revision, mut record) = match &page.head {
@@ -185,7 +186,8 @@ impl RecordCache {
 
     /// Returns the last page, and the entries from this revision on. An entry that changes meanwhile moves to a later page.
     async fn fetch_entries(&self, revision: u64) -> Result<(StoredPage, BTreeMap<u32, (Stored, Entry)>), ZoneError> {
-        let (mut from, mut changed) = (entries::key(revision, 0), BTreeMap::new());
+        let mut from = entries::key(revision, 0);
+        let mut changed = BTreeMap::new();
         loop {
             let page = self.timed(self.store.load(from.clone())).await?;
             for (key, value) in &page.entries {
@@ -213,7 +215,8 @@ impl RecordCache {
 
     /// Caches a record whose changes were committed after `earliest`.
     fn keep(&self, revision: u64, mut record: ClusterRecord, earliest: Option<Instant>, is_reload: bool) -> Arc<VersionedRecord> {
-        let (before, changed) = (self.seen(), std::mem::take(&mut record.volumes.changed));
+        let before = self.seen();
+        let changed = std::mem::take(&mut record.volumes.changed);
         let is_closed = |volume: &u32| {
             record.volumes.get(volume).is_some_and(|known| known.quarantine.is_some() || record.is_draining(known))
         };
@@ -267,7 +270,8 @@ impl RecordCache {
         let mut loaded = self.loaded.lock().await;
         for _ in 0..ATTEMPTS_MAX {
             let before = self.fetch(&mut loaded).await?;
-            let (revision, mut record) = (before.revision + 1, before.record.clone());
+            let revision = before.revision + 1;
+            let mut record = before.record.clone();
             if loaded.takes_entries && !before.has_entries() {
                 record.format = FORMAT_ENTRIES;
             }
@@ -323,7 +327,8 @@ impl RecordCache {
         if record.format != FORMAT_ENTRIES {
             return self.timed(self.store.save(revision, record.encode().map_err(refused)?, Vec::new())).await;
         }
-        let (mut changes, mut stored): (Vec<EntryChange>, _) = (Vec::new(), Vec::new());
+        let mut changes: Vec<EntryChange> = Vec::new();
+        let mut stored = Vec::new();
         for volume in changed.iter().copied() {
             let value = Bytes::from(serde_json::to_vec(&Entry::of(record, volume)).map_err(refused)?);
             stored.push((volume, Stored::new(revision + 1, volume, &value)));

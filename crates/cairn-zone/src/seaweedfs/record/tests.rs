@@ -153,12 +153,14 @@ fn format_1_keeps_its_text() {
 
 #[tokio::test]
 async fn the_first_update_after_the_upgrade_converts_the_record() {
-    let (store, mut whole) = (Arc::new(MemoryRecordStore::default()), memory(&(1..2_500).collect::<Vec<_>>()));
+    let store = Arc::new(MemoryRecordStore::default());
+    let mut whole = memory(&(1..2_500).collect::<Vec<_>>());
     whole.declare_lost(7);
     whole.declare_lost(9_000);
     assert!(store.save(0, whole.encode().unwrap(), Vec::new()).await.unwrap());
     let open = || RecordCache::new(store.clone(), ClusterRecord::new(STORE, OWN, INCARNATION), &Settings::default());
-    let (converting, running) = (open(), open());
+    let converting = open();
+    let running = open();
     assert!(!running.load().await.unwrap().has_entries());
     converting.update(|_| ()).await.unwrap();
     for cache in [converting, running, open()] {
@@ -172,7 +174,8 @@ async fn the_first_update_after_the_upgrade_converts_the_record() {
 /// P5: after a restore, the catalog can reach the same revision with other entries.
 #[tokio::test]
 async fn entries_that_the_catalog_has_lost_are_forgotten() {
-    let (store, backup) = (Arc::new(MemoryRecordStore::default()), MemoryRecordStore::default());
+    let store = Arc::new(MemoryRecordStore::default());
+    let backup = MemoryRecordStore::default();
     let open = || RecordCache::new(store.clone(), ClusterRecord::new(STORE, OWN, INCARNATION), &Settings::default());
     let add = async |cache: &RecordCache, volume| {
         cache.update(|record| record.volumes.set(volume, Some(memory(&[1]).volumes[&1].clone()))).await.unwrap();

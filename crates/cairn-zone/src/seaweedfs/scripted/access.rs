@@ -98,7 +98,8 @@ async fn a_copy_with_only_first_seals_is_outdated_too() {
 async fn the_right_to_delete_expires() {
     let (fake, record, writer) = start(short_timeouts()).await;
     let chunk = [(write(&writer, 1).await.expect("writing").locator, id(1))];
-    let (zone, now) = (open_with(&fake, short_timeouts(), &record).await, tokio::time::Instant::now());
+    let zone = open_with(&fake, short_timeouts(), &record).await;
+    let now = tokio::time::Instant::now();
     zone.set_access(Access::FullUntil(now));
     assert!(zone.delete(&chunk).await[0].is_err());
     zone.set_access(Access::FullUntil(now + Duration::from_hours(1)));

@@ -18,7 +18,8 @@ async fn with_a_chunk() -> (Fake, SharedRecord, SeaweedZone, cairn_types::Locato
 #[tokio::test]
 async fn a_lost_volume_is_read_again_only_if_the_same_volume_returns() {
     let (fake, record, zone, locator) = with_a_chunk().await;
-    let (intact, other) = (fake.snapshot(), open_with(&fake, short_timeouts(), &record).await);
+    let intact = fake.snapshot();
+    let other = open_with(&fake, short_timeouts(), &record).await;
     let mut signatures = vec![zone.fault_signature()];
     assert_eq!((zone.copy_state(&locator), signatures[0]), (CopyState::Present, None));
     let mut expect = async |state, is_new| {

@@ -504,7 +504,8 @@ async fn serve_http(state: Arc<State>, mut request: Request<Incoming>) -> Result
         }
         return Ok(response);
     };
-    let (first, last): (usize, usize) = (first.parse().expect("a number"), last.parse().expect("a number"));
+    let first: usize = first.parse().expect("a number");
+    let last: usize = last.parse().expect("a number");
     let mut response = response(StatusCode::PARTIAL_CONTENT, "", stored.data.slice(first..=last));
     let range = format!("bytes {first}-{last}/{}", stored.data.len());
     response.headers_mut().insert(header::CONTENT_RANGE, HeaderValue::from_str(&range).expect("a range"));
@@ -636,7 +637,8 @@ async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result
             found
                 .map(|found| {
                     let dat_file_size = if found.closed { 0 } else { 8 + found.written };
-                    let (collection, compaction_revision) = (found.collection.clone(), found.revision);
+                    let collection = found.collection.clone();
+                    let compaction_revision = found.revision;
                     ReadVolumeFileStatusResponse { dat_file_size, compaction_revision, collection, ..Default::default() }
                         .encode_to_vec()
                 })

@@ -6,7 +6,8 @@ use super::*;
 /// Gateways that probe and write concurrently agree on one seal per volume, keep every adopted volume, and quarantine none.
 #[tokio::test]
 async fn concurrent_probes_agree() {
-    let (fake, record) = (Fake::start().await, SharedRecord::default());
+    let fake = Fake::start().await;
+    let record = SharedRecord::default();
     let settings = || Settings { trust_age_max: Duration::ZERO, ..Settings::default() };
     // They also start the incarnation concurrently.
     let opening = join_all((0..3).map(|_| async { opened(&fake, settings(), &record).await.expect("opening") })).await;
@@ -45,8 +46,10 @@ async fn concurrent_probes_agree() {
 /// Of two concurrent seals, the second is not recorded. The volume was rolled back between them, and the next probe detects that.
 #[tokio::test]
 async fn a_concurrent_seal_does_not_hide_data_loss() {
-    let (fake, record) = (Fake::start().await, SharedRecord::default());
-    let (first, second) = (open_with(&fake, short_timeouts(), &record).await, open_with(&fake, short_timeouts(), &record).await);
+    let fake = Fake::start().await;
+    let record = SharedRecord::default();
+    let first = open_with(&fake, short_timeouts(), &record).await;
+    let second = open_with(&fake, short_timeouts(), &record).await;
     write(&first, 1).await.expect("writing");
     let earlier = fake.snapshot();
     let gate = fake.hold_listing();
@@ -146,7 +149,8 @@ async fn an_earlier_probe_does_not_undo_a_release() {
 /// Two gateways that start an incarnation together, but reach different clusters, start it on only one of them.
 #[tokio::test]
 async fn an_incarnation_starts_on_one_cluster() {
-    let (fakes, record) = ([Fake::start().await, Fake::start().await], SharedRecord::default());
+    let fakes = [Fake::start().await, Fake::start().await];
+    let record = SharedRecord::default();
     fakes[1].assign(VOLUME + 1);
     let zones = join_all(fakes.iter().map(|fake| opened(fake, short_timeouts(), &record))).await;
     let zones: Vec<SeaweedZone> = zones.into_iter().map(|zone| zone.expect("opening")).collect();
@@ -164,7 +168,8 @@ async fn a_probe_without_sealing_records_only_data_loss() {
     let (fake, record, sealing) = start(short_timeouts()).await;
     let observer = open_with(&fake, short_timeouts(), &record).await;
     write(&observer, 1).await.expect("writing");
-    let (revision, earlier) = (record.revision(), fake.snapshot());
+    let revision = record.revision();
+    let earlier = fake.snapshot();
     fake.clear_log();
     observer.probe(false).await.expect("a probe");
     assert_eq!((record.revision(), fake.logged("seal ").len()), (revision, 0));

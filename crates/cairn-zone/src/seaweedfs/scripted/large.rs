@@ -57,7 +57,8 @@ impl Large {
     async fn with(count: u32, settings: Settings) -> Self {
         let large = Self { fake: Fake::start().await, record: Arc::default(), settings };
         let core = large.gateway().await.core;
-        let (mut volumes, model) = (large.fake.snapshot(), core.record_cache.seen().record.volumes[&VOLUME].clone());
+        let mut volumes = large.fake.snapshot();
+        let model = core.record_cache.seen().record.volumes[&VOLUME].clone();
         let seal = Seal { key: 5, cookie: 6, number: 1, nonce: [7; 16] };
         for volume in FIRST..FIRST + count {
             let header = SealHeader {
@@ -101,7 +102,8 @@ impl Large {
 
     /// Writes to [`COLD`] through a gateway that then crashes. Returns the volume as it was before.
     async fn write_and_crash(&self) -> FakeVolume {
-        let (earlier, writer) = (self.fake.snapshot()[&COLD].clone(), self.gateway().await);
+        let earlier = self.fake.snapshot()[&COLD].clone();
+        let writer = self.gateway().await;
         self.fake.assign(COLD);
         write(&writer, 1).await.expect("writing");
         self.fake.assign(VOLUME);
@@ -140,7 +142,8 @@ async fn work_per_probe(volumes: u32) -> [usize; 3] {
     large.record.1.store(0, Ordering::Relaxed);
     // A whole cycle with its listing.
     let probes = (volumes as usize).div_ceil(Settings::default().volumes_per_probe).max(10);
-    let (mut requests, mut listings) = (0, 0);
+    let mut requests = 0;
+    let mut listings = 0;
     for counter in 0..probes {
         write(&zone, counter as u64).await.expect("writing");
         zone.probe_and_renew().await.expect("a probe");
@@ -153,7 +156,8 @@ async fn work_per_probe(volumes: u32) -> [usize; 3] {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_work_of_a_probe_does_not_grow_with_the_zone() {
     let volumes = cairn_testkit::seeds::size(10_000, 350_000);
-    let (small, large) = (work_per_probe(200).await, work_per_probe(volumes).await);
+    let small = work_per_probe(200).await;
+    let large = work_per_probe(volumes).await;
     println!("requests, listed volumes and catalog bytes per probe: {small:?} with 200 volumes, {large:?} with {volumes}");
     assert!(small.iter().zip(large).all(|(small, large)| large > 0 && 2 * large <= 3 * small), "{small:?} and {large:?}");
 }
@@ -224,7 +228,8 @@ async fn a_starting_gateway_finds_a_rollback_at_once_and_never_writes_to_the_vol
 /// P8: the original has resealed 40 volumes since the backup, which takes the copy more than one probe to find.
 #[tokio::test]
 async fn a_copy_of_the_catalog_finds_every_volume_that_differs() {
-    let (large, backup) = (Large::new().await, MemoryRecordStore::default());
+    let large = Large::new().await;
+    let backup = MemoryRecordStore::default();
     let original = large.gateway().await;
     for round in 0..3 {
         for volume in COLD..COLD + 40 {
@@ -305,7 +310,8 @@ async fn a_sweep_for_recent_sessions_reads_only_the_volumes_that_were_announced(
     let zone = large.gateway().await;
     let sweep = async || {
         large.fake.clear_log();
-        let (mut found, mut from) = (0, None);
+        let mut found = 0;
+        let mut from = None;
         loop {
             let page = zone.enumerate(SessionId(9), from, 100).await.expect("listing");
             (found, from) = (found + page.found.len(), page.next);

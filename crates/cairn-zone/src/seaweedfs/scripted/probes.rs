@@ -45,7 +45,8 @@ async fn a_late_verification_does_not_reopen_a_volume_that_was_declared_lost() {
 /// A volume is recorded before the first write to it is acknowledged. If it cannot be recorded, the write fails.
 #[tokio::test]
 async fn a_volume_is_recorded_before_its_first_write_is_acknowledged() {
-    let (fake, record) = (Arc::new(Fake::start().await), SharedRecord::default());
+    let fake = Arc::new(Fake::start().await);
+    let record = SharedRecord::default();
     let zone = open_with(&fake, short_timeouts(), &record).await;
     let log = fake.clone();
     *record.0.saved.lock() =
@@ -424,7 +425,8 @@ async fn a_volume_that_moved_is_synced_before_it_counts() {
 /// Without successful probes, data loss would go unnoticed, so writes stop. Reads continue.
 #[tokio::test]
 async fn writes_stop_while_probes_fail() {
-    let (fake, record) = (Fake::start().await, SharedRecord::default());
+    let fake = Fake::start().await;
+    let record = SharedRecord::default();
     let zone = opened(&fake, Settings { probe_age_max: TIMEOUT, ..short_timeouts() }, &record).await.expect("opening");
     let why = expect_unavailable(write(&zone, 1).await);
     assert!(why.contains("not been probed"), "{why}");
@@ -465,7 +467,8 @@ async fn a_restored_record_is_not_a_rolled_back_volume() {
 /// A corrupt record or one of an unknown format is no evidence of data loss in the cluster. The zone refuses to open.
 #[tokio::test]
 async fn an_unreadable_record_is_refused_with_a_reason() {
-    let (fake, record) = (Fake::start().await, SharedRecord::default());
+    let fake = Fake::start().await;
+    let record = SharedRecord::default();
     drop(open_with(&fake, short_timeouts(), &record).await);
     let (revision, stored) = record.0.record.lock().clone().expect("a record");
     let mut newer = record.memory();
@@ -490,7 +493,8 @@ async fn a_zone_does_not_start_on_another_zones_cluster() {
         Some((ZoneIndex(2), Incarnation(7)))
     );
     assert_eq!(incarnation_of(StoreId(2), &collection("cairn", StoreId(1), ZoneIndex(2), Incarnation(7))), None);
-    let (fake, record) = (Fake::start().await, SharedRecord::default());
+    let fake = Fake::start().await;
+    let record = SharedRecord::default();
     fake.add_collection(&collection("another", StoreId(1), ZoneIndex(2), Incarnation(1)));
     let zone = opened(&fake, short_timeouts(), &record).await.expect("opening");
     let probed = probe(&zone).await;

@@ -41,7 +41,8 @@ async fn a_zone_without_data_on_an_unsupported_server_adopts_no_volume_on_one() 
 #[tokio::test]
 async fn a_zone_with_data_on_an_unsupported_server_keeps_working_and_reports_it() {
     for (kind, cause) in KINDS {
-        let (fake, record) = (Fake::start().await, SharedRecord::default());
+        let fake = Fake::start().await;
+        let record = SharedRecord::default();
         let placed = write(&open_with(&fake, Settings::default(), &record).await, 1).await.expect("writing");
         fake.run_as(kind);
         let zone = open_with(&fake, Settings::default(), &record).await;
@@ -55,7 +56,8 @@ async fn a_zone_with_data_on_an_unsupported_server_keeps_working_and_reports_it(
 
 #[tokio::test]
 async fn an_additional_database_may_use_only_the_kind_of_server_that_the_first_one_uses() {
-    let (fake, record) = (Fake::start().await, SharedRecord::default());
+    let fake = Fake::start().await;
+    let record = SharedRecord::default();
     open_with(&fake, Settings::default(), &record).await;
     fake.run_as(ServerKind::LevelDb);
     let cluster = Cluster::new(vec![fake.grpc.clone()]);
