@@ -126,10 +126,12 @@ pub fn install(
     };
     let headers = capture(Command::new("readelf").args(["--file-header", "--program-headers"]).arg(&binary))
         .with_context(|| format!("cannot inspect the binary {}", binary.display()))?;
-    let (path, name) = (binary.display(), architecture.name());
+    let path = binary.display();
+    let name = architecture.name();
     ensure!(headers.contains(architecture.elf_machine()), "{path} is not for {name}; name its architecture with --arch");
     ensure!(!headers.contains("INTERP"), "{path} is dynamically linked; omit --binary to build a static one");
-    let (cairn, share) = (prefix.join("bin/cairn"), prefix.join("share"));
+    let cairn = prefix.join("bin/cairn");
+    let share = prefix.join("share");
     fresh_directory(prefix)?;
     std::fs::create_dir(prefix.join("bin"))?;
     let symbols = symbols_beside(prefix, architecture);

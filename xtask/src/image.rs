@@ -64,7 +64,8 @@ fn build_alone(context: &mut Context<'_>, binary: Option<&Path>) -> anyhow::Resu
 /// Builds the image from a prefix that [`dist::install`] has filled, and writes its archives.
 pub fn build(context: &mut Context<'_>, architecture: Architecture, prefix: &Path, archives: &Archives) -> anyhow::Result<()> {
     let directory = context.workspace.target().join("image");
-    let (storage, stage) = (directory.join("buildah"), directory.join("stage"));
+    let storage = directory.join("buildah");
+    let stage = directory.join("stage");
     let copied = stage.join("files");
     fresh_directory(&copied)?;
     let files = [prefix.join("bin/cairn"), prefix.join("share/doc/cairn/copyright"), AUTHORITIES.into()];

@@ -40,8 +40,10 @@ pub fn check(context: &mut Context<'_>) -> anyhow::Result<()> {
 
 /// Returns the directory of the site.
 fn build(context: &mut Context<'_>) -> anyhow::Result<PathBuf> {
-    let (root, target) = (context.workspace.root(), context.workspace.target());
-    let (book, site) = (target.join("xtask").join("manual"), target.join("manual"));
+    let root = context.workspace.root();
+    let target = context.workspace.target();
+    let book = target.join("xtask").join("manual");
+    let site = target.join("manual");
     fresh_directory(&book)?;
     let sources = Sources::read(root)?;
     let mut pages: Pages =

@@ -185,8 +185,11 @@ impl Tool {
         if self.is_installed(context.workspace) {
             return context.say(&format!("{} is already installed", self.name));
         }
-        let (program, directory, manifests) = (self.program(&tools), self.directory(&tools), self.manifests());
-        let (stamp, stamp_path) = (self.stamp(context.workspace)?, tools.join("stamps").join(self.name));
+        let program = self.program(&tools);
+        let directory = self.directory(&tools);
+        let manifests = self.manifests();
+        let stamp = self.stamp(context.workspace)?;
+        let stamp_path = tools.join("stamps").join(self.name);
         match *self.chosen() {
             Recipe::DebianOrConda { .. } => anyhow::bail!("the recipe of {} nests two choices", self.name),
             Recipe::Chromium => recipes::chromium(context, &program)?,

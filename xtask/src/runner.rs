@@ -144,7 +144,8 @@ fn install_all(workspace: &Workspace, steps: &[&Step]) -> anyhow::Result<Missing
     let mut context = Context::new("tools", workspace, TOOL_MINUTES_MAX)?;
     File::create(workspace.log(context.name))?;
     for tool in selection::tools_of(steps) {
-        let (name, started) = (tool.name, clock::now());
+        let name = tool.name;
+        let started = clock::now();
         context.deadline = started + Duration::from_secs(TOOL_MINUTES_MAX * 60);
         match tool.provide(&mut context) {
             Ok(()) if started.elapsed() < POLL_INTERVAL => {}

@@ -75,7 +75,8 @@ pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<Ex
     }
     let mut markdown = format!("Medians of {} rounds. {machine}.\n\n", arguments.rounds);
     markdown.push_str("| Operation | Versions | p50 ms | p99 ms | p50 ratio | p99 ratio |\n|---|--:|--:|--:|--:|--:|\n");
-    let (mut rows, mut missed) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut missed = Vec::new();
     for (case, (title, _)) in cases(0, 0).into_iter().enumerate() {
         for catalog in &catalogs {
             catalog.set_page_cache(title != UNCACHED)?;
@@ -87,7 +88,8 @@ pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<Ex
             let [ratio, p99_ratio] = figures.map(|figure| {
                 median(rounds.iter().zip(&measured[0]).map(|(ours, first)| figure(ours) / figure(first)).collect())
             });
-            let (objects, cells) = (catalog.objects, [p50, p99, ratio, p99_ratio].map(shown).join(" | "));
+            let objects = catalog.objects;
+            let cells = [p50, p99, ratio, p99_ratio].map(shown).join(" | ");
             writeln!(markdown, "| {title} | {objects} | {cells} |")?;
             rows.push(json!({"case": title, "versions": objects, "p50_ms": p50, "p99_ms": p99, "p50_ratio": ratio}));
             if title != UNCACHED && ratio.is_some_and(|ratio| ratio > RATIO_MAX) {
@@ -132,7 +134,8 @@ fn measure(
 
 impl Catalog {
     fn fill(&self, context: &mut Context<'_>) -> anyhow::Result<()> {
-        let (started, objects) = (clock::now(), self.objects);
+        let started = clock::now();
+        let objects = self.objects;
         self.load(context, "create-bucket")?;
         self.load(context, &format!("put --prefix template/ --objects {TEMPLATES} --bytes {BODY_BYTES} --connections 8"))?;
         // The clones take two numbers each, which the gateway must not assign again.

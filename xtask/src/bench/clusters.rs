@@ -69,7 +69,8 @@ impl Labs {
         let name = self.names.get(self.started).context("the benchmark has named too few labs")?;
         self.started += 1;
         let programs = Programs { weed: self.weed.program(&context.workspace.tools()), ..Programs::of(context) };
-        let (mut say, logs) = (|line: &str| println!("{line}"), context.workspace.logs().join("bench-lab"));
+        let mut say = |line: &str| println!("{line}");
+        let logs = context.workspace.logs().join("bench-lab");
         let lab = Lab::up(name, Shape { gateways_later: true, ..shape }, &programs, &logs, &mut say)?;
         if lab.shape().stack == Stack::SeaweedFs {
             // The filer connects to one PostgreSQL server and does not follow a failover.
@@ -97,7 +98,8 @@ pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<Ex
     let cases = cases::select(&arguments.only, &arguments.connections)?;
     let (results, round_trips) =
         measure(&mut context, arguments, |context, cairn| RoundTrips::measure(context, cairn, &cases, arguments.rounds))?;
-    let (mut json, mut missed) = (results.json(), targets::missed(&results, targets::in_the_lab));
+    let mut json = results.json();
+    let mut missed = targets::missed(&results, targets::in_the_lab);
     json["round_trips"] = round_trips.json();
     missed.extend(round_trips.missed());
     conclude(context.workspace, arguments, &format!("{}\n{}", results.markdown(), round_trips.markdown()), &json, &missed)

@@ -80,7 +80,8 @@ pub(super) fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Re
     let directory = scratch.join("compaction");
     crate::e2e::fresh_directory(&directory)?;
     let metrics_port = ports::port();
-    let (grace, metrics) = (GRACE_SECONDS.to_string(), format!("127.0.0.1:{metrics_port}"));
+    let grace = GRACE_SECONDS.to_string();
+    let metrics = format!("127.0.0.1:{metrics_port}");
     let options = ["--garbage-grace-s", &grace, "--metrics-listen", &metrics];
     let service = Service::start_on(&mut context, Peer::Cairn, &directory, &options)?;
     let connections = arguments.connections.first().context("--connections is empty")?.to_string();
@@ -95,11 +96,13 @@ pub(super) fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Re
     }
 
     let mut quiet = bench.rounds("before", arguments.rounds.div_ceil(2), false)?;
-    let (objects, stride) = (MOVED_OBJECTS.to_string(), STRIDE.to_string());
+    let objects = MOVED_OBJECTS.to_string();
+    let stride = STRIDE.to_string();
     bench.ask(&["delete", "--prefix", "moved/", "--objects", &objects, "--stride", &stride, "--connections", "16"])?;
     bench.wait("compaction does not begin", |bench| Ok(bench.metric(MOVED)? > 0.0))?;
     let busy = bench.rounds("while chunks are moved", arguments.rounds, true)?;
-    let (began, at_first) = (clock::now(), bench.metric(MOVED)?);
+    let began = clock::now();
+    let at_first = bench.metric(MOVED)?;
     bench.wait("compaction does not end", |bench| {
         let before = bench.metric(MOVED)?;
         // Compaction polls for work every ten seconds.
@@ -164,7 +167,8 @@ impl Bench<'_, '_> {
                 rustix::fs::sync();
                 sleep(PAUSE);
                 let mut arguments: Vec<&str> = arguments.split(' ').collect();
-                let (objects, stride) = (objects.to_string(), stride.to_string());
+                let objects = objects.to_string();
+                let stride = stride.to_string();
                 if arguments.first() == Some(&"get") {
                     arguments.extend(["--objects", &objects, "--stride", &stride]);
                 } else {

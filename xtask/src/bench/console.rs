@@ -21,7 +21,8 @@ const FOLDER: &str = "/buckets/bench?prefix=many/";
 pub(super) fn run(context: &mut Context<'_>, scratch: &Path, sizes: &[u64]) -> anyhow::Result<ExitCode> {
     println!("\n| Keys in the folder | Page | Median, ms | Slowest of {REQUESTS}, ms |\n|--:|---|--:|--:|");
     for objects in sizes {
-        let (directory, port) = (scratch.join(format!("console-{objects}")), ports::port());
+        let directory = scratch.join(format!("console-{objects}"));
+        let port = ports::port();
         super::size::fill(context, &directory, &["--bucket", "bench", "--one-folder", "--objects", &objects.to_string()])?;
         let service = Service::start_on(context, Peer::Cairn, &directory, &[&format!("--console-listen=127.0.0.1:{port}")])?;
         service.settled_cpu()?;

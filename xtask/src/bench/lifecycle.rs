@@ -56,7 +56,8 @@ pub(super) fn run(mut context: Context<'_>, arguments: &Arguments, objects: u64)
     table.push_str("|---:|---:|---:|---|---:|---:|---:|\n");
     for Size { objects, seconds, p99_ms } in [&tenth, &whole] {
         for (case, (without, during)) in CASES.iter().zip(p99_ms) {
-            let (expired, ratio) = (objects / 2, during / without);
+            let expired = objects / 2;
+            let ratio = during / without;
             writeln!(table, "| {objects} | {expired} | {seconds:.1} | {case} | {without:.2} | {during:.2} | {ratio:.2} |")?;
         }
     }
@@ -78,7 +79,8 @@ fn measure(context: &mut Context<'_>, arguments: &Arguments, scratch: &Path, obj
     crate::e2e::fresh_directory(&directory)?;
     let rate = arguments.lifecycle_rate.map(|rate| format!("--lifecycle-actions-per-second={rate}"));
     let service = Service::start_on(context, Peer::Cairn, &directory, rate.as_deref().as_slice())?;
-    let (half, read) = (objects / 2, objects.min(READ_OBJECTS_MAX));
+    let half = objects / 2;
+    let read = objects.min(READ_OBJECTS_MAX);
     let mut bench = Bench { context, service, directory, read, seconds: arguments.seconds };
     println!("{objects} objects: filling");
     bench.load("create-bucket")?;
@@ -141,7 +143,8 @@ impl Bench<'_, '_> {
 
     /// The p99 of each case in milliseconds. Every round writes the same keys, which bounds the disk use.
     fn round(&mut self) -> anyhow::Result<[f64; 2]> {
-        let (common, read) = (format!("--connections {CONNECTIONS} --seconds {}", self.seconds), self.read);
+        let common = format!("--connections {CONNECTIONS} --seconds {}", self.seconds);
+        let read = self.read;
         let put = self.load(&format!("put --prefix new/ {common}"))?;
         let get = self.load(&format!("get --prefix read/ --objects {read} {common}"))?;
         Ok([put, get].map(|output| output["p99_us"].as_f64().unwrap_or(f64::NAN) / 1e3))

@@ -42,7 +42,8 @@ pub fn describe(directory: &Path) -> anyhow::Result<Machine> {
     let files = (0..3).map(|index| prewritten(&directory.join(format!("sync-{index}")))).collect::<anyhow::Result<Vec<_>>>()?;
     // Flush earlier writes first. The two measurements alternate, so that noise affects both.
     rustix::fs::sync();
-    let (mut one, mut three) = (Vec::with_capacity(SYNCS), Vec::with_capacity(SYNCS));
+    let mut one = Vec::with_capacity(SYNCS);
+    let mut three = Vec::with_capacity(SYNCS);
     for index in 0..SYNCS {
         one.push(timed(|| sync(&files[0], index))?);
         three.push(timed(|| {

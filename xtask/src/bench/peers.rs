@@ -214,8 +214,10 @@ impl Service {
         let actions = ["Admin", "Read", "List", "Tagging", "Write"];
         let identities = serde_json::json!({"identities": [{"name": "bench", "credentials": [key], "actions": actions}]});
         std::fs::write(self.directory.join("s3.json"), identities.to_string())?;
-        let (master, master_grpc) = (ports::port(), ports::port());
-        let (filer, filer_grpc) = (ports::port(), ports::port());
+        let master = ports::port();
+        let master_grpc = ports::port();
+        let filer = ports::port();
+        let filer_grpc = ports::port();
         let at_master = format!("-master=127.0.0.1:{master}.{master_grpc}");
         self.weed(
             context,
@@ -226,7 +228,8 @@ impl Service {
         )?;
         self.wait_for(|| accepts_connections(&format!("127.0.0.1:{master}")))?;
         for number in 1..=3 {
-            let (directory, center) = (format!("-dir=volume-{number}"), format!("-dataCenter=center-{number}"));
+            let directory = format!("-dir=volume-{number}");
+            let center = format!("-dataCenter=center-{number}");
             self.weed(context, "volume", ports::port(), ports::port(), &["-ip=127.0.0.1", &directory, &center, &at_master])?;
         }
         // The master must know all three volume servers before it creates the first volume.

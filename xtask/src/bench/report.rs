@@ -30,7 +30,8 @@ impl Measurement {
     /// Parses the load generator's report and adds the service's CPU time. Fails if no request succeeded.
     pub fn read(output: &Value, cpu: Duration) -> anyhow::Result<Self> {
         let number = |name: &str| output[name].as_f64().unwrap_or(0.0);
-        let (requests, seconds) = (number("requests"), number("seconds").max(1e-9));
+        let requests = number("requests");
+        let seconds = number("seconds").max(1e-9);
         ensure!(requests > 0.0, "no request succeeded: {output}");
         Ok(Self {
             requests_per_second: requests / seconds,
@@ -123,7 +124,8 @@ impl Results {
     /// variant it is the inverse: the figure with the feature, relative to the figure without it.
     pub fn ratio(&self, case: Case, figure: Figure, peer: Peer) -> Option<f64> {
         let of_case = self.rounds.get(&case)?;
-        let (ours, theirs) = (of_case.get(&Peer::Cairn)?, of_case.get(&peer)?);
+        let ours = of_case.get(&Peer::Cairn)?;
+        let theirs = of_case.get(&peer)?;
         let (ours, theirs) = if peer.is_current() { (theirs, ours) } else { (ours, theirs) };
         median(
             ours.iter()
@@ -204,7 +206,8 @@ impl Results {
 /// The median, or `None` for no values.
 pub fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
-    let (low, high) = (values.len().checked_sub(1)? / 2, values.len() / 2);
+    let low = values.len().checked_sub(1)? / 2;
+    let high = values.len() / 2;
     Some(f64::midpoint(values[low], values[high]))
 }
 

@@ -50,7 +50,8 @@ impl RoundTrips {
     ) -> anyhow::Result<Self> {
         let lab = cairn.endpoint.lab.name().clone();
         wire::ask(&lab, &format!("round-trip {ROUND_TRIP_MS}"))?;
-        let (near, far) = (database::primary(&lab)?, cairn.endpoint.zone);
+        let near = database::primary(&lab)?;
+        let far = cairn.endpoint.zone;
         // The proxy's timers fire late, so measure what the link adds to one small request.
         let small = Operation { kind: Kind::Get, bytes: 4 * KIB };
         let local_ms = latency_ms(context, cairn, (near, near), small, 0)?;
@@ -74,7 +75,8 @@ impl RoundTrips {
     }
 
     pub fn markdown(&self) -> String {
-        let ([(near, _), (far, _)], link_ms) = (LOCATIONS, self.link_ms);
+        let [(near, _), (far, _)] = LOCATIONS;
+        let link_ms = self.link_ms;
         let mut out =
             format!("| Single request, {link_ms:.1} ms apart | Round trips {near} | Round trips {far} |\n|---|--:|--:|\n");
         for (operation, [near, far]) in &self.latencies {

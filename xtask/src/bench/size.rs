@@ -111,7 +111,8 @@ fn cases(objects: u64) -> Vec<Case> {
         bucket,
         arguments: arguments.split(' ').map(ToOwned::to_owned).collect(),
     };
-    let (many, versioned) = (objects / 10, objects / VERSIONS);
+    let many = objects / 10;
+    let versioned = objects / VERSIONS;
     let head = format!("head --filled {objects} --objects {objects}");
     vec![
         case(
@@ -215,7 +216,8 @@ fn start(context: &mut Context<'_>, scratch: &Path, objects: u64) -> anyhow::Res
     let began = clock::now();
     fill(context, &directory, &["--bucket", "bench", "--objects", &objects.to_string()])?;
     let fill_seconds = began.elapsed().as_secs_f64();
-    let (versions, of_each) = (objects.to_string(), VERSIONS.to_string());
+    let versions = objects.to_string();
+    let of_each = VERSIONS.to_string();
     fill(context, &directory, &["--bucket", "versions", "--objects", &versions, "--versions", &of_each])?;
     // The first start compacts the freshly filled catalog. It is killed once it is idle.
     let first = Service::start_on(context, Peer::Cairn, &directory, &[])?;
@@ -225,7 +227,9 @@ fn start(context: &mut Context<'_>, scratch: &Path, objects: u64) -> anyhow::Res
     let service = Service::start_on(context, Peer::Cairn, &directory, &[])?;
     let start_ms = began.elapsed().as_secs_f64() * 1e3;
     println!("{objects} objects: filled in {fill_seconds:.0} s, ready {start_ms:.0} ms after the start");
-    let (filled, stride, count) = (objects.to_string(), (objects / READ_OBJECTS).to_string(), READ_OBJECTS.to_string());
+    let filled = objects.to_string();
+    let stride = (objects / READ_OBJECTS).to_string();
+    let count = READ_OBJECTS.to_string();
     let bodies = ["put", "--filled", &filled, "--stride", &stride, "--objects", &count, "--connections", "16"];
     load(context, &service, "bench", &bodies)?;
     Ok(Size {
@@ -298,7 +302,8 @@ fn round(context: &mut Context<'_>, arguments: &Arguments, sizes: &mut [Size], r
 }
 
 fn delete_largest_folder(context: &mut Context<'_>, size: &mut Size) -> anyhow::Result<()> {
-    let (filled, objects) = (size.objects.to_string(), (size.objects / 10).to_string());
+    let filled = size.objects.to_string();
+    let objects = (size.objects / 10).to_string();
     let words = ["delete-many", "--filled", &filled, "--objects", &objects, "--connections", "4"];
     let output = load(context, &size.service, "bench", &words)?;
     size.deletion_seconds = output["seconds"].as_f64().unwrap_or(0.0);

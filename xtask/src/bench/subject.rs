@@ -166,7 +166,8 @@ impl<'run, E: Endpoint> Subject<'run, E> {
 
     /// Runs a load in which no request may fail.
     fn prepare(&self, context: &mut Context<'_>, load: &[&str]) -> anyhow::Result<()> {
-        let (report, peer) = (self.load(context, load)?, self.endpoint.peer().title());
+        let report = self.load(context, load)?;
+        let peer = self.endpoint.peer().title();
         ensure!(report["failed"] == 0, "{peer}: {} requests failed; the first: {}", report["failed"], report["first_failure"]);
         Ok(())
     }

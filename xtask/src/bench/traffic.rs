@@ -49,7 +49,8 @@ pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<Ex
     sleep(Duration::from_secs(10));
     meter.idle_bytes_per_second = (meter.sent()? - before) / 10.0;
 
-    let (whole, ranges) = ("get --seconds 3".to_owned(), format!("get --seconds 5 --range-bytes {}", 64 * KIB));
+    let whole = "get --seconds 3".to_owned();
+    let ranges = format!("get --seconds 5 --range-bytes {}", 64 * KIB);
     meter.measure("Write", |meter| meter.load(own, "put").and_then(|bytes| meter.wait_for_repair().map(|()| bytes)))?;
     meter.measure("Read three copies", |meter| meter.load(own, &whole))?;
     meter.measure("Read three copies, through `haproxy.cfg`", |meter| meter.load(shared, &whole))?;
@@ -74,7 +75,8 @@ impl Meter<'_, '_> {
 
     /// Adds a row for work that returns the bytes of objects that it handled.
     fn measure(&mut self, title: &str, work: impl FnOnce(&mut Self) -> anyhow::Result<u64>) -> anyhow::Result<()> {
-        let (before, began) = (self.sent()?, clock::now());
+        let before = self.sent()?;
+        let began = clock::now();
         let bytes = work(self).with_context(|| title.to_owned())?;
         let sent = self.sent()? - before - self.idle_bytes_per_second * began.elapsed().as_secs_f64();
         let row = format!("| {title} | {:.2} |", sent.max(0.0) / bytes as f64);

@@ -244,7 +244,8 @@ impl Client<'_, '_> {
     }
 
     fn ranges(&mut self, class: Class) -> anyhow::Result<f64> {
-        let (prefix, seconds) = (class.name(), self.arguments.seconds);
+        let prefix = class.name();
+        let seconds = self.arguments.seconds;
         self.minio_go(&format!("get --prefix {prefix} --range-bytes {} --connections 16 --seconds {seconds}", 64 * KIB))
     }
 

@@ -40,14 +40,16 @@ pub fn deb(
     // Debian's zsh reads `site-functions` only below /usr/local.
     std::fs::rename(root.join("usr/share/zsh/site-functions"), root.join("usr/share/zsh/vendor-completions"))?;
 
-    let (files, metadata) = (tree::files(root)?, root.join("DEBIAN"));
+    let files = tree::files(root)?;
+    let metadata = root.join("DEBIAN");
     let sums = capture(Command::new("md5sum").args(files.keys().filter(|file| !file.starts_with("etc"))).current_dir(root))?;
     write(&metadata.join("md5sums"), sums)?;
     for name in ["conffiles", "postinst", "prerm", "postrm"] {
         copy_into(context, &format!("packaging/debian/{name}"), &metadata)?;
     }
     let control = std::fs::read_to_string(context.workspace.root().join("packaging/debian/control"))?;
-    let (architecture, size) = (architecture.package_name(), files.values().map(|bytes| bytes.div_ceil(1024)).sum::<u64>());
+    let architecture = architecture.package_name();
+    let size = files.values().map(|bytes| bytes.div_ceil(1024)).sum::<u64>();
     // In Debian, a tilde sorts a pre-release before its release.
     let version = VERSION.replace('-', "~");
     write(

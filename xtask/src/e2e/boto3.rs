@@ -22,7 +22,8 @@ pub fn over_https(context: &mut Context<'_>) -> anyhow::Result<()> {
 }
 
 fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let (endpoint, ca) = (suite.service.endpoint().to_owned(), suite.service.certificate_authority().map(Path::to_owned));
+    let endpoint = suite.service.endpoint().to_owned();
+    let ca = suite.service.certificate_authority().map(Path::to_owned);
     run_tests(suite, &BOTO3, "e2e", &endpoint, ca.as_deref())
 }
 

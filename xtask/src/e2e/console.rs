@@ -22,7 +22,8 @@ pub fn pages(context: &mut Context<'_>) -> anyhow::Result<()> {
 
 /// The suite's directory is kept only after a failure.
 fn run(context: &mut Context<'_>, markers: &str) -> anyhow::Result<()> {
-    let (tools, directory) = (context.workspace.tools(), context.workspace.target().join("e2e").join(context.name));
+    let tools = context.workspace.tools();
+    let directory = context.workspace.target().join("e2e").join(context.name);
     fresh_directory(&directory)?;
     let tls = certificate::make(&directory, &["127.0.0.1"])?;
     let mut command = Command::new(PLAYWRIGHT.program(&tools));

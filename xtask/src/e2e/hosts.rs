@@ -25,8 +25,10 @@ pub fn run(context: &mut Context<'_>, file: &str) -> anyhow::Result<()> {
 
 fn on_new_hosts(context: &mut Context<'_>, scenario: &Scenario) -> anyhow::Result<()> {
     let workspace = context.workspace;
-    let (directory, tools) = (workspace.target().join("e2e"), workspace.tools().canonicalize()?);
-    let (files, system) = (directory.join(context.name).join(scenario.name()), directory.join("hosts-system"));
+    let directory = workspace.target().join("e2e");
+    let tools = workspace.tools().canonicalize()?;
+    let files = directory.join(context.name).join(scenario.name());
+    let system = directory.join("hosts-system");
     fresh_directory(&files)?;
     PAGES.iter().try_for_each(|page| pages::write_blocks(workspace.root(), page, &files))?;
     std::os::unix::fs::symlink(SEAWEEDFS.program(&tools), files.join("weed"))?;

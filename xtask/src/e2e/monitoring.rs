@@ -24,8 +24,10 @@ const COSI: [&str; 2] = [r#"job="cairn-cosi""#, r#"job="check-cairn-cosi-metrics
 /// Runs every scenario.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     let read = |path| std::fs::read_to_string(context.workspace.root().join(path));
-    let (rules, cases) = (read("charts/cairn/files/alerts.yaml")?, read("tests/monitoring/alerts.yaml")?);
-    let (runbooks, port) = (read("docs/operations/runbooks.md")?, ports::port());
+    let rules = read("charts/cairn/files/alerts.yaml")?;
+    let cases = read("tests/monitoring/alerts.yaml")?;
+    let runbooks = read("docs/operations/runbooks.md")?;
+    let port = ports::port();
     // Only a gateway with TLS exports the certificate's metrics.
     with_service(context, Scheme::Https, &["--metrics-listen", &format!("127.0.0.1:{port}")], |suite| {
         let (chart_rules, dashboard) = render(suite)?;

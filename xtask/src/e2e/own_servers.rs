@@ -87,7 +87,8 @@ fn directory(context: &Context<'_>) -> PathBuf {
 }
 
 fn run_under(context: &mut Context<'_>, wrapper: &[&str], tests: Selection<'_>) -> anyhow::Result<()> {
-    let (tools, directory) = (context.workspace.tools(), directory(context));
+    let tools = context.workspace.tools();
+    let directory = directory(context);
     fresh_directory(&directory)?;
     let step = steps::all().find(|step| step.name == context.name).context("the suite is not in the table")?;
     let inherited = std::env::var_os("PATH").unwrap_or_default();

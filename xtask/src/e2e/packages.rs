@@ -35,7 +35,8 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
 
 /// Installs the last commit with cargo. The build is not optimized, because other suites cover the release profile.
 pub fn cargo_install(context: &mut Context<'_>) -> anyhow::Result<()> {
-    let (files, workspace) = (prepare(context)?, context.workspace);
+    let files = prepare(context)?;
+    let workspace = context.workspace;
     let commit = dist::git(workspace, &["rev-parse", "--short=12", "HEAD"]).context("the checkout is not a git repository")?;
     let url = format!("file://{}", workspace.root().display());
     let mut install = workspace.cargo(&["install", "--locked", "--git", &url, "cairn", "--debug", "--root"]);
@@ -48,7 +49,8 @@ pub fn cargo_install(context: &mut Context<'_>) -> anyhow::Result<()> {
 
 /// Creates the directory that the containers start in.
 fn prepare(context: &Context<'_>) -> anyhow::Result<PathBuf> {
-    let (root, files) = (context.workspace.root(), context.workspace.target().join("e2e").join(context.name));
+    let root = context.workspace.root();
+    let files = context.workspace.target().join("e2e").join(context.name);
     fresh_directory(&files)?;
     pages::write_blocks(root, PAGE, &files)?;
     std::fs::write(files.join("tour"), tour::of_readme(root)?)?;

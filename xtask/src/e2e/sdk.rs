@@ -94,7 +94,8 @@ pub fn javascript(context: &mut Context<'_>) -> anyhow::Result<()> {
 
 /// Runs a test program with a directory tree, and records its tests from its report.
 fn run(suite: &mut Suite<'_, '_>, mut command: Command, parse: fn(&str) -> Vec<Test>) -> anyhow::Result<()> {
-    let (tree, back) = (suite.directory("tree")?, suite.directory("back")?);
+    let tree = suite.directory("tree")?;
+    let back = suite.directory("back")?;
     tree::write(&tree, suite.size, 6)?;
     command
         .env("AWS_ENDPOINT_URL_S3", suite.service.endpoint())

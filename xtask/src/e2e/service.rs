@@ -91,7 +91,8 @@ impl Service {
             let certificate_authority = std::env::var_os("CAIRN_TEST_CA").map(PathBuf::from);
             return Ok(Self { scheme, endpoint, certificate_authority, administration: None, started: None });
         }
-        let (port, admin_port) = (ports::port(), ports::port());
+        let port = ports::port();
+        let admin_port = ports::port();
         let mut command = Command::new(context.cairn());
         command
             .args(["serve", "--domain", DOMAIN, "--data"])
@@ -101,12 +102,14 @@ impl Service {
             .env("CAIRN_ROOT_ACCESS_KEY_ID", Keys::ACCESS_KEY_ID)
             .env("CAIRN_ROOT_SECRET_ACCESS_KEY", Keys::SECRET_ACCESS_KEY)
             .current_dir(scratch);
-        let (mut certificate_authority, mut administration) = (None, None);
+        let mut certificate_authority = None;
+        let mut administration = None;
         if scheme == Scheme::Https {
             let made = certificate::make(scratch, &["127.0.0.1", "localhost", DOMAIN, &format!("*.{DOMAIN}")])?;
             command.arg("--tls-cert").arg(&made.certificate).arg("--tls-key").arg(&made.key);
             certificate_authority = Some(made.authority);
-            let (port, tokens) = (ports::port(), scratch.join("admin-tokens"));
+            let port = ports::port();
+            let tokens = scratch.join("admin-tokens");
             write_secret(&tokens, &random_token())?;
             command.args(["--admin-api-listen", &format!("127.0.0.1:{port}"), "--admin-api-token-file"]).arg(&tokens);
             administration = Some((port, tokens));

@@ -139,7 +139,8 @@ pub fn same(one: &Path, other: &Path) -> anyhow::Result<()> {
 
 /// Describes the first difference between two trees, if there is one.
 fn difference(one: &Path, other: &Path) -> anyhow::Result<Option<String>> {
-    let (ones, others) = (files(one)?, files(other)?);
+    let ones = files(one)?;
+    let others = files(other)?;
     if let Some(path) = ones.keys().find(|path| !others.contains_key(*path)) {
         return Ok(Some(format!("{} is in the first only ({} files, {})", path.display(), ones.len(), others.len())));
     }
@@ -160,10 +161,13 @@ fn difference(one: &Path, other: &Path) -> anyhow::Result<Option<String>> {
 /// Whether two files have the same contents.
 pub fn same_bytes(one: &Path, other: &Path) -> anyhow::Result<bool> {
     let open = |path: &Path| File::open(path).with_context(|| format!("cannot read {}", path.display()));
-    let (mut one, mut other) = (open(one)?, open(other)?);
-    let (mut ones, mut others) = (vec![0; 1024 * 1024], vec![0; 1024 * 1024]);
+    let mut one = open(one)?;
+    let mut other = open(other)?;
+    let mut ones = vec![0; 1024 * 1024];
+    let mut others = vec![0; 1024 * 1024];
     loop {
-        let (from_one, from_other) = (fill(&mut one, &mut ones)?, fill(&mut other, &mut others)?);
+        let from_one = fill(&mut one, &mut ones)?;
+        let from_other = fill(&mut other, &mut others)?;
         if ones.get(..from_one) != others.get(..from_other) {
             return Ok(false);
         }

@@ -48,7 +48,8 @@ pub struct Fuzzer {
 impl Fuzzer {
     /// Builds the instrumented binary.
     pub fn build(context: &mut Context<'_>) -> anyhow::Result<Self> {
-        let (package, scratch) = (context.workspace.root().join("fuzz"), context.workspace.target().join("fuzz"));
+        let package = context.workspace.root().join("fuzz");
+        let scratch = context.workspace.target().join("fuzz");
         // The package is outside the workspace. The lock file makes it use the same dependency versions.
         std::fs::copy(context.workspace.root().join("Cargo.lock"), package.join("Cargo.lock"))
             .context("cannot copy the workspace's lock file")?;
@@ -70,7 +71,8 @@ impl Fuzzer {
     /// Fuzzes one target for this much CPU time, starting from its corpus. Fails if an input violates an invariant or libFuzzer
     /// exits early.
     pub fn run(&self, name: &str, cpu_seconds: u32) -> anyhow::Result<Figures> {
-        let (corpus, broken) = (self.directory("corpus", name)?, self.directory("broken", name)?);
+        let corpus = self.directory("corpus", name)?;
+        let broken = self.directory("broken", name)?;
         let archive = self.archive(name);
         if archive.exists() {
             process::capture(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(&corpus))?;
@@ -94,7 +96,8 @@ impl Fuzzer {
 
     /// Minimizes a target's corpus and saves it in the repository. After an error the previous archive is unchanged.
     pub fn keep(&self, name: &str) -> anyhow::Result<()> {
-        let (corpus, reduced) = (self.directory("corpus", name)?, self.scratch.join("reduced").join(name));
+        let corpus = self.directory("corpus", name)?;
+        let reduced = self.scratch.join("reduced").join(name);
         fresh_directory(&reduced)?;
         let mut command = self.command(name, &self.directory("broken", name)?);
         process::capture(command.arg("-set_cover_merge=1").arg(&reduced).arg(&corpus))?;

@@ -25,7 +25,9 @@ const RUST: &str = "/opt/rust";
 
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     let directory = context.workspace.target().join("image").join("from-source");
-    let (checkout, storage, archive) = (directory.join("checkout"), directory.join("buildah"), directory.join("cairn.tar"));
+    let checkout = directory.join("checkout");
+    let storage = directory.join("buildah");
+    let archive = directory.join("cairn.tar");
     fresh_directory(&directory)?;
     context.run(Command::new("git").args(["clone", "--quiet"]).arg(context.workspace.root()).arg(&checkout))?;
     std::fs::create_dir(&storage)?;

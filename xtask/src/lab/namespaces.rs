@@ -55,12 +55,15 @@ pub fn are_possible() -> anyhow::Result<()> {
 /// If one cannot be created. Those created so far remain.
 pub fn make(lab: &Name, link: Link) -> anyhow::Result<()> {
     for place in Place::ALL {
-        let (inside, border) = (lab.namespace(place), lab.border_namespace(place));
+        let inside = lab.namespace(place);
+        let border = lab.border_namespace(place);
         ip(&["netns", "add", &inside])?;
         ip(&["netns", "add", &border])?;
         ip(&["link", "add", INSIDE, "netns", &inside, "type", "veth", "peer", "name", BORDER, "netns", &border])?;
-        let (address, gateway) = (place.address().to_string(), place.border().to_string());
-        let (hardware, hardware_border) = (place.hardware_address(false), place.hardware_address(true));
+        let address = place.address().to_string();
+        let gateway = place.border().to_string();
+        let hardware = place.hardware_address(false);
+        let hardware_border = place.hardware_address(true);
         let ends = [
             (&inside, INSIDE, &address, &hardware, &gateway, &hardware_border),
             (&border, BORDER, &gateway, &hardware_border, &address, &hardware),
@@ -151,7 +154,8 @@ pub fn reconnect(lab: &Name, place: Place, link: Link) -> anyhow::Result<()> {
     let border = lab.border_namespace(place);
     ip(&["-n", &border, "link", "set", BORDER, "up"])?;
     // Taking the interface down dropped its neighbour entry.
-    let (address, hardware) = (place.address().to_string(), place.hardware_address(false));
+    let address = place.address().to_string();
+    let hardware = place.hardware_address(false);
     ip(&["-n", &border, "neighbour", "replace", &address, "lladdr", &hardware, "nud", "permanent", "dev", BORDER])?;
     for other in place.others().filter(|_| link == Link::Proxy) {
         let address = format!("{}/32", place.address());

@@ -36,7 +36,9 @@ pub fn start(lab: &Name, one_way: impl Fn() -> Duration + Clone + Send + 'static
     }
     for source in devices.values() {
         let (departing, arriving) = mpsc::sync_channel(QUEUE_PACKETS);
-        let (source, devices, one_way) = (source.clone(), devices.clone(), one_way.clone());
+        let source = source.clone();
+        let devices = devices.clone();
+        let one_way = one_way.clone();
         std::thread::spawn(move || {
             let mut buffer = [0; PACKET_BYTES_MAX];
             while let Ok(length) = source.recv(&mut buffer) {

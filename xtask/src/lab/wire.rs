@@ -157,8 +157,8 @@ impl Settings {
                 Ok(String::new())
             }
             ["slow", from, to, port, milliseconds] => {
-                let (direction, latency) =
-                    ((from.parse()?, to.parse()?, port.parse()?), Duration::from_millis(milliseconds.parse()?));
+                let direction = (from.parse()?, to.parse()?, port.parse()?);
+                let latency = Duration::from_millis(milliseconds.parse()?);
                 self.slowed.lock().unwrap_or_else(PoisonError::into_inner).insert(direction, latency);
                 Ok(String::new())
             }
@@ -223,7 +223,8 @@ fn start_proxy(lab: &Name, settings: &Arc<Settings>) -> anyhow::Result<tokio::ru
     }
     let makers = Arc::new(makers);
     for listener in listeners {
-        let (settings, makers) = (settings.clone(), makers.clone());
+        let settings = settings.clone();
+        let makers = makers.clone();
         let listener = {
             let _in_runtime = runtime.enter();
             TcpListener::from_std(listener)?

@@ -22,7 +22,8 @@ fn describe(cairn: &Path, words: &[&str], inherited: &[String], sections: &mut V
     let help = capture(Command::new(cairn).args(words).arg("--help").env_clear())?;
     let groups = groups(&help);
     let own: Vec<&str> = groups.iter().filter(|group| !inherited.contains(group)).map(String::as_str).collect();
-    let (level, name) = ("#".repeat(words.len().clamp(2, 3)), [&["cairn"][..], words].concat().join(" "));
+    let level = "#".repeat(words.len().clamp(2, 3));
+    let name = [&["cairn"][..], words].concat().join(" ");
     sections.push(format!("{level} {name}\n\n```text\n{}\n```", own.join("\n\n")));
     let headed = groups.iter().filter_map(|group| group.split_once('\n'));
     let listed = headed.filter(|(heading, _)| heading.to_lowercase().ends_with("commands:")).flat_map(|(_, list)| list.lines());

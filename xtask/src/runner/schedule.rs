@@ -47,7 +47,8 @@ impl Machine {
             step: &'static Step,
             end: Duration,
         }
-        let (mut waiting, mut running) = (in_order(steps.to_vec()), Vec::<Running>::new());
+        let mut waiting = in_order(steps.to_vec());
+        let mut running = Vec::<Running>::new();
         let mut now = Duration::ZERO;
         loop {
             let beside: Vec<&Step> = running.iter().map(|running| running.step).collect();

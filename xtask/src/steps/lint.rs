@@ -156,7 +156,8 @@ fn shellcheck(context: &Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Comma
 }
 
 fn actionlint(context: &Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
-    let (program, shellcheck) = (path_of(context, &provision::ACTIONLINT), path_of(context, &provision::SHELLCHECK));
+    let program = path_of(context, &provision::ACTIONLINT);
+    let shellcheck = path_of(context, &provision::SHELLCHECK);
     Ok(vec![command(context, &program, &[&format!("-shellcheck={}", shellcheck.display())], files)])
 }
 

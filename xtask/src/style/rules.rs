@@ -19,7 +19,8 @@ pub fn unknown(sources: &Sources) -> Vec<String> {
     let letters: BTreeSet<char> = rules.iter().filter_map(|rule| rule.chars().next()).collect();
     let mut findings = Vec::new();
     for file in sources.all() {
-        let (of_rust, of_docs) = (file.is("rs"), file.is("md"));
+        let of_rust = file.is("rs");
+        let of_docs = file.is("md");
         for (number, line) in file.text.lines().enumerate().filter(|_| of_rust || of_docs) {
             let text = if of_rust { line.split_once("//").map_or("", |(_, comment)| comment) } else { line };
             let unknown =

@@ -35,7 +35,8 @@ impl Sources {
             let entries = std::fs::read_dir(&directory).with_context(|| format!("cannot read {}", directory.display()))?;
             for entry in entries {
                 let entry = entry?;
-                let (path, kind) = (entry.path(), entry.file_type()?);
+                let path = entry.path();
+                let kind = entry.file_type()?;
                 // In a linked worktree, `.git` is a file.
                 if GENERATED.iter().any(|made| entry.file_name() == *made) {
                     continue;

@@ -37,7 +37,8 @@ pub fn start(service: &mut Service, context: &mut Context<'_>, port: u16) -> any
     for number in 1..=3 {
         let directory = service.directory.join(format!("node-{number}"));
         std::fs::create_dir_all(&directory)?;
-        let (rpc, s3) = (ports::port(), if number == 1 { port } else { ports::port() });
+        let rpc = ports::port();
+        let s3 = if number == 1 { port } else { ports::port() };
         let settings = format!(
             "metadata_dir = \"node-{number}/meta\"\ndata_dir = \"node-{number}/data\"\nreplication_factor = 3\n\
              rpc_bind_addr = \"127.0.0.1:{rpc}\"\nrpc_public_addr = \"127.0.0.1:{rpc}\"\nrpc_secret = \"{RPC_SECRET}\"\n\n\

@@ -44,7 +44,8 @@ pub fn svg(run: &Run) -> anyhow::Result<String> {
     let ratios = tables.iter().flat_map(|&(_, table)| table.rows.iter().flat_map(move |row| table.ratios(row)));
     let scale = Scale::around(ratios.flatten());
     let mut legend: Vec<&String> = Vec::new();
-    let (mut body, mut y) = (String::new(), 50.0);
+    let mut body = String::new();
+    let mut y = 50.0;
     for (setup, table) in tables {
         y += 28.0;
         writeln!(body, r#"<text x="10" y="{y}" font-weight="bold">{setup}</text>"#)?;
@@ -52,7 +53,8 @@ pub fn svg(run: &Run) -> anyhow::Result<String> {
             writeln!(body, r#"<text x="{:.1}" y="{y}" text-anchor="middle">{tick}×</text>"#, scale.x(tick))?;
         }
         y += 6.0;
-        let (top, height) = (y, table.peers.iter().fold(11.0, |height, _| height + STEP));
+        let top = y;
+        let height = table.peers.iter().fold(11.0, |height, _| height + STEP);
         let mut marks = String::new();
         for (index, row) in table.rows.iter().enumerate() {
             if index % 2 == 0 {

@@ -62,7 +62,9 @@ fn major_upgrade(fixture: &Fixture, suite: &mut Suite<'_, '_>, method: &str, ser
 
 fn settings(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
     let render = |setting: &str| Manifests::of_example(fixture, suite, "routes", &format!("{VALUES}.backup.{setting}"));
-    let (old, new, suspended) = (render("method=barmanObjectStore")?, render("method=plugin")?, render("suspend=true")?);
+    let old = render("method=barmanObjectStore")?;
+    let new = render("method=plugin")?;
+    let suspended = render("suspend=true")?;
     let built_in = &old.get("Cluster", "-catalog")?["spec"]["backup"];
     let store = new.get("ObjectStore", "-catalog")?;
     expect(store, "/spec/configuration", built_in["barmanObjectStore"].clone())?;

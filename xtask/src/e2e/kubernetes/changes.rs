@@ -23,7 +23,8 @@ pub fn scenario(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
     let photos = Subject::new(fixture, suite, "photos")?;
     let found = photos.apply(suite, &json!({ "notifications": [{ "remote": "uploads" }] }), "InvalidConfiguration")?;
     ensure!(message(&found, "Configured").contains("uploads"), "{found}");
-    let (port, endpoint) = (ports::port(), suite.service.endpoint());
+    let port = ports::port();
+    let endpoint = suite.service.endpoint();
     let authority = suite.service.certificate_authority().context("the service has no CA certificate")?.display();
     let remotes = format!(
         "cairn admin --data data remote add uploads --webhook http://127.0.0.1:{port} --tenant photos.test && \

@@ -81,7 +81,8 @@ pub fn gateway_variables(fixture: &Fixture, suite: &Suite<'_, '_>, pod: &Path) -
     let workload = fixture.get(suite, NAMESPACE, "statefulset cairn")?;
     let account = workload["spec"]["template"]["spec"]["serviceAccountName"].as_str().context("the pod's service account")?;
     let token = capture(&mut fixture.cluster.kubectl(suite, &format!("--namespace {NAMESPACE} create token {account}")))?;
-    let ((server, authority), volume) = (fixture.cluster.server(), pod.join("etc/cairn/kubernetes"));
+    let (server, authority) = fixture.cluster.server();
+    let volume = pod.join("etc/cairn/kubernetes");
     fresh_directory(&volume)?;
     std::fs::copy(authority, volume.join("ca.crt"))?;
     std::fs::write(volume.join("token"), token.trim())?;
@@ -179,7 +180,8 @@ fn namespaced_operator(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyh
         "kubectl create namespace narrow; kubectl create namespace one; kubectl create namespace two; kubectl create namespace three
          helm install narrow chart --namespace narrow --values values.yaml --set 'operator.watchNamespaces={one,two}' --set crd.install=false",
     )?;
-    let (group, account) = ("buckets.apps.cozystack.io", "system:serviceaccount:narrow:narrow-cairn-operator");
+    let group = "buckets.apps.cozystack.io";
+    let account = "system:serviceaccount:narrow:narrow-cairn-operator";
     let may = |namespace: &str| format!("kubectl auth can-i list secrets --as={account} --namespace {namespace}");
     fixture.shell(suite, &format!("{} && ! {} && ! {}", may("one"), may("three"), may("default")))?;
     // The main operator watches all namespaces.

@@ -53,7 +53,9 @@ impl Cluster {
         let accounts = KeyPair::generate()?;
         std::fs::write(directory.join("accounts.pem"), accounts.serialize_pem())?;
         std::fs::write(directory.join("accounts.public.pem"), accounts.public_key_pem())?;
-        let (port, client, peer) = (ports::port(), ports::port(), ports::port());
+        let port = ports::port();
+        let client = ports::port();
+        let peer = ports::port();
         let mut cluster = Self {
             directory,
             endpoint: format!("https://127.0.0.1:{port}"),

@@ -236,7 +236,8 @@ fn web(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let website = found["status"]["websiteURL"].as_str().context("the Bucket has no websiteURL")?;
     let host = website.strip_prefix("https://").and_then(|rest| rest.split('/').next()).context(website.to_owned())?;
     ensure!(host.contains(&format!(".{WEBSITE_DOMAIN}:")), "{website}");
-    let (host, root) = (format!("Host: {host}"), suite.service.endpoint().to_owned());
+    let host = format!("Host: {host}");
+    let root = suite.service.endpoint().to_owned();
     ensure!(assets.expect(suite, &format!("{root}/img/"), &host, 200)?.body == BODY, "the index document differs");
     ensure!(assets.expect(suite, &format!("{root}/private"), &host, 403)?.body == BODY, "the error document differs");
     ensure!(!assets.expect(suite, &logo, ORIGIN, 200)?.headers.contains("access-control"), "the CORS rule remains");
@@ -447,7 +448,9 @@ fn unfinalized(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<(
     let directory = suite.directory("old")?;
     let archive = suite.context.workspace.root().join("tests/fixtures/format-1/embedded.tar.xz");
     suite.output(suite.command("tar".as_ref()).args(["--no-same-owner", "-xf"]).arg(archive).current_dir(&directory))?;
-    let (s3, health, admin) = (ports::port(), ports::port(), ports::port());
+    let s3 = ports::port();
+    let health = ports::port();
+    let admin = ports::port();
     let serve = format!(
         "exec cairn serve --data old/data --listen 127.0.0.1:{s3} --admin-listen 127.0.0.1:{health} --tls-cert service.pem \
          --tls-key service.key.pem --admin-api-listen 127.0.0.1:{admin} --admin-api-token-file admin-tokens"
@@ -456,7 +459,8 @@ fn unfinalized(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<(
         Running::start(&mut fixture.command(suite, &serve), Streams::to_log(&File::create(directory.join("log"))?)?)?;
     wait_until_ready(&mut gateway, health)?;
     let early = Subject::new(fixture, suite, "early")?;
-    let (s3, admin) = (format!("https://127.0.0.1:{s3}"), format!("https://127.0.0.1:{admin}"));
+    let s3 = format!("https://127.0.0.1:{s3}");
+    let admin = format!("https://127.0.0.1:{admin}");
     let overrides = [("--lease", "early"), ("--watch-namespaces", "early"), ("--s3-endpoint", &s3), ("--admin-endpoint", &admin)];
     let _operator = fixture.launch(suite, &Launch { overrides: &overrides, as_admin: true, ..AS_INSTALLED })?;
     let mut spec = json!({ "deletionPolicy": "Retain" });

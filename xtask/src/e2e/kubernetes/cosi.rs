@@ -151,7 +151,8 @@ impl Cosi<'_> {
     }
 
     fn start(&mut self, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-        let (socket, listen) = (self.socket.display().to_string(), format!("127.0.0.1:{}", self.metrics_port));
+        let socket = self.socket.display().to_string();
+        let listen = format!("127.0.0.1:{}", self.metrics_port);
         let overrides = [("--socket", socket.as_str()), ("--listen", listen.as_str())];
         let launch = Launch { release: (NAMESPACE, "cairn-cosi"), overrides: &overrides, ..AS_INSTALLED };
         self.driver = Some(self.fixture.launch(suite, &launch)?);
@@ -210,7 +211,8 @@ impl Cosi<'_> {
 
     fn provision(&self, suite: &mut Suite<'_, '_>, claim: &Value) -> anyhow::Result<Bucket> {
         let request = self.bind(suite, claim)?;
-        let (name, response) = (format!("bucket-{}", uid(claim)), self.call(suite, CREATE, &request)?);
+        let name = format!("bucket-{}", uid(claim));
+        let response = self.call(suite, CREATE, &request)?;
         expect(&response, "/bucketId", format!("{OWNER}/{name}"))?;
         ensure!(self.call(suite, CREATE, &request)? == response, "a repeated call has another response");
         let status = json!({ "status": { "bucketReady": true, "bucketID": response["bucketId"] } });

@@ -41,7 +41,8 @@ pub fn scenario(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
         blocks.extend(fixture::page(suite, page)?);
     }
     let authority = suite.service.certificate_authority().context("the service has no CA certificate")?.to_path_buf();
-    let (key, old) = (fixture.default_key(suite, "my-data")?, fixture.default_key(suite, "old-data")?);
+    let key = fixture.default_key(suite, "my-data")?;
+    let old = fixture.default_key(suite, "old-data")?;
     old.put(suite, "old-data/of/old")?.ok()?;
     for (remote, key) in [("OLD", &old), ("NEW", &key)] {
         let values = [
@@ -53,7 +54,8 @@ pub fn scenario(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
         std::fs::write(suite.scratch.join(format!("{}.env", remote.to_lowercase())), lines)?;
     }
     // A reader types later blocks into the same shell, so they inherit the settings.
-    let (mut settings, mut ran) = (String::new(), 0);
+    let mut settings = String::new();
+    let mut ran = 0;
     for block in blocks {
         match block.kind {
             Kind::Run(name) if name.starts_with("settings") => settings.push_str(&block.text),

@@ -43,7 +43,8 @@ fn leader_failover(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::
         Ok((all.iter().filter(|one| condition(one, "Ready").0 == "True").count(), all.len()))
     };
     // The standby, like the chart's second replica.
-    let (port, lease) = (ports::port(), format!("lease cairn-operator --namespace {}", chart::NAMESPACE));
+    let port = ports::port();
+    let lease = format!("lease cairn-operator --namespace {}", chart::NAMESPACE);
     let holder = |fixture: &Fixture, suite: &Suite<'_, '_>| -> anyhow::Result<Value> {
         Ok(fixture.get(suite, chart::NAMESPACE, &lease)?["spec"]["holderIdentity"].clone())
     };
@@ -59,7 +60,8 @@ fn leader_failover(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::
     drop(fixture.operator.take());
     let started = clock::now();
     (fixture.operator, fixture.metrics_port) = (Some(standby), port);
-    let ((then, _), all) = (ready(fixture, suite)?, before + many);
+    let (then, _) = ready(fixture, suite)?;
+    let all = before + many;
     ensure!(then < all, "all {all} were ready before the kill, so nothing was tested");
     Fixture::until("the standby has taken over", || Ok(holder(fixture, suite)? != first))?;
     let waited = started.elapsed().as_secs_f64();
@@ -85,12 +87,14 @@ fn steady_state(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Res
     };
     ensure!(is_ready(fixture.metrics_port), "the operator is not ready");
     fixture.stop_operator()?;
-    let (before, written, leases) =
-        (all(fixture, suite)?, writes(fixture, suite, &WRITTEN)?, writes(fixture, suite, &["leases"])?);
+    let before = all(fixture, suite)?;
+    let written = writes(fixture, suite, &WRITTEN)?;
+    let leases = writes(fixture, suite, &["leases"])?;
     ensure!(written > 0 && leases > 0, "the API server's metrics count no writes");
     // A restarted operator reconciles every Bucket.
     fixture.start_operator(suite)?;
-    let (started, mut seen) = (clock::now(), 0);
+    let started = clock::now();
+    let mut seen = 0;
     let duration = Duration::from_secs(if suite.context.long { 10 } else { 4 });
     while seen < before.len() as u64 || started.elapsed() < duration {
         key.put(suite, "my-data/again")?.ok()?;
@@ -98,10 +102,12 @@ fn steady_state(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Res
         seen = fixture.metric("cairn_operator_reconciliations_total").ok().flatten().unwrap_or(0);
         ensure!(started.elapsed() < Duration::from_secs(60), "reconciled only {seen} of {} Buckets", before.len());
     }
-    let (after, written) = (all(fixture, suite)?, writes(fixture, suite, &WRITTEN)?.saturating_sub(written));
+    let after = all(fixture, suite)?;
+    let written = writes(fixture, suite, &WRITTEN)?.saturating_sub(written);
     // The operator acquires its Lease once and renews it every 3 s. The API server renews its own every 10 s.
     let seconds = started.elapsed().as_secs();
-    let (leases, most) = (writes(fixture, suite, &["leases"])?.saturating_sub(leases), seconds / 3 + seconds / 10 + 3);
+    let leases = writes(fixture, suite, &["leases"])?.saturating_sub(leases);
+    let most = seconds / 3 + seconds / 10 + 3;
     ensure!(leases <= most, "Leases were written {leases} times, expected at most {most}");
     let mut usage_updates = 0;
     for (before, after) in before.iter().zip(&after) {

@@ -210,7 +210,8 @@ pub fn variables(workload: &Value) -> impl Iterator<Item = (&str, &str)> {
 
 /// Fails unless the resource has this value at the JSON pointer. `null` stands for an absent field.
 pub fn expect(resource: &Value, pointer: &str, expected: impl Into<Value>) -> anyhow::Result<()> {
-    let (found, expected) = (resource.pointer(pointer).unwrap_or(&Value::Null), expected.into());
+    let found = resource.pointer(pointer).unwrap_or(&Value::Null);
+    let expected = expected.into();
     ensure!(*found == expected, "{} has {found} at {pointer}, expected {expected}", resource["metadata"]["name"]);
     Ok(())
 }
@@ -269,7 +270,8 @@ fn seaweedfs(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
             // The longest backoff of a gateway's circuit breaker is 10 s.
             ensure!(probe("periodSeconds") * (probe("successThreshold") - 1) > 10, "{name} is ready before gateways use it");
         }
-        let (master, volume) = (manifests.get("StatefulSet", &names[0])?, manifests.get("StatefulSet", &names[1])?);
+        let master = manifests.get("StatefulSet", &names[0])?;
+        let volume = manifests.get("StatefulSet", &names[1])?;
         expect(container(volume), "/command", json!(["sh", "-c", script, "volume-slots", "/data", "30720", "weed"]))?;
         ensure!(container(master)["args"].to_string().contains("\"-volumeSizeLimitMB=30720\""), "{}", container(master));
         ensure!(container(master)["args"].to_string().contains("\"-resumeState=true\""), "{}", container(master));

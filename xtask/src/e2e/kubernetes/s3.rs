@@ -37,7 +37,8 @@ impl Response {
 
     /// Returns the text of each XML element with this name.
     pub fn elements(&self, name: &str) -> Vec<String> {
-        let (start, end) = (format!("<{name}>"), format!("</{name}>"));
+        let start = format!("<{name}>");
+        let end = format!("</{name}>");
         self.body.split(&start).skip(1).filter_map(|rest| Some(rest.split_once(&end)?.0.to_owned())).collect()
     }
 }

@@ -117,8 +117,8 @@ fn restore(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         let block = blocks.iter().find(|block| block.kind == Kind::Run(name.to_owned()));
         block.map(|block| format!("{VARIABLES}\n{}", block.text)).with_context(|| format!("the page has no block {name:?}"))
     };
-    let (name, recovery) =
-        ("clusters.cloudNativePG.name=other", "clusters.cloudNativePG.spec.bootstrap.recovery.backup.name=nightly");
+    let name = "clusters.cloudNativePG.name=other";
+    let recovery = "clusters.cloudNativePG.spec.bootstrap.recovery.backup.name=nightly";
     for (settings, cause) in [
         (format!("gateway.replicas=0,{recovery}"), "would ignore the restore"),
         (format!("gateway.replicas=0,{name}"), "an empty catalog"),

@@ -49,7 +49,8 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     context.run(
         tar.args(["--extract", "--strip-components=1", "--file"]).arg(package("-aarch64.tar.gz")?).current_dir(&directory),
     )?;
-    let (emulated, command) = (directory.join("emulated"), Architecture::Arm64.command(&directory.join("bin/cairn")));
+    let emulated = directory.join("emulated");
+    let command = Architecture::Arm64.command(&directory.join("bin/cairn"));
     let words = std::iter::once(command.get_program()).chain(command.get_args()).map(|word| format!("'{}' ", word.display()));
     std::fs::write(&emulated, format!("#!/bin/sh\nexec {}\"$@\"\n", words.collect::<String>()))?;
     std::fs::set_permissions(&emulated, Permissions::from_mode(0o755))?;

@@ -44,7 +44,9 @@ impl Gateway {
         name: &str,
         options: &Options,
     ) -> anyhow::Result<Self> {
-        let (s3_port, health_port, metrics_port) = (ports::port(), ports::port(), ports::port());
+        let s3_port = ports::port();
+        let health_port = ports::port();
+        let metrics_port = ports::port();
         let mut command = Command::new(binary);
         command.env_clear().current_dir(directory).args(["serve", "--config", "cairn.toml", "--data", data]);
         for (flag, port) in [("--listen", s3_port), ("--admin-listen", health_port), ("--metrics-listen", metrics_port)] {

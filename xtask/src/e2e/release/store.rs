@@ -135,7 +135,8 @@ impl Store {
     /// Lets the next gateways, one at a time, serve the admin API over the network. The scripts choose the tokens.
     pub fn accept_admin_tokens(&mut self) -> anyhow::Result<()> {
         let tls = certificate::make(&self.directory, &["127.0.0.1"])?;
-        let (tokens, address) = (self.directory.join(ADMIN_TOKENS), format!("127.0.0.1:{}", ports::port()));
+        let tokens = self.directory.join(ADMIN_TOKENS);
+        let address = format!("127.0.0.1:{}", ports::port());
         std::fs::write(&tokens, random_token())?;
         for secret in [&tokens, &tls.key] {
             std::fs::set_permissions(secret, Permissions::from_mode(0o600))?;
@@ -152,7 +153,8 @@ impl Store {
 
     /// Lets people sign in to the console of the next gateways, one at a time, at the provider of `people.py`.
     pub fn accept_single_sign_on(&mut self) -> anyhow::Result<()> {
-        let (console, issuer) = (format!("127.0.0.1:{}", ports::port()), format!("http://127.0.0.1:{}", ports::port()));
+        let console = format!("127.0.0.1:{}", ports::port());
+        let issuer = format!("http://127.0.0.1:{}", ports::port());
         std::fs::write(self.directory.join(ROLES), "store-admin * sub nobody")?;
         self.options.script_variables.push(("CAIRN_TEST_CONSOLE", format!("http://{console}")));
         self.options.script_variables.push(("CAIRN_TEST_SSO_ISSUER", issuer.clone()));
@@ -242,7 +244,8 @@ impl Store {
 fn start_seaweedfs(context: &Context<'_>, directory: &Path) -> anyhow::Result<(Vec<Running>, Vec<String>)> {
     let weed = SEAWEEDFS.program(&context.workspace.tools());
     let start = |kind: &str, zone: &str, arguments: &[&str]| -> anyhow::Result<(Running, u16, String)> {
-        let (port, grpc) = (ports::port(), ports::port());
+        let port = ports::port();
+        let grpc = ports::port();
         let data = directory.join(format!("{kind}s")).join(zone);
         std::fs::create_dir_all(&data)?;
         let mut command = Command::new(&weed);

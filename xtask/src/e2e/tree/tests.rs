@@ -40,7 +40,8 @@ fn a_tree_is_the_same_for_the_same_seed() {
 #[test]
 fn every_kind_of_difference_is_seen() {
     let scratch = Scratch::new("difference");
-    let (one, other) = (scratch.join("one"), scratch.join("other"));
+    let one = scratch.join("one");
+    let other = scratch.join("other");
     let fill = |root: &Path| write_file(&root.join("d/file"), 2_000_000, &mut Random(1)).unwrap();
     fill(&one);
     fill(&other);

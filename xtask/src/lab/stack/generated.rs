@@ -40,7 +40,8 @@ pub struct Unit<'a> {
 
 impl<'a> Generated<'a> {
     pub fn new(lab: &'a Name, shape: &Shape, programs: &'a Programs) -> anyhow::Result<Self> {
-        let (file, directory) = (lab.directory().join("cluster.toml"), lab.directory().join("cluster"));
+        let file = lab.directory().join("cluster.toml");
+        let directory = lab.directory().join("cluster");
         std::fs::write(&file, cluster_file(shape, speaks_proxy_protocol(shape, programs)?)?)?;
         // Fixed secrets let every lab command connect without reading them.
         let secrets = directory.join("secrets");
@@ -75,7 +76,8 @@ impl<'a> Generated<'a> {
 
     /// Copies a service's configuration into its component's directory, and returns the component.
     pub fn component(&self, zone: Zone, unit: &Unit<'_>) -> anyhow::Result<Component> {
-        let (home, host) = (Home::Zone(zone), Path::new("hosts").join(zone.name()));
+        let home = Home::Zone(zone);
+        let host = Path::new("hosts").join(zone.name());
         let directory = component::directory(self.lab, home, unit.component);
         std::fs::create_dir_all(directory.join(unit.data.1))?;
         // These two services name each other's files.
@@ -90,7 +92,8 @@ impl<'a> Generated<'a> {
             ("/etc/cairn/patroni", &of_patroni),
             ("/etc/cairn/promotion-gate", &of_gate),
         ];
-        let (etc, data) = (format!("/etc/cairn/{}", unit.configuration), directory.join(unit.data.1));
+        let etc = format!("/etc/cairn/{}", unit.configuration);
+        let data = directory.join(unit.data.1);
         let own = [(&*etc, &*directory), ("/etc/cairn/cairn.toml", &directory.join("cairn.toml")), (unit.data.0, &data)];
         let relocate = |text: String| {
             own.iter()

@@ -36,7 +36,8 @@ pub fn components(generated: &Generated<'_>, shape: &Shape, zone: Zone) -> anyho
     let master = Unit { name: "cairn-master", configuration: "seaweedfs", data, component: MASTER, phase: 1 };
     let mut components = vec![generated.component(zone, &master)?];
     for (number, (component, _)) in (1..).zip(volume_servers(shape)) {
-        let (name, data) = (format!("cairn-volume-{number}"), format!("{}/cairn-volumes", generated::disk(number)));
+        let name = format!("cairn-volume-{number}");
+        let data = format!("{}/cairn-volumes", generated::disk(number));
         let mut server =
             generated.component(zone, &Unit { name: &name, data: (&data, "data"), component: &component, phase: 2, ..master })?;
         // All volume servers share one disk, so the script that derives the slots from its size is left out.
@@ -59,7 +60,8 @@ pub fn stock_components(lab: &Name, shape: &Shape, zone: Zone, weed: &Path) -> a
         all.append(&mut arguments);
         Ok(Component { home, name: name.to_owned(), command: all, environment: Vec::new(), as_postgres: false, phase })
     };
-    let (ip, bind) = (format!("-ip={}", zone.address()), format!("-ip.bind={}", zone.address()));
+    let ip = format!("-ip={}", zone.address());
+    let bind = format!("-ip.bind={}", zone.address());
     let masters = Zone::ALL.map(|zone| zone.at(ports::MASTER).to_string()).join(",");
     let of_master = vec![
         ip.clone(),

@@ -24,7 +24,8 @@ const GROWTH: u64 = 3;
 impl Suite<'_, '_> {
     /// Checks the findings of `cairn doctor` while the datacentre `offline` is down.
     pub(super) fn doctor_reports_the_slot_of(&self, offline: Zone) -> anyhow::Result<()> {
-        let (name, zone) = (self.name()?, self.primary()?);
+        let name = self.name()?;
+        let zone = self.primary()?;
         let configuration = component::directory(name, Home::Zone(zone), gateway::NAME).join("cairn.toml");
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", namespaces::path(&name.namespace(Place::Zone(zone))).display())).arg("--");
@@ -82,7 +83,8 @@ impl Suite<'_, '_> {
         let name = self.name()?;
         let first = self.lab()?.component(zone, gateway::NAME).context("the lab has no gateway")?;
         let mut second = Component { name: format!("{}-2", gateway::NAME), ..first.clone() };
-        let (from, to) = (first.directory(name), second.directory(name));
+        let from = first.directory(name);
+        let to = second.directory(name);
         let mut configuration = std::fs::read_to_string(from.join("cairn.toml"))?;
         configuration = configuration.replace(&*from.join("data").to_string_lossy(), &to.join("data").to_string_lossy());
         for port in [ports::S3, ports::PROXY_PROTOCOL, ports::ADMIN, ports::METRICS] {

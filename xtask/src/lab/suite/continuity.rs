@@ -77,7 +77,8 @@ impl Suite<'_, '_> {
         let elsewhere = Zone::ALL.iter().zip(&report.waits).filter(|(zone, _)| **zone != primary);
         report.pauses.insert(OLD_OBJECT.to_owned(), elsewhere.map(|(_, wait)| *wait).fold(0.0, f64::max));
         let requests = report.check()?;
-        let (Report { pauses, failures, verified, .. }, zone) = (&report, primary.name());
+        let Report { pauses, failures, verified, .. } = &report;
+        let zone = primary.name();
         self.context.say(&format!(
             "       {zone}: slowest requests in seconds {pauses:?}; {} failed; {verified} writes verified; {requests} requests linearizable",
             failures.len()

@@ -38,8 +38,8 @@ impl Suite<'_, '_> {
     /// The number of bucket rows in a schema.
     fn buckets_in(&self, schema: &str) -> anyhow::Result<usize> {
         let user = (patroni::USER, patroni::USER);
-        let (statement, timeout) =
-            (format!("SELECT count(*) FROM {schema}.buckets"), std::time::Duration::from_secs(STATEMENT_SECONDS_MAX));
+        let statement = format!("SELECT count(*) FROM {schema}.buckets");
+        let timeout = std::time::Duration::from_secs(STATEMENT_SECONDS_MAX);
         let count = database::run(self.name()?, Place::Client, Target::Primary, user, &statement, timeout)?;
         count.parse().with_context(|| format!("{schema} has {count:?} buckets"))
     }
@@ -68,12 +68,14 @@ impl Suite<'_, '_> {
             }
         }
         let buckets = names.len();
-        let (named, further) = (self.buckets_in("cairn")?, self.buckets_in("cairn_1")?);
+        let named = self.buckets_in("cairn")?;
+        let further = self.buckets_in("cairn_1")?;
         ensure!(named == buckets, "the first database names {named} buckets");
         ensure!((1..buckets).contains(&further), "the second one has {further} of {buckets} buckets");
         self.context.say(&format!("       {further} of {buckets} buckets in the second database"))?;
 
-        let (put, got) = (self.scratch("divided")?, self.scratch("got")?);
+        let put = self.scratch("divided")?;
+        let got = self.scratch("got")?;
         std::fs::write(&put, vec![7; LARGE_BYTES])?;
         for (place, name) in names.iter().enumerate() {
             let written = self.chunks_written()?;

@@ -50,7 +50,8 @@ impl Suite<'_, '_> {
         for is_slow in [false, true] {
             self.without_failover(|suite| {
                 let report = suite.disturb(0, |suite, primary| {
-                    let (before, launcher) = (suite.commit(STARTED)?, suite.launcher()?);
+                    let before = suite.commit(STARTED)?;
+                    let launcher = suite.launcher()?;
                     let mut restart = suite.start_restart(primary)?;
                     if is_slow {
                         life::wait_until("the shutdown has begun", RECOVERY_SECONDS_MAX, || {
@@ -152,7 +153,8 @@ impl Suite<'_, '_> {
         self.disturb(0, |suite, primary| {
             let candidates: Vec<_> = primary.others().collect();
             suite.lengthen_election(primary)?;
-            let (lab, name) = (suite.lab()?, suite.name()?);
+            let lab = suite.lab()?;
+            let name = suite.name()?;
             let manager = lab.component(primary, patroni::NAME).and_then(|manager| manager.process_id(name));
             let manager = i32::try_from(manager.context("Patroni is down")?)?;
             lab.hang(primary, None)?;
@@ -176,12 +178,14 @@ impl Suite<'_, '_> {
     /// Two datacentres hang, and an administrator in the third asks why.
     pub fn status_without_primary(&mut self) -> anyhow::Result<()> {
         self.wait_until_healthy()?;
-        let (own, lab) = (self.primary()?.others().next().context("no other datacentre")?, self.lab()?);
+        let own = self.primary()?.others().next().context("no other datacentre")?;
+        let lab = self.lab()?;
         own.others().try_for_each(|zone| lab.hang(zone, None).map(drop))?;
         sleep(Duration::from_secs(4));
         let began = crate::clock::now();
         let status = gateway::administer(&self.context.cairn(), &gateway::data(lab.name(), own), &["catalog", "status"]);
-        let (text, took) = (status.map_or_else(|error| format!("{error:#}"), |status| status.to_string()), began.elapsed());
+        let text = status.map_or_else(|error| format!("{error:#}"), |status| status.to_string());
+        let took = began.elapsed();
         own.others().try_for_each(|zone| lab.heal(zone))?;
         self.context.say(&format!("       after {}: {text}", super::seconds(took)))?;
         for zone in Zone::ALL {

@@ -67,7 +67,8 @@ impl Suite<'_, '_> {
 
     /// Compares the encrypted objects under a prefix with their files.
     pub(super) fn read_encrypted(&mut self, prefix: &str, endpoint: Option<&str>) -> anyhow::Result<()> {
-        let (files, down) = (self.scratch("secret")?, self.scratch("secret down")?);
+        let files = self.scratch("secret")?;
+        let down = self.scratch("secret down")?;
         crate::e2e::fresh_directory(&down)?;
         self.sync_at(endpoint, &[&format!("s3://moved/{prefix}"), &down.to_string_lossy()])?;
         tree::same(&files, &down)
@@ -83,7 +84,8 @@ impl Suite<'_, '_> {
         self.read_encrypted("s3", None)?;
         self.wait_until_healthy()?;
 
-        let (primary, dump) = (self.primary()?, self.scratch("dump.sql")?);
+        let primary = self.primary()?;
+        let dump = self.scratch("dump.sql")?;
         let mut command = self.client(Path::new(patroni::PROGRAMS).join("pg_dump"))?;
         command.env("PGPASSWORD", patroni::PASSWORD).args(["--host", &primary.address().to_string()]);
         command.args(["--port", &ports::POSTGRESQL.to_string(), "--username", patroni::ADMINISTRATOR, patroni::USER]);

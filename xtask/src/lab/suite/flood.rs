@@ -110,7 +110,8 @@ impl Suite<'_, '_> {
 
     fn start_flood(&self, peak_seconds: u64) -> anyhow::Result<Flood> {
         self.wait_until_healthy()?;
-        let (marker, output) = (self.scratch("flooding")?, self.scratch("flood")?);
+        let marker = self.scratch("flooding")?;
+        let output = self.scratch("flood")?;
         let mut command = self.client(BOTO3.program(&self.context.workspace.tools()))?;
         for (tenant, variable) in [("noisy", "NOISY_KEY"), ("polite", "POLITE_KEY")] {
             self.administer(Zone::Geneva, &["tenant", "create", tenant])?;
@@ -136,7 +137,8 @@ impl Suite<'_, '_> {
 
     /// Scrapes the metrics of the commit queue from every gateway, as Prometheus would.
     fn scrape_during(&self, flood: &Flood) -> anyhow::Result<Scrapes> {
-        let (mut scrapes, began) = (Scrapes::new(), clock::now());
+        let mut scrapes = Scrapes::new();
+        let began = clock::now();
         for round in (0..FLOOD_SECONDS / SCRAPE_SECONDS).take_while(|_| flood.marker.exists()) {
             sleep(Duration::from_secs(round * SCRAPE_SECONDS).saturating_sub(began.elapsed()));
             for zone in Zone::ALL {
@@ -156,7 +158,8 @@ impl Suite<'_, '_> {
     fn expect_alert(&mut self, scrapes: &Scrapes) -> anyhow::Result<()> {
         let series: Value =
             scrapes.iter().map(|(series, values)| json!({"series": series, "values": values.join(" ")})).collect();
-        let (interval, end) = (format!("{SCRAPE_SECONDS}s"), format!("{}s", FLOOD_SECONDS - SCRAPE_SECONDS));
+        let interval = format!("{SCRAPE_SECONDS}s");
+        let end = format!("{}s", FLOOD_SECONDS - SCRAPE_SECONDS);
         let is_silent = format!("absent(ALERTS{{alertname=\"{ALERT}\", alertstate=\"firing\"}})");
         let test = json!({"expr": is_silent, "eval_time": end, "exp_samples": []});
         let cases = json!({

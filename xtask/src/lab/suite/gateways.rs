@@ -129,7 +129,8 @@ impl Suite<'_, '_> {
             command.env("AWS_ENDPOINT_URL", endpoint).env("AWS_MAX_ATTEMPTS", "1");
         }
         command.arg(self.context.workspace.root().join("tests").join("lab").join("client.py")).args(task);
-        let (output, errors) = (File::create(output)?, self.context.log.try_clone()?);
+        let output = File::create(output)?;
+        let errors = self.context.log.try_clone()?;
         Running::start(&mut command, Streams { input: None, output, errors })
     }
 
@@ -150,7 +151,8 @@ impl Suite<'_, '_> {
 
     /// `aws s3 sync` succeeds although a datacentre is killed in the middle, and the download matches the upload.
     pub fn sync(&mut self) -> anyhow::Result<()> {
-        let (up, down) = (self.scratch("up")?, self.scratch("down")?);
+        let up = self.scratch("up")?;
+        let down = self.scratch("down")?;
         tree::write(&up, Size::SMALL, 3)?;
         self.aws(&["s3", "mb", "s3://synced"])?;
         let zone = self.target(Which::Other)?;
@@ -218,7 +220,9 @@ impl Suite<'_, '_> {
     /// Drops database responses and their connections while clients write. The gateway must resolve each commit with an unknown
     /// outcome correctly.
     pub fn dropped_responses(&mut self) -> anyhow::Result<()> {
-        let (times, times_min, load) = (self.size(20, 500), self.size(10, 500), self.size(12, 150));
+        let times = self.size(20, 500);
+        let times_min = self.size(10, 500);
+        let load = self.size(12, 150);
         let journal = self.scratch("lost answers")?;
         let journal_text = journal.to_string_lossy().into_owned();
         let output = self.scratch("output")?;
@@ -266,7 +270,8 @@ impl Suite<'_, '_> {
         let gateways = Zone::ALL.map(|zone| format!("http://{}", zone.at(ports::S3)));
         let made = self.administer(Zone::Geneva, &["key", "create", "--whole-tenant"])?;
         let text = |name: &str| made[name].as_str().with_context(|| format!("the key has no {name}: {made}"));
-        let (id, secret) = (text("accessKeyId")?, text("secretAccessKey")?);
+        let id = text("accessKeyId")?;
+        let secret = text("secretAccessKey")?;
         let output = self.scratch("output")?;
         let accepted = self.scratch("accepted")?;
         let task = ["watch", id, secret, &accepted.to_string_lossy(), &gateways[0], &gateways[1], &gateways[2]];

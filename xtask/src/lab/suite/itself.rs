@@ -106,7 +106,8 @@ impl Suite<'_, '_> {
 
     /// Partitions a standby's datacentre and heals it.
     pub fn cut(&mut self) -> anyhow::Result<()> {
-        let (lab, name) = (self.lab()?, self.name()?);
+        let lab = self.lab()?;
+        let name = self.name()?;
         let primary = self.primary()?;
         let zone = primary.others().next().context("no other datacentre")?;
         let service = zone.at(ports::ETCD);
@@ -157,7 +158,8 @@ impl Suite<'_, '_> {
 
     /// Kills or hangs a standby's datacentre and heals it.
     pub fn outage(&mut self, fault: Outage) -> anyhow::Result<()> {
-        let (lab, name) = (self.lab()?, self.name()?);
+        let lab = self.lab()?;
+        let name = self.name()?;
         let primary = self.primary()?;
         let zone = primary.others().last().context("no other datacentre")?;
         let bytes: Vec<u8> = (0..100_000_u32).map(|number| (number % 241) as u8).collect();

@@ -96,7 +96,8 @@ impl Suite<'_, '_> {
         self.aws(&["s3", "mb", "s3://moved", "--endpoint-url", &embedded_store.endpoint])?;
         self.aws(&["s3", "sync", "--quiet", &up_text, "s3://moved/tree", "--endpoint-url", &embedded_store.endpoint])?;
         self.write_encrypted(&embedded_store.data, &embedded_store.endpoint)?;
-        let (journal, output) = (self.moved()?.to_string_lossy().into_owned(), self.scratch("output")?);
+        let journal = self.moved()?.to_string_lossy().into_owned();
+        let output = self.scratch("output")?;
         let client = self.journal_at(Some(&embedded_store.endpoint), &["load", &journal, &LOAD_SECONDS.to_string()], &output)?;
         super::gateways::wait_for_first_write(&journal)?;
         let began = clock::now();
@@ -122,7 +123,8 @@ impl Suite<'_, '_> {
     }
 
     fn same_tree(&mut self, source: &str, endpoint: Option<&str>) -> anyhow::Result<()> {
-        let (up, down) = (self.scratch("up")?, self.scratch("moved down")?);
+        let up = self.scratch("up")?;
+        let down = self.scratch("moved down")?;
         crate::e2e::fresh_directory(&down)?;
         let down_text = down.to_string_lossy().into_owned();
         let mut arguments = vec!["s3", "sync", "--quiet", source, &down_text];
@@ -154,7 +156,8 @@ impl Suite<'_, '_> {
         let embedded_store = self.embedded_store("back")?;
         self.same_tree("s3://moved/tree", Some(&embedded_store.endpoint))?;
         self.read_encrypted("kms", Some(&embedded_store.endpoint))?;
-        let (journal, output) = (self.moved()?.to_string_lossy().into_owned(), self.scratch("output")?);
+        let journal = self.moved()?.to_string_lossy().into_owned();
+        let output = self.scratch("output")?;
         let judging = self.journal_at(Some(&embedded_store.endpoint), &["judge", &journal], &output)?;
         let verified = Self::client_report(judging, &output, clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;
         let EmbeddedStore { mut running, .. } = embedded_store;

@@ -26,7 +26,8 @@ impl Suite<'_, '_> {
     }
 
     pub fn cut_primary(&mut self) -> anyhow::Result<()> {
-        let (lab, name) = (self.lab()?, self.name()?);
+        let lab = self.lab()?;
+        let name = self.name()?;
         let old = self.primary()?;
         let timeline = |zone: Zone| -> anyhow::Result<u64> {
             let member = database::members(name)?.into_iter().find(|member| member.zone == zone);

@@ -44,7 +44,8 @@ impl Suite<'_, '_> {
     }
 
     fn is_as_put(&mut self, key: &str) -> anyhow::Result<()> {
-        let (put, got) = (self.scratch(key)?, self.scratch("got")?);
+        let put = self.scratch(key)?;
+        let got = self.scratch("got")?;
         self.aws(&["s3", "cp", "--quiet", &format!("s3://restored/{key}"), &got.to_string_lossy()])?;
         ensure!(tree::same_bytes(&put, &got)?, "{key} has other bytes");
         Ok(())

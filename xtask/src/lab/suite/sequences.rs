@@ -258,7 +258,8 @@ impl Suite<'_, '_> {
         let old = self.primary()?;
         let approved = || gate::approved(self.name()?, old)?.context("the promotion gate is off");
         let before = approved()?;
-        let (mut now, mut running) = (before, None);
+        let mut now = before;
+        let mut running = None;
         life::wait_until("another promotion is approved", SERVICE_SECONDS_MAX.into(), || {
             now = approved()?;
             if now == before {

@@ -35,7 +35,8 @@ fn install(binary: &Path, link: &Path) -> anyhow::Result<()> {
 impl Suite<'_, '_> {
     /// Runs in a separate lab that starts with `release`. On hosts too, the gateways are upgraded before Patroni gets the gate.
     pub fn rolling_upgrade(&mut self, release: &Release) -> anyhow::Result<()> {
-        let (previous, link) = (release.binary(self.context)?, self.context.workspace.target().join("xtask/lab-cairn"));
+        let previous = release.binary(self.context)?;
+        let link = self.context.workspace.target().join("xtask/lab-cairn");
         install(&previous, &link)?;
         let shape = Shape { databases: 2, round_trip_ms: ROUND_TRIP_MS, without_gate: true, ..Shape::default() };
         let programs = Programs { cairn: link.clone(), ..Programs::of(self.context) };
@@ -49,7 +50,8 @@ impl Suite<'_, '_> {
             self.aws(&["s3", "mb", &format!("s3://divided-{number}")])?;
             self.aws(&["s3", "cp", "--quiet", &file.to_string_lossy(), &format!("s3://divided-{number}/object")])?;
         }
-        let (journal, output) = (self.scratch("journal")?.to_string_lossy().into_owned(), self.scratch("output")?);
+        let journal = self.scratch("journal")?.to_string_lossy().into_owned();
+        let output = self.scratch("output")?;
         let began = clock::now();
         let client = self.journal_at(None, &["load", &journal, &LOAD.as_secs().to_string()], &output)?;
         wait_for_first_write(&journal)?;
@@ -94,7 +96,8 @@ impl Suite<'_, '_> {
         let report = Self::client_report(client, &output, deadline)?;
         ensure!(report["failed"] == 0, "{} requests failed", report["failed"]);
         Self::client_report(self.journal_at(None, &["judge", &journal], &output)?, &output, deadline)?;
-        let (writes, gap) = (&report["writes"], &report["longest_gap_s"]);
+        let writes = &report["writes"];
+        let gap = &report["longest_gap_s"];
         self.context.say(&format!("       {writes} writes acknowledged, no request failed, longest gap {gap} s"))?;
         self.audit()
     }
