@@ -65,6 +65,11 @@ def etag(body: bytes) -> str:
     return f'"{hashlib.md5(body).hexdigest()}"'
 
 
+def body_of(value: int) -> bytes:
+    """Every other body is too large to be inline, so that gateways read it from a hint."""
+    return (b"%d" % value).ljust(20_000 if value % 2 else 0)
+
+
 def note_slow_down(event_name: str, parsed_response: dict[str, Any] | None, **_: object) -> None:
     """Sees every attempt, including those that the SDK retries."""
     if (parsed_response or {}).get("Error", {}).get("Code") == "SlowDown":
@@ -192,12 +197,12 @@ def read(s3: Any, key: str) -> int | None:
 
 def write(s3: Any, key: str, expected: int | None) -> None:
     value = next(ticks)
-    values_by_etag[etag(b"%d" % value)] = value
+    values_by_etag[etag(body_of(value))] = value
     entry = {"kind": "write", "begun": value, "value": value, "expected": expected}
     history[key].append(entry)
-    condition = {} if expected is None else {"IfMatch": etag(b"%d" % expected)}
+    condition = {} if expected is None else {"IfMatch": etag(body_of(expected))}
     try:
-        s3.put_object(Bucket=BUCKET, Key=key, Body=b"%d" % value, **condition)
+        s3.put_object(Bucket=BUCKET, Key=key, Body=body_of(value), **condition)
     except ClientError as error:
         if error.response["Error"]["Code"] != "PreconditionFailed":
             raise

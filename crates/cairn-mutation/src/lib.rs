@@ -116,6 +116,8 @@ pub enum Rule {
     M7Trash,
     /// A termination is deleted after everything else of its tenant.
     M7Last,
+    /// A download returns the version of its lookup, and not that of its hint.
+    R1Hints,
     /// Appended batches are synced before they count.
     Sync,
     /// A new log file's directory is synced before the file's contents count.

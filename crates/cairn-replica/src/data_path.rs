@@ -8,6 +8,7 @@ pub(crate) mod chunk_cache;
 pub(crate) mod copy;
 pub(crate) mod downloads;
 mod frames;
+pub(crate) mod hinted_read;
 pub(crate) mod large_reads;
 pub mod placement;
 pub mod probe;

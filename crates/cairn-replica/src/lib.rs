@@ -43,6 +43,7 @@ pub mod zones;
 #[cfg(test)]
 mod simulation;
 
+pub use data_path::hinted_read::HintedRead;
 pub use data_path::read::{self, BlobReader, ReadError, ReadRequest};
 pub use data_path::write::{BlobWriter, FinishedWrite, WriteError};
 pub use hold::Hold;

@@ -123,6 +123,10 @@ pub struct Counters {
     pub stragglers_refused: AtomicU64,
     /// Hedged reads.
     pub reads_hedged: AtomicU64,
+    /// Reads that were sent from a hint, during the lookup of their version.
+    pub hinted_reads_sent: AtomicU64,
+    /// Those of them that the confirmed version needed.
+    pub hinted_reads_used: AtomicU64,
     /// Data bytes that were read from the chunk cache.
     pub bytes_from_cache: AtomicU64,
     /// Data bytes that were read from zones.

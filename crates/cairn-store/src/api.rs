@@ -175,6 +175,10 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// [`StoreError::NoSuchVersion`], [`StoreError::IsDeleteMarker`], [`StoreError::NoSuchPart`].
     fn get_object(&self, request: GetObject) -> BoxFuture<'_, StoreResult<OpenObject>>;
 
+    /// Like [`ObjectStore::get_object`], for a caller that is already authorized and expects to read a range. The store may start
+    /// that read during the lookup. The caller can still read another range, or none.
+    fn download_object<'a>(&'a self, request: GetObject, expected: ExpectedRange<'a>) -> BoxFuture<'a, StoreResult<OpenObject>>;
+
     /// Like [`ObjectStore::get_object`], without the data.
     fn head_object(&self, request: GetObject) -> BoxFuture<'_, StoreResult<ObjectHead>>;
 

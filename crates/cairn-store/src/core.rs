@@ -33,6 +33,7 @@ pub(crate) struct Core {
     pub(crate) is_migrated: AtomicBool,
     pub(crate) classes: crate::storage_classes::Shared,
     pub(crate) parts: crate::objects::parts::PartCache,
+    pub(crate) hints: crate::objects::hints::Hints,
     pub(crate) waiting: crate::outage::Waiting,
     /// The store of the first database, which has the settings and the encryption keys of all.
     pub(crate) first_store: parking_lot::Mutex<std::sync::Weak<crate::store::Store>>,

@@ -33,4 +33,4 @@ pub use content::{EncryptedContent, ObjectContent, ObjectReader, OpenObject};
 pub use credentials::{AccessKey, EndedKey, KeyLookup, LastUse, NewSession, SecretAccessKey, TemporaryCredentials, TokenRefusal};
 pub use error::{KeyRefusal, StoreError, StoreResult};
 pub use multipart::{CompleteUpload, CopyPart, CreateUpload, UploadPart};
-pub use objects::{CopyObject, FoundParts, GetObject, ObjectHead, ObjectPart, ObjectParts, PutObject};
+pub use objects::{CopyObject, ExpectedRange, FoundParts, GetObject, ObjectHead, ObjectPart, ObjectParts, PutObject};

@@ -24,7 +24,7 @@ use self::names::NameState;
 pub use self::names::{Reconciled, Unreachable, UnreachableBucket};
 use crate::api::{
     AccessKey, Author, Bucket, BucketSetting, ChangeStoreSetting, ChangeVersion, Changed, CompleteUpload, CopyObject, CopyPart,
-    CreateBucket, CreateUpload, CredentialService, DeleteTarget, DeleteVersion, Deleted, FoundParts, FoundUpload,
+    CreateBucket, CreateUpload, CredentialService, DeleteTarget, DeleteVersion, Deleted, ExpectedRange, FoundParts, FoundUpload,
     FoundUploadPart, GetObject, Kind, ListBuckets, ListObjects, ListParts, ListUploads, ListVersions, ObjectBody, ObjectHead,
     ObjectPage, ObjectParts, ObjectStore, OpenObject, Page, PutObject, StoreError, StoreResult, UploadName, UploadPage,
     UploadPart, UploadState, VersionPage, Versioning, Written,
@@ -295,6 +295,7 @@ impl ObjectStore for ShardedStore {
         Write set_versioning(author: &'a Author, bucket: BucketId, versioning: Versioning) by bucket => ();
         Read head_object(request: GetObject) by request.bucket => ObjectHead;
         Read get_object(request: GetObject) by request.bucket => OpenObject;
+        Read download_object(request: GetObject, expected: ExpectedRange<'a>) by request.bucket => OpenObject;
         Read object_parts(request: ObjectParts) by request.bucket => FoundParts;
         Write put_object(author: &'a Author, request: PutObject, body: &'a mut dyn ObjectBody) by request.bucket => Written;
         Write change_object(author: &'a Author, request: ChangeVersion) by request.bucket => Changed;

@@ -119,6 +119,7 @@ impl Store {
             is_migrated: AtomicBool::new(false),
             classes: crate::storage_classes::Shared::default(),
             parts: crate::objects::parts::PartCache::default(),
+            hints: crate::objects::hints::Hints::default(),
             first_store: Mutex::default(),
             history: OnceLock::new(),
         });

@@ -95,7 +95,9 @@ impl Replicator {
             let mut faults = Vec::new();
             if let Ok(read) = self.read_range(&blob, chunk, part.clone(), &mut faults).await {
                 data.extend(read);
-            } else if let Some(smaller) = halves(&part, stored_length).filter(|_| !faults.is_empty()) {
+            } else if !faults.is_empty()
+                && let Some(smaller) = halves(&part, stored_length)
+            {
                 unread.extend(smaller);
             } else {
                 return Err(error);

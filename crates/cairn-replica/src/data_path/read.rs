@@ -31,6 +31,7 @@ use tokio::time::Instant;
 use crate::catalog_port::{Blob, ChunkRecord, Layout, PerZone, PortResult, Replica};
 use crate::data_path::budget::MemoryPermit;
 use crate::data_path::copy::indicates_bad_copy;
+use crate::data_path::hinted_read::HintedRead;
 use crate::data_path::read_plan::{self, Candidate, ReadAttempt, ReadStep};
 use crate::data_path::shard_read::{ShardRead, slice};
 pub use crate::data_path::sizing::Delivered;
@@ -75,6 +76,8 @@ pub struct ReadRequest {
     pub began: Instant,
     /// The check for S4. `None` is only for reads that are always short.
     pub recheck: Option<Recheck>,
+    /// A read that was sent before the catalog confirmed the blob.
+    pub hinted: HintedRead,
 }
 
 /// The read-ahead task, aborted on drop.
@@ -102,13 +105,13 @@ struct Prefetched {
 
 /// A range of one chunk.
 #[derive(Debug, Clone)]
-struct Piece {
-    ordinal: u32,
-    data: Range<u64>,
+pub(super) struct Piece {
+    pub(super) ordinal: u32,
+    pub(super) data: Range<u64>,
 }
 
 impl Piece {
-    fn length(&self) -> usize {
+    pub(super) fn length(&self) -> usize {
         (self.data.end - self.data.start) as usize
     }
 }
@@ -181,6 +184,13 @@ impl BlobReader {
         Self { meter, fetched: if meter.pace == Pace::Fast { earlier.bytes } else { 0 }, ..self }
     }
 
+    /// Sends the read of the first piece, for a blob that is only a hint. A large piece is not worth the risk.
+    #[must_use]
+    pub fn into_hinted_read(self) -> Option<HintedRead> {
+        let (piece, None) = self.plan_piece()? else { return None };
+        HintedRead::start(&self.replicator, &self.request.blob, &piece)
+    }
+
     /// The next verified bytes. Returns `None` at the end and after an error.
     pub async fn next(&mut self) -> Option<Result<Bytes, ReadError>> {
         loop {
@@ -211,7 +221,8 @@ impl BlobReader {
             };
             match fetched {
                 Ok(fetched) => {
-                    if let Some(permit) = self.permit.as_mut().filter(|_| self.request.blob.content.layout == Layout::ThreeCopies)
+                    if self.request.blob.content.layout == Layout::ThreeCopies
+                        && let Some(permit) = &mut self.permit
                     {
                         permit.shrink_to(fetched.length() as usize);
                     }
@@ -320,13 +331,8 @@ async fn fetch_in_turn(
     pace: Pace,
 ) -> Result<Fetched, ReadError> {
     let downloads = &replicator.downloads;
-    let is_cached = || {
-        let slices =
-            replicator.chunk_cache.iter().flat_map(|cache| cache.leading(request.blob.chunk_id(piece.ordinal), &piece.data));
-        slices.map(|slice| slice.len()).sum::<usize>() == piece.length()
-    };
     let mut turn = downloads.turns.try_acquire(piece.length());
-    if turn.is_none() && !is_cached() {
+    if turn.is_none() && !is_cached(&replicator, &request.blob, &piece) {
         turn = Some(downloads.turns.acquire(piece.length()).await);
     }
     let grant = downloads.grant(piece.length(), pace);
@@ -396,6 +402,12 @@ async fn fetch(
     Ok(Fetched { slices, ..fetched })
 }
 
+fn is_cached(replicator: &Replicator, blob: &Blob, piece: &Piece) -> bool {
+    let Some(cache) = &replicator.chunk_cache else { return false };
+    let slices = cache.leading(blob.chunk_id(piece.ordinal), &piece.data);
+    slices.iter().map(Bytes::len).sum::<usize>() == piece.length()
+}
+
 /// Splits a piece into its cached prefix and the rest.
 fn from_cache(replicator: &Replicator, blob: &Blob, mut piece: Piece) -> (Vec<Bytes>, Piece) {
     let Some(cache) = &replicator.chunk_cache else { return (Vec::new(), piece) };
@@ -444,7 +456,7 @@ async fn fetch_from_zones(
             let read = ShardRead { replicator, blob: &blob, chunk: piece.ordinal, is_urgent: true };
             read.data(piece.data.clone(), &mut reports).await
         } else {
-            fetch_round(replicator, &blob, piece, &mut reports, &mut has_bad_frame).await
+            fetch_round(replicator, &blob, piece, &request.hinted, &mut reports, &mut has_bad_frame).await
         };
         let is_damaged = has_bad_frame || !reports.is_empty();
         if !reports.is_empty() && fetched.is_err() {
@@ -524,6 +536,7 @@ async fn fetch_round(
     replicator: &Arc<Replicator>,
     blob: &Blob,
     piece: &Piece,
+    hinted: &HintedRead,
     gone: &mut Vec<CorruptionReport>,
     has_bad_frame: &mut bool,
 ) -> Result<Vec<Bytes>, ReadError> {
@@ -536,7 +549,11 @@ async fn fetch_round(
     let is_spread = zones.are_local_disks() && !replicator.config.has_own_zone;
     let spread = is_spread.then(|| replicator.read_spread.begin(zones.now(), id));
     let preference = spread.as_ref().and_then(|read| read.preference).unwrap_or(replicator.config.preference);
-    let ranked = rank(replicator, preference, copies_of(chunk, id), &span);
+    let mut adopted = hinted.adopt(id, chunk, &span.stored);
+    let ranked = match &adopted {
+        Some(read) => read.ranked.clone(),
+        None => rank(replicator, preference, copies_of(chunk, id), &span),
+    };
     let mut attempt = ReadAttempt::new(ranked);
     let mut reads: PendingReads<'_> = FuturesUnordered::new();
     let config = &replicator.config.hedge;
@@ -567,6 +584,11 @@ async fn fetch_round(
                 let bytes = span.stored_length();
                 let next = attempt.upcoming().map(|next| zones.with_read_latency(next, bytes, Clone::clone)).unwrap_or_default();
                 hedge_after = zones.with_read_latency(zone, bytes, |current| delay(config, current, &next));
+                if let Some(read) = adopted.take_if(|read| read.ranked.first() == Some(&zone)) {
+                    Counters::add(&replicator.counters.hinted_reads_used, 1);
+                    reads.push(Box::pin(async move { (zone, read.response().await) }));
+                    continue;
+                }
                 let replica = chunk.replicas.get(zone.get()).cloned().flatten();
                 let span = &span;
                 reads.push(Box::pin(async move {
@@ -640,7 +662,7 @@ pub(super) fn rank<'a>(
     read_plan::rank(&preference, &candidates, number)
 }
 
-fn copies_of(chunk: &ChunkRecord, id: ChunkId) -> impl Iterator<Item = (ZoneIndex, &Replica, ChunkId)> {
+pub(super) fn copies_of(chunk: &ChunkRecord, id: ChunkId) -> impl Iterator<Item = (ZoneIndex, &Replica, ChunkId)> {
     ZoneIndex::ALL.into_iter().zip(&chunk.replicas).filter_map(move |(zone, replica)| Some((zone, replica.as_ref()?, id)))
 }
 

@@ -106,7 +106,7 @@ pub fn decode_after(config: &HedgeConfig, own: &Latency, others: &[Latency]) -> 
 }
 
 fn known_percentile(recent: &Latency, percent: u32) -> Option<Duration> {
-    recent.percentile(percent).filter(|_| recent.samples() >= SAMPLES_MIN)
+    if recent.samples() >= SAMPLES_MIN { recent.percentile(percent) } else { None }
 }
 
 /// The state of reading one span from up to three zones.

@@ -77,8 +77,11 @@ impl Replicator {
     /// The shards that share a disk with an earlier shard of their chunk.
     #[must_use]
     pub fn crowded_shards(&self, content: &BlobContent) -> Vec<(u32, ZoneIndex)> {
+        if content.layout != Layout::ErasureCoded {
+            return Vec::new();
+        }
         let mut crowded = Vec::new();
-        for chunk in content.ordinals().filter(|_| content.layout == Layout::ErasureCoded) {
+        for chunk in content.ordinals() {
             let mut used = Vec::new();
             for (ordinal, zone) in content.layout.slots(chunk) {
                 let Some(disk) = content.replica(ordinal, zone).and_then(|shard| self.zones.disk_of(zone, shard)) else {

@@ -62,7 +62,10 @@ struct Register {
 impl Job for Register {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
-            let Some(replicator) = self.replicator.upgrade().filter(|_| !self.batch.is_empty()) else { return Ok(false) };
+            if self.batch.is_empty() {
+                return Ok(false);
+            }
+            let Some(replicator) = self.replicator.upgrade() else { return Ok(false) };
             if self.batch.len() < STRAGGLERS_MAX {
                 tokio::time::sleep(replicator.config.straggler_batch_delay).await;
                 let mut queue = self.queue.lock().await;

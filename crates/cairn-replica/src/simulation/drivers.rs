@@ -118,7 +118,13 @@ impl Fixture {
     }
 
     pub fn reader(&self, blob: &Arc<Blob>, range: Range<u64>) -> Result<BlobReader, ReadError> {
-        self.replicator.read(ReadRequest { blob: Arc::clone(blob), range, began: Instant::now(), recheck: None })
+        self.replicator.read(ReadRequest {
+            blob: Arc::clone(blob),
+            range,
+            began: Instant::now(),
+            recheck: None,
+            hinted: crate::HintedRead::default(),
+        })
     }
 
     /// Reads the data using these blob records, whose locators may be stale.
@@ -555,7 +561,13 @@ async fn s4_an_old_read_rechecks_its_version_before_each_piece() {
             Box::pin(async move { Ok(count == 0) })
         })
     };
-    let request = ReadRequest { range: 0..blob.content.length(), blob, began: Instant::now(), recheck: Some(recheck) };
+    let request = ReadRequest {
+        range: 0..blob.content.length(),
+        blob,
+        began: Instant::now(),
+        recheck: Some(recheck),
+        hinted: crate::HintedRead::default(),
+    };
     let mut reader = fixture.replicator.read(request).unwrap();
     assert!(reader.next().await.unwrap().is_ok());
     tokio::time::sleep(configuration().garbage_grace / 2).await;

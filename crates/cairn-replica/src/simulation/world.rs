@@ -418,7 +418,7 @@ impl Client {
                 Box::pin(async move { Ok(catalog.exists(&found).await?) })
             });
             let range = 0..blob.content.length();
-            let request = ReadRequest { blob, range, began, recheck: Some(recheck) };
+            let request = ReadRequest { blob, range, began, recheck: Some(recheck), hinted: crate::HintedRead::default() };
             let mut reader = self.replicator.read(request).map_err(Failed::Read)?;
             while let Some(bytes) = reader.next().await {
                 let bytes = bytes.map_err(Failed::Read)?;

@@ -7,7 +7,7 @@ use cairn_store::api::{Bucket, GetObject, ObjectContent, ObjectHead, StoreError}
 use futures::StreamExt as _;
 use http::header::{
     CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_RANGE, CONTENT_TYPE, EXPIRES, HeaderName,
-    RANGE,
+    IF_MODIFIED_SINCE, IF_NONE_MATCH, RANGE,
 };
 use http::{HeaderMap, StatusCode};
 
@@ -56,7 +56,10 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, wants: Wants) -> S3R
     }
     let request = GetObject { bucket: bucket.id, key: call.key()?.clone(), version_id, part_number };
     let found = match wants {
-        Wants::Bytes => call.shared.store.get_object(request).await.map(|open| (open.head, Some(open.content))),
+        Wants::Bytes => {
+            let opened = call.shared.store.download_object(request, &|length| expected_range(call, length)).await;
+            opened.map(|open| (open.head, Some(open.content)))
+        }
         Wants::Head => call.shared.store.head_object(request).await.map(|head| (head, None)),
     };
     call.check_lookup(bucket, found.as_ref().map(|(head, _)| head))?;
@@ -123,6 +126,20 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, wants: Wants) -> S3R
         *response.body_mut() = body(content, range, length).await?;
     }
     Ok(response)
+}
+
+/// The range that the store may read before it has found the version, if that has this length.
+fn expected_range(call: &S3Call<'_>, length: u64) -> Option<Range<u64>> {
+    // A cache that revalidates its copy usually gets no data.
+    let revalidates = call.headers.contains_key(IF_NONE_MATCH) || call.headers.contains_key(IF_MODIFIED_SINCE);
+    // A decision that depends on the version's tags or ACL is still open, so the request may be unauthorized.
+    if revalidates || call.authorization.is_pending() {
+        return None;
+    }
+    match call.headers.get(RANGE).and_then(|value| RangeRequest::parse(value.as_bytes())) {
+        Some(request) => request.resolve(length).ok(),
+        None => Some(0..length),
+    }
 }
 
 /// Returns the requested byte range, or `None` for the whole object.

@@ -148,6 +148,13 @@ impl ObjectBody for EncryptingBody<'_> {
     }
 }
 
+/// The whole frames that hold a range of a body of `length` plaintext bytes.
+pub(crate) fn ciphertext_range(length: u64, range: &Range<u64>) -> Range<u64> {
+    let first = range.start / DATA_LENGTH as u64;
+    let end = range.end.div_ceil(DATA_LENGTH as u64);
+    first * STORED_LENGTH..encrypted_length(length).min(end * STORED_LENGTH)
+}
+
 /// Decrypts a range of a body of `length` plaintext bytes. `read` streams a range of the ciphertext.
 pub(crate) fn decrypt(
     key: FrameKey,
@@ -158,9 +165,7 @@ pub(crate) fn decrypt(
     if range.is_empty() {
         return stream::empty().boxed();
     }
-    let first = range.start / DATA_LENGTH as u64;
-    let end = range.end.div_ceil(DATA_LENGTH as u64);
-    let ciphertext = read(first * STORED_LENGTH..encrypted_length(length).min(end * STORED_LENGTH));
+    let ciphertext = read(ciphertext_range(length, &range));
     let decrypting = Decrypting { key, length, range, ciphertext, pending: Bytes::new() };
     stream::try_unfold(decrypting, |mut decrypting| async move { Ok(decrypting.next().await?.map(|bytes| (bytes, decrypting))) })
         .boxed()

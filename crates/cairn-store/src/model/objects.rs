@@ -38,6 +38,9 @@ pub struct GetObject {
     pub part_number: Option<u32>,
 }
 
+/// Returns the range that a download would read of a version with this length. See [`crate::api::ObjectStore::download_object`].
+pub type ExpectedRange<'a> = &'a (dyn Fn(u64) -> Option<std::ops::Range<u64>> + Sync);
+
 /// A version's metadata.
 #[derive(Debug, Clone)]
 pub struct ObjectHead {

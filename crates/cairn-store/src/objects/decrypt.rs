@@ -79,7 +79,10 @@ impl ObjectReader for (Arc<Unlocked>, FoundContent) {
 impl Unlocked {
     async fn part(self: Arc<Self>, part: Arc<Part>, within: Range<u64>, earlier: Option<Delivered>) -> StoreResult<Pieces> {
         let Part { span, salt, content } = &*part;
-        let salt = salt.filter(|_| stored_length(content) == encrypted_length(span.length)).ok_or_else(mismatch)?;
+        let salt = salt.ok_or_else(mismatch)?;
+        if stored_length(content) != encrypted_length(span.length) {
+            return Err(mismatch());
+        }
         self.body((span.number, salt), span.length, FoundContent::Extents(content.clone()), within, earlier).await
     }
 

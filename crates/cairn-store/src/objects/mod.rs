@@ -2,6 +2,7 @@
 
 mod changes;
 mod decrypt;
+pub(crate) mod hints;
 pub(crate) mod import;
 pub(crate) mod lifecycle;
 pub(crate) mod parts;
@@ -17,19 +18,23 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_catalog as catalog;
 use cairn_catalog::{BucketPart, CatalogError, CatalogFuture, Commits, FoundVersion, VersionAttributes};
+use cairn_mutation::{Rule, holds};
+use cairn_replica::HintedRead;
 use cairn_replica::repair::ClientOperation;
 use cairn_types::records::{Body, Event};
 use cairn_types::{AccountId, BucketId, ObjectKey, TenantId, UploadId};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
+use self::hints::HintKey;
 use self::write::StoredBody;
 use crate::api::{
     AccessKey, Author, Bucket, BucketSetting, ChangeStoreSetting, ChangeVersion, Changed, CompleteUpload, CopyObject, CopyPart,
-    CreateBucket, CreateUpload, CredentialService, DeleteTarget, DeleteVersion, Deleted, Digests, FoundParts, FoundUpload,
-    FoundUploadPart, GetObject, Kind, ListBuckets, ListObjects, ListParts, ListUploads, ListVersions, ObjectBody, ObjectHead,
-    ObjectPage, ObjectPart, ObjectParts, ObjectStore, OpenObject, Page, PutObject, SourceVersion, StoreError, StoreResult,
-    UploadName, UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written, retry_on_conflict, unless_conflict,
+    CreateBucket, CreateUpload, CredentialService, DeleteTarget, DeleteVersion, Deleted, Digests, ExpectedRange, FoundParts,
+    FoundUpload, FoundUploadPart, GetObject, Kind, ListBuckets, ListObjects, ListParts, ListUploads, ListVersions, ObjectBody,
+    ObjectHead, ObjectPage, ObjectPart, ObjectParts, ObjectStore, OpenObject, Page, PutObject, SourceVersion, StoreError,
+    StoreResult, UploadName, UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written, retry_on_conflict,
+    unless_conflict,
 };
 use crate::encryption::KeyService;
 use crate::error::store_error;
@@ -85,16 +90,52 @@ impl Store {
         written.map_err(store_error)
     }
 
-    async fn get(&self, request: GetObject) -> StoreResult<OpenObject> {
+    async fn find_with_content(&self, request: &GetObject) -> StoreResult<FoundVersion> {
         let began = Instant::now();
-        let query = get_version(&request, true);
+        let query = get_version(request, true);
         let found = self.core.query(|catalog| catalog.get_version(query.clone())).await?;
         self.core.replicator.clients().record(ClientOperation::Lookup, began.elapsed());
-        self.open_version(request.bucket, request.key, found, began)
+        Ok(found)
+    }
+
+    async fn get(&self, request: GetObject) -> StoreResult<OpenObject> {
+        let began = Instant::now();
+        let found = self.find_with_content(&request).await?;
+        self.open_version(request.bucket, request.key, found, began, HintedRead::default())
+    }
+
+    /// Like [`Store::get`], and reads during the lookup if there is a [hint](hints).
+    async fn download(&self, request: GetObject, expected: ExpectedRange<'_>) -> StoreResult<OpenObject> {
+        // An embedded catalog needs no round trip, and only the catalog knows where a part begins.
+        if !self.core.catalog.is_shared() || request.part_number.is_some() {
+            return self.get(request).await;
+        }
+        let began = Instant::now();
+        let name = HintKey::from(&request);
+        let hint = self.core.hints.get(&name);
+        let mut hinted = hint.as_ref().and_then(|hint| hint.start_read(&self.core, expected)).unwrap_or_default();
+        let found = self.find_with_content(&request).await;
+        if !self.core.hints.update(name, hint.as_deref(), found.as_ref().ok()) {
+            hinted = HintedRead::default();
+        }
+        let mut found = found?;
+        if !holds(Rule::R1Hints)
+            && let Some(hint) = hint
+        {
+            found.content = Some(hint.content.clone());
+        }
+        self.open_version(request.bucket, request.key, found, began, hinted)
     }
 
     /// Opens a version that was read from the catalog, with its content, at `began`.
-    fn open_version(&self, bucket: BucketId, key: ObjectKey, mut found: FoundVersion, began: Instant) -> StoreResult<OpenObject> {
+    fn open_version(
+        &self,
+        bucket: BucketId,
+        key: ObjectKey,
+        mut found: FoundVersion,
+        began: Instant,
+        hinted: HintedRead,
+    ) -> StoreResult<OpenObject> {
         let content = found.content.take().ok_or_else(|| StoreError::Internal("the catalog returned no content".to_owned()))?;
         let head = ObjectHead::from(found);
         let name = SourceVersion { bucket, key, version_id: head.version_id, sequence: head.sequence };
@@ -105,6 +146,7 @@ impl Store {
             etag: head.etag,
             began,
             earlier: None,
+            hinted,
         };
         let content = decrypt::open(version, &head, content)?;
         Ok(OpenObject { head, content })
@@ -187,7 +229,8 @@ impl Store {
         range: Option<std::ops::Range<u64>>,
     ) -> StoreResult<StoredBody> {
         let began = Instant::now();
-        let opened = from.open_version(source.bucket, source.key.clone(), from.source(source).await?, began)?;
+        let found = from.source(source).await?;
+        let opened = from.open_version(source.bucket, source.key.clone(), found, began, HintedRead::default())?;
         let range = range.unwrap_or(0..opened.head.length);
         let length = range.end.saturating_sub(range.start);
         self.core.take_stream(opened.content.stream(range), length).await.map_err(|error| match error {
@@ -528,6 +571,10 @@ impl ObjectStore for Store {
 
     fn get_object(&self, request: GetObject) -> BoxFuture<'_, StoreResult<OpenObject>> {
         Box::pin(self.get(request))
+    }
+
+    fn download_object<'a>(&'a self, request: GetObject, expected: ExpectedRange<'a>) -> BoxFuture<'a, StoreResult<OpenObject>> {
+        Box::pin(self.download(request, expected))
     }
 
     fn head_object(&self, request: GetObject) -> BoxFuture<'_, StoreResult<ObjectHead>> {

@@ -29,7 +29,7 @@ const CACHED_FOR: Duration = Duration::from_secs(30);
 /// The cache is also emptied at this many records of chunks, which take about 16 MiB.
 const CACHED_CHUNKS_MAX: usize = 1 << 15;
 /// The inline bytes that count as one record of a chunk.
-const CHUNK_RECORD_BYTES: usize = 512;
+pub(super) const CHUNK_RECORD_BYTES: usize = 512;
 
 /// Names a manifest. A restored catalog can issue its ID again (P5), but not for an object of the same time and ETag.
 pub(super) type ManifestName = (ManifestId, WallTime, ETag);
@@ -65,16 +65,18 @@ impl Part {
     fn end(&self) -> u64 {
         self.span.offset.saturating_add(self.span.length)
     }
+}
 
-    fn weight(&self) -> usize {
-        let chunks = self.content.blobs.iter().map(|(_, record)| record.content.chunks.len() + record.content.shards.len());
-        1 + chunks.chain(self.content.inline.iter().map(|bytes| bytes.len() / CHUNK_RECORD_BYTES)).sum::<usize>()
-    }
+/// The memory of cached extents, in records of chunks.
+pub(super) fn weight_of(content: &FoundExtents) -> usize {
+    let chunks = content.blobs.iter().map(|(_, record)| record.content.chunks.len() + record.content.shards.len());
+    let inline = content.inline.iter().map(|bytes| bytes.len() / CHUNK_RECORD_BYTES);
+    1 + chunks.chain(inline).sum::<usize>()
 }
 
 impl PartCache {
     /// The part that holds this byte.
-    fn get(&self, name: ManifestName, offset: u64) -> Option<Arc<Part>> {
+    pub(super) fn get(&self, name: ManifestName, offset: u64) -> Option<Arc<Part>> {
         let cached = self.0.lock();
         let cached = cached.as_ref().filter(|cached| cached.since.elapsed() < CACHED_FOR)?;
         let (_, part) = cached.parts.range((name, 0)..=(name, offset)).next_back()?;
@@ -86,7 +88,7 @@ impl PartCache {
         cached.take_if(|cached| cached.since.elapsed() >= CACHED_FOR || cached.chunks >= CACHED_CHUNKS_MAX);
         let cached = cached.get_or_insert_with(|| Cached { since: Instant::now(), chunks: 0, parts: BTreeMap::new() });
         if cached.parts.insert((name, part.span.offset), part.clone()).is_none() {
-            cached.chunks += part.weight();
+            cached.chunks += weight_of(&part.content);
         }
     }
 }
@@ -186,7 +188,9 @@ impl<Open: Fn(Arc<Part>, Range<u64>, Option<Delivered>) -> BoxFuture<'static, St
         };
         let earlier = self.begin_part();
         let following = self.page.pop_front().or_else(|| self.core.parts.get(self.parts.name, self.range.start));
-        if let Some(part) = following.filter(|_| !self.range.is_empty()) {
+        if !self.range.is_empty()
+            && let Some(part) = following
+        {
             let opening = self.open(part, Some(earlier))?;
             self.ahead = Some(OwnedTask(cairn_jobs::spawn_bounded(async {
                 let (first, rest) = opening.await?.into_future().await;

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use cairn_catalog::{FoundContent, FoundExtents, SourceVersion};
 use cairn_replica::catalog_port::{Blob, with_timeout};
 use cairn_replica::read::{Delivered, Recheck};
-use cairn_replica::{BlobReader, ReadError, ReadRequest};
-use cairn_types::records::{BlobRecord, Extent, ManifestId};
+use cairn_replica::{BlobReader, HintedRead, ReadError, ReadRequest};
+use cairn_types::records::{Extent, ManifestId};
 use cairn_types::{BlobId, ETag, WallTime};
 use futures::stream::{self, BoxStream, StreamExt};
 use tokio::time::Instant;
@@ -37,6 +37,7 @@ pub(super) struct Version {
     pub began: Instant,
     /// Set for a part that is read ahead.
     pub earlier: Option<Delivered>,
+    pub hinted: HintedRead,
 }
 
 /// See [`ObjectReader`].
@@ -59,14 +60,15 @@ impl Version {
         Parts { name: (manifest, self.last_modified, self.etag), count, length }
     }
 
-    fn read_extents(self, FoundExtents { extents, blobs, inline }: FoundExtents, range: Range<u64>) -> Pieces {
-        let Self { core, name, began, earlier, .. } = self;
+    fn read_extents(self, extents: FoundExtents, range: Range<u64>) -> Pieces {
+        let segments = match segments(extents, &range) {
+            Ok(segments) => segments,
+            Err(error) => return stream::iter([Err(error)]).boxed(),
+        };
+        let Self { core, name, began, earlier, hinted, .. } = self;
         let recheck = recheck(&core, name);
-        let Range { start: position, end } = range;
-        let mut reading = Reading { core, recheck, began, earlier, position, end, segments: VecDeque::new(), current: None };
-        if let Err(error) = reading.queue(&extents, &port_blobs(blobs), inline) {
-            return stream::iter([Err(error)]).boxed();
-        }
+        let reading =
+            Reading { core, recheck, began, earlier, hinted, position: range.start, end: range.end, segments, current: None };
         stream::unfold(Some(reading), |reading| async move {
             let mut reading = reading?;
             let next = during(Wait::Zones, pin!(reading.next())).await;
@@ -111,8 +113,42 @@ fn recheck(core: &Arc<Core>, version: SourceVersion) -> Recheck {
     })
 }
 
-fn port_blobs(blobs: Vec<(BlobId, BlobRecord)>) -> BTreeMap<BlobId, Arc<Blob>> {
-    blobs.into_iter().map(|(id, record)| (id, Blob::new((id, record)))).collect()
+/// Sends the first zone read of a range of these extents, which are only a hint.
+pub(super) fn start_hinted_read(core: &Core, extents: &FoundExtents, range: &Range<u64>) -> Option<HintedRead> {
+    let Segment::Blob(blob, range) = segments(extents.clone(), range).ok()?.pop_front()? else { return None };
+    let request = ReadRequest { blob, range, began: Instant::now(), recheck: None, hinted: HintedRead::default() };
+    core.replicator.read(request).ok()?.into_hinted_read()
+}
+
+/// The pieces of these extents that are in the range.
+fn segments(found: FoundExtents, range: &Range<u64>) -> StoreResult<VecDeque<Segment>> {
+    let blobs: BTreeMap<BlobId, Arc<Blob>> = found.blobs.into_iter().map(|(id, record)| (id, Blob::new((id, record)))).collect();
+    let mut inline = found.inline.into_iter();
+    let mut segments = VecDeque::new();
+    let mut start = 0_u64;
+    for extent in &found.extents {
+        let end = start.saturating_add(extent.length());
+        let within = range.start.saturating_sub(start)..range.end.min(end).saturating_sub(start);
+        start = end;
+        match extent {
+            Extent::Inline { .. } => {
+                let bytes = inline.next().ok_or_else(|| corrupt("an inline extent has no bytes"))?;
+                if within.is_empty() {
+                    continue;
+                }
+                if within.end > bytes.len() as u64 {
+                    return Err(corrupt("an inline extent is too short"));
+                }
+                segments.push_back(Segment::Inline(bytes.slice(within.start as usize..within.end as usize)));
+            }
+            Extent::Blob { .. } if within.is_empty() => {}
+            Extent::Blob { id, offset, .. } => {
+                let blob = blobs.get(id).ok_or_else(|| corrupt("an extent references a missing blob"))?;
+                segments.push_back(Segment::Blob(Arc::clone(blob), offset + within.start..offset + within.end));
+            }
+        }
+    }
+    Ok(segments)
 }
 
 /// A queued piece of the object.
@@ -135,6 +171,7 @@ struct Reading {
     recheck: Recheck,
     began: Instant,
     earlier: Option<Delivered>,
+    hinted: HintedRead,
     /// The offset of the next byte, and the end of the range.
     position: u64,
     end: u64,
@@ -171,6 +208,7 @@ impl Reading {
             range: range.clone(),
             began: self.began,
             recheck: Some(Arc::clone(&self.recheck)),
+            hinted: self.hinted.clone(),
         };
         self.core.replicator.read(request).map_err(read_error)
     }
@@ -212,40 +250,6 @@ impl Reading {
             }
             Some(Err(error)) => Err(read_error(error)),
         }
-    }
-
-    /// Queues the pieces of these extents that are in the range.
-    fn queue(&mut self, extents: &[Extent], blobs: &BTreeMap<BlobId, Arc<Blob>>, inline: Vec<Bytes>) -> StoreResult<()> {
-        let mut inline = inline.into_iter();
-        let mut start = 0_u64;
-        for extent in extents {
-            let end = start.saturating_add(extent.length());
-            let from = self.position.max(start);
-            let to = self.end.min(end);
-            let within = from.saturating_sub(start)..to.saturating_sub(start);
-            let segment = match extent {
-                Extent::Inline { .. } => {
-                    let bytes = inline.next().ok_or_else(|| corrupt("an inline extent has no bytes"))?;
-                    let slice = usize::try_from(within.start)
-                        .ok()
-                        .zip(usize::try_from(within.end).ok())
-                        .filter(|(from, to)| from < to)
-                        .map(|(from, to)| {
-                            let fits = to <= bytes.len();
-                            fits.then(|| bytes.slice(from..to)).ok_or_else(|| corrupt("an inline extent is too short"))
-                        });
-                    slice.transpose()?.map(Segment::Inline)
-                }
-                Extent::Blob { id, offset, .. } if from < to => {
-                    let blob = blobs.get(id).ok_or_else(|| corrupt("an extent references a missing blob"))?;
-                    Some(Segment::Blob(Arc::clone(blob), offset + within.start..offset + within.end))
-                }
-                Extent::Blob { .. } => None,
-            };
-            self.segments.extend(segment);
-            start = end;
-        }
-        Ok(())
     }
 }
 

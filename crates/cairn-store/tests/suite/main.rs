@@ -4,6 +4,7 @@ mod catalog_faults;
 mod common;
 mod encryption;
 mod faults;
+mod hints;
 mod history;
 mod jobs;
 mod lifecycle;

@@ -615,6 +615,8 @@ fn data_path(text: &mut Exposition, first: &Database, stores: &[StoreStatus]) {
     text.family(&CHUNKS_WRITTEN)
         .sample(&["safe"], sum(|all| &all.chunks_written))
         .sample(&["failed"], sum(|all| &all.chunks_failed));
+    text.single(&HINTED_READS_SENT, sum(|all| &all.hinted_reads_sent));
+    text.single(&HINTED_READS_USED, sum(|all| &all.hinted_reads_used));
     text.single(&READS_HEDGED, sum(|all| &all.reads_hedged));
     text.family(&CHUNK_READS)
         .sample(&["cache"], sum(|all| &all.bytes_from_cache))

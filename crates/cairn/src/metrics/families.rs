@@ -295,6 +295,8 @@ families! {
 
     CHUNKS_WRITTEN = "cairn_chunks_written_total" Counter ["result"]
         "Chunks of new objects that became durable in two zones (safe) or did not (failed).";
+    HINTED_READS_SENT = "cairn_hinted_reads_sent_total" Counter [] "Zone reads that downloads sent during their catalog lookup.";
+    HINTED_READS_USED = "cairn_hinted_reads_used_total" Counter [] "Hinted reads that the version from the lookup needed.";
     READS_HEDGED = "cairn_reads_hedged_total" Counter [] "Reads that were also sent to a second zone because the first was slow.";
     CHUNK_READS = "cairn_chunk_read_bytes_total" Counter ["from"] "Bytes of large objects read, by source: cache or zones.";
     WRITE_MEMORY = "cairn_write_memory_bytes" Gauge ["state"] "The store's write buffer memory, by state: used or free.";

@@ -380,6 +380,14 @@ impl ObjectStore for ImportingStore {
         })
     }
 
+    fn download_object<'a>(&'a self, request: GetObject, expected: ExpectedRange<'a>) -> BoxFuture<'a, StoreResult<OpenObject>> {
+        if self.is_importing(request.bucket) {
+            self.get_object(request)
+        } else {
+            self.objects().download_object(request, expected)
+        }
+    }
+
     fn head_object(&self, request: GetObject) -> BoxFuture<'_, StoreResult<ObjectHead>> {
         if !self.is_importing(request.bucket) {
             return self.objects().head_object(request);
