@@ -29,6 +29,7 @@ mod error;
 mod limits;
 mod memory;
 pub mod notes;
+mod pages;
 pub mod postgres;
 pub mod state;
 
@@ -43,6 +44,7 @@ pub use commits::Commits;
 pub use error::CatalogError;
 pub use limits::Limits;
 pub use memory::{InMemoryCatalog, MemoryMachine};
+pub use pages::Pages;
 
 /// The catalog's traits. Code that calls a concrete catalog type imports them; `dyn Catalog` does not need them.
 pub mod prelude {

@@ -14,6 +14,7 @@
 //! | [`data_path`] | The writes and reads that clients wait for. |
 //! | [`jobs`] | Background jobs: repair, scrub, audit, compaction, garbage collection and session renewal. |
 //! | [`redundancy`] | The verdict on health, and the known losses. |
+//! | [`checkpoint`] | The saved position of a long scan. |
 //! | [`recovery`] | Finds lost chunks in retired contents. |
 //! | [`zones`] | All zone I/O, with deadlines, circuit breakers and latency statistics. |
 //! | [`replicator`] | The state that these modules share in one gateway. |
@@ -24,6 +25,7 @@
 //! performs. docs/design/replication.md lists the failure scenarios that the design covers.
 
 pub mod catalog_port;
+pub mod checkpoint;
 pub mod data_path;
 mod hold;
 pub mod jobs;

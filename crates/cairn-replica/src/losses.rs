@@ -75,7 +75,7 @@ impl Replicator {
         let decode =
             |(key, value): (Bytes, Bytes)| Some((ChunkId::decode(key.as_ref().try_into().ok()?), KnownLoss::decode(&value)));
         let mut losses: Losses = found.page.entries.into_iter().filter_map(decode).collect();
-        let mut end = losses.keys().next_back().copied().filter(|_| found.page.is_truncated);
+        let mut end = if found.page.is_truncated { losses.keys().next_back().copied() } else { None };
         let local = self.local_losses.lock();
         let own = local.range(from..).take_while(|(id, _)| end.is_none_or(|end| **id <= end)).take(limit + 1);
         losses.extend(own.map(|(id, loss)| (*id, *loss)));

@@ -14,8 +14,8 @@ use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_types::{BlobId, ZoneIndex};
 use futures::future::try_join_all;
 
-use self::plan::{Plan, Question};
-use self::scan::{Scan, View};
+use self::plan::{PreviewPlan, Question};
+use self::scan::{PreviewScan, View};
 use crate::catalog_port::{Blob, PortResult};
 use crate::redundancy::{Amount, Condition, Figures, KnownLoss, Losses};
 use crate::replicator::Replicator;
@@ -26,7 +26,6 @@ pub const BLOBS_PREVIEWED: Counter = Counter("blobs_previewed");
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay between pages, which leaves catalog capacity for clients.
 const PAGE_PAUSE: Duration = Duration::from_millis(2);
-const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 /// One more scan replaces the oldest.
 const SCANS_MAX: usize = 8;
 /// The known losses that an acceptance reads concurrently.
@@ -36,7 +35,7 @@ const READS_AT_ONCE: usize = 8;
 #[derive(Default)]
 pub(crate) struct Previews {
     /// It is locked for one page of each.
-    scans: tokio::sync::Mutex<Vec<Scan>>,
+    scans: tokio::sync::Mutex<Vec<PreviewScan>>,
     job: OnceLock<Arc<Context>>,
 }
 
@@ -73,7 +72,7 @@ impl Job for Previewer {
                     continue;
                 }
                 self.context.advance(BLOBS_PREVIEWED, scan.step(&self.replicator, true).await?);
-                if scan.plan.is_finished() || scan.saved.elapsed() >= SAVE_INTERVAL {
+                if scan.plan.is_finished() || scan.checkpoint.is_due() {
                     scan.save(&self.replicator).await?;
                 }
             }
@@ -90,7 +89,7 @@ impl Replicator {
     }
 
     /// A scan that is finished or paused does not look at the faults itself.
-    fn forget_ended_faults(&self, scans: &mut [Scan]) {
+    fn forget_ended_faults(&self, scans: &mut [PreviewScan]) {
         let ended = std::mem::take(&mut self.fault_watch.lock().ended_for_previews);
         for scan in scans {
             scan.plan.forget(&ended);
@@ -109,13 +108,14 @@ impl Replicator {
     async fn poll_preview(&self, question: &Question) -> PortResult<Option<Finished>> {
         let mut scans = self.previews.scans.lock().await;
         let (View { epoch, faults }, now) = futures::try_join!(question.view(self), self.catalog.time())?;
-        let is_valid = |plan: &Plan| plan.epoch == epoch && now.0 < plan.expires;
+        let is_valid = |plan: &PreviewPlan| plan.epoch == epoch && now.0 < plan.expires;
         scans.retain(|scan| is_valid(&scan.plan));
         self.observe_faults();
         self.forget_ended_faults(&mut scans);
-        if let Some(Scan { plan, found, .. }) = scans.iter_mut().find(|scan| scan.plan.question == *question) {
+        if let Some(PreviewScan { plan, found, .. }) = scans.iter_mut().find(|scan| scan.plan.question == *question) {
             plan.reopen_if_outdated(&faults);
-            return Ok(plan.is_finished().then(|| Finished { figures: plan.figures, lost: LostBlobs(found.clone()) }));
+            if !plan.is_finished() { return Ok(None); }
+return Ok(Some(Finished { figures: plan.figures, lost: LostBlobs(found.clone()) }));
         }
         if scans.len() >= SCANS_MAX {
             scans.remove(0);
@@ -127,11 +127,11 @@ impl Replicator {
             if !plan.is_finished() {
                 plan.expires = u64::MAX;
             }
-            scans.push(Scan::resume(self, plan).await?);
+            scans.push(PreviewScan::resume(self, plan).await?);
             return Ok(None);
         }
         let index = scans.len();
-        scans.push(Scan::new(Plan::new(question.clone(), epoch.clone(), &faults, now.0)));
+        scans.push(PreviewScan::new(PreviewPlan::new(question.clone(), epoch.clone(), &faults, now.0)));
         while !scans[index].plan.is_finished() {
             if scans[index].plan.blobs >= self.config.preview_blobs {
                 return Ok(None);
@@ -139,7 +139,7 @@ impl Replicator {
             scans[index].step(self, false).await?;
         }
         // A short scan is repeated for each call.
-        let Scan { plan, found, .. } = scans.remove(index);
+        let PreviewScan { plan, found, .. } = scans.remove(index);
         Ok(is_valid(&plan).then_some(Finished { figures: plan.figures, lost: LostBlobs(found) }))
     }
 
@@ -161,23 +161,22 @@ impl Replicator {
         ids.extend(losses.iter().filter(|(_, loss)| !loss.is_settled()).map(|(id, _)| id.blob));
         let mut figures = Figures::default();
         for some in Vec::from_iter(ids).chunks(self.config.survey_page) {
-            let blobs = self.catalog.blobs_by_id(some.to_vec()).await?;
-            let live = blobs.iter().flatten().filter(|blob| !blob.pending_deletion);
-            let chunks: Vec<_> = live.flat_map(|blob| blob.content.ordinals().map(move |chunk| (blob, chunk))).collect();
+            let blobs = self.live_blobs(some.to_vec()).await?;
+let chunks: Vec<_> = blobs.iter().flat_map(|blob| blob.content.ordinals().map(move |chunk| (blob, chunk))).collect();
             let mut changes = Vec::new();
             for chunks in chunks.chunks(READS_AT_ONCE) {
                 let checks: Vec<_> = chunks.iter().map(|(blob, chunk)| self.is_lost(blob, *chunk, &losses, is_dry_run)).collect();
                 let are_lost = try_join_all(checks).await?;
                 for ((blob, chunk), _) in chunks.iter().zip(are_lost).filter(|(_, is_lost)| *is_lost) {
                     figures.add(Condition::Accepted, blob.content.chunks[*chunk as usize].data_length);
-                    changes.extend((!is_dry_run).then_some((blob.chunk_id(*chunk), Some(KnownLoss::Accepted))));
+                    if !is_dry_run { changes.push((blob.chunk_id(*chunk), Some(KnownLoss::Accepted))); }
                 }
             }
             self.change_losses(changes).await?;
         }
         let mut scans = self.previews.scans.lock().await;
         let used = scans.iter().position(|scan| scan.plan.question == Question::Lost && scan.plan.is_finished());
-        if let Some(index) = used.filter(|_| !is_dry_run) {
+        if !is_dry_run && let Some(index) = used {
             // The losses are accepted either way, and a result that stays expires.
             let _ = scans.remove(index).delete(self).await;
         }

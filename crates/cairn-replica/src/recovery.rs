@@ -29,6 +29,13 @@ pub struct Candidate {
     replica: Replica,
 }
 
+/// See [`Replicator::candidates_signature`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CandidatesSignature {
+retired: [Option<u64>; ZONE_COUNT],
+chunks_with_orphans: usize,
+}
+
 /// For each zone, the contents that candidates are taken from. `None` takes from any, and an empty name from none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selection([Option<String>; ZONE_COUNT]);
@@ -65,9 +72,10 @@ impl Selection {
 impl Replicator {
     /// Changes when the set of candidates may have changed. `None` if there are none for any chunk.
     #[must_use]
-    pub fn candidates_signature(&self) -> Option<([Option<u64>; ZONE_COUNT], usize)> {
+    pub fn candidates_signature(&self) -> Option<CandidatesSignature> {
         let retired = ZoneIndex::ALL.map(|zone| self.zones.retired(zone)?.signature());
-        Some((retired, self.salvage.count())).filter(|signature| *signature != Default::default())
+        let signature = CandidatesSignature { retired, chunks_with_orphans: self.salvage.count() };
+if signature == CandidatesSignature::default() { None } else { Some(signature) }
     }
 
     /// The copies and shards with this chunk's ID, in both layouts.
@@ -98,7 +106,7 @@ impl Replicator {
     /// What the selected candidates give for a chunk, with its intact recorded shards. The data is not proved.
     pub async fn read_candidates(
         self: &Arc<Self>,
-        (blob, chunk): (&Blob, u32),
+        blob: &Blob, chunk: u32,
         candidates: &[Candidate],
         selection: &Selection,
     ) -> Option<Vec<Bytes>> {
@@ -136,7 +144,7 @@ impl Replicator {
     /// If they do not suffice, the chunk is written again. Returns whether it is readable now.
     pub async fn adopt(
         self: &Arc<Self>,
-        (blob, chunk): (&Blob, u32),
+        blob: &Blob, chunk: u32,
         candidates: &[Candidate],
         data: Vec<Bytes>,
     ) -> PortResult<bool> {

@@ -3,6 +3,7 @@
 //! It also covers the catalog's rows and the shares of the master keys. It reads blob records and no chunks.
 //! [`crate::jobs::survey`] computes it where one page of blobs does not suffice.
 
+pub(crate) mod cursor;
 pub(crate) mod evidence;
 pub(crate) mod faults;
 mod figures;
@@ -14,15 +15,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_types::{BlobId, CatalogTime, ZoneIndex};
+use cairn_types::{CatalogTime, ZoneIndex};
 pub use cairn_zone::CopyState;
-use serde::{Deserialize, Serialize};
 
+use self::cursor::BlobCursor;
 use self::evidence::{Evidence, Survey};
 pub use self::figures::{Amount, Condition, Figures};
 pub use self::lost_rows::{LostBody, LostRows};
 pub use self::metadata::{MetadataCopies, ZoneMetadata};
-use crate::catalog_port::{Blob, IncompletePosition, PortResult, Replica, ZoneSet};
+use crate::catalog_port::{Blob, PortResult, Replica, ZoneSet};
 use crate::jobs::corrupt_copies::{self, CorruptChunks};
 use crate::losses::FIRST;
 pub use crate::losses::{KnownLoss, Losses};
@@ -77,24 +78,6 @@ impl Verdict {
     }
 }
 
-/// Where a scan continues.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Position {
-    /// It reads all blobs, after this one.
-    All(Option<BlobId>),
-    /// It reads the index of incomplete blobs from here, and then the blobs with known losses.
-    Incomplete(Option<IncompletePosition>),
-    /// It reads the blobs with known losses from here.
-    Lost(BlobId),
-}
-
-/// The start of a scan.
-pub(crate) struct FirstPage {
-    blobs: Vec<Arc<Blob>>,
-    /// Whether the scan has no other page.
-    pub is_complete: bool,
-}
-
 impl Replicator {
     /// What is known of a copy without reading it.
     #[must_use]
@@ -144,51 +127,6 @@ impl Replicator {
             }
         }
         figures
-    }
-
-    /// The start of a scan that finds every chunk that is not healthy.
-    pub(crate) async fn first_position(&self) -> PortResult<Position> {
-        Ok(self.evidence().await?.first_position())
-    }
-
-    /// One page of a scan, and the position of the next.
-    pub(crate) async fn scan_page(&self, from: Position, losses: &Losses) -> PortResult<(Vec<Arc<Blob>>, Option<Position>)> {
-        let limit = self.config.survey_page;
-        let incarnations = self.incarnations();
-        match from {
-            Position::All(after) => {
-                let page = self.catalog.blobs(after, limit).await?;
-                Ok((page.blobs, page.next.map(|next| Position::All(Some(next)))))
-            }
-            Position::Incomplete(from) => {
-                let page = self.catalog.incomplete(ZoneSet::ALL, from, limit).await?;
-                let lost = losses.keys().next().map(|first| Position::Lost(first.blob));
-                Ok((page.blobs, page.next.map(|next| Position::Incomplete(Some(next))).or(lost)))
-            }
-            Position::Lost(blob) => {
-                let mut ids: Vec<BlobId> = Vec::new();
-                let mut rest = losses.range(cairn_types::ChunkId { blob, ordinal: 0 }..).map(|(id, _)| id.blob);
-                let next = rest.find(|id| {
-                    let is_new = ids.last() != Some(id);
-                    let is_full = is_new && ids.len() == limit;
-                    ids.extend((is_new && !is_full).then_some(*id));
-                    is_full
-                });
-                let blobs = self.catalog.blobs_by_id(ids).await?.into_iter().flatten();
-                let unindexed = blobs.filter(|blob| !blob.pending_deletion && blob.content.missing(&incarnations).is_empty());
-                Ok((unindexed.collect(), next.map(Position::Lost)))
-            }
-        }
-    }
-
-    pub(crate) async fn first_page(&self, first: Position, losses: &Losses) -> PortResult<FirstPage> {
-        let (mut blobs, mut next) = self.scan_page(first, losses).await?;
-        if let Some(lost @ Position::Lost(_)) = next {
-            let more;
-            (more, next) = self.scan_page(lost, losses).await?;
-            blobs.extend(more);
-        }
-        Ok(FirstPage { blobs, is_complete: next.is_none() })
     }
 
     /// The verdict. It is unknown if the catalog does not respond.
@@ -274,10 +212,10 @@ impl Replicator {
         if more.is_none() {
             // The incomplete blobs with the fewest copies come first, so their first page shows what an older survey has missed.
             let is_large = evidence.is_large && evidence.current.is_some();
-            let first = if is_large { Position::Incomplete(None) } else { evidence.first_position() };
+            let first = if is_large { BlobCursor::Incomplete(None) } else { evidence.first_position() };
             let page = self.first_page(first, &losses).await?;
             verdict.found = self.figures_of(&page.blobs, &losses, ZoneSet::EMPTY);
-            verdict.figures = (page.is_complete && first == evidence.first_position()).then_some(verdict.found);
+            if page.next.is_none() && first == evidence.first_position() { verdict.figures = Some(verdict.found); }
             sample = page.blobs;
         }
         if verdict.figures.is_none() {
@@ -326,7 +264,8 @@ impl Replicator {
         }
         let mut good = 0;
         for (ordinal, zone) in blob.content.layout.slots(chunk) {
-            let Some(stored) = blob.chunk(ordinal).filter(|_| good <= blob.content.layout.needed()) else { break };
+            if good > blob.content.layout.needed() { break; }
+let Some(stored) = blob.chunk(ordinal) else { break };
             if let Some(replica) = stored.replica(zone, &incarnations) {
                 let read = crate::data_path::copy::read_stored(&self.zones, zone, replica, &blob, ordinal, stored).await;
                 good += usize::from(read.is_ok());

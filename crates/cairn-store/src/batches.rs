@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_catalog::state::{Query, QueryResult};
-use cairn_catalog::{FoundBucket, FoundTenant, ListAfter, ListChanges, QueuePage, StoreSettingName, UsedBucket};
+use cairn_catalog::{FoundBucket, FoundTenant, ListAfter, ListChanges, Pages, QueuePage, StoreSettingName, UsedBucket};
 use cairn_types::records::{OfStore, Registered, UsageRecord};
 use cairn_types::{BucketId, BucketName, TenantId};
 
@@ -83,13 +83,6 @@ impl Store {
 
     /// Returns all pages of [`Self::scan_buckets`]. The first database also has the names of the other databases' buckets.
     pub async fn all_usage(&self) -> StoreResult<Vec<UsedBucket>> {
-        let mut all = Vec::<UsedBucket>::new();
-        loop {
-            let page = self.scan_buckets(all.last().map(|last| last.id), SCAN_PAGE).await?;
-            all.extend(page.entries);
-            if !page.is_truncated {
-                return Ok(all);
-            }
-        }
+        Pages::new(|bucket: &UsedBucket| bucket.id, |after| self.scan_buckets(after, SCAN_PAGE)).all().await
     }
 }

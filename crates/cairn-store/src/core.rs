@@ -31,7 +31,7 @@ pub(crate) struct Core {
     pub(crate) stopping: AtomicBool,
     /// Set once a migration has made the write freeze permanent.
     pub(crate) is_migrated: AtomicBool,
-    pub(crate) classes: crate::storage_classes::Shared,
+    pub(crate) classes: crate::storage_classes::SharedClasses,
     pub(crate) parts: crate::objects::parts::PartCache,
     pub(crate) hints: crate::objects::hints::Hints,
     pub(crate) waiting: crate::outage::Waiting,

@@ -218,7 +218,8 @@ impl Classifier<'_> {
                     parts.push((number, PartRecord::decode(value)?));
                 }
             }
-            after = parts.last().map(|(number, _)| *number).filter(|_| page.is_truncated && parts.len() == page.rows.len());
+            let has_more = page.is_truncated && parts.len() == page.rows.len();
+            after = if has_more { parts.last().map(|(number, _)| *number) } else { None };
             let extents = parts.iter().flat_map(|(_, part)| &part.extents).collect();
             let blobs = self.blobs_of(extents).await?;
             for (number, part) in parts {
@@ -226,7 +227,9 @@ impl Classifier<'_> {
                 let name = (number, part.salt.unwrap_or_default());
                 let digests = Digests { etag: part.etag, checksum: part.checksum };
                 let body = StoredBody { digests, name, pieces: pieces(&part.extents, &blobs) };
-                bodies.extend(self.worst(&body).is_unreadable().then_some(body));
+                if self.worst(&body).is_unreadable() {
+                    bodies.push(body);
+                }
             }
         }
         Ok((bodies, length))
@@ -261,10 +264,12 @@ impl Store {
                 None => found.bodies.push(StoredBody { digests, name: WHOLE_OBJECT, pieces: pieces(&extents, &blobs) }),
             }
             found.condition = found.bodies.iter().map(|body| classifier.worst(body)).max().unwrap_or(Condition::Healthy);
-            unreadable.extend(found.condition.is_unreadable().then_some(found));
+            if found.condition.is_unreadable() {
+                unreadable.push(found);
+            }
         }
-        let next = match page.rows.last().filter(|_| page.is_truncated) {
-            Some((last, _)) => Some(Cursor { after: Some(last.clone()), ..from }),
+        let next = match page.next_after() {
+            Some(last) => Some(Cursor { after: Some(last.clone()), ..from }),
             None => next_stage.map(|stage| Cursor { stage, after: None }),
         };
         Ok((unreadable, next))
@@ -303,7 +308,8 @@ impl Store {
                 Err(error) => return Err(store_error(error)),
             };
             if body.condition != Condition::Accepted {
-                (amount.chunks, amount.bytes) = (amount.chunks + 1, amount.bytes + u64::from(body.bytes));
+                amount.chunks += 1;
+                amount.bytes += u64::from(body.bytes);
                 accepted.push((InlineId(id), LostBody { condition: Condition::Accepted, ..body }));
             }
             // An embedded zone cannot be rebuilt from catalogs that all have this row (L11).

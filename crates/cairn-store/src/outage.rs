@@ -126,4 +126,15 @@ impl Store {
     pub async fn if_available<T, E: From<StoreError>>(&self, work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         self.core.if_available(work).await
     }
+
+    /// Like [`Store::if_available`], but returns `None` if the read has failed during an outage.
+    pub async fn read_unless_unavailable<T, E: From<StoreError>>(
+        &self,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<Option<T>, E> {
+        match self.if_available(work).await {
+            Err(_) if self.outage().is_some() => Ok(None),
+            result => result.map(Some),
+        }
+    }
 }

@@ -86,14 +86,14 @@ pub struct CurrentReport {
 
 /// What a store shares with its scan.
 #[derive(Default)]
-pub(crate) struct Shared {
+pub(crate) struct SharedClasses {
     /// The first database, which holds the settings of all.
     first: OnceLock<Arc<dyn Catalog>>,
     /// The layouts and the report as the job last read them.
     seen: Mutex<(Layouts, Option<ClassReport>)>,
 }
 
-impl Shared {
+impl SharedClasses {
     pub(crate) fn use_settings_of(&self, first: &Arc<dyn Catalog>) {
         self.first.get_or_init(|| Arc::clone(first));
     }
@@ -142,7 +142,7 @@ impl Store {
 
     /// The result of this database's last scan, and its age. `None` until the first scan has finished.
     pub async fn class_report(&self) -> StoreResult<Option<(ClassReport, Duration)>> {
-        let Some(report) = scan::load(&self.core).await.map_err(unavailable)?.1.finished else { return Ok(None) };
+        let Some(report) = scan::last_report(&self.core).await.map_err(unavailable)? else { return Ok(None) };
         let age = report.age(self.core.query(|catalog| catalog.time()).await?);
         Ok(Some((report, age)))
     }

@@ -117,7 +117,7 @@ impl Store {
             config,
             stopping: AtomicBool::new(false),
             is_migrated: AtomicBool::new(false),
-            classes: crate::storage_classes::Shared::default(),
+            classes: crate::storage_classes::SharedClasses::default(),
             parts: crate::objects::parts::PartCache::default(),
             hints: crate::objects::hints::Hints::default(),
             first_store: Mutex::default(),

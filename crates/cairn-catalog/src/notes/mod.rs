@@ -125,6 +125,13 @@ pub struct Note<T> {
     decode: fn(Kind, &Bytes) -> Result<T, String>,
 }
 
+// Deriving it would require `T: Clone`.
+impl<T> Clone for Note<T> {
+    fn clone(&self) -> Self {
+        Self { kind: self.kind, suffix: self.suffix.clone(), encode: self.encode, decode: self.decode }
+    }
+}
+
 impl<T: Send + 'static> Note<T> {
     /// Selects one note of a kind that has one for each bucket, zone or shard.
     #[must_use]
@@ -161,7 +168,7 @@ impl<T: Send + 'static> Note<T> {
             with_timeout(access.1, access.0.note_entries(ListNoteEntries { name: self.name(), prefix, from, limit })).await?;
         let (revision, value) = self.decoded(found.note)?;
         let page = found.page;
-        let next = page.entries.last().filter(|_| page.is_truncated).map(|(last, _)| [last, &[0][..]].concat().into());
+        let next = page.next_after().map(|(last, _)| [last, &[0][..]].concat().into());
         Ok(Entries { revision, value, page, next, is_supported: found.is_supported })
     }
 

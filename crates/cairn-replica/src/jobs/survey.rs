@@ -13,8 +13,9 @@ use std::time::Duration;
 use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use futures::future::BoxFuture;
 
-use self::reader::Reader;
+use self::reader::PassReader;
 use crate::catalog_port::PortResult;
+use crate::checkpoint::Checkpoint;
 use crate::losses::FIRST;
 use crate::redundancy::Losses;
 use crate::redundancy::evidence::{Evidence, NOTE, PassId, Survey};
@@ -75,21 +76,20 @@ impl Job for Watcher {
 struct Surveyor {
     context: Arc<Context>,
     replicator: Arc<Replicator>,
-    running: Option<Scan>,
+    running: Option<RunningSurvey>,
 }
 
 /// The evidence with the progress that is not saved yet. Dropping it only repeats that work.
-struct Scan {
-    revision: u64,
+struct RunningSurvey {
+    checkpoint: Checkpoint<Evidence>,
     evidence: Evidence,
     survey: Survey,
     is_refresh: bool,
     losses: Losses,
-    readers: BTreeMap<PassId, Reader>,
+    readers: BTreeMap<PassId, PassReader>,
     /// The passes take turns, so that a long one does not delay the findings of a new fault.
     last_pass: Option<PassId>,
     last_page: Duration,
-    last_save: Duration,
     unsaved_pages: u32,
 }
 
@@ -121,7 +121,7 @@ impl Surveyor {
         };
         let reader = match scan.readers.entry(id) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => new.insert(Reader::new(replicator, &scan.evidence, &scan.survey, id).await?),
+            Entry::Vacant(new) => new.insert(PassReader::new(replicator, &scan.evidence, &scan.survey, id).await?),
         };
         let mut pass = scan.survey.pass_mut(id).clone();
         let is_unchanged = replicator.observe_faults() == scan.evidence.faults.observed;
@@ -144,7 +144,7 @@ impl Surveyor {
             return Ok(!scan.save(replicator).await?);
         }
         let has_news = scan.survey.figures().worst() > worst;
-        let is_due = has_news || scan.unsaved_pages >= PAGES_PER_SAVE || now >= scan.last_save + SAVE_INTERVAL;
+        let is_due = has_news || scan.unsaved_pages >= PAGES_PER_SAVE || scan.checkpoint.is_due();
         if !is_due || scan.save(replicator).await? {
             self.running = Some(scan);
         }
@@ -152,13 +152,14 @@ impl Surveyor {
     }
 
     /// Continues or starts a survey, unless the last one is recent or every gateway can compute the figures at once.
-    async fn resume(&self) -> PortResult<Option<Scan>> {
+    async fn resume(&self) -> PortResult<Option<RunningSurvey>> {
         let replicator = &*self.replicator;
         let catalog = &replicator.catalog;
         let page = replicator.config.survey_page;
         let faults = replicator.faults().await?;
         replicator.report_changes().await?;
-        let (revision, stored) = NOTE.load(catalog.notes()).await?;
+        let mut checkpoint = Checkpoint::new(NOTE, SAVE_INTERVAL);
+let stored = checkpoint.load(catalog.notes()).await?.value;
         let mut evidence = stored.unwrap_or_else(|| Evidence::new(faults.clone()));
         evidence.adapt(&faults);
         let has_survey = evidence.current.is_some();
@@ -171,15 +172,16 @@ impl Surveyor {
         }
         if !evidence.has_faults()
             && let (losses, None) = replicator.loss_page(FIRST, page).await?
-            && replicator.first_page(evidence.first_position(), &losses).await?.is_complete
+            && replicator.first_page(evidence.first_position(), &losses).await?.next.is_none()
         {
             if has_survey {
-                NOTE.save(catalog.notes(), revision, &Evidence { current: None, refresh: None, ..evidence }).await?;
+                checkpoint.save(catalog.notes(), &Evidence { current: None, refresh: None, ..evidence }).await?;
             }
             return Ok(None);
         }
         let is_refresh = evidence.current.as_ref().is_some_and(Survey::is_finished);
-        let survey = match if is_refresh { evidence.refresh.take() } else { evidence.current.take() } {
+        let unfinished = if is_refresh { evidence.refresh.take() } else { evidence.current.take() };
+let survey = match unfinished {
             Some(survey) if !survey.is_void => survey,
             void => {
                 evidence.refresh = None;
@@ -191,8 +193,7 @@ impl Surveyor {
         };
         let losses = replicator.losses().await?;
         let now = replicator.zones.now();
-        let mut scan = Scan {
-            revision,
+        let mut scan = RunningSurvey { checkpoint,
             evidence,
             survey,
             is_refresh,
@@ -200,7 +201,6 @@ impl Surveyor {
             readers: BTreeMap::new(),
             last_pass: None,
             last_page: now,
-            last_save: now,
             unsaved_pages: 0,
         };
         // Saved before the first page, so that a gateway that sees a fault end finds the survey.
@@ -208,7 +208,7 @@ impl Surveyor {
     }
 }
 
-impl Scan {
+impl RunningSurvey {
     /// Returns `false` if the note has changed since it was loaded.
     async fn save(&mut self, replicator: &Replicator) -> PortResult<bool> {
         let evidence = &mut self.evidence;
@@ -230,10 +230,7 @@ impl Scan {
         } else {
             evidence.current = Some(survey);
         }
-        let is_saved = NOTE.save(replicator.catalog.notes(), self.revision, evidence).await?;
-        self.revision += 1;
-        self.last_save = replicator.zones.now();
         self.unsaved_pages = 0;
-        Ok(is_saved)
+Ok(self.checkpoint.save(replicator.catalog.notes(), evidence).await?)
     }
 }

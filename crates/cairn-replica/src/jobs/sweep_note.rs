@@ -10,6 +10,7 @@ use cairn_types::Incarnation;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog_port::{BlobCatalog, PerZone, PortResult};
+use crate::checkpoint::Checkpoint;
 use crate::jobs::sweep_plan::SweepHistory;
 
 const NOTE: Note<Progress> = SWEEPS.json();
@@ -42,26 +43,29 @@ pub struct Position {
 }
 
 /// A collector's access to the note.
-#[derive(Default)]
 pub struct SweepNote {
-    /// The revision and the progress that this collector last read or saved.
-    known: Option<(u64, Option<Progress>)>,
+checkpoint: Checkpoint<Progress>,
+/// The progress that this collector last read or saved.
+known: Option<Progress>,
+}
+
+impl Default for SweepNote {
+fn default() -> Self { Self { checkpoint: Checkpoint::new(NOTE, Duration::ZERO), known: None } }
 }
 
 impl SweepNote {
     /// Returns the saved progress, unless this collector has already read it or saved it itself.
     pub async fn load_if_changed(&mut self, port: &BlobCatalog) -> PortResult<Option<Progress>> {
-        let found = NOTE.load(port.notes()).await?;
-        let progress = (self.known.as_ref() != Some(&found)).then(|| found.1.clone().unwrap_or_default());
-        self.known = Some(found);
-        Ok(progress)
+        let loaded = self.checkpoint.load(port.notes()).await?;
+if !loaded.has_changed && loaded.value == self.known { return Ok(None); }
+self.known = loaded.value;
+Ok(Some(self.known.clone().unwrap_or_default()))
     }
 
     /// Does nothing if another collector has saved since the last load. The next load then returns that collector's progress.
     pub async fn save(&mut self, port: &BlobCatalog, progress: &Progress) -> PortResult<()> {
-        let Some(known) = self.known.as_mut().filter(|(_, saved)| saved.as_ref() != Some(progress)) else { return Ok(()) };
-        if NOTE.save(port.notes(), known.0, progress).await? {
-            *known = (known.0 + 1, Some(progress.clone()));
+        if self.known.as_ref() != Some(progress) && self.checkpoint.save(port.notes(), progress).await? {
+self.known = Some(progress.clone());
         }
         Ok(())
     }

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use cairn_types::{BlobId, ZoneIndex};
+use cairn_types::ZoneIndex;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog_port::Incarnations;
-use crate::redundancy::faults::FaultSet;
+use crate::redundancy::cursor::BlobCursor;
+use crate::redundancy::faults::{Epoch, FaultSet};
 use crate::redundancy::{Amount, Figures};
 
 /// After this many passes, a preview continues only if its result could otherwise permit a loss of data.
@@ -23,56 +23,35 @@ pub(super) enum Question {
     Without { zone: ZoneIndex, volumes: Option<Vec<u32>> },
 }
 
-/// A part of a zone with unusable copies that their records may still count.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Fault {
-    pub zone: ZoneIndex,
-    /// `None` for any part.
-    pub volume: Option<u32>,
-    /// See [`cairn_zone::Zone::fault_signature`]. Only for zones without volumes.
-    pub signature: Option<u64>,
-}
-
-/// A preview starts again when this changes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Epoch {
-    pub generation: u64,
-    pub incarnations: Incarnations,
-}
-
 /// Some blobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Source {
+pub(super) enum BlobSource {
     All,
     Volumes(ZoneIndex, BTreeSet<u32>),
     Incomplete,
     KnownLosses,
 }
 
-/// Where a source continues.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Cursor {
-    pub blob: BlobId,
-    /// The zones of a position in the index of incomplete blobs.
-    pub missing: u8,
-}
-
 /// The state of a preview, as the catalog stores it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Plan {
+pub(super) struct PreviewPlan {
     pub question: Question,
     pub epoch: Epoch,
     /// The number of the current pass, from 1.
     pub pass: u32,
     /// What that pass reads. A blob counts in the first source that has it.
-    pub sources: Vec<Source>,
+    pub sources: Vec<BlobSource>,
     /// An index of `sources`.
     pub stage: usize,
-    pub cursor: Option<Cursor>,
+    /// Where that source continues.
+#[serde(with = "crate::redundancy::cursor::in_preview")]
+pub cursor: Option<BlobCursor>,
     /// The faults that have lasted since the pass began.
-    pub lasting: BTreeSet<Fault>,
+    #[serde(with = "crate::redundancy::faults::in_preview")]
+pub lasting: FaultSet,
     /// All faults since then.
-    pub seen: BTreeSet<Fault>,
+    #[serde(with = "crate::redundancy::faults::in_preview")]
+pub seen: FaultSet,
     /// Whether jobs may have removed copies from records that the pass has read.
     #[serde(skip)]
     pub is_stale: bool,
@@ -88,30 +67,31 @@ pub(super) struct Plan {
 
 impl Question {
     /// All blobs that can matter.
-    fn scope(&self) -> Source {
+    fn scope(&self) -> BlobSource {
         match self {
-            Self::Without { zone, volumes: Some(volumes) } => Source::Volumes(*zone, volumes.iter().copied().collect()),
-            _ => Source::All,
+            Self::Without { zone, volumes: Some(volumes) } => BlobSource::Volumes(*zone, volumes.iter().copied().collect()),
+            _ => BlobSource::All,
         }
     }
 
     /// The blobs that can be unreadable because of these faults or their own records. Repair moves blobs from each source to the
     /// following ones.
-    fn sources(&self, faults: &BTreeSet<Fault>) -> Vec<Source> {
+    fn sources(&self, faults: &FaultSet) -> Vec<BlobSource> {
         if faults.iter().any(|fault| fault.volume.is_none()) {
             return vec![self.scope()];
         }
-        let of_zone = |zone| {
-            let volumes: BTreeSet<u32> =
-                faults.iter().filter(|fault| fault.zone == zone).filter_map(|fault| fault.volume).collect();
-            (!volumes.is_empty()).then_some(Source::Volumes(zone, volumes))
-        };
-        ZoneIndex::ALL.into_iter().filter_map(of_zone).chain([Source::Incomplete, Source::KnownLosses]).collect()
+        let mut sources = Vec::new();
+for zone in ZoneIndex::ALL {
+let volumes: BTreeSet<u32> = faults.iter().filter(|fault| fault.zone == zone).filter_map(|fault| fault.volume).collect();
+if !volumes.is_empty() { sources.push(BlobSource::Volumes(zone, volumes)); }
+}
+sources.extend([BlobSource::Incomplete, BlobSource::KnownLosses]);
+sources
     }
 }
 
-impl Plan {
-    pub fn new(question: Question, epoch: Epoch, faults: &BTreeSet<Fault>, now: u64) -> Self {
+impl PreviewPlan {
+    pub fn new(question: Question, epoch: Epoch, faults: &FaultSet, now: u64) -> Self {
         Self {
             sources: if question == Question::Lost { question.sources(faults) } else { vec![question.scope()] },
             question,
@@ -146,7 +126,7 @@ impl Plan {
         }
     }
 
-    /// Like [`Plan::forget`], for a saved plan. Any fault may have ended since it was saved.
+    /// Like [`PreviewPlan::forget`], for a saved plan. Any fault may have ended since it was saved.
     pub fn forget_all(&mut self) {
         if self.can_permit_loss() {
             self.lasting.clear();
@@ -155,7 +135,7 @@ impl Plan {
     }
 
     /// Moves past a page that was classified under these faults. The records may have changed behind a pass that `is_long`.
-    pub fn advance(&mut self, next: Option<Cursor>, faults: &BTreeSet<Fault>, is_long: bool) {
+    pub fn advance(&mut self, next: Option<BlobCursor>, faults: &FaultSet, is_long: bool) {
         self.lasting.retain(|fault| faults.contains(fault));
         self.seen.extend(faults);
         self.cursor = next;
@@ -175,7 +155,7 @@ impl Plan {
     }
 
     /// Begins a further pass if the finished one does not cover these faults.
-    pub fn reopen_if_outdated(&mut self, faults: &BTreeSet<Fault>) {
+    pub fn reopen_if_outdated(&mut self, faults: &FaultSet) {
         let may_be_readable = self.figures.unreadable.chunks > 0 && !self.seen.is_subset(faults);
         let may_be_unreadable = self.is_stale && self.can_permit_loss();
         if self.is_finished() && (may_be_readable || may_be_unreadable || !faults.is_subset(&self.lasting)) {
@@ -183,7 +163,7 @@ impl Plan {
         }
     }
 
-    fn begin_pass(&mut self, faults: &BTreeSet<Fault>) {
+    fn begin_pass(&mut self, faults: &FaultSet) {
         if self.figures.unreadable.chunks > 0 {
             self.lasting.clear();
         }
@@ -200,20 +180,21 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
-    use cairn_types::Incarnation;
+    use cairn_types::{BlobId, Incarnation, SessionId};
 
     use super::*;
-    use crate::redundancy::faults::{Fault as ObservedFault, FaultKind};
+    use crate::catalog_port::{IncompletePosition, ZoneSet};
+use crate::redundancy::faults::{Fault, FaultKind};
 
-    fn faults(volumes: &[u32]) -> BTreeSet<Fault> {
-        volumes.iter().map(|volume| Fault { zone: ZoneIndex(1), volume: Some(*volume), signature: None }).collect()
+    fn faults(volumes: &[u32]) -> FaultSet {
+        volumes.iter().map(|volume| Fault { zone: ZoneIndex(1), volume: Some(*volume), kind: FaultKind::Unusable(None) }).collect()
     }
 
-    fn plan(question: Question) -> Plan {
-        Plan::new(question, Epoch { generation: 0, incarnations: [Incarnation(1); 3] }, &faults(&[1, 2]), 0)
+    fn plan(question: Question) -> PreviewPlan {
+        PreviewPlan::new(question, Epoch { generation: 0, incarnations: [Incarnation(1); 3] }, &faults(&[1, 2]), 0)
     }
 
-    fn finish_pass(plan: &mut Plan, volumes: &[u32]) {
+    fn finish_pass(plan: &mut PreviewPlan, volumes: &[u32]) {
         for _ in plan.stage..plan.sources.len() {
             plan.advance(None, &faults(volumes), true);
         }
@@ -222,18 +203,18 @@ mod tests {
     #[test]
     fn a_further_pass_reads_only_the_volumes_whose_fault_did_not_last() {
         let mut plan = plan(Question::Without { zone: ZoneIndex(0), volumes: None });
-        let cursor = Some(Cursor { blob: crate::losses::FIRST.blob, missing: 0 });
+        let cursor = Some(BlobCursor::after(crate::losses::FIRST.blob));
         plan.advance(cursor, &faults(&[1, 3]), true);
         assert_eq!((plan.pass, plan.cursor), (1, cursor));
         for new in [2, 4, 5, 6, 7] {
             finish_pass(&mut plan, &[1, new]);
-            assert_eq!(plan.sources[plan.stage], Source::Volumes(ZoneIndex(1), [new].into()));
+            assert_eq!(plan.sources[plan.stage], BlobSource::Volumes(ZoneIndex(1), [new].into()));
         }
         plan.figures.unreadable.chunks = 1;
         finish_pass(&mut plan, &[1, 7]);
         assert!(plan.is_finished());
         plan.reopen_if_outdated(&faults(&[1]));
-        assert_eq!(plan.sources[plan.stage], Source::Volumes(ZoneIndex(1), [1].into()), "the chunk may be readable again");
+        assert_eq!(plan.sources[plan.stage], BlobSource::Volumes(ZoneIndex(1), [1].into()), "the chunk may be readable again");
     }
 
     #[test]
@@ -241,9 +222,9 @@ mod tests {
         let mut plan = plan(Question::Without { zone: ZoneIndex(0), volumes: None });
         plan.advance(None, &faults(&[]), false);
         assert!(plan.is_finished());
-        plan.forget(&[ObservedFault { zone: ZoneIndex(2), volume: Some(9), kind: FaultKind::Doubt(0) }].into());
+        plan.forget(&[Fault { zone: ZoneIndex(2), volume: Some(9), kind: FaultKind::Doubt(0) }].into());
         plan.reopen_if_outdated(&faults(&[]));
-        assert_eq!(plan.sources[plan.stage..], [Source::Incomplete, Source::KnownLosses]);
+        assert_eq!(plan.sources[plan.stage..], [BlobSource::Incomplete, BlobSource::KnownLosses]);
         finish_pass(&mut plan, &[]);
         assert!(plan.is_finished());
     }
@@ -268,6 +249,31 @@ mod tests {
             r#"{"chunks":1,"bytes":2}},"blobs":7,"began":8,"expires":9}"#
         );
         let question = Question::Without { zone: ZoneIndex(0), volumes: None };
-        cairn_testkit::notes::assert_stable(|| question.note(), "preview-1-0", text).await;
+        cairn_testkit::notes::assert_stable(|| question.note(), "preview-1-0", text).await; }
+
+    /// U1: the cursors and faults as release 0.6.0 writes them.
+    #[tokio::test]
+    async fn a_released_position_resumes_at_the_same_blob_under_the_same_faults() {
+        let text = concat!(
+            r#"{"question":"Lost","epoch":{"generation":2,"incarnations":[1,1,1]},"pass":1,"sources":["Incomplete","#,
+            r#""KnownLosses"],"stage":0,"cursor":CURSOR,"lasting":[],"seen":[{"zone":0,"volume":null,"signature":null},"#,
+            r#"{"zone":0,"volume":null,"signature":18446744073709551615},{"zone":0,"volume":3,"signature":null}],"#,
+            r#""figures":{"unreadable":{"chunks":0,"bytes":0},"at_risk":{"chunks":0,"bytes":0},"degraded":{"chunks":0,"#,
+            r#""bytes":0},"accepted":{"chunks":0,"bytes":0}},"blobs":7,"began":8,"expires":9}"#
+        );
+        let blob = BlobId { session: SessionId(4), counter: 5 };
+        let in_index = IncompletePosition { missing: ZoneSet::EMPTY.with(ZoneIndex(1)).with(ZoneIndex(2)), blob };
+        let fault = |volume, signature| Fault { zone: ZoneIndex(0), volume, kind: FaultKind::Unusable(signature) };
+        for (stored, cursor) in [
+            ("null", None),
+            (r#"{"blob":{"session":4,"counter":5},"missing":0}"#, Some(BlobCursor::after(blob))),
+            (r#"{"blob":{"session":4,"counter":5},"missing":6}"#, Some(BlobCursor::Incomplete(Some(in_index)))),
+        ] {
+            let text = text.replace("CURSOR", stored);
+            let plan: PreviewPlan = serde_json::from_str(&text).unwrap();
+            assert_eq!(plan.cursor, cursor);
+            assert_eq!(plan.seen, FaultSet::from([fault(None, None), fault(None, Some(u64::MAX)), fault(Some(3), None)]));
+            cairn_testkit::notes::assert_stable(|| Question::Lost.note(), "preview-1-losses", &text).await;
+        }
     }
 }

@@ -1,24 +1,26 @@
 //! Reads the pages of one preview, and keeps its position in the catalog.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::notes::{Note, PREVIEW};
 use cairn_catalog::state::tables::{blob_key, read_blob_key};
-use cairn_types::{BlobId, ChunkId, ZoneIndex};
-use tokio::time::Instant;
+use cairn_types::{BlobId, ZoneIndex};
 
-use super::plan::{Cursor, Epoch, Fault, Plan, Question, Source};
-use crate::catalog_port::{Blob, IncompletePosition, PortResult, Replica, ZoneSet};
-use crate::redundancy::{Condition, CopyState, Losses, Position};
+use super::plan::{BlobSource, PreviewPlan, Question};
+use crate::catalog_port::{Blob, BlobPage, PortResult, Replica, ZoneSet};
+use crate::checkpoint::Checkpoint;
+use crate::redundancy::cursor::BlobCursor;
+use crate::redundancy::faults::{Epoch, FaultSet};
+use crate::redundancy::{Condition, CopyState, Losses};
 use crate::replicator::Replicator;
 use crate::volume_index::Candidates;
 
 /// The entries in one query or commit.
 const ENTRIES_PAGE: usize = 1_000;
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 /// A result is valid for this multiple of the time that it took, within the limits below.
 const VALIDITY_FACTOR: u32 = 30;
 const VALIDITY_MIN: Duration = Duration::from_secs(2);
@@ -30,11 +32,11 @@ const VALIDITY_MAX: Duration = Duration::from_hours(24);
 /// What this gateway knows of the zones.
 pub(super) struct View {
     pub epoch: Epoch,
-    pub faults: BTreeSet<Fault>,
+    pub faults: FaultSet,
 }
 
 impl Question {
-    pub(super) fn note(&self) -> Note<Option<Plan>> {
+    pub(super) fn note(&self) -> Note<Option<PreviewPlan>> {
         match self {
             Self::Lost => PREVIEW.json().of("losses"),
             Self::Without { zone, .. } => PREVIEW.json().of(zone),
@@ -46,40 +48,24 @@ impl Question {
         ZoneIndex::ALL.into_iter().filter(|zone| *self != Self::Without { zone: *zone, volumes: None }).collect()
     }
 
-    /// An outage makes no chunk lost, so it is no fault for [`Question::Lost`].
-    pub(super) async fn view(&self, replicator: &Replicator) -> PortResult<View> {
-        let counts_outages = *self != Self::Lost;
-        let is_unsurveyed = !replicator.has_volumes() && matches!(replicator.first_position().await?, Position::All(_));
-        let view = replicator.catalog.call(replicator.catalog.catalog.zones()).await?;
-        replicator.learn_incarnations(view.incarnations());
-        let mut faults = BTreeSet::new();
-        for zone in self.zones().iter() {
-            let record = &view.zones[zone.get()];
-            let volumes = replicator.zones.volume_faults(zone);
-            let signature = replicator.zones.fault_signature(zone);
-            // An unreachable cluster stays open, and cannot name its volumes.
-            let is_unreachable = replicator.has_volumes() && volumes.is_none() && signature.is_some();
-            let is_offline = is_unreachable || replicator.zones.incarnation(zone) != Some(record.incarnation);
-            let signature = signature.filter(|_| is_unsurveyed);
-            if record.rebuild.is_some() || signature.is_some() || (is_offline && counts_outages) {
-                faults.insert(Fault { zone, volume: None, signature });
-            }
-            for (volume, state) in volumes.into_iter().flatten() {
-                if state == CopyState::Missing || (state == CopyState::Unavailable && counts_outages) {
-                    faults.insert(Fault { zone, volume: Some(volume), signature: None });
-                }
-            }
-        }
-        Ok(View { epoch: Epoch { generation: view.generation, incarnations: view.incarnations() }, faults })
+    /// Those of the verdict's faults that can change the result.
+pub(super) async fn view(&self, replicator: &Replicator) -> PortResult<View> {
+let mut faults = replicator.uncleared_faults().await?;
+if *self == Self::Lost {
+// An outage makes no chunk lost.
+faults.observed.retain(|fault| !fault.is_outage());
+}
+let unusable = faults.unusable(self.zones(), replicator.incarnations());
+Ok(View { epoch: faults.recorded.epoch, faults: unusable })
     }
 }
 
-pub(super) struct Scan {
-    pub plan: Plan,
+pub(super) struct PreviewScan {
+    pub plan: PreviewPlan,
     /// The blobs that had lost chunks.
     pub found: BTreeSet<BlobId>,
     unsaved: Vec<BlobId>,
-    pub saved: Instant,
+    pub checkpoint: Checkpoint<Option<PreviewPlan>>,
     /// It is read when a source begins.
     lookup: Option<Arc<Lookup>>,
 }
@@ -89,13 +75,14 @@ struct Lookup {
     candidates: Candidates,
 }
 
-impl Scan {
-    pub fn new(plan: Plan) -> Self {
-        Self { plan, found: BTreeSet::new(), unsaved: Vec::new(), saved: Instant::now(), lookup: None }
+impl PreviewScan {
+    pub fn new(plan: PreviewPlan) -> Self {
+        let checkpoint = Checkpoint::new(plan.question.note(), SAVE_INTERVAL);
+Self { plan, found: BTreeSet::new(), unsaved: Vec::new(), checkpoint, lookup: None }
     }
 
     /// Continues a saved scan. The entries are read after its position, so they cover it.
-    pub async fn resume(replicator: &Replicator, plan: Plan) -> PortResult<Self> {
+    pub async fn resume(replicator: &Replicator, plan: PreviewPlan) -> PortResult<Self> {
         let mut scan = Self::new(plan);
         let mut next = Some(Bytes::new());
         while let Some(from) = next {
@@ -110,7 +97,7 @@ impl Scan {
     pub async fn save(&mut self, replicator: &Replicator) -> PortResult<()> {
         let notes = replicator.catalog.notes();
         let question = self.plan.question.clone();
-        self.saved = Instant::now();
+        self.checkpoint.restart_interval();
         if !question.note().entries(notes, &[], &[], 0).await?.is_supported {
             return Ok(());
         }
@@ -120,7 +107,8 @@ impl Scan {
         }
         self.unsaved.clear();
         let expires = self.plan.expires.min(replicator.catalog.time().await?.after(VALIDITY_MAX).0);
-        question.note().update(notes, |_| Some(Some(Plan { expires, ..self.plan.clone() }))).await?;
+        let plan = PreviewPlan { expires, ..self.plan.clone() };
+self.checkpoint.update(notes, |_| Some(Some(plan.clone()))).await?;
         Ok(())
     }
 
@@ -143,13 +131,13 @@ impl Scan {
             Arc::clone(lookup)
         } else {
             let mut candidates = Candidates::default();
-            if let Source::Volumes(zone, volumes) = source {
+            if let BlobSource::Volumes(zone, volumes) = source {
                 let volumes: Vec<u32> = volumes.iter().copied().collect();
                 candidates = replicator.catalog.candidates(*zone, self.plan.epoch.incarnations[zone.get()], &volumes).await?;
             }
             Arc::new(Lookup { losses: replicator.losses().await?, candidates })
         };
-        let (blobs, next) = self.page(replicator, source, &lookup).await?;
+        let BlobPage { blobs, next } = self.page(replicator, source, &lookup).await?;
         let (View { epoch, faults }, now) = futures::try_join!(self.plan.question.view(replicator), replicator.catalog.time())?;
         if epoch != self.plan.epoch {
             // A repeated command starts a new scan.
@@ -160,7 +148,7 @@ impl Scan {
         for blob in &blobs {
             self.classify(replicator, blob, &lookup.losses);
         }
-        self.lookup = next.map(|_| lookup);
+        self.lookup = if next.is_some() { Some(lookup) } else { None };
         self.plan.blobs += blobs.len() as u64;
         self.plan.advance(next, &faults, is_long);
         if self.plan.is_finished() {
@@ -174,48 +162,33 @@ impl Scan {
     async fn page(
         &self,
         replicator: &Replicator,
-        source: &Source,
+        source: &BlobSource,
         lookup: &Lookup,
-    ) -> PortResult<(Vec<Arc<Blob>>, Option<Cursor>)> {
-        let limit = replicator.config.survey_page;
-        let after = self.plan.cursor.map(|cursor| cursor.blob);
-        let behind = |blob| Cursor { blob, missing: 0 };
-        match source {
-            Source::All | Source::Volumes(..) => {
-                let page = replicator.catalog.blobs(lookup.candidates.skip(after), limit).await?;
-                Ok((page.blobs, page.next.map(behind)))
-            }
-            Source::Incomplete => {
-                let position =
-                    |Cursor { blob, missing }| Some(IncompletePosition { missing: ZoneSet::from_bits(missing)?, blob });
-                let page =
-                    replicator.catalog.incomplete(self.plan.question.zones(), self.plan.cursor.and_then(position), limit).await?;
-                Ok((page.blobs, page.next.map(|next| Cursor { blob: next.blob, missing: next.missing.bits() })))
-            }
-            Source::KnownLosses => {
-                let from = after.map_or(Bound::Unbounded, |blob| Bound::Excluded(ChunkId { blob, ordinal: u32::MAX }));
-                let mut ids: Vec<BlobId> =
-                    lookup.losses.range((from, Bound::Unbounded)).take(limit).map(|(id, _)| id.blob).collect();
-                let next = ids.get(limit - 1).copied().map(behind);
-                ids.dedup();
-                let blobs = replicator.catalog.blobs_by_id(ids).await?.into_iter().flatten();
-                Ok((blobs.filter(|blob| !blob.pending_deletion).collect(), next))
-            }
-        }
-    }
+    ) -> PortResult<BlobPage<BlobCursor>> {
+let (after, in_index) = match self.plan.cursor {
+Some(BlobCursor::All(after)) => (after, None),
+Some(BlobCursor::Incomplete(from)) => (None, from),
+Some(BlobCursor::Lost(_)) | None => (None, None),
+};
+match source {
+BlobSource::All | BlobSource::Volumes(..) => replicator.all_blobs_page(lookup.candidates.skip(after)).await,
+BlobSource::Incomplete => replicator.incomplete_blobs_page(self.plan.question.zones(), in_index).await,
+BlobSource::KnownLosses => replicator.lost_blobs_page(&lookup.losses, after).await,
+}
+}
 
-    fn classify(&mut self, replicator: &Replicator, blob: &Blob, losses: &Losses) {
-        let Plan { question, epoch, sources, stage, figures, pass, .. } = &mut self.plan;
+fn classify(&mut self, replicator: &Replicator, blob: &Blob, losses: &Losses) {
+        let PreviewPlan { question, epoch, sources, stage, figures, pass, .. } = &mut self.plan;
         let Question::Without { zone, volumes } = &*question else {
             let has_loss = blob.content.ordinals().any(|chunk| replicator.condition(blob, chunk, losses) == Condition::Lost);
-            self.unsaved.extend((has_loss && self.found.insert(blob.id)).then_some(blob.id));
+            if has_loss && self.found.insert(blob.id) { self.unsaved.push(blob.id); }
             return;
         };
         let is_current = |own: ZoneIndex, replica: &Replica| replica.incarnation == epoch.incarnations[own.get()];
-        let has_blob = |source: &Source| match source {
-            Source::All | Source::KnownLosses => true,
-            Source::Incomplete => blob.content.missing(&epoch.incarnations).bits() & question.zones().bits() != 0,
-            Source::Volumes(zone, volumes) => blob.content.replicas().any(|(_, own, copy)| {
+        let has_blob = |source: &BlobSource| match source {
+            BlobSource::All | BlobSource::KnownLosses => true,
+            BlobSource::Incomplete => blob.content.missing(&epoch.incarnations).bits() & question.zones().bits() != 0,
+            BlobSource::Volumes(zone, volumes) => blob.content.replicas().any(|(_, own, copy)| {
                 own == *zone
                     && is_current(own, copy)
                     && replicator.catalog.volume_of(copy).is_some_and(|id| volumes.contains(&id))

@@ -9,8 +9,9 @@ use cairn_mutation::{Rule, holds};
 use cairn_types::{BlobId, CatalogTime};
 use serde::{Deserialize, Serialize};
 
+use super::Figures;
+use super::cursor::BlobCursor;
 use super::faults::{Fault, FaultSet, Faults, Unreported};
-use super::{Figures, Position};
 use crate::catalog_port::PortResult;
 use crate::replicator::Replicator;
 use crate::volume_index::Coverage;
@@ -28,7 +29,7 @@ const UNATTENDED_MAX: Duration = Duration::from_secs(3_600);
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pass {
     /// `None` once it has finished.
-    pub next: Option<Position>,
+    pub next: Option<BlobCursor>,
     /// A restarted pass continues after this blob and wraps around, so that it reaches every blob under constant change.
     pub origin: Option<BlobId>,
     pub has_wrapped: bool,
@@ -42,11 +43,11 @@ pub(crate) struct Pass {
 
 impl Pass {
     fn after(origin: Option<BlobId>) -> Self {
-        Self { next: Some(Position::All(origin)), origin, ..Self::default() }
+        Self { next: Some(BlobCursor::All(origin)), origin, ..Self::default() }
     }
 
     fn restarted(&self) -> Self {
-        Self::after(if let Some(Position::All(after)) = self.next { after } else { None })
+        Self::after(if let Some(BlobCursor::All(after)) = self.next { after } else { None })
     }
 }
 
@@ -121,8 +122,8 @@ impl Survey {
 
     /// What it has found so far.
     pub fn figures(&self) -> Figures {
-        let passes = self.passes().filter(|_| !self.is_void);
-        passes.fold(Figures::default(), |sum, (_, pass)| sum.replace(pass.replaced, pass.added))
+        if self.is_void { return Figures::default(); }
+self.passes().fold(Figures::default(), |sum, (_, pass)| sum.replace(pass.replaced, pass.added))
     }
 
     fn change(&mut self, ended: &FaultSet, begun: &FaultSet) {
@@ -169,8 +170,8 @@ impl Evidence {
     }
 
     /// The start of a single scan that finds every chunk that is not healthy.
-    pub fn first_position(&self) -> Position {
-        if self.has_faults() { Position::All(None) } else { Position::Incomplete(None) }
+    pub fn first_position(&self) -> BlobCursor {
+        if self.has_faults() { BlobCursor::All(None) } else { BlobCursor::Incomplete(None) }
     }
 
     /// Removes what does not hold under these faults.
@@ -273,5 +274,7 @@ mod tests {
         );
         let text = text.replace("BLOB", r#"{"session":1,"counter":2}"#).replace("REST", &rest);
         cairn_testkit::notes::assert_stable(|| NOTE, "survey-2", &text).await;
+let first_page = text.replace(r#"{"All":{"session":1,"counter":2}}"#, r#"{"All":null}"#);
+cairn_testkit::notes::assert_stable(|| NOTE, "survey-2", &first_page.replace(r#""Absent":4"#, r#""Absent":null"#)).await;
     }
 }

@@ -7,13 +7,17 @@ use cairn_types::ZoneIndex;
 use cairn_zone::{CopyState, OpeningProgress, RetiredContents};
 use serde::{Deserialize, Serialize};
 
-use crate::catalog_port::{Incarnations, PerZone, PortResult, Replica};
+use crate::catalog_port::{Incarnations, PerZone, PortResult, Replica, ZoneSet};
 use crate::replicator::Replicator;
 
 /// At a start, the zones begin to open one after another. None of them counts as failed for this long.
 const OPENING_GRACE: Duration = Duration::from_secs(10);
 /// An opening without progress for this long counts as a failure of its zone.
 const OPENING_STALL: Duration = Duration::from_secs(60);
+
+/// The signature of a preview's fault while the index of incomplete blobs lacks some. It differs from that of an outage, so an
+/// outage that begins during a rebuild is a new fault.
+const INDEX_GAP_SIGNATURE: u64 = 0;
 
 /// A fault of one zone or volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -32,21 +36,71 @@ pub(crate) enum FaultKind {
     Doubt(u64),
     /// The zone lacks its current incarnation, or is offline with retired contents. See [`cairn_zone::Zone::fault_signature`].
     Absent(Option<u64>),
+    /// Any of the other kinds in a preview, whose note stores only the signature of a whole zone. See [`Faults::unusable`].
+    #[serde(skip)]
+    Unusable(Option<u64>),
 }
 
 impl Fault {
     pub fn is_outage(&self) -> bool {
-        self.kind == FaultKind::Outage
+        self.kind == FaultKind::Outage }
+
+    /// Whether its copies may be missing or unavailable. Those of an unverified or a retired volume still count as readable.
+    fn can_fail_reads(&self) -> bool {
+        match (self.volume, self.kind) {
+            (Some(_), FaultKind::Doubt(state)) => state == CopyState::Missing as u64,
+            _ => true,
+        }
+    }
+
+    fn zone_signature(&self) -> Option<u64> {
+        match self.kind {
+            _ if self.volume.is_some() => None,
+            FaultKind::Outage => None,
+            FaultKind::Doubt(signature) => Some(signature),
+            FaultKind::Absent(signature) | FaultKind::Unusable(signature) => signature,
+        }
     }
 }
 
 pub(crate) type FaultSet = BTreeSet<Fault>;
 
+/// The encoding of the result of [`Faults::unusable`] in a preview's note.
+pub(crate) mod in_preview {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::{Fault, FaultKind, FaultSet, ZoneIndex};
+
+    #[derive(Serialize, Deserialize)]
+    struct StoredFault {
+        zone: ZoneIndex,
+        volume: Option<u32>,
+        signature: Option<u64>,
+    }
+
+    pub fn serialize<S: Serializer>(faults: &FaultSet, serializer: S) -> Result<S::Ok, S::Error> {
+        let encode = |fault: &Fault| StoredFault { zone: fault.zone, volume: fault.volume, signature: fault.zone_signature() };
+        serializer.collect_seq(faults.iter().map(encode))
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<FaultSet, D::Error> {
+        let decode = |StoredFault { zone, volume, signature }| Fault { zone, volume, kind: FaultKind::Unusable(signature) };
+        Ok(Vec::<StoredFault>::deserialize(deserializer)?.into_iter().map(decode).collect())
+    }
+}
+
+/// The catalog's generation and the zones' incarnations. The findings of a scan are void when it changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Epoch {
+    pub generation: u64,
+    pub incarnations: Incarnations,
+}
+
 /// What the catalog records of the zones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RecordedZones {
-    pub generation: u64,
-    pub incarnations: Incarnations,
+    #[serde(flatten)]
+    pub epoch: Epoch,
     /// Whether a rebuild cursor exists, so that the index of incomplete blobs lacks some.
     pub is_rebuilding: bool,
 }
@@ -66,7 +120,20 @@ impl Faults {
     /// Whether a zone is offline, or its rebuild cursor exists.
     pub fn has_absent_zone(&self) -> bool {
         let is_absent = |fault: &Fault| fault.volume.is_none() && !matches!(fault.kind, FaultKind::Doubt(_));
-        self.recorded.is_rebuilding || self.observed.iter().any(is_absent)
+        self.recorded.is_rebuilding || self.observed.iter().any(is_absent) }
+
+    /// The faults in these zones that can make a chunk unreadable although its record is complete. `known` are the incarnations
+    /// by which this gateway classifies copies.
+    pub fn unusable(&self, zones: ZoneSet, known: Incarnations) -> FaultSet {
+        let mut unusable = FaultSet::new();
+        for fault in self.observed.iter().filter(|fault| zones.contains(fault.zone) && fault.can_fail_reads()) {
+            unusable.insert(Fault { kind: FaultKind::Unusable(fault.zone_signature()), ..*fault });
+        }
+        if self.recorded.is_rebuilding || self.recorded.epoch.incarnations != known {
+            let kind = FaultKind::Unusable(Some(INDEX_GAP_SIGNATURE));
+            unusable.extend(zones.iter().map(|zone| Fault { zone, volume: None, kind }));
+        }
+        unusable
     }
 }
 
@@ -109,8 +176,22 @@ impl Replicator {
         let view = self.catalog.call(self.catalog.catalog.zones()).await?;
         self.learn_incarnations(view.incarnations());
         let is_rebuilding = view.zones.iter().any(|record| record.rebuild.is_some());
-        let recorded = RecordedZones { generation: view.generation, incarnations: view.incarnations(), is_rebuilding };
-        Ok(Faults { recorded, observed: self.observe_faults() })
+        let epoch = Epoch { generation: view.generation, incarnations: view.incarnations() };
+Ok(Faults { recorded: RecordedZones { epoch, is_rebuilding }, observed: self.observe_faults() }) }
+
+    /// Like [`Replicator::faults`], but without those that a survey has cleared. An embedded zone is in doubt from its opening
+    /// on, so every preview would otherwise read all blobs.
+    pub(crate) async fn uncleared_faults(&self) -> PortResult<Faults> {
+        if self.has_volumes() {
+            return self.faults().await;
+        }
+        let evidence = self.evidence().await?;
+        let is_cleared = !evidence.has_faults();
+        let mut faults = evidence.faults;
+        if is_cleared {
+            faults.observed.retain(|fault| fault.volume.is_some() || !matches!(fault.kind, FaultKind::Doubt(_)));
+        }
+        Ok(faults)
     }
 
     /// Returns the current faults, and remembers those that have ended. Does no I/O.
@@ -166,6 +247,50 @@ impl Replicator {
         let all = || openings.iter().flatten();
         let is_offline = |zone: ZoneIndex| openings[zone.get()].is_none() && self.zones.incarnation(zone).is_none();
         let has_failure = ZoneIndex::ALL.into_iter().any(is_offline) || all().any(|zone| now >= zone.advanced + OPENING_STALL);
-        all().all(|zone| now < zone.began + OPENING_GRACE) || (all().count() > 1 && !has_failure)
+        all().all(|zone| now < zone.began + OPENING_GRACE) || (all().count() > 1 && !has_failure) } }
+
+#[cfg(test)]
+mod tests {
+    use cairn_types::Incarnation;
+
+    use super::*;
+
+    const INCARNATIONS: Incarnations = [Incarnation(1); 3];
+
+    fn fault(volume: Option<u32>, kind: FaultKind) -> Fault {
+        Fault { zone: ZoneIndex(1), volume, kind }
+    }
+
+    fn faults(is_rebuilding: bool, observed: &[Fault]) -> Faults {
+        let epoch = Epoch { generation: 0, incarnations: INCARNATIONS };
+        Faults { recorded: RecordedZones { epoch, is_rebuilding }, observed: observed.iter().copied().collect() }
+    }
+
+    #[test]
+    fn b16_a_preview_counts_each_fault_that_can_fail_a_read() {
+        use FaultKind::{Absent, Doubt, Outage, Unusable};
+        for (volume, kind, expected) in [
+            (Some(3), Outage, Some(Unusable(None))),
+            (Some(3), Doubt(CopyState::Missing as u64), Some(Unusable(None))),
+            (Some(3), Doubt(CopyState::Unverified as u64), None),
+            (Some(3), Doubt(CopyState::Retired as u64), None),
+            (None, Outage, Some(Unusable(None))),
+            (None, Doubt(7), Some(Unusable(Some(7)))),
+            (None, Absent(None), Some(Unusable(None))),
+            (None, Absent(Some(7)), Some(Unusable(Some(7)))),
+        ] {
+            let faults = faults(false, &[fault(volume, kind)]);
+            let expected: FaultSet = expected.into_iter().map(|kind| fault(volume, kind)).collect();
+            assert_eq!(faults.unusable(ZoneSet::ALL, INCARNATIONS), expected, "{volume:?} {kind:?}");
+            assert!(faults.unusable(ZoneSet::EMPTY.with(ZoneIndex(0)), INCARNATIONS).is_empty());
+        }
+    }
+
+    #[test]
+    fn b16_an_outage_during_a_rebuild_is_a_new_fault_for_a_preview() {
+        let before = faults(true, &[]).unusable(ZoneSet::ALL, INCARNATIONS);
+        let after = faults(true, &[fault(None, FaultKind::Outage)]).unusable(ZoneSet::ALL, INCARNATIONS);
+        assert!(!before.is_empty() && !after.is_subset(&before));
+        assert_eq!(faults(false, &[]).unusable(ZoneSet::ALL, [Incarnation(2); 3]), before, "the catalog is behind the gateway");
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_catalog::state::{Table, tables};
-use cairn_catalog::{Catalog, CatalogFuture, CatalogResult, ListAfter, ListStoreSettings};
+use cairn_catalog::{Catalog, CatalogFuture, CatalogResult, ListAfter, ListStoreSettings, Pages};
 use cairn_types::codec::{DecodeError, Record};
 use cairn_types::records::{AccessKeyRecord, KeyRecord, MasterKeyRecord, OfStore, Registered, StoreEncryptionRecord};
 
@@ -98,8 +98,10 @@ impl Scan {
             Self::AccessKeys(after) => {
                 let page = catalog.scan_access_keys(ListAfter { after: after.clone(), limit: PAGE }).await?;
                 found.access_keys.extend(page.entries.iter().filter_map(|(_, key)| master_key_of(&key.sealed_secret)));
-                let last = page.entries.last().filter(|_| page.is_truncated);
-                found.next = Some(last.map_or(Self::KeyRecords(None), |(id, _)| Self::AccessKeys(Some(id.clone()))));
+                found.next = match page.next_after() {
+                    Some((id, _)) => Some(Self::AccessKeys(Some(id.clone()))),
+                    None => Some(Self::KeyRecords(None)),
+                };
             }
             Self::KeyRecords(after) => {
                 let request = ListStoreSettings { kind: KEYS.number, prefix: String::new(), after: after.clone(), limit: PAGE };
@@ -108,8 +110,7 @@ impl Scan {
                     let record = KeyRecord::decode(bytes)?;
                     found.key_versions.extend(record.versions.iter().filter_map(|version| master_key_of(&version.sealed)));
                 }
-                let last = page.entries.last().filter(|_| page.is_truncated);
-                found.next = last.map(|(name, _)| Self::KeyRecords(Some(name.clone())));
+                found.next = page.next_after().map(|(name, _)| Self::KeyRecords(Some(name.clone())));
             }
         }
         Ok(found)
@@ -223,15 +224,10 @@ impl Store {
         })
         .await?;
         self.set_keys(ring.clone());
-        let mut after = None;
-        loop {
-            let page = self.list_settings::<KeyRecord>("", after, PAGE).await?;
-            for (name, _) in &page.entries {
+        let mut pages = Pages::new(|(name, _): &(String, KeyRecord)| name.clone(), |after| self.list_settings("", after, PAGE));
+        while let Some(keys) = pages.next_page().await? {
+            for (name, _) in &keys {
                 self.rewrap_key(author, name, &ring).await?;
-            }
-            after = page.entries.last().filter(|_| page.is_truncated).map(|(name, _)| name.clone());
-            if after.is_none() {
-                break;
             }
         }
         drop(guard);

@@ -152,7 +152,7 @@ async fn deleted_among(history: &History, mut tenants: BTreeSet<TenantId>) -> Ca
         for found in &page.entries {
             tenants.remove(&found.id);
         }
-        next = page.entries.last().filter(|_| page.is_truncated).and_then(|last| tenants.range(last.id..).next().copied());
+        next = page.next_after().and_then(|last| tenants.range(last.id..).next().copied());
     }
     Ok(tenants)
 }

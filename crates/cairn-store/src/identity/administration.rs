@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog as catalog;
-use cairn_catalog::CatalogError;
+use cairn_catalog::{CatalogError, Pages};
 use cairn_disk::Random;
 use cairn_policy::{Policy, PolicyKind, Scope};
 use cairn_types::records::{
@@ -172,6 +172,13 @@ pub struct AccessKeyInfo {
     pub user: Option<String>,
     /// Whether that user is disabled.
     pub is_user_disabled: bool,
+}
+
+impl AccessKeyInfo {
+    /// Its position in a listing.
+    pub(super) fn cursor(&self) -> String {
+        self.access_key_id.clone()
+    }
 }
 
 /// The properties of a new access key.
@@ -445,15 +452,11 @@ impl Store {
     ) -> StoreResult<Vec<Account>> {
         const PAGE: u32 = 1000;
         let mut found = Vec::new();
-        let mut after = None;
-        loop {
-            let page = self.list_accounts(tenant, after, PAGE).await?;
-            after = page.entries.last().map(|last| last.id);
-            found.extend(page.entries.into_iter().filter(&is_wanted));
-            if !page.is_truncated {
-                return Ok(found);
-            }
+        let mut pages = Pages::new(|account: &Account| account.id, |after| self.list_accounts(tenant, after, PAGE));
+        while let Some(accounts) = pages.next_page().await? {
+            found.extend(accounts.into_iter().filter(&is_wanted));
         }
+        Ok(found)
     }
 
     /// Returns the account that [`Store::ensure_own_account`] created for this tenant and name.
@@ -671,18 +674,13 @@ impl Store {
     /// Whether a root key exists. A disabled one counts, so that a restart creates no other.
     pub async fn has_root(&self) -> AdministrationResult<bool> {
         const PAGE: u32 = 1000;
-        let mut after = None;
-        loop {
-            let request = catalog::ListAccessKeys { of: KeysOf::Store, after: after.take(), limit: PAGE };
-            let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await?;
-            if page.entries.iter().any(|key| key.record.grants.contains(&ROOT_GRANT)) {
+        let mut pages = Pages::new(AccessKeyInfo::cursor, |after| self.list_access_keys(KeysOf::Store, after, PAGE));
+        while let Some(keys) = pages.next_page().await? {
+            if keys.iter().any(|key| key.grants.contains(&ROOT_GRANT)) {
                 return Ok(true);
             }
-            after = page.entries.last().map(|last| last.access_key_id.clone());
-            if !page.is_truncated {
-                return Ok(false);
-            }
         }
+        Ok(false)
     }
 
     /// Whether a key with this ID and this secret exists.

@@ -1,6 +1,6 @@
 //! The users, groups and managed policies of a tenant (ADR 55). The IAM API, the admin API and imports all change them here.
 
-use cairn_catalog::{CatalogError, ChangeEntity, EntitySelection, FindEntities, KeysOf};
+use cairn_catalog::{CatalogError, ChangeEntity, EntitySelection, FindEntities, KeysOf, Pages};
 use cairn_types::records::{EntityId, EntityKind, EntityRecord, KeyDetails, KeyOrigin, KeyOwner, UserNamesRecord};
 use cairn_types::{TenantId, WallTime};
 
@@ -95,14 +95,7 @@ impl Entities<'_> {
 
     /// Returns all pages of [`Self::list`].
     pub async fn all(&self, kind: EntityKind, linked_to: Option<EntityId>) -> AdministrationResult<Vec<Entity>> {
-        let mut all: Vec<Entity> = Vec::new();
-        loop {
-            let page = self.list(kind, linked_to, all.last().map(|last| last.record.name.clone()), PAGE).await?;
-            all.extend(page.entries);
-            if !page.is_truncated {
-                return Ok(all);
-            }
-        }
+        Pages::new(|entity: &Entity| entity.record.name.clone(), |after| self.list(kind, linked_to, after, PAGE)).all().await
     }
 
     /// Returns the policies that every tenant has.

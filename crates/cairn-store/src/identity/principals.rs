@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_catalog::StoreSettingName;
+use cairn_catalog::{Pages, StoreSettingName};
 use cairn_policy::{Authority, KeyFacts, Named, Policy, PolicyKind, Scope, Session, User};
 use cairn_types::codec::Record as _;
 use cairn_types::records::{EntityKind, EntityRecord, OfStore, PolicyRecord, Registered, ReleasedNamesRecord};
@@ -113,13 +113,14 @@ impl Entities<'_> {
                 names.insert(name.to_ascii_lowercase());
             }
         }
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
         let mut clients = Vec::new();
-        let mut after = None;
-        let mut has_more = !names.is_empty();
-        while has_more {
-            let page = self.list(EntityKind::User, None, after, PAGE).await?;
-            (after, has_more) = (page.entries.last().map(|last| last.record.name.clone()), page.is_truncated);
-            for Entity { record, names: own, .. } in page.entries {
+        let mut pages =
+            Pages::new(|user: &Entity| user.record.name.clone(), |after| self.list(EntityKind::User, None, after, PAGE));
+        while let Some(users) = pages.next_page().await? {
+            for Entity { record, names: own, .. } in users {
                 if own.former().chain([record.name.as_str()]).any(|name| names.contains(&name.to_ascii_lowercase())) {
                     let user = Some(User { name: record.name, names: own, ..User::default() });
                     clients.push(Client { user, ..Client::of(record.account) });

@@ -2,9 +2,9 @@
 
 use std::ops::ControlFlow;
 
-use cairn_catalog as catalog;
+use cairn_catalog::{self as catalog, Pages};
 
-use super::administration::{AdministrationError, AdministrationResult, KeysOf, Resealed};
+use super::administration::{AccessKeyInfo, AdministrationError, AdministrationResult, KeysOf, Resealed};
 use crate::api::{Author, StoreError, retry_on_conflict};
 use crate::secrets::{KeyRing, MasterKeyId};
 use crate::store::Store;
@@ -27,21 +27,16 @@ impl Store {
     pub async fn reseal_access_keys(&self) -> AdministrationResult<Resealed> {
         const PAGE: u32 = 256;
         let mut done = Resealed::default();
-        let mut after = None;
-        loop {
-            let request = catalog::ListAccessKeys { of: KeysOf::Store, after: after.take(), limit: PAGE };
-            let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await?;
-            after = page.entries.last().map(|last| last.access_key_id.clone());
-            for key in page.entries {
+        let mut pages = Pages::new(AccessKeyInfo::cursor, |after| self.list_access_keys(KeysOf::Store, after, PAGE));
+        while let Some(keys) = pages.next_page().await? {
+            for key in keys {
                 match retry_on_conflict(|| self.reseal(&key.access_key_id)).await? {
                     ControlFlow::Continue(()) => done.resealed += 1,
                     ControlFlow::Break(()) => done.current += 1,
                 }
             }
-            if !page.is_truncated {
-                return Ok(done);
-            }
         }
+        Ok(done)
     }
 
     async fn reseal(&self, access_key_id: &str) -> AdministrationResult<Option<ControlFlow<()>>> {

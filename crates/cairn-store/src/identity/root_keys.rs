@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use cairn_catalog::{ListAfter, notes};
+use cairn_catalog::{ListAfter, Pages, notes};
 use cairn_types::records::{AccessKeyRecord, Grant, GrantScope};
 
 use crate::Store;
@@ -32,18 +32,17 @@ impl Store {
                 tracing::warn!(%error, "cannot record the root key's ID; the next start tries again");
             }
         }
-        let mut request = ListAfter { after: None, limit: SCAN_PAGE };
-        loop {
-            let page = self.core.query(|catalog| catalog.scan_access_keys(request.clone())).await?;
-            request.after = page.entries.last().map(|(id, _)| id.clone());
-            let is_registered = |key: &AccessKeyRecord| {
-                is_root(&key.grants) && key.details.origin.creator.is_none() && key.description == DESCRIPTION
-            };
-            all.extend(page.entries.into_iter().filter(|(_, key)| is_registered(key)).map(|(id, _)| id));
-            if !page.is_truncated {
-                return Ok(all);
-            }
+        let is_registered = |key: &AccessKeyRecord| {
+            is_root(&key.grants) && key.details.origin.creator.is_none() && key.description == DESCRIPTION
+        };
+        let list = |after: Option<String>| {
+            self.core.query(move |catalog| catalog.scan_access_keys(ListAfter { after: after.clone(), limit: SCAN_PAGE }))
+        };
+        let mut pages = Pages::new(|(id, _): &(String, AccessKeyRecord)| id.clone(), list);
+        while let Some(keys) = pages.next_page().await? {
+            all.extend(keys.into_iter().filter(|(_, key)| is_registered(key)).map(|(id, _)| id));
         }
+        Ok(all)
     }
 
     /// Whether this is the ID of a root key that is enabled and has not expired.

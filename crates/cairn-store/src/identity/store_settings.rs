@@ -1,7 +1,7 @@
 //! Lists and updates store settings, bypassing the cache. [`crate::api::StoreSettings`] reads and replaces them.
 
 use bytes::Bytes;
-use cairn_catalog::{ListStoreSettings, StoreSettingName};
+use cairn_catalog::{ListStoreSettings, Pages, StoreSettingName};
 use cairn_types::records::{OfStore, Registered};
 
 use crate::api::{
@@ -60,13 +60,6 @@ impl Store {
 
     /// Returns all pages of [`Self::list_settings`].
     pub(crate) async fn all_settings<T: Registered<OfStore>>(&self, prefix: &str) -> StoreResult<Vec<(String, T)>> {
-        let mut all = Vec::<(String, T)>::new();
-        loop {
-            let page = self.list_settings(prefix, all.last().map(|(name, _)| name.clone()), SCAN_PAGE).await?;
-            all.extend(page.entries);
-            if !page.is_truncated {
-                return Ok(all);
-            }
-        }
+        Pages::new(|(name, _): &(String, T)| name.clone(), |after| self.list_settings(prefix, after, SCAN_PAGE)).all().await
     }
 }

@@ -20,11 +20,12 @@ use cairn_catalog::state::{Query, QueryResult, Table};
 use cairn_catalog::{CatalogError, CatalogFuture, CatalogResult, InlineBody, ListRows, with_timeout};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_mutation::{Rule, holds};
+use cairn_replica::checkpoint::Checkpoint;
 use cairn_types::StoreFormat;
 use cairn_types::records::{Extent, InlineId};
 use tokio::time::Instant;
 
-use self::progress::{NOTE, Outcome, Phase, Progress, Running, SCANNED, extents_in};
+use self::progress::{CensusOutcome, CensusProgress, NOTE, Phase, RunningCensus, SCANNED, extents_in};
 use super::{BATCH, Condition, KnownLoss, Losses, LostBody, LostRows, PAGE};
 use crate::core::Core;
 
@@ -38,16 +39,16 @@ const PAUSE_FACTOR: u32 = 9;
 /// How often the known losses are read while none needs a census, and the shortest pause.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 /// How long a round scans before it saves its position.
-const ROUND: Duration = Duration::from_secs(5);
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Larger progress stays in memory.
 const SAVED_BYTES_MAX: usize = 2 << 20;
 
 pub(crate) fn job(core: &Arc<Core>) -> Registration {
     let core = Arc::clone(core);
     let create = move |context| Census {
-        reader: Reader { context, core: Arc::clone(&core) },
-        progress: Progress::default(),
-        revision: None,
+        reader: CensusReader { context, core: Arc::clone(&core) },
+        progress: CensusProgress::default(),
+        checkpoint: Checkpoint::new(NOTE, SAVE_INTERVAL),
         busy: Duration::ZERO,
         next: Instant::now(),
         next_check: Instant::now(),
@@ -56,10 +57,9 @@ pub(crate) fn job(core: &Arc<Core>) -> Registration {
 }
 
 struct Census {
-    reader: Reader,
-    progress: Progress,
-    /// The revision of the note that `progress` continues.
-    revision: Option<u64>,
+    reader: CensusReader,
+    progress: CensusProgress,
+    checkpoint: Checkpoint<CensusProgress>,
     /// The time that the current census has worked on this gateway.
     busy: Duration,
     /// The end of the pause after the last census.
@@ -69,7 +69,7 @@ struct Census {
 }
 
 /// What is known to be lost at the start of a round.
-struct Known {
+struct KnownLosses {
     rows: LostRows,
     losses: Losses,
 }
@@ -91,16 +91,16 @@ impl Census {
         if (!checks_all && began < self.next) || !self.reader.context.has_lease().await? {
             return Ok(false);
         }
-        let known = Known { rows, losses: self.reader.losses().await? };
+        let known = KnownLosses { rows, losses: self.reader.losses().await? };
         if checks_all || !known.losses.is_empty() || !known.rows.bodies.is_empty() {
             if self.work(&known, checks_all).await? {
                 self.busy += began.elapsed();
                 self.next = began;
                 return Ok(true);
             }
-        } else if self.revision.is_none() || self.progress != Progress::default() {
+        } else if !self.checkpoint.is_loaded() || self.progress != CensusProgress::default() {
             let stored = self.load().await?;
-            self.progress = Progress::default();
+            self.progress = CensusProgress::default();
             self.save(&stored).await;
         }
         let busy = std::mem::take(&mut self.busy) + began.elapsed();
@@ -112,54 +112,55 @@ impl Census {
     }
 
     /// Returns the saved progress, and continues from it if another gateway has saved it.
-    async fn load(&mut self) -> CatalogResult<Progress> {
-        let (revision, stored) = match NOTE.load(self.reader.notes()).await {
+    async fn load(&mut self) -> CatalogResult<CensusProgress> {
+        let loaded = match self.checkpoint.load(self.reader.notes()).await {
             // The census must still report the corruption.
-            Err(CatalogError::Corrupt(_)) => return Ok(Progress::default()),
+            Err(CatalogError::Corrupt(_)) => return Ok(CensusProgress::default()),
             loaded => loaded?,
         };
-        let stored = stored.unwrap_or_default();
-        if self.revision.replace(revision) != Some(revision) {
+        let stored = loaded.value.unwrap_or_default();
+        if loaded.has_changed {
             self.progress = stored.clone();
         }
         Ok(stored)
     }
 
     /// Returns whether the note needed no change, or was saved.
-    async fn save(&mut self, stored: &Progress) -> bool {
-        let empty = Progress::default();
+    async fn save(&mut self, stored: &CensusProgress) -> bool {
+        let empty = CensusProgress::default();
         let fits = serde_json::to_vec(&self.progress).is_ok_and(|text| text.len() <= SAVED_BYTES_MAX);
         let progress = if fits { &self.progress } else { &empty };
-        let Some(revision) = self.revision.filter(|_| progress != stored) else { return true };
-        let saved = NOTE.save(self.reader.notes(), revision, progress).await;
-        let is_saved = saved.inspect_err(|error| self.reader.context.record_error(error)).unwrap_or(false);
-        self.revision = Some(revision + u64::from(is_saved));
-        is_saved
+        if progress == stored || !self.checkpoint.is_loaded() {
+            return true;
+        }
+        let saved = self.checkpoint.save(self.reader.notes(), progress).await;
+        saved.inspect_err(|error| self.reader.context.record_error(error)).unwrap_or(false)
     }
 
     /// Works for one round. Returns whether the census is unfinished.
-    async fn work(&mut self, known: &Known, checks_all: bool) -> Result<bool, JobError> {
+    async fn work(&mut self, known: &KnownLosses, checks_all: bool) -> Result<bool, JobError> {
         let stored = self.load().await?;
         let generation = self.reader.generation().await?;
         self.progress.running.take_if(|running| running.generation != generation || running.suspicions.is_some() != checks_all);
         let running = if let Some(running) = &mut self.progress.running {
             running
         } else {
-            let new = Running {
+            let new = RunningCensus {
                 generation,
                 suspicions: checks_all.then_some(known.rows.suspicions),
                 blobs: known.losses.keys().map(|chunk| chunk.blob).collect(),
                 bodies: known.rows.bodies.keys().copied().collect(),
-                ..Running::default()
+                ..RunningCensus::default()
             };
             let outcome = if checks_all { Ok(None) } else { self.reader.check_owners(new.clone(), &self.progress, known).await };
             self.progress.running.insert(match outcome {
-                Ok(Some(outcome)) => Running { phase: Phase::Others, outcome, ..new },
+                Ok(Some(outcome)) => RunningCensus { phase: Phase::Others, outcome, ..new },
                 Ok(None) | Err(CatalogError::Corrupt(_)) => new,
                 Err(error) => return Err(error.into()),
             })
         };
-        match self.reader.scan(running, known).await {
+        self.checkpoint.restart_interval();
+        match self.reader.scan(running, known, &self.checkpoint).await {
             Ok(true) => {}
             Ok(false) => {
                 self.save(&stored).await;
@@ -168,14 +169,17 @@ impl Census {
             Err(error @ CatalogError::Corrupt(_)) => {
                 self.reader.context.record_error(error);
                 if running.phase != Phase::Others {
-                    running.outcome = Outcome::default();
+                    running.outcome = CensusOutcome::default();
                 }
                 running.outcome.has_others = true;
             }
             Err(error) => return Err(error.into()),
         }
         let is_restored = self.reader.generation().await? != generation;
-        let Some(mut finished) = self.progress.running.take().filter(|_| !is_restored) else { return Ok(false) };
+        let Some(mut finished) = self.progress.running.take() else { return Ok(false) };
+        if is_restored {
+            return Ok(false);
+        }
         self.progress.owners = std::mem::take(&mut finished.outcome.owners);
         // A census that stays in the note would settle its suspicions a second time.
         if self.save(&stored).await || stored.running.is_none() {
@@ -184,7 +188,7 @@ impl Census {
         Ok(false)
     }
 
-    async fn apply(&self, Running { suspicions, outcome, .. }: Running, before: &LostRows) -> Result<(), JobError> {
+    async fn apply(&self, RunningCensus { suspicions, outcome, .. }: RunningCensus, before: &LostRows) -> Result<(), JobError> {
         let replicator = &self.reader.core.replicator;
         let save = |rows: &mut LostRows| {
             if let Some(settled) = suspicions {
@@ -222,12 +226,12 @@ impl Census {
 }
 
 /// The queries of a census.
-struct Reader {
+struct CensusReader {
     context: Arc<Context>,
     core: Arc<Core>,
 }
 
-impl Reader {
+impl CensusReader {
     async fn query<T>(&self, query: CatalogFuture<'_, T>) -> CatalogResult<T> {
         with_timeout(self.core.config.catalog_deadline, query).await.inspect(|_| self.context.record_progress())
     }
@@ -252,7 +256,12 @@ impl Reader {
     }
 
     /// The outcome of a census, if the remembered rows still need every loss.
-    async fn check_owners(&self, mut running: Running, progress: &Progress, known: &Known) -> CatalogResult<Option<Outcome>> {
+    async fn check_owners(
+        &self,
+        mut running: RunningCensus,
+        progress: &CensusProgress,
+        known: &KnownLosses,
+    ) -> CatalogResult<Option<CensusOutcome>> {
         let has_parts = progress.owners.iter().any(|row| SCANNED.get(row.table) == Some(&PARTS));
         while has_parts && running.table() == Some(ABANDONED) {
             self.read_page(&mut running, ABANDONED).await?;
@@ -267,10 +276,14 @@ impl Reader {
         Ok(outcome.is_conclusive(&running.first, &known.rows.bodies).then_some(outcome))
     }
 
-    /// Reads pages for one round. Returns whether the census has finished. A cancellation loses at most one page.
-    async fn scan(&self, running: &mut Running, known: &Known) -> CatalogResult<bool> {
-        let deadline = Instant::now() + ROUND;
-        while Instant::now() < deadline {
+    /// Reads pages until a save is due. Returns whether the census has finished. A cancellation loses at most one page.
+    async fn scan(
+        &self,
+        running: &mut RunningCensus,
+        known: &KnownLosses,
+        checkpoint: &Checkpoint<CensusProgress>,
+    ) -> CatalogResult<bool> {
+        while !checkpoint.is_due() {
             match (running.table(), running.phase) {
                 (Some(table), _) => self.read_page(running, table).await?,
                 (None, Phase::First) => {
@@ -288,7 +301,7 @@ impl Reader {
         Ok(false)
     }
 
-    async fn read_page(&self, running: &mut Running, table: Table) -> CatalogResult<()> {
+    async fn read_page(&self, running: &mut RunningCensus, table: Table) -> CatalogResult<()> {
         if running.after.is_some() {
             tokio::time::sleep(PAGE_PAUSE).await;
         }
@@ -311,14 +324,14 @@ impl Reader {
             }
         }
         self.context.advance(ROWS_EXAMINED, page.rows.len() as u64);
-        running.after = page.rows.last().filter(|_| page.is_truncated).map(|(last, _)| last.to_vec());
+        running.after = page.next_after().map(|last| last.to_vec());
         running.table += usize::from(running.after.is_none());
         Ok(())
     }
 
     /// The outcome of the first scan.
-    async fn evaluate(&self, running: &Running, losses: &Losses) -> CatalogResult<Outcome> {
-        let mut outcome = Outcome::default();
+    async fn evaluate(&self, running: &RunningCensus, losses: &Losses) -> CatalogResult<CensusOutcome> {
+        let mut outcome = CensusOutcome::default();
         for (id, body) in &running.first.bodies {
             if let Some(condition) = self.probe(InlineId(*id)).await? {
                 outcome.lost.insert(*id, LostBody { bytes: body.bytes, condition });
@@ -346,8 +359,9 @@ impl Reader {
                 results = self.query(batch).await.unwrap_or_default();
             }
             for (index, id) in some.iter().enumerate() {
-                if !matches!(results.get(index), Some(Some(QueryResult::InlineBody(InlineBody::Intact(_))))) {
-                    unreadable.extend(self.probe(*id).await?.map(|_| id.0));
+                let is_intact = matches!(results.get(index), Some(Some(QueryResult::InlineBody(InlineBody::Intact(_)))));
+                if !is_intact && self.probe(*id).await?.is_some() {
+                    unreadable.push(id.0);
                 }
             }
         }

@@ -8,12 +8,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::notes::{Note, NoteAccess, RECOVERY};
+use cairn_catalog::notes::{Note, RECOVERY};
 use cairn_catalog::{FoundExtents, InlineBody};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_mutation::{Rule, holds};
-use cairn_replica::recovery::{Candidate, Selection};
-use cairn_types::ids::ZONE_COUNT;
+use cairn_replica::checkpoint::Checkpoint;
+use cairn_replica::recovery::{Candidate, CandidatesSignature, Selection};
 use cairn_types::{ChunkId, ETag};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -48,8 +48,26 @@ struct Bookmark {
     after: Option<Vec<u8>>,
 }
 
-/// What a pass began with: the candidates, and the number of unreadable chunks.
-type Inputs = (([Option<u64>; ZONE_COUNT], usize), u64);
+/// What a pass began with.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Inputs {
+    candidates: CandidatesSignature,
+    unreadable_chunks: u64,
+}
+
+#[derive(Clone, Copy)]
+struct LastPass {
+    inputs: Inputs,
+    /// When the pass is repeated although its inputs are the same.
+    retry_at: Instant,
+    /// The pause before that.
+    pause: Duration,
+}
+
+struct RunningPass {
+    cursor: Cursor,
+    losses: Losses,
+}
 
 pub(crate) fn job(store: &Arc<Store>) -> Registration {
     let store = Arc::downgrade(store);
@@ -58,7 +76,7 @@ pub(crate) fn job(store: &Arc<Store>) -> Registration {
         store: store.clone(),
         running: None,
         last: None,
-        saved: Instant::now(),
+        checkpoint: Checkpoint::new(NOTE, SAVE_INTERVAL),
         has_failed: false,
     };
     Registration::new("recovery", INTERVAL, create).busy_delay(PAGE_PAUSE).progress(CHUNKS_ADOPTED).pausable().cancellable()
@@ -67,10 +85,9 @@ pub(crate) fn job(store: &Arc<Store>) -> Registration {
 struct Recovery {
     context: Arc<Context>,
     store: Weak<Store>,
-    running: Option<(Cursor, Losses)>,
-    /// The inputs of the last pass, when it is repeated, and the pause before that.
-    last: Option<(Inputs, Instant, Duration)>,
-    saved: Instant,
+    running: Option<RunningPass>,
+    last: Option<LastPass>,
+    checkpoint: Checkpoint<Option<Bookmark>>,
     /// Whether the last pass skipped a version because of an error.
     has_failed: bool,
 }
@@ -84,16 +101,16 @@ impl Job for Recovery {
 impl Recovery {
     async fn step(&mut self) -> Result<bool, JobError> {
         let Some(store) = self.store.upgrade() else { return Ok(false) };
-        let notes = NoteAccess(&*store.core.catalog, store.core.config.catalog_deadline);
+        let notes = store.core.notes();
         let is_first = self.last.is_none();
         if self.running.is_none() && self.is_due(&store).await {
-            let bookmark = if is_first { NOTE.load(notes).await?.1.flatten() } else { None };
+            let bookmark = if is_first { self.checkpoint.load(notes).await?.value.flatten() } else { None };
             let cursor = bookmark.map(|Bookmark { stage, after }| Cursor { stage, after: after.map(Bytes::from) });
-            self.running = Some((cursor.unwrap_or_default(), store.replicator().losses().await?));
-            self.saved = Instant::now();
+            self.running = Some(RunningPass { cursor: cursor.unwrap_or_default(), losses: store.replicator().losses().await? });
+            self.checkpoint.restart_interval();
             self.has_failed = false;
         }
-        let Some((cursor, losses)) = &self.running else { return Ok(false) };
+        let Some(RunningPass { cursor, losses }) = &self.running else { return Ok(false) };
         let (versions, next) = store.unreadable_versions(cursor.clone(), losses).await?;
         for version in &versions {
             // One version must not keep the others from being recovered.
@@ -104,10 +121,12 @@ impl Recovery {
         }
         self.context.advance(PAGES_EXAMINED, 1);
         let bookmark = next.clone().map(|Cursor { stage, after }| Bookmark { stage, after: after.map(Vec::from) });
-        self.running = next.zip(self.running.take().map(|(_, losses)| losses));
-        if bookmark.is_none() || self.saved.elapsed() >= SAVE_INTERVAL {
-            self.saved = Instant::now();
-            NOTE.update(notes, move |stored| (stored.flatten() != bookmark).then(|| bookmark.clone())).await?;
+        match (&mut self.running, next) {
+            (Some(running), Some(next)) => running.cursor = next,
+            _ => self.running = None,
+        }
+        if bookmark.is_none() || self.checkpoint.is_due() {
+            self.checkpoint.update(notes, move |stored| (stored.flatten() != bookmark).then(|| bookmark.clone())).await?;
         }
         Ok(self.running.is_some())
     }
@@ -118,16 +137,18 @@ impl Recovery {
         let Some(candidates) = store.replicator().candidates_signature() else { return false };
         let verdict = store.replicator().verdict().await;
         let Figures { unreadable, accepted, .. } = verdict.figures.unwrap_or_default();
-        let inputs = (candidates, (unreadable.chunks + accepted.chunks).max(verdict.known_lost));
+        let inputs = Inputs { candidates, unreadable_chunks: (unreadable.chunks + accepted.chunks).max(verdict.known_lost) };
+        if inputs.unreadable_chunks == 0 {
+            return false;
+        }
         let is_settled = verdict.unreadable_chunks() == 0 && !self.has_failed;
-        let pause = match self.last {
-            _ if inputs.1 == 0 => return false,
-            Some((last, until, _)) if last == inputs && Instant::now() < until => return false,
-            Some((last, _, pause)) if last == inputs && is_settled && pause == RETRY_MAX => return false,
-            Some((last, _, pause)) if last == inputs => (pause * 2).min(RETRY_MAX),
-            _ => RETRY_MIN,
+        let pause = match self.last.filter(|last| last.inputs == inputs) {
+            Some(last) if Instant::now() < last.retry_at => return false,
+            Some(last) if is_settled && last.pause == RETRY_MAX => return false,
+            Some(last) => (last.pause * 2).min(RETRY_MAX),
+            None => RETRY_MIN,
         };
-        self.last = Some((inputs, Instant::now() + pause, pause));
+        self.last = Some(LastPass { inputs, retry_at: Instant::now() + pause, pause });
         true
     }
 
@@ -185,9 +206,9 @@ async fn adopt_unique(core: &Core, body: &StoredBody, losses: &Losses) -> StoreR
         let found = replicator.candidates(blob.chunk_id(*chunk)).await;
         if blob.id.is_unique()
             && !found.is_empty()
-            && let Some(data) = replicator.read_candidates((blob, *chunk), &found, &Selection::default()).await
+            && let Some(data) = replicator.read_candidates(blob, *chunk, &found, &Selection::default()).await
         {
-            adopted += u64::from(replicator.adopt((blob, *chunk), &found, data).await.map_err(unavailable)?);
+            adopted += u64::from(replicator.adopt(blob, *chunk, &found, data).await.map_err(unavailable)?);
         } else {
             rest.insert(blob.chunk_id(*chunk), found);
         }
@@ -205,15 +226,15 @@ async fn adopt_proved(
     let replicator = &core.replicator;
     for selection in Selection::all(candidates.values().flatten()) {
         let Some(proof) = Proof::new(&body.digests, Some(body.name), key)? else { break };
-        let Some(proved) = prove(core, body, (candidates, &selection), proof).await else { continue };
+        let Some(proved) = prove(core, body, candidates, &selection, proof).await else { continue };
         let mut adopted = 0;
         for piece in &body.pieces {
             let Piece::Chunk(blob, chunk, _) = piece else { continue };
             let id = blob.chunk_id(*chunk);
             let Some((digest, found)) = proved.get(&id).zip(candidates.get(&id)) else { continue };
-            let data = replicator.read_candidates((blob, *chunk), found, &selection).await;
+            let data = replicator.read_candidates(blob, *chunk, found, &selection).await;
             if let Some(data) = data.filter(|data| xxh3_128(&data.concat()) == *digest) {
-                adopted += u64::from(replicator.adopt((blob, *chunk), found, data).await.map_err(unavailable)?);
+                adopted += u64::from(replicator.adopt(blob, *chunk, found, data).await.map_err(unavailable)?);
             }
         }
         return Ok(Some(adopted));
@@ -226,7 +247,8 @@ async fn adopt_proved(
 async fn prove(
     core: &Core,
     body: &StoredBody,
-    (candidates, selection): (&Candidates, &Selection),
+    candidates: &Candidates,
+    selection: &Selection,
     mut proof: Proof,
 ) -> Option<BTreeMap<ChunkId, u128>> {
     let replicator = &core.replicator;
@@ -241,11 +263,13 @@ async fn prove(
                 let id = blob.chunk_id(*chunk);
                 let found = candidates.get(&blob.chunk_id(*chunk));
                 let data = match found {
-                    Some(found) => replicator.read_candidates((blob, *chunk), found, selection).await,
+                    Some(found) => replicator.read_candidates(blob, *chunk, found, selection).await,
                     None => replicator.read_recorded(blob, *chunk).await,
                 };
                 let data = Bytes::from(data?.concat());
-                digests.extend((found.is_some() && *range == (0..data.len())).then(|| (id, xxh3_128(&data))));
+                if found.is_some() && *range == (0..data.len()) {
+                    digests.insert(id, xxh3_128(&data));
+                }
                 data.slice(range.clone())
             }
         };
@@ -262,6 +286,8 @@ type Candidates = BTreeMap<ChunkId, Vec<Candidate>>;
 mod tests {
     #[tokio::test]
     async fn the_note_is_stable() {
-        cairn_testkit::notes::assert_stable(|| super::NOTE, "recovery-1", r#"{"stage":"Noncurrent","after":[1]}"#).await;
+        for text in [r#"{"stage":"Noncurrent","after":[1]}"#, r#"{"stage":"Uploads","after":null}"#, "null"] {
+            cairn_testkit::notes::assert_stable(|| super::NOTE, "recovery-1", text).await;
+        }
     }
 }

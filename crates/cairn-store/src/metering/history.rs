@@ -129,8 +129,7 @@ impl Metering {
         };
         let pages: Vec<_> = stream::iter(query.days()).map(read).buffered(QUERIES_AT_ONCE).try_collect().await?;
         // Every day is complete up to this bucket.
-        let truncated = pages.iter().filter(|(_, page)| page.is_truncated);
-        let last = truncated.filter_map(|(_, page)| page.entries.last().map(|(key, _)| *key)).min();
+        let last = pages.iter().filter_map(|(_, page)| page.next_after()).map(|(key, _)| *key).min();
         let mut buckets: BTreeMap<MeterKey, BucketHistory> = BTreeMap::new();
         for (day, page) in pages {
             for (key, record) in page.entries.into_iter().take_while(|(key, _)| last.is_none_or(|last| *key <= last)) {

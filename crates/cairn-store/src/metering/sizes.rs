@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_catalog::{ListMeters, METERED_BUCKETS_MAX, MeteredBucket, UsedBucket};
+use cairn_catalog::{ListMeters, METERED_BUCKETS_MAX, MeterKey, MeteredBucket, Pages, UsedBucket};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
-use cairn_types::records::{ByClass, Hour, OtherBytes, Resolution, Size, SizeSample, TenantLimitsRecord};
+use cairn_types::records::{ByClass, Hour, MeterRecord, OtherBytes, Resolution, Size, SizeSample, TenantLimitsRecord};
 use cairn_types::{BucketId, StoreFormat, TenantId, WallTime};
 
 use super::quota::ADDITIONAL_TIMEOUT;
@@ -51,12 +51,11 @@ impl Metering {
         }
         let mut totals = BTreeMap::<TenantId, Size>::new();
         for (database, store) in self.databases.all().iter().enumerate() {
-            let sizes: Vec<(TenantId, Size)> = match store.if_available(store.all_usage()).await {
-                Err(_) if store.outage().is_some() => {
-                    let samples = self.last_samples(None).await?.into_iter();
-                    samples.filter(|(id, _)| id.database() == database).map(|(_, sample)| sample).collect()
-                }
-                buckets => buckets?.iter().map(|bucket| (bucket.record.tenant, bucket.usage.size())).collect(),
+            let sizes: Vec<(TenantId, Size)> = if let Some(buckets) = store.read_unless_unavailable(store.all_usage()).await? {
+                buckets.iter().map(|bucket| (bucket.record.tenant, bucket.usage.size())).collect()
+            } else {
+                let samples = self.last_samples(None).await?.into_iter();
+                samples.filter(|(id, _)| id.database() == database).map(|(_, sample)| sample).collect()
             };
             for (tenant, size) in sizes {
                 let total = totals.entry(tenant).or_default();
@@ -213,19 +212,19 @@ async fn load(first: &Store, hour: Hour, tenant: Option<TenantId>) -> StoreResul
     let mut saved = Saved::new();
     let previous = Hour(hour.0.saturating_sub(1));
     for day in previous.day()..=hour.day() {
-        let mut request = ListMeters { resolution: Resolution::Hours, day, tenant, after: None, limit: 2000 };
-        loop {
-            let page = first.core.query(|catalog| catalog.meters(request)).await?;
-            request.after = page.entries.last().map(|(key, _)| *key);
-            for ((tenant, id), record) in page.entries {
-                if let (Some(sample), Ok(name)) =
-                    (record.sample.filter(|sample| sample.time >= previous.start()), record.bucket.parse())
+        let list = |after| {
+            let request = ListMeters { resolution: Resolution::Hours, day, tenant, after, limit: 2000 };
+            first.core.query(move |catalog| catalog.meters(request))
+        };
+        let mut pages = Pages::new(|(key, _): &(MeterKey, MeterRecord)| *key, list);
+        while let Some(records) = pages.next_page().await? {
+            for ((tenant, id), record) in records {
+                if let Some(sample) = record.sample
+                    && sample.time >= previous.start()
+                    && let Ok(name) = record.bucket.parse()
                 {
                     saved.insert(id, (MeteredBucket { tenant, id, name }, sample));
                 }
-            }
-            if !page.is_truncated {
-                break;
             }
         }
     }

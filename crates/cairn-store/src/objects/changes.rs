@@ -1,6 +1,8 @@
 //! The store's part of notifications and replication: access to the change queues and to whole versions (ADR 43).
 
-use cairn_catalog::{Generations, ListAfter, ListChanges, ListSetAside, QueuePage, ScanVersions, SetAsideChange, UpdateQueue};
+use cairn_catalog::{
+    Generations, ListAfter, ListChanges, ListSetAside, Pages, QueuePage, ScanVersions, SetAsideChange, UpdateQueue,
+};
 use cairn_types::records::{QueueRecord, VersionRow};
 use cairn_types::{BucketId, ObjectKey};
 
@@ -19,15 +21,11 @@ impl Store {
     /// Reads all queues, and returns those that are wanted.
     pub async fn queues_where(&self, is_wanted: impl Fn(&QueueRecord) -> bool) -> StoreResult<Vec<(u64, QueueRecord)>> {
         let mut found = Vec::new();
-        let mut after = None;
-        loop {
-            let page = self.queues(after, 500).await?;
-            after = page.entries.last().map(|(id, _)| *id);
-            found.extend(page.entries.into_iter().filter(|(_, queue)| is_wanted(queue)));
-            if !page.is_truncated {
-                return Ok(found);
-            }
+        let mut pages = Pages::new(|(id, _): &(u64, QueueRecord)| *id, |after| self.queues(after, 500));
+        while let Some(queues) = pages.next_page().await? {
+            found.extend(queues.into_iter().filter(|(_, queue)| is_wanted(queue)));
         }
+        Ok(found)
     }
 
     /// See [`cairn_catalog::ChangeCatalog::waiting_queues`].

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_catalog::{
     ApplyLifecycle, Catalog, CatalogError, CatalogResult, Expired, LifecycleApplied, LifecycleBucket, LifecycleBuckets,
-    LifecycleTarget, ListAfter, ListStoreSettings, Page, ScanLifecycle,
+    LifecycleTarget, ListAfter, ListStoreSettings, Page, Pages, ScanLifecycle,
 };
 use cairn_jobs::{Context, Job, JobError, RateUnit, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
@@ -210,19 +210,16 @@ impl Lifecycle {
             }
             return Ok(suspended);
         }
-        let mut after = None;
-        loop {
-            let page = self.limits(String::new(), after, LIMITS_AT_ONCE).await?;
-            for (name, value) in &page.entries {
+        let mut pages =
+            Pages::new(|(name, _): &(String, Bytes)| name.clone(), |after| self.limits(String::new(), after, LIMITS_AT_ONCE));
+        while let Some(limits) = pages.next_page().await? {
+            for (name, value) in &limits {
                 if TenantLimitsRecord::decode(value)?.suspension.is_some() {
                     suspended.extend(name.parse().ok().map(TenantId));
                 }
             }
-            if !page.is_truncated {
-                return Ok(suspended);
-            }
-            after = page.entries.last().map(|(name, _)| name.clone());
         }
+        Ok(suspended)
     }
 
     /// Reads a page of the tenants' limits.

@@ -73,7 +73,7 @@ impl Databases {
                 Err(_) if store.outage().is_some() => continue,
                 page => page?,
             };
-            ends.extend(page.entries.last().filter(|_| page.is_truncated).map(|last| trash_id(last.id)));
+            ends.extend(page.next_after().map(|last| trash_id(last.id)));
             entries.extend(page.entries);
         }
         let end = ends.into_iter().min();

@@ -15,20 +15,20 @@ use cairn_catalog::state::tables::{CURRENT, NONCURRENT, read_number};
 use cairn_catalog::{CatalogError, CatalogFuture, CatalogResult, ListRows, ManifestParts, ManifestPosition};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_replica::catalog_port::{PortResult, with_timeout};
+use cairn_replica::checkpoint::Checkpoint;
 use cairn_types::codec::Record as _;
 use cairn_types::records::{BlobRecord, Body, Extent, ManifestId, StorageClass, VersionRow};
 use cairn_types::{BlobId, CatalogTime, StoreFormat};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 
 use super::buckets::BucketTally;
 use super::tally::{Reference, Tally};
 use super::{CLASSES, ClassReport, ClassUsage, DISKS_NEEDED, Layouts};
 use crate::core::Core;
 
-const NOTE: Note<Progress> = STORAGE_CLASSES.json();
+const NOTE: Note<ClassProgress> = STORAGE_CLASSES.json();
 /// Versions that were examined.
 const VERSIONS_EXAMINED: Counter = Counter("versions_examined");
 /// The delay between pages, which leaves catalog capacity for clients.
@@ -45,9 +45,9 @@ const QUERIES_AT_ONCE: usize = 4;
 const TASKS_MAX: usize = 2_000;
 
 #[derive(Default, Clone, Serialize, Deserialize)]
-pub(super) struct Progress {
-    running: Option<Position>,
-    pub finished: Option<ClassReport>,
+struct ClassProgress {
+    running: Option<ClassPosition>,
+    finished: Option<ClassReport>,
     /// When the last scan that only counted began and ended, in catalog time.
     #[serde(default)]
     counted: Option<(u64, u64)>,
@@ -58,7 +58,7 @@ pub(super) struct Progress {
 
 /// A running scan. It reads the current versions first.
 #[derive(Default, Clone, Serialize, Deserialize)]
-struct Position {
+struct ClassPosition {
     layouts: Layouts,
     began: u64,
     is_noncurrent: bool,
@@ -70,47 +70,51 @@ struct Position {
     buckets: BucketTally,
 }
 
-impl Position {
+impl ClassPosition {
     fn continues(&self, layouts: Layouts, only_counts: bool) -> bool {
-        (self.layouts, self.only_counts) == (layouts, only_counts)
+        self.layouts == layouts && self.only_counts == only_counts
     }
 }
 
-/// The note's revision, and its progress.
-pub(super) async fn load(core: &Core) -> PortResult<(u64, Progress)> {
-    let (revision, progress) = NOTE.load(core.notes()).await?;
-    Ok((revision, progress.unwrap_or_default()))
+/// The result of the last finished scan.
+pub(super) async fn last_report(core: &Core) -> PortResult<Option<ClassReport>> {
+    let (_, progress) = NOTE.load(core.notes()).await?;
+    Ok(progress.and_then(|progress| progress.finished))
 }
 
 pub(crate) fn job(core: &Arc<Core>) -> Registration {
-    let (core, interval) = (Arc::clone(core), core.config.classes.check_interval);
-    let create = move |context| Scan { context, core: Arc::clone(&core), running: None };
+    let interval = core.config.classes.check_interval;
+    let core = Arc::clone(core);
+    let create = move |context| ClassScan {
+        context,
+        core: Arc::clone(&core),
+        checkpoint: Checkpoint::new(NOTE, SAVE_INTERVAL),
+        running: None,
+    };
     let job = Registration::new("storage-classes", interval, create).lease("storage-classes");
     job.busy_delay(PAGE_PAUSE).progress(VERSIONS_EXAMINED).pausable().cancellable()
 }
 
-struct Scan {
+struct ClassScan {
     context: Arc<Context>,
     core: Arc<Core>,
-    running: Option<Running>,
+    checkpoint: Checkpoint<ClassProgress>,
+    running: Option<RunningClassScan>,
 }
 
 /// A scan in memory. After an error it is dropped, and the scan resumes from the note.
-struct Running {
-    /// The revision of the note that it continues.
-    revision: u64,
-    saved: Instant,
-    position: Position,
+struct RunningClassScan {
+    position: ClassPosition,
     tally: Mutex<Tally>,
 }
 
-impl Job for Scan {
+impl Job for ClassScan {
     fn round(&mut self) -> Round<'_> {
         Box::pin(self.step())
     }
 }
 
-impl Scan {
+impl ClassScan {
     async fn query<T>(&self, query: CatalogFuture<'_, T>) -> CatalogResult<T> {
         with_timeout(self.core.config.catalog_deadline, query).await
     }
@@ -119,7 +123,9 @@ impl Scan {
     async fn step(&mut self) -> Result<bool, JobError> {
         let core = Arc::clone(&self.core);
         let running = self.running.take();
-        let ((layouts, has_setting), (revision, mut progress)) = futures::try_join!(core.layouts(), load(&core))?;
+        let load = self.checkpoint.load(core.notes()).err_into();
+        let ((layouts, has_setting), loaded) = futures::try_join!(core.layouts(), load)?;
+        let mut progress = loaded.value.unwrap_or_default();
         *core.classes.seen.lock() = (layouts, progress.finished.clone());
         let has_layout = has_setting || layouts != Layouts::default() || progress.finished.is_some();
         let only_counts = !has_layout && progress.is_all_replicated;
@@ -128,34 +134,31 @@ impl Scan {
         }
         // Saved before the first task is queued, because the layout may come from an option that the next start lacks.
         if has_layout && std::mem::take(&mut progress.is_all_replicated) {
-            return Ok(NOTE.save(core.notes(), revision, &progress).await?);
+            return Ok(self.checkpoint.save(core.notes(), &progress).await?);
         }
-        let continues = |running: &Running| running.revision == revision && running.position.continues(layouts, only_counts);
-        let mut running = match running.filter(continues) {
-            Some(running) => running,
-            None => match self.begin(layouts, (has_layout, only_counts), &progress).await? {
-                Some(position) => {
-                    let tally = Mutex::new(Tally::new(layouts, &position.usage));
-                    Running { revision, saved: Instant::now(), position, tally }
-                }
-                None => return Ok(false),
-            },
+        let mut running = match running {
+            Some(running) if !loaded.has_changed && running.position.continues(layouts, only_counts) => running,
+            _ => {
+                let Some(position) = self.begin(layouts, has_layout, only_counts, &progress).await? else { return Ok(false) };
+                self.checkpoint.restart_interval();
+                let tally = Mutex::new(Tally::new(layouts, &position.usage));
+                RunningClassScan { position, tally }
+            }
         };
         let is_finished = self.examine_page(&mut running).await?;
-        if is_finished || running.saved.elapsed() >= SAVE_INTERVAL {
+        if is_finished || self.checkpoint.is_due() {
             let usage = running.tally.lock().usage;
             let began = running.position.began;
-            progress.running = (!is_finished).then(|| Position { usage, ..running.position.clone() });
+            progress.running = (!is_finished).then(|| ClassPosition { usage, ..running.position.clone() });
             if is_finished {
                 let ended = self.query(core.catalog.time()).await?.0;
                 progress.is_all_replicated = !has_layout && usage.iter().all(|class| class.erasure_coded_bytes == 0);
                 progress.counted = progress.is_all_replicated.then_some((began, ended));
                 progress.finished = (!progress.is_all_replicated).then_some(ClassReport { layouts, began, ended, usage });
             }
-            if !NOTE.save(core.notes(), revision, &progress).await? {
+            if !self.checkpoint.save(core.notes(), &progress).await? {
                 return Ok(false);
             }
-            (running.revision, running.saved) = (revision + 1, Instant::now());
             core.classes.seen.lock().1 = progress.finished;
         }
         self.running = (!is_finished).then_some(running);
@@ -166,21 +169,20 @@ impl Scan {
     async fn begin(
         &self,
         layouts: Layouts,
-        (has_layout, only_counts): (bool, bool),
-        progress: &Progress,
-    ) -> Result<Option<Position>, JobError> {
+        has_layout: bool,
+        only_counts: bool,
+        progress: &ClassProgress,
+    ) -> Result<Option<ClassPosition>, JobError> {
         if let Some(position) = progress.running.as_ref().filter(|position| position.continues(layouts, only_counts)) {
             return Ok(Some(position.clone()));
         }
         let now = self.query(self.core.catalog.time()).await?;
         let config = &self.core.config.classes;
-        let (last, pause_min) = if only_counts {
-            (progress.counted, config.count_pause_min)
-        } else {
-            (
-                progress.finished.as_ref().filter(|last| last.layouts == layouts).map(|last| (last.began, last.ended)),
-                config.pause_min,
-            )
+        let pause_min = if only_counts { config.count_pause_min } else { config.pause_min };
+        let last = match &progress.finished {
+            _ if only_counts => progress.counted,
+            Some(report) if report.layouts == layouts => Some((report.began, report.ended)),
+            _ => None,
         };
         let factor = match &progress.finished {
             Some(report) if report.is_outdated(&self.core).await? => 0,
@@ -195,18 +197,18 @@ impl Scan {
         }
         let is_finalized = self.query(self.core.catalog.format_status()).await?.format >= StoreFormat::V3;
         if !has_layout {
-            return Ok(is_finalized.then(|| Position { layouts, began: now.0, only_counts, ..Position::default() }));
+            return Ok(is_finalized.then(|| ClassPosition { layouts, began: now.0, only_counts, ..ClassPosition::default() }));
         }
         if !is_finalized {
             return Err("erasure coding needs store format 3. Run `cairn admin upgrade finalize-format --apply`".into());
         }
         // Cancels the tasks of other layouts at once.
         self.core.replicator.queue_conversions(&[layouts.erasure_coded, layouts.shared_disks], &[]).await?;
-        Ok(Some(Position { layouts, began: now.0, ..Position::default() }))
+        Ok(Some(ClassPosition { layouts, began: now.0, ..ClassPosition::default() }))
     }
 
     /// Returns whether it was the last page.
-    async fn examine_page(&self, running: &mut Running) -> Result<bool, JobError> {
+    async fn examine_page(&self, running: &mut RunningClassScan) -> Result<bool, JobError> {
         let position = &mut running.position;
         let tally = &running.tally;
         let config = &self.core.config.classes;
@@ -246,9 +248,14 @@ impl Scan {
                 .await?;
         }
         self.context.advance(VERSIONS_EXAMINED, page.rows.len() as u64);
-        position.after = page.rows.last().filter(|_| page.is_truncated).map(|(key, _)| key.to_vec());
+        position.after = page.next_after().map(|key| key.to_vec());
         position.buckets.save(&self.core, position.is_noncurrent, position.after.as_deref().map(bucket_of).transpose()?).await?;
-        Ok(!page.is_truncated && std::mem::replace(&mut position.is_noncurrent, true))
+        if page.is_truncated {
+            return Ok(false);
+        }
+        let is_finished = position.is_noncurrent;
+        position.is_noncurrent = true;
+        Ok(is_finished)
     }
 
     async fn examine_parts(&self, tally: &Mutex<Tally>, class: StorageClass, manifest: ManifestId) -> CatalogResult<()> {

@@ -1,14 +1,14 @@
 //! Reads and classifies the blobs of one pass of a survey (B8, B16).
 
-use std::sync::Arc;
 
 use cairn_types::{BlobId, ZoneIndex};
 use futures::future::try_join_all;
 
-use crate::catalog_port::{Blob, IncompletePosition, Layout, PortResult, Replica};
+use crate::catalog_port::{Blob, BlobPage, IncompletePosition, Layout, PortResult, Replica};
+use crate::redundancy::cursor::BlobCursor;
 use crate::redundancy::evidence::{Evidence, Pass, PassId, Survey};
 use crate::redundancy::faults::FaultSet;
-use crate::redundancy::{CopyState, Losses, Position};
+use crate::redundancy::{CopyState, Losses};
 use crate::replicator::Replicator;
 use crate::volume_index::{Candidates, Coverage};
 
@@ -22,7 +22,7 @@ enum Scope {
     Everything,
 }
 
-pub(super) struct Reader {
+pub(super) struct PassReader {
     id: PassId,
     indexed: Coverage,
     scope: Scope,
@@ -32,12 +32,8 @@ pub(super) struct Reader {
     above: FaultSet,
 }
 
-struct Page {
-    blobs: Vec<Arc<Blob>>,
-    next: Option<Position>,
-}
 
-impl Reader {
+impl PassReader {
     pub async fn new(replicator: &Replicator, evidence: &Evidence, survey: &Survey, id: PassId) -> PortResult<Self> {
         let faults = &evidence.faults;
         let layers = |first: usize| survey.layers[first..].iter().flat_map(|layer| &layer.outages).copied().collect::<FaultSet>();
@@ -55,7 +51,7 @@ impl Reader {
         } else {
             let of_zone = async |zone: ZoneIndex| {
                 let volumes: Vec<u32> = own.iter().filter(|fault| fault.zone == zone).filter_map(|fault| fault.volume).collect();
-                replicator.catalog.candidates(zone, faults.recorded.incarnations[zone.get()], &volumes).await
+                replicator.catalog.candidates(zone, faults.recorded.epoch.incarnations[zone.get()], &volumes).await
             };
             let all = try_join_all(ZoneIndex::ALL.map(of_zone)).await?;
             // A migration resets the index.
@@ -71,9 +67,10 @@ impl Reader {
     /// Classifies one page, and returns the number of blobs that it read.
     pub async fn advance(&self, replicator: &Replicator, pass: &mut Pass, losses: &Losses) -> PortResult<usize> {
         let Some(from) = pass.next else { return Ok(0) };
-        let is_in_order = matches!(from, Position::All(_));
+        let is_in_order = matches!(from, BlobCursor::All(_));
         let page = self.read(replicator, from, losses).await?;
-        let end = pass.origin.filter(|_| pass.has_wrapped && is_in_order);
+        // A pass that has wrapped around ends where it began.
+let end = if pass.has_wrapped && is_in_order { pass.origin } else { None };
         for blob in &page.blobs {
             // A blob that loses its locator in a volume meanwhile becomes incomplete, and those are read later.
             let is_affected = || blob.content.replicas().any(|(_, zone, copy)| replicator.is_affected(&self.own, zone, copy));
@@ -84,35 +81,37 @@ impl Reader {
                 pass.has_unusable_copy |= !self.check_copies(replicator, blob, losses).await;
             }
         }
-        pass.next = page.next.filter(|next| !matches!(next, Position::All(after) if end.is_some() && *after >= end));
+        pass.next = match (page.next, end) {
+(Some(BlobCursor::All(Some(after))), Some(end)) if after >= end => None,
+(next, _) => next,
+};
         if is_in_order && pass.next.is_none() {
             let has_blobs = self.id == PassId::Recent || (self.id == PassId::Base && !self.indexed.is_empty());
             if pass.origin.is_some() && !pass.has_wrapped {
                 pass.has_wrapped = true;
-                pass.next = Some(Position::All(None));
+                pass.next = Some(BlobCursor::All(None));
             } else if has_blobs && !matches!(self.scope, Scope::Everything) {
-                pass.next = Some(Position::Incomplete(None));
+                pass.next = Some(BlobCursor::Incomplete(None));
             }
         }
         Ok(page.blobs.len())
     }
 
-    async fn read(&self, replicator: &Replicator, from: Position, losses: &Losses) -> PortResult<Page> {
+    async fn read(&self, replicator: &Replicator, from: BlobCursor, losses: &Losses) -> PortResult<BlobPage<BlobCursor>> {
         let is_recent = self.id == PassId::Recent;
         let from = match (from, &self.scope) {
-            (Position::All(_), Scope::Nothing) => None,
-            (Position::All(after), Scope::Volumes(candidates)) => return read_groups(replicator, candidates, after).await,
-            (Position::All(after), _) if is_recent => Some(Position::All(self.indexed.skip(after))),
-            (Position::All(after), _) => self.indexed.next_span(after).map(|span| Position::All(after.max(span.after))),
-            (Position::Incomplete(Some(from)), _) if is_recent => {
+            (BlobCursor::All(_), Scope::Nothing) => None,
+            (BlobCursor::All(after), Scope::Volumes(candidates)) => return read_groups(replicator, candidates, after).await,
+            (BlobCursor::All(after), _) if is_recent => Some(BlobCursor::All(self.indexed.skip(after))),
+            (BlobCursor::All(after), _) => self.indexed.next_span(after).map(|span| BlobCursor::All(after.max(span.after))),
+            (BlobCursor::Incomplete(Some(from)), _) if is_recent => {
                 let blob = self.indexed.next_span(Some(from.blob)).filter(|span| span.after < Some(from.blob));
-                Some(Position::Incomplete(Some(IncompletePosition { blob: blob.map_or(from.blob, |span| span.last), ..from })))
+                Some(BlobCursor::Incomplete(Some(IncompletePosition { blob: blob.map_or(from.blob, |span| span.last), ..from })))
             }
             _ => Some(from),
         };
-        let Some(from) = from else { return Ok(Page { blobs: Vec::new(), next: None }) };
-        let (blobs, next) = replicator.scan_page(from, losses).await?;
-        Ok(Page { blobs, next })
+        let Some(from) = from else { return Ok(BlobPage { blobs: Vec::new(), next: None }) };
+replicator.scan_page(from, losses).await
     }
 
     fn classify(&self, replicator: &Replicator, pass: &mut Pass, blob: &Blob, losses: &Losses) {
@@ -146,7 +145,7 @@ impl Reader {
             // The quarantine job empties the volumes that were declared lost.
             if state == CopyState::Missing && !replicator.has_volumes() {
                 let report = blob.report(ordinal, zone, replica);
-                missing.extend(replicator.corruption.lock().would_queue(&report).then_some(report));
+                if replicator.corruption.lock().would_queue(&report) { missing.push(report); }
             }
         }
         if !missing.is_empty()
@@ -159,9 +158,9 @@ impl Reader {
 }
 
 /// Reads the next groups that the index names.
-async fn read_groups(replicator: &Replicator, candidates: &Candidates, after: Option<BlobId>) -> PortResult<Page> {
+async fn read_groups(replicator: &Replicator, candidates: &Candidates, after: Option<BlobId>) -> PortResult<BlobPage<BlobCursor>> {
     let groups: Vec<_> = candidates.groups_after(after).take(GROUPS_AT_ONCE).collect();
     let reads: Vec<_> = groups.iter().map(|group| replicator.catalog.blobs_of_group(*group)).collect();
     let blobs = try_join_all(reads).await?.concat();
-    Ok(Page { blobs, next: groups.get(GROUPS_AT_ONCE - 1).map(|group| Position::All(Some(group.last))) })
+    Ok(BlobPage { blobs, next: groups.get(GROUPS_AT_ONCE - 1).map(|group| BlobCursor::after(group.last)) })
 }

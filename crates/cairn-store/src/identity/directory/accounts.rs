@@ -70,7 +70,7 @@ impl Directory {
     ) -> AdministrationResult<(Vec<Account>, Option<AccountId>)> {
         let only = selected_tenant(&self.store, tenant).await?.map(|tenant| tenant.id);
         let page = self.store.list_accounts(only, after, limit).await?;
-        let next = page.entries.last().filter(|_| page.is_truncated).map(|last| last.id);
+        let next = page.next_after().map(|last| last.id);
         Ok((page.entries, next))
     }
 

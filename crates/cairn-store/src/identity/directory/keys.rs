@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cairn_catalog::Pages;
 use cairn_types::records::{EntityKind, Grant, GrantScope, KeyDetails};
 use cairn_types::{AccountId, BucketId, TenantId};
 
@@ -10,7 +11,7 @@ use super::{Actor, Directory, NamedGrant, PAGE, Reach, find_account, find_bucket
 use crate::administration::{
     AccessKeyChange, AccessKeyInfo, AdministrationError, AdministrationResult, KeysOf, ROLE_ID_PREFIX, role_id,
 };
-use crate::api::{Author, Page};
+use crate::api::Author;
 use crate::entities::Refusal;
 use crate::store::Store;
 
@@ -129,13 +130,13 @@ impl Directory {
         }
         // The position of the next page must not reveal the ID of a key that the actor may not see.
         loop {
-            let Page { entries: mut keys, is_truncated } = self.store.list_access_keys(of, after, limit).await?;
-            after = keys.last().map(|last| last.access_key_id.clone());
-            keys.retain(|key| selection.tenant.is_none_or(|tenant| tenant == key.tenant) && is_visible(key, actor));
-            if !keys.is_empty() || !is_truncated || after.is_none() {
-                let next = keys.last().filter(|_| is_truncated).map(|last| last.access_key_id.clone());
-                keys.retain(|key| key.details.role.is_none() && selection.contains(key));
-                return Ok(KeyPage { keys, next });
+            let mut page = self.store.list_access_keys(of, after, limit).await?;
+            after = page.next_after().map(AccessKeyInfo::cursor);
+            page.entries.retain(|key| selection.tenant.is_none_or(|tenant| tenant == key.tenant) && is_visible(key, actor));
+            if !page.entries.is_empty() || after.is_none() {
+                let next = page.next_after().map(AccessKeyInfo::cursor);
+                page.entries.retain(|key| key.details.role.is_none() && selection.contains(key));
+                return Ok(KeyPage { keys: page.entries, next });
             }
         }
     }
@@ -145,26 +146,15 @@ impl Directory {
         let selection = Selection::new(&self.store, filter).await?;
         // Keys are ordered by ID, so the roles are adjacent.
         let after = after.unwrap_or_default().max(ROLE_ID_PREFIX).to_owned();
-        let Page { entries: mut keys, is_truncated } =
-            self.store.list_access_keys(keys_of(selection.tenant), Some(after), limit).await?;
-        let next =
-            keys.last().map(|last| last.access_key_id.clone()).filter(|last| is_truncated && last.starts_with(ROLE_ID_PREFIX));
-        keys.retain(|key| key.details.role.is_some() && selection.contains(key));
-        Ok(KeyPage { keys, next })
+        let mut page = self.store.list_access_keys(keys_of(selection.tenant), Some(after), limit).await?;
+        let next = page.next_after().map(AccessKeyInfo::cursor).filter(|last| last.starts_with(ROLE_ID_PREFIX));
+        page.entries.retain(|key| key.details.role.is_some() && selection.contains(key));
+        Ok(KeyPage { keys: page.entries, next })
     }
 
     /// Returns all keys and roles of a tenant, or of the store.
     pub async fn all_keys(&self, tenant: Option<TenantId>) -> AdministrationResult<Vec<AccessKeyInfo>> {
-        let mut all = Vec::new();
-        let mut after = None;
-        loop {
-            let page = self.store.list_access_keys(keys_of(tenant), after, PAGE).await?;
-            after = page.entries.last().map(|last| last.access_key_id.clone());
-            all.extend(page.entries);
-            if !page.is_truncated {
-                return Ok(all);
-            }
-        }
+        Pages::new(AccessKeyInfo::cursor, |after| self.store.list_access_keys(keys_of(tenant), after, PAGE)).all().await
     }
 
     /// Replaces a key's grants with some that allow no more.

@@ -21,6 +21,7 @@ mod trash;
 
 use std::sync::{Arc, OnceLock, Weak};
 
+use cairn_catalog::Pages;
 use cairn_disk::Clock;
 use cairn_types::{BucketName, Now, StoreFormat, TenantId, WallTime};
 use futures::future::BoxFuture;
@@ -135,16 +136,10 @@ impl Directory {
 
     /// The names and IDs of all of a tenant's buckets outside the trash.
     pub async fn buckets(&self, tenant: TenantId) -> StoreResult<Vec<Arc<Bucket>>> {
-        let mut all = Vec::<Arc<Bucket>>::new();
-        loop {
-            let after = all.last().map(|last| last.name.to_string());
-            let request = ListBuckets { tenant, prefix: String::new(), after, limit: PAGE, with_owners: false };
-            let page = self.objects.list_buckets(request).await?;
-            all.extend(page.entries);
-            if !page.is_truncated {
-                return Ok(all);
-            }
-        }
+        let list = |after| {
+            self.objects.list_buckets(ListBuckets { tenant, prefix: String::new(), after, limit: PAGE, with_owners: false })
+        };
+        Pages::new(|bucket: &Arc<Bucket>| bucket.name.to_string(), list).all().await
     }
 
     fn gateway(&self) -> Option<Arc<dyn Gateway>> {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cairn_catalog::Pages;
 use cairn_types::records::{
     Access, EntityKind, Grant, GrantScope, KeyDetails, KeyOrigin, KeyOwner, KeyScopeRecord, PersonRecord, RoleRecord,
 };
@@ -248,18 +249,15 @@ pub(super) fn creation_error(error: AdministrationError, credentials: &Credentia
 /// The keys of users have their own limit, and do not count.
 pub(super) async fn check_key_count(store: &Store, account: AccountId) -> AdministrationResult<()> {
     let mut count = 0;
-    let mut after = None;
-    loop {
-        let page = store.list_access_keys(KeysOf::Account(account), after, PAGE).await?;
-        count += page.entries.iter().filter(|key| key.details.origin.user().is_none()).count();
+    let mut pages = Pages::new(AccessKeyInfo::cursor, |after| store.list_access_keys(KeysOf::Account(account), after, PAGE));
+    while let Some(keys) = pages.next_page().await? {
+        count += keys.iter().filter(|key| key.details.origin.user().is_none()).count();
         if count >= CONFINED_KEYS_MAX {
             let message = format!("the account already has {CONFINED_KEYS_MAX} keys; revoke one that is unused or has expired");
             return Err(Refusal::InUse.because(message));
-        } else if !page.is_truncated {
-            return Ok(());
         }
-        after = page.entries.last().map(|last| last.access_key_id.clone());
     }
+    Ok(())
 }
 
 /// Rejects a request that mixes the ways in which a key gets its permissions.

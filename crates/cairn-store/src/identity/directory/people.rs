@@ -107,7 +107,7 @@ impl Directory {
         let only = selected_tenant(&self.store, tenant).await?.map(|tenant| tenant.id);
         self.record_older_people().await?;
         let page = self.store.list_settings::<PersonRecord>(&prefix(only), after, limit).await?;
-        let next = page.entries.last().filter(|_| page.is_truncated).map(|(name, _)| name.clone());
+        let next = page.next_after().map(|(name, _)| name.clone());
         let has_role = |Person { tenant, record }: &Person| match tenant {
             Some(_) => record.removed.is_none() || record.last_sign_on.is_some(),
             None => record.is_store_administrator,

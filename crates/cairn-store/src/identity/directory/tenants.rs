@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cairn_catalog::SearchTenants;
+use cairn_catalog::{Pages, SearchTenants};
 use cairn_types::TenantId;
 use cairn_types::records::{EntityKind, RemoteGrant, RemoteRecord, TenantName};
 use futures::future::BoxFuture;
@@ -30,13 +30,11 @@ impl TenantNames {
     /// Starts with all tenants.
     pub async fn all(store: &Store) -> AdministrationResult<Self> {
         let mut names = BTreeMap::new();
-        loop {
-            let page = store.list_tenants(names.keys().next_back().copied(), SCAN_PAGE).await?;
-            names.extend(page.entries.into_iter().map(|tenant| (tenant.id, tenant.name.to_string())));
-            if !page.is_truncated {
-                return Ok(Self(names));
-            }
+        let mut pages = Pages::new(|tenant: &Tenant| tenant.id, |after| store.list_tenants(after, SCAN_PAGE));
+        while let Some(tenants) = pages.next_page().await? {
+            names.extend(tenants.into_iter().map(|tenant| (tenant.id, tenant.name.to_string())));
         }
+        Ok(Self(names))
     }
 
     /// Starts with the tenants of the items of a list.
@@ -148,24 +146,17 @@ impl Directory {
         // With two tenants for one UID, bucket lookups would be ambiguous. A namespace has one tenant per operator, and the
         // operator's cluster name is the suffix of the tenant's name.
         let operator = |tenant: &Tenant| tenant.name.as_str().split_once('.').map(|(_, operator)| operator.to_owned());
-        let mut after = None;
-        loop {
-            let page = store.list_tenants(after, PAGE).await?;
-            if let Some(other) = page
-                .entries
-                .iter()
-                .find(|other| other.uid.as_ref() == Some(&uid) && other.id != found.id && operator(other) == operator(&found))
-            {
+        let has_uid =
+            |other: &Tenant| other.uid.as_ref() == Some(&uid) && other.id != found.id && operator(other) == operator(&found);
+        let mut pages = Pages::new(|tenant: &Tenant| tenant.id, |after| store.list_tenants(after, PAGE));
+        while let Some(tenants) = pages.next_page().await? {
+            if let Some(other) = tenants.iter().find(|other| has_uid(other)) {
                 let message = format!(
                     "the UID {uid:?} already owns the tenant {}. Nothing was changed. If that tenant is unused, delete its buckets, its \
                  accounts and the tenant first.",
                     other.name
                 );
                 return Err(Refusal::InUse.because(message));
-            }
-            after = page.entries.last().map(|last| last.id);
-            if !page.is_truncated {
-                break;
             }
         }
         store.adopt_tenant(author, found.id, Some(uid)).await

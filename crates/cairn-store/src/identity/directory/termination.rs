@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_catalog::{CatalogError, ListBuckets, VersionPosition};
+use cairn_catalog::{CatalogError, FoundBucket, ListBuckets, Pages, VersionPosition};
 use cairn_jobs::{Context, Job, Registration, Round};
 use cairn_mutation::{Rule, holds};
 use cairn_types::codec::Record as _;
@@ -208,23 +208,20 @@ async fn expire_trash(directory: &Directory, tenant: TenantId) -> Administration
 
 async fn expire_trash_in(store: &Store, tenant: TenantId) -> AdministrationResult<Vec<BucketId>> {
     let mut found = Vec::new();
-    let mut after = None;
-    loop {
+    let list = |after| {
         let request = ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit: PAGE, with_owners: false };
-        let page = store.core.catalog.list_buckets(request).await?;
-        for bucket in page
-            .entries
-            .iter()
-            .filter(|bucket| bucket.record.trashed.as_ref().is_some_and(|old| old.tenant == tenant || !holds(Rule::M7Trash)))
-        {
-            store.expire_trashed_bucket(Author::TERMINATION, bucket.id).await?;
-            found.push(bucket.id);
-        }
-        after = page.entries.last().map(|last| last.record.name.to_string());
-        if !page.is_truncated {
-            return Ok(found);
+        store.core.catalog.list_buckets(request)
+    };
+    let mut pages = Pages::new(|bucket: &FoundBucket| bucket.record.name.to_string(), list);
+    while let Some(buckets) = pages.next_page().await? {
+        for bucket in buckets {
+            if bucket.record.trashed.is_some_and(|old| old.tenant == tenant || !holds(Rule::M7Trash)) {
+                store.expire_trashed_bucket(Author::TERMINATION, bucket.id).await?;
+                found.push(bucket.id);
+            }
         }
     }
+    Ok(found)
 }
 
 /// Keeps the deletions from reaching the customer's subscribers and replicas.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cairn_catalog::Pages;
 use cairn_policy::{Policy, PolicyKind};
 use cairn_types::records::{PolicyRecord, Size, TrashRecord};
 use cairn_types::{BucketId, BucketName, TenantId};
@@ -101,15 +102,11 @@ impl Directory {
 
     async fn trash_in(store: &Store, tenant: TenantId) -> AdministrationResult<Vec<TrashedBucket>> {
         let mut found = Vec::new();
-        let mut after = None;
-        loop {
-            let page = store.trash(after, PAGE).await?;
-            after = page.entries.last().filter(|_| page.is_truncated).map(|last| trash_id(last.id));
-            found.extend(page.entries.into_iter().filter(|bucket| bucket.tenant == tenant));
-            if after.is_none() {
-                return Ok(found);
-            }
+        let mut pages = Pages::new(|bucket: &TrashedBucket| trash_id(bucket.id), |after| store.trash(after, PAGE));
+        while let Some(buckets) = pages.next_page().await? {
+            found.extend(buckets.into_iter().filter(|bucket| bucket.tenant == tenant));
         }
+        Ok(found)
     }
 
     /// Moves a bucket to the trash. Errors: [`StoreError::ObjectLock`] while a version may be locked.
@@ -283,9 +280,8 @@ impl Directory {
                 let trashed: Vec<BucketId> = Self::trash_in(store, tenant).await?.iter().map(|found| found.id).collect();
                 Ok::<_, AdministrationError>(store.sizes(&trashed).await?)
             };
-            match store.if_available(read).await {
-                Err(_) if store.outage().is_some() => {}
-                found => sizes.extend(found?),
+            if let Some(found) = store.read_unless_unavailable(read).await? {
+                sizes.extend(found);
             }
         }
         if sizes.len() >= CONFINED_BUCKETS_MAX {

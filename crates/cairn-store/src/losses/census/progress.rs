@@ -14,15 +14,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::losses::{Losses, LostBody};
 
-pub(super) const NOTE: Note<Progress> = CENSUS.json();
+pub(super) const NOTE: Note<CensusProgress> = CENSUS.json();
 /// The tables of a scan for references. The parts of an abandoned upload or manifest keep theirs until they are reaped.
 pub(super) const SCANNED: [Table; 4] = [ABANDONED, CURRENT, NONCURRENT, PARTS];
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Progress {
+pub(super) struct CensusProgress {
     /// For each loss, a row that needed it. They only prevent scans, and never end a loss.
     pub owners: BTreeSet<RowName>,
-    pub running: Option<Running>,
+    pub running: Option<RunningCensus>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ impl RowName {
 
 /// A census that has not finished.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Running {
+pub(super) struct RunningCensus {
     /// The rows of a restored catalog may need anything again (P5).
     pub generation: u64,
     /// If it checks all rows, the number of suspicions that this settles.
@@ -61,7 +61,7 @@ pub(super) struct Running {
     pub bodies: BTreeSet<u64>,
     pub first: Found,
     pub second: Found,
-    pub outcome: Outcome,
+    pub outcome: CensusOutcome,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +74,7 @@ pub(super) enum Phase {
     Others,
 }
 
-impl Running {
+impl RunningCensus {
     /// The table of the next page. `None` at the end of a phase.
     pub fn table(&self) -> Option<Table> {
         if self.phase != Phase::Others {
@@ -186,7 +186,7 @@ pub(super) struct Unneeded {
 
 /// The result of a census.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Outcome {
+pub(super) struct CensusOutcome {
     pub unneeded: Vec<Unneeded>,
     /// The inline bodies that cannot be read.
     pub lost: BTreeMap<u64, LostBody>,
@@ -197,7 +197,7 @@ pub(super) struct Outcome {
     pub has_others: bool,
 }
 
-impl Outcome {
+impl CensusOutcome {
     /// Finds an owner for each lost chunk of a blob, and records those without one.
     pub fn add_blob(&mut self, found: &Found, id: BlobId, blob: &BlobRecord, losses: &Losses) {
         let lost = losses.range(ChunkId { blob: id, ordinal: 0 }..=ChunkId { blob: id, ordinal: u32::MAX });
