@@ -69,10 +69,7 @@ impl Databases {
         // Beyond the end of a truncated page, buckets of its database would be missing.
         let mut ends = Vec::new();
         for store in self.all() {
-            let page = match store.if_available(store.trash(after.map(str::to_owned), limit)).await {
-                Err(_) if store.outage().is_some() => continue,
-                page => page?,
-            };
+            let Some(page) = store.read_unless_unavailable(store.trash(after.map(str::to_owned), limit)).await? else { continue };
             ends.extend(page.next_after().map(|last| trash_id(last.id)));
             entries.extend(page.entries);
         }
