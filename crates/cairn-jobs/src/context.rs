@@ -76,8 +76,17 @@ struct Activity {
 impl Context {
     pub(crate) fn new(settings: Settings, zone: Option<ZoneIndex>, leaseholder: Arc<OnceLock<Arc<dyn Leaseholder>>>) -> Self {
         let lease = settings.lease.map(|name| Lease::new(name, zone));
-        let (membership, control, activity, restarting) = Default::default();
-        Self { settings, zone, lease, membership, leaseholder, control, control_changed: Notify::new(), activity, restarting }
+        Self {
+            settings,
+            zone,
+            lease,
+            membership: Membership::default(),
+            leaseholder,
+            control: Mutex::default(),
+            control_changed: Notify::new(),
+            activity: Mutex::default(),
+            restarting: Arc::default(),
+        }
     }
 
     /// Whether this gateway runs the job for all gateways. Acquires or confirms the lease if necessary.
@@ -147,7 +156,8 @@ impl Context {
     /// Shows that a long round is not stalled.
     pub fn record_progress(&self) {
         let mut activity = self.activity.lock();
-        (activity.state, activity.stalled_since) = (JobState::Running, Some(Instant::now()));
+        activity.state = JobState::Running;
+        activity.stalled_since = Some(Instant::now());
     }
 
     /// Counts something that is not progress, such as a failure.
@@ -190,6 +200,7 @@ impl Context {
     pub fn status(&self) -> JobStatus {
         let Settings { name, progress, is_pausable, .. } = self.settings;
         let activity = self.activity.lock();
+        let may_wait = matches!(activity.state, JobState::Idle | JobState::Running);
         JobStatus {
             name: name.to_owned(),
             zone: self.zone.map(ZoneIndex::get),
@@ -204,7 +215,7 @@ impl Context {
             panics: activity.panics,
             last_error: activity.last_error.as_ref().map(|(error, at)| (error.clone(), at.elapsed())),
             rate: self.settings.rate.map(|rate| JobRate { assigned: activity.assigned_rate, ..rate }),
-            wait: activity.wait.clone().filter(|_| matches!(activity.state, JobState::Idle | JobState::Running)),
+            wait: if may_wait { activity.wait.clone() } else { None },
         }
     }
 
@@ -241,7 +252,8 @@ impl Context {
 
     fn set_state(&self, state: JobState) {
         let mut activity = self.activity.lock();
-        (activity.state, activity.stalled_since) = (state, None);
+        activity.state = state;
+        activity.stalled_since = None;
     }
 
     pub(crate) fn set_paused(&self, names: &BTreeSet<String>) {
@@ -263,7 +275,8 @@ impl Context {
 
     pub(crate) fn shut_down(&self) {
         let mut control = self.control.lock();
-        (control.is_shut_down, control.should_stop) = (true, true);
+        control.is_shut_down = true;
+        control.should_stop = true;
         self.control_changed.notify_waiters();
     }
 

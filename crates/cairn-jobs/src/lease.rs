@@ -78,7 +78,8 @@ pub(crate) struct Lease {
 impl Lease {
     pub fn new(LeaseName { name, prefers_local, is_sticky }: LeaseName, zone: Option<ZoneIndex>) -> Self {
         let name = zone.map_or_else(|| name.to_owned(), |zone| format!("{name} {zone}"));
-        Self { name, preferred_zone: zone.filter(|_| prefers_local), is_sticky, last: Mutex::default() }
+        let preferred_zone = if prefers_local { zone } else { None };
+        Self { name, preferred_zone, is_sticky, last: Mutex::default() }
     }
 
     /// Whether the gateway's current session held the lease at the last check. An idle job may not check for days.

@@ -21,7 +21,8 @@ impl RateLimiter {
 
     /// Changes the rate, with a burst of one second.
     pub fn set_rate(&mut self, rate_per_second: u64) {
-        (self.rate_per_second, self.burst) = (rate_per_second.max(1), rate_per_second);
+        self.rate_per_second = rate_per_second.max(1);
+        self.burst = rate_per_second;
     }
 
     /// Changes the rate from now on, and keeps the burst and the tokens.

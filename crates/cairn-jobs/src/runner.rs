@@ -139,9 +139,8 @@ async fn run_rounds(context: &Context, job: &mut dyn Job) {
         context.begin_round();
         let span = tracing::trace_span!(target: STATEMENT_LOG, parent: None, "job", job = settings.name);
         let round = job.round().instrument(span.clone());
-        let Some(result) = (if settings.is_cancellable { context.unless_stopped(round).await } else { Some(round.await) }) else {
-            break;
-        };
+        let finished = if settings.is_cancellable { context.unless_stopped(round).await } else { Some(round.await) };
+        let Some(result) = finished else { break };
         context.end_round(&result);
         tracing::trace!(target: STATEMENT_LOG, parent: &span, is_idle = matches!(result, Ok(false)), "a round has ended");
         let backoff = Backoff { min: RETRY_DELAY_MIN, max: settings.interval };
