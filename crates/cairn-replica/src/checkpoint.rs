@@ -70,7 +70,11 @@ impl<T: Send + 'static> Checkpoint<T> {
     }
 
     /// Changes the note whatever its revision is. See [`Note::update`].
-    pub async fn update(&mut self, notes: NoteAccess<'_>, change: impl FnMut(Option<T>) -> Option<T> + Send) -> CatalogResult<bool> {
+    pub async fn update(
+        &mut self,
+        notes: NoteAccess<'_>,
+        change: impl FnMut(Option<T>) -> Option<T> + Send,
+    ) -> CatalogResult<bool> {
         let saved = self.note.clone().update(notes, change).await;
         self.restart_interval();
         saved

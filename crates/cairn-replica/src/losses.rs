@@ -64,7 +64,7 @@ pub(crate) enum ChunkCheck {
     Unknown,
 }
 
-fn entry((id, loss): (ChunkId, Option<KnownLoss>)) -> (Bytes, Option<Bytes>) {
+fn entry(id: ChunkId, loss: Option<KnownLoss>) -> (Bytes, Option<Bytes>) {
     (Bytes::copy_from_slice(&id.encode()), loss.map(|loss| vec![loss as u8].into()))
 }
 
@@ -90,7 +90,9 @@ impl Replicator {
     pub async fn losses(&self) -> PortResult<Losses> {
         let mut all = Losses::new();
         let mut next = Some(FIRST);
-        while let Some(from) = next.filter(|_| all.len() < IN_MEMORY_MAX) {
+        while let Some(from) = next
+            && all.len() < IN_MEMORY_MAX
+        {
             let page;
             (page, next) = self.loss_page(from, PAGE).await?;
             all.extend(page);
@@ -116,9 +118,10 @@ impl Replicator {
         let stored = self.store_losses(&changes).await;
         let mut local = self.local_losses.lock();
         for (id, loss) in changes {
-            match loss.filter(|_| stored != Ok(true) && (local.len() < IN_MEMORY_MAX || local.contains_key(&id))) {
-                Some(loss) => local.insert(id, loss),
-                None => local.remove(&id),
+            let fits = local.len() < IN_MEMORY_MAX || local.contains_key(&id);
+            match loss {
+                Some(loss) if stored != Ok(true) && fits => local.insert(id, loss),
+                _ => local.remove(&id),
             };
         }
         stored.map(drop)
@@ -127,11 +130,14 @@ impl Replicator {
     /// Returns `false` if the store's format has no entries.
     async fn store_losses(&self, changes: &[(ChunkId, Option<KnownLoss>)]) -> PortResult<bool> {
         let is_supported = LOSSES.entries(self.catalog.notes(), &[], &[], 0).await?.is_supported && holds(Rule::B15);
-        for some in changes.chunks(PAGE).filter(|_| is_supported) {
-            let entries = some.iter().copied().map(entry).collect();
+        if !is_supported {
+            return Ok(false);
+        }
+        for some in changes.chunks(PAGE) {
+            let entries = some.iter().map(|(id, loss)| entry(*id, *loss)).collect();
             LOSSES.update_entries(self.catalog.notes(), Some(entries), |text| Some(text.unwrap_or_default())).await?;
         }
-        Ok(is_supported)
+        Ok(true)
     }
 
     /// Moves the losses in memory to the catalog, if it can store them now.
@@ -167,7 +173,9 @@ impl Replicator {
             };
             let read = copy::read_stored(&self.zones, zone, replica, blob, ordinal, stored).await;
             are_intact &= read.is_ok();
-            faults.extend(matches!(read, Err(CopyError::Corrupt(_))).then(|| blob.report(ordinal, zone, replica)));
+            if let Err(CopyError::Corrupt(_)) = read {
+                faults.push(blob.report(ordinal, zone, replica));
+            }
         }
         if !faults.is_empty() {
             self.report_if_referenced(self.catalog.blob(blob.id).await?.as_deref(), faults);
@@ -213,7 +221,7 @@ mod tests {
     #[test]
     fn the_entries_are_stable() {
         for (loss, byte) in [(KnownLoss::Lost, 0), (KnownLoss::Accepted, 1), (KnownLoss::Unneeded, 2)] {
-            assert_eq!(entry((FIRST, Some(loss))).1.unwrap(), [byte][..]);
+            assert_eq!(entry(FIRST, Some(loss)).1.unwrap(), [byte][..]);
             assert_eq!(KnownLoss::decode(&[byte]), loss);
         }
     }

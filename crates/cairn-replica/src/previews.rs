@@ -114,8 +114,10 @@ impl Replicator {
         self.forget_ended_faults(&mut scans);
         if let Some(PreviewScan { plan, found, .. }) = scans.iter_mut().find(|scan| scan.plan.question == *question) {
             plan.reopen_if_outdated(&faults);
-            if !plan.is_finished() { return Ok(None); }
-return Ok(Some(Finished { figures: plan.figures, lost: LostBlobs(found.clone()) }));
+            if !plan.is_finished() {
+                return Ok(None);
+            }
+            return Ok(Some(Finished { figures: plan.figures, lost: LostBlobs(found.clone()) }));
         }
         if scans.len() >= SCANS_MAX {
             scans.remove(0);
@@ -162,14 +164,16 @@ return Ok(Some(Finished { figures: plan.figures, lost: LostBlobs(found.clone()) 
         let mut figures = Figures::default();
         for some in Vec::from_iter(ids).chunks(self.config.survey_page) {
             let blobs = self.live_blobs(some.to_vec()).await?;
-let chunks: Vec<_> = blobs.iter().flat_map(|blob| blob.content.ordinals().map(move |chunk| (blob, chunk))).collect();
+            let chunks: Vec<_> = blobs.iter().flat_map(|blob| blob.content.ordinals().map(move |chunk| (blob, chunk))).collect();
             let mut changes = Vec::new();
             for chunks in chunks.chunks(READS_AT_ONCE) {
                 let checks: Vec<_> = chunks.iter().map(|(blob, chunk)| self.is_lost(blob, *chunk, &losses, is_dry_run)).collect();
                 let are_lost = try_join_all(checks).await?;
                 for ((blob, chunk), _) in chunks.iter().zip(are_lost).filter(|(_, is_lost)| *is_lost) {
                     figures.add(Condition::Accepted, blob.content.chunks[*chunk as usize].data_length);
-                    if !is_dry_run { changes.push((blob.chunk_id(*chunk), Some(KnownLoss::Accepted))); }
+                    if !is_dry_run {
+                        changes.push((blob.chunk_id(*chunk), Some(KnownLoss::Accepted)));
+                    }
                 }
             }
             self.change_losses(changes).await?;

@@ -32,8 +32,8 @@ pub struct Candidate {
 /// See [`Replicator::candidates_signature`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CandidatesSignature {
-retired: [Option<u64>; ZONE_COUNT],
-chunks_with_orphans: usize,
+    retired: [Option<u64>; ZONE_COUNT],
+    chunks_with_orphans: usize,
 }
 
 /// For each zone, the contents that candidates are taken from. `None` takes from any, and an empty name from none.
@@ -49,8 +49,11 @@ impl Selection {
         }
         let mut all = vec![Self::default()];
         for (zone, names) in names.iter().enumerate().filter(|(_, names)| !names.is_empty()) {
-            let named = names.iter().filter(|_| names.len() > 1).map(|name| Some((*name).to_owned()));
-            let choices: Vec<_> = std::iter::once(None).chain(named).chain([Some(String::new())]).collect();
+            let mut choices = vec![None];
+            if names.len() > 1 {
+                choices.extend(names.iter().map(|name| Some((*name).to_owned())));
+            }
+            choices.push(Some(String::new()));
             let with = |earlier: &Self, choice: &Option<String>| {
                 let mut selection = earlier.clone();
                 selection.0[zone].clone_from(choice);
@@ -75,7 +78,7 @@ impl Replicator {
     pub fn candidates_signature(&self) -> Option<CandidatesSignature> {
         let retired = ZoneIndex::ALL.map(|zone| self.zones.retired(zone)?.signature());
         let signature = CandidatesSignature { retired, chunks_with_orphans: self.salvage.count() };
-if signature == CandidatesSignature::default() { None } else { Some(signature) }
+        if signature == CandidatesSignature::default() { None } else { Some(signature) }
     }
 
     /// The copies and shards with this chunk's ID, in both layouts.
@@ -106,13 +109,15 @@ if signature == CandidatesSignature::default() { None } else { Some(signature) }
     /// What the selected candidates give for a chunk, with its intact recorded shards. The data is not proved.
     pub async fn read_candidates(
         self: &Arc<Self>,
-        blob: &Blob, chunk: u32,
+        blob: &Blob,
+        chunk: u32,
         candidates: &[Candidate],
         selection: &Selection,
     ) -> Option<Vec<Bytes>> {
         let mut found = BTreeMap::new();
         for candidate in candidates.iter().filter(|candidate| selection.takes(candidate)) {
-            if !found.contains_key(&candidate.slot) && self.read_slot(blob, candidate.slot, &candidate.replica).await.is_some() {
+            let (ordinal, zone) = candidate.slot;
+            if !found.contains_key(&candidate.slot) && self.read_slot(blob, ordinal, zone, &candidate.replica).await.is_some() {
                 found.insert(candidate.slot, candidate.replica.clone());
             }
         }
@@ -120,7 +125,7 @@ if signature == CandidatesSignature::default() { None } else { Some(signature) }
     }
 
     /// The verified data of one copy or shard, in either layout.
-    async fn read_slot(&self, blob: &Blob, (ordinal, zone): (u32, ZoneIndex), replica: &Replica) -> Option<Vec<u8>> {
+    async fn read_slot(&self, blob: &Blob, ordinal: u32, zone: ZoneIndex, replica: &Replica) -> Option<Vec<u8>> {
         let (layout, chunk) = Layout::of_stored(ordinal);
         let length = blob.content.chunks.get(chunk as usize)?.data_length;
         let length = if layout == Layout::ErasureCoded { cairn_erasure::shard_length(length) } else { length };
@@ -131,10 +136,10 @@ if signature == CandidatesSignature::default() { None } else { Some(signature) }
     /// The blob without those locators of a chunk that cannot be read now.
     pub(crate) async fn intact(&self, blob: &Blob, chunk: u32) -> Blob {
         let mut intact = blob.clone();
-        for slot in blob.content.layout.slots(chunk) {
-            let Some(replica) = blob.content.replica(slot.0, slot.1) else { continue };
-            if self.read_slot(blob, slot, replica).await.is_none() {
-                intact.content.slot_mut(slot.0, slot.1).map(Option::take);
+        for (ordinal, zone) in blob.content.layout.slots(chunk) {
+            let Some(replica) = blob.content.replica(ordinal, zone) else { continue };
+            if self.read_slot(blob, ordinal, zone, replica).await.is_none() {
+                intact.content.slot_mut(ordinal, zone).map(Option::take);
             }
         }
         intact
@@ -144,7 +149,8 @@ if signature == CandidatesSignature::default() { None } else { Some(signature) }
     /// If they do not suffice, the chunk is written again. Returns whether it is readable now.
     pub async fn adopt(
         self: &Arc<Self>,
-        blob: &Blob, chunk: u32,
+        blob: &Blob,
+        chunk: u32,
         candidates: &[Candidate],
         data: Vec<Bytes>,
     ) -> PortResult<bool> {
@@ -161,7 +167,7 @@ if signature == CandidatesSignature::default() { None } else { Some(signature) }
                 continue;
             }
             for Candidate { replica, .. } in candidates.iter().filter(|found| found.slot == slot && !found.is_orphan) {
-                if self.read_slot(blob, slot, replica).await == Some(expected.concat()) {
+                if self.read_slot(blob, ordinal, zone, replica).await == Some(expected.concat()) {
                     match blob.content.replica(ordinal, zone).filter(|from| !self.is_retired(zone, from)).cloned() {
                         Some(from) => moves.push(MoveLocator { chunk: blob.chunk_id(ordinal), zone, from, to: replica.clone() }),
                         None => additions.push(AddLocators { blob: blob.id, zone, replicas: vec![(ordinal, replica.clone())] }),
@@ -177,7 +183,7 @@ if signature == CandidatesSignature::default() { None } else { Some(signature) }
             }
             self.catalog.add_locators(session.id(), additions).await?;
         } else {
-            salvage::write_again(self, blob, intact, (chunk, data)).await?;
+            salvage::write_again(self, blob, intact, chunk, data).await?;
         }
         self.forget_if_settled(blob.chunk_id(chunk)).await
     }

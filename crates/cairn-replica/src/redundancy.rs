@@ -215,7 +215,9 @@ impl Replicator {
             let first = if is_large { BlobCursor::Incomplete(None) } else { evidence.first_position() };
             let page = self.first_page(first, &losses).await?;
             verdict.found = self.figures_of(&page.blobs, &losses, ZoneSet::EMPTY);
-            if page.next.is_none() && first == evidence.first_position() { verdict.figures = Some(verdict.found); }
+            if page.next.is_none() && first == evidence.first_position() {
+                verdict.figures = Some(verdict.found);
+            }
             sample = page.blobs;
         }
         if verdict.figures.is_none() {
@@ -264,8 +266,10 @@ impl Replicator {
         }
         let mut good = 0;
         for (ordinal, zone) in blob.content.layout.slots(chunk) {
-            if good > blob.content.layout.needed() { break; }
-let Some(stored) = blob.chunk(ordinal) else { break };
+            if good > blob.content.layout.needed() {
+                break;
+            }
+            let Some(stored) = blob.chunk(ordinal) else { break };
             if let Some(replica) = stored.replica(zone, &incarnations) {
                 let read = crate::data_path::copy::read_stored(&self.zones, zone, replica, &blob, ordinal, stored).await;
                 good += usize::from(read.is_ok());

@@ -48,7 +48,9 @@ impl Replicator {
     pub async fn accept_shared_disks(&self, server: &str, is_accepted: bool) -> PortResult<()> {
         let change = |note: &mut SharedDisks| {
             note.accepted_drains.retain(|other| other != server);
-            note.accepted_drains.extend(is_accepted.then(|| server.to_owned()));
+            if is_accepted {
+                note.accepted_drains.insert(server.to_owned());
+            }
         };
         self.change_shared_disks(change).await.map(drop)
     }

@@ -23,11 +23,11 @@ const PAGE: u32 = 2_000;
 /// How many volumes' entries are read at once.
 const VOLUMES_AT_ONCE: usize = 4;
 
-pub(crate) const NOTE: Note<Progress> = VOLUME_INDEX.json();
+pub(crate) const NOTE: Note<IndexProgress> = VOLUME_INDEX.json();
 
 /// The index job's progress. Without it, no blob is indexed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Progress {
+pub(crate) struct IndexProgress {
     /// All blobs up to this ID are indexed. Their sessions are closed.
     pub indexed: Option<BlobId>,
     /// The key from which the removal of obsolete entries continues.
@@ -39,7 +39,7 @@ pub(crate) struct Progress {
     pub ahead: Vec<Span>,
 }
 
-impl Progress {
+impl IndexProgress {
     pub fn coverage(&self) -> Coverage {
         Coverage(self.indexed.map(|last| Span { after: None, last }).into_iter().chain(self.ahead.iter().copied()).collect())
     }
@@ -228,7 +228,7 @@ mod tests {
     #[test]
     fn a_scan_skips_to_the_next_group_and_then_to_the_blobs_that_are_not_indexed() {
         let id = |session, counter| BlobId { session: SessionId(session), counter };
-        let mut progress = Progress::default();
+        let mut progress = IndexProgress::default();
         for (after, last) in [(Some(id(7, 0)), id(9, 900)), (Some(id(3, 0)), id(5, 70)), (None, id(3, 0))] {
             progress.cover(Span { after, last });
         }

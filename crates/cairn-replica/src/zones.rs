@@ -206,7 +206,7 @@ pub struct OperationCounts {
 }
 
 /// A running operation, which reports its end to the circuit breaker.
-struct Running<'a> {
+struct RunningOperation<'a> {
     zones: &'a Zones,
     zone: ZoneIndex,
     kind: OperationKind,
@@ -217,7 +217,7 @@ struct Running<'a> {
     local_write: Option<Timer>,
 }
 
-impl Running<'_> {
+impl RunningOperation<'_> {
     /// Ends the operation without updating any statistics.
     fn end_unrecorded(mut self) {
         self.ended = true;
@@ -262,7 +262,7 @@ impl Running<'_> {
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for RunningOperation<'_> {
     fn drop(&mut self) {
         let now = self.zones.now();
         let mut stats = self.zones.member(self.zone).stats.lock();
@@ -480,7 +480,7 @@ impl Zones {
         [stats.write.counts(), stats.read.counts()]
     }
 
-    fn begin(&self, zone: ZoneIndex, kind: OperationKind, bytes: usize) -> Running<'_> {
+    fn begin(&self, zone: ZoneIndex, kind: OperationKind, bytes: usize) -> RunningOperation<'_> {
         let sent = self.now();
         let mut stats = self.member(zone).stats.lock();
         let operations = stats.operations(kind);
@@ -490,7 +490,7 @@ impl Zones {
         operations.pending.insert(number, sent);
         let is_local_write = self.config.are_local_disks && kind == OperationKind::Write;
         let local_write = is_local_write.then(|| self.local_disks.begin(self.name(zone), Operation::Write, bytes));
-        Running { zones: self, zone, kind, number, bytes, sent, ended: false, local_write }
+        RunningOperation { zones: self, zone, kind, number, bytes, sent, ended: false, local_write }
     }
 
     /// Takes a share of the zone's straggler limit. Returns `None` if the limit is reached.
@@ -532,7 +532,8 @@ impl Zones {
     /// See [`Zone::disk_of`].
     pub(crate) fn disk_of(&self, zone: ZoneIndex, replica: &Replica) -> Option<String> {
         let zone = &self.member(zone).zone;
-        zone.disk_of(&replica.locator).filter(|_| zone.incarnation() == Some(replica.incarnation))
+        let disk = zone.disk_of(&replica.locator)?;
+        if zone.incarnation() == Some(replica.incarnation) { Some(disk) } else { None }
     }
 
     /// Like [`Zones::write`], for compaction. It may use reserved space, so its success does not show that a full zone accepts

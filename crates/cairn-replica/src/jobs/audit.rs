@@ -217,7 +217,7 @@ impl AuditFindings {
 
 /// The result of checking one copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum CopyState {
+enum CopyCheck {
     Good,
     /// It is intact in the retired contents of its zone. It counts as absent, but keeps the chunk readable (B2).
     Retired,
@@ -226,10 +226,19 @@ enum CopyState {
     Unread,
 }
 
-/// The results of checking each copy or shard of a chunk, with its zone and its stored bytes.
+/// The result of checking one slot of a chunk.
+#[derive(Clone, Copy)]
+struct CheckedSlot {
+    zone: ZoneIndex,
+    state: CopyCheck,
+    /// 0 unless the copy is good.
+    stored_bytes: u64,
+}
+
+/// The results of checking each copy or shard of a chunk.
 struct Checked {
     layout: Layout,
-    slots: Vec<(ZoneIndex, CopyState, u64)>,
+    slots: Vec<CheckedSlot>,
     /// The copies that were good, by their position in `slots`.
     verified: Vec<(usize, Replica)>,
     /// Whether too few copies or shards are intact, and their good frames still give the chunk (B11).
@@ -338,12 +347,15 @@ impl Audit {
             let blobs;
             (blobs, rest) = self.page(range_left).await?;
             for blob in blobs {
-                if let Some(last) = last.filter(|_| sum >= bytes || count >= PART_BLOBS_MAX) {
+                if let Some(last) = last
+                    && (sum >= bytes || count >= PART_BLOBS_MAX)
+                {
                     return Ok(Some((Blobs { last, ..range }, Blobs { after: Some(last), ..range })));
                 }
                 let stored = |chunk: &ChunkRecord| u64::from(chunk.data_length) * chunk.replicas.iter().flatten().count() as u64;
                 sum += blob.numbered_chunks().map(|(_, chunk)| stored(chunk)).sum::<u64>();
-                (count, last) = (count + 1, Some(blob.id));
+                count += 1;
+                last = Some(blob.id);
             }
         }
         Ok(None)
@@ -374,7 +386,7 @@ impl Audit {
         self.findings.lock().chunks += 1;
         let id = blob.chunk_id(ordinal);
         let first = self.check(blob, ordinal, None).await;
-        if first.slots.iter().any(|(_, state, _)| *state != CopyState::Good) {
+        if first.slots.iter().any(|slot| slot.state != CopyCheck::Good) {
             let mut anomalies = self.anomalies.lock();
             if anomalies.len() < self.config.anomalies_max {
                 anomalies.insert(id, first);
@@ -388,39 +400,41 @@ impl Audit {
     /// would otherwise double the audit's work.
     async fn check(&self, blob: &Blob, chunk: u32, first: Option<&Checked>) -> Checked {
         let layout = blob.content.layout;
-        let mut slots: Vec<_> = layout.slots(chunk).into_iter().map(|(_, zone)| (zone, CopyState::Absent, 0)).collect();
+        let absent = |(_, zone)| CheckedSlot { zone, state: CopyCheck::Absent, stored_bytes: 0 };
+        let mut slots: Vec<_> = layout.slots(chunk).into_iter().map(absent).collect();
         let mut verified = Vec::new();
         let mut comparison = Comparison::new(layout);
         let first = first.filter(|first| first.layout == layout && !first.expected.is_empty());
-        for (index, ((ordinal, zone), (_, state, stored_bytes))) in layout.slots(chunk).into_iter().zip(&mut slots).enumerate() {
+        for (index, (ordinal, zone)) in layout.slots(chunk).into_iter().enumerate() {
             let Some(chunk) = blob.chunk(ordinal) else { continue };
             let replica = blob.content.replica(ordinal, zone).filter(|replica| self.replicator.is_source(zone, replica));
             let Some(replica) = replica else { continue };
             let is_retired = self.replicator.is_retired(zone, replica);
             let bytes = blob.shape(chunk).map_or(0, cairn_types::frame::ChunkShape::stored_length);
             if !is_retired && first.is_some_and(|first| first.verified.iter().any(|(at, good)| (*at, good) == (index, replica))) {
-                (*state, *stored_bytes) = (CopyState::Good, bytes);
+                slots[index] = CheckedSlot { zone, state: CopyCheck::Good, stored_bytes: bytes };
                 continue;
             }
             self.throttle(bytes).await;
-            let read = comparison.read(&self.replicator.zones, blob, index, (ordinal, zone), replica).await;
-            (*state, *stored_bytes) = match read {
-                Ok(()) if is_retired => (CopyState::Retired, 0),
+            let read = comparison.read(&self.replicator.zones, blob, index, ordinal, zone, replica).await;
+            let state = match read {
+                Ok(()) if is_retired => CopyCheck::Retired,
                 Ok(()) => {
                     verified.push((index, replica.clone()));
-                    (CopyState::Good, bytes)
+                    CopyCheck::Good
                 }
-                Err(CopyError::Unavailable(_)) => (CopyState::Unread, 0),
-                Err(CopyError::Record(_)) => (CopyState::Corrupt, 0),
+                Err(CopyError::Unavailable(_)) => CopyCheck::Unread,
+                Err(CopyError::Record(_)) => CopyCheck::Corrupt,
                 Err(CopyError::Corrupt(_)) => {
                     if self.replicator.report_corruption_unless_moved(blob.report(ordinal, zone, replica)).await {
-                        (CopyState::Corrupt, 0)
+                        CopyCheck::Corrupt
                     } else {
                         // It was moved, repaired or deleted. The recheck decides.
-                        (CopyState::Absent, 0)
+                        CopyCheck::Absent
                     }
                 }
             };
+            slots[index] = CheckedSlot { zone, state, stored_bytes: if state == CopyCheck::Good { bytes } else { 0 } };
         }
         let expected = match first {
             Some(first) => first.expected.clone(),
@@ -428,9 +442,9 @@ impl Audit {
         };
         let differs = first.is_some_and(|first| first.differs) || comparison.differs_from(&expected);
         drop(comparison);
-        let count = |state| slots.iter().filter(|slot| slot.1 == state).count();
-        let is_combined = count(CopyState::Good) + count(CopyState::Retired) < layout.needed()
-            && count(CopyState::Corrupt) > 0
+        let count = |state| slots.iter().filter(|slot| slot.state == state).count();
+        let is_combined = count(CopyCheck::Good) + count(CopyCheck::Retired) < layout.needed()
+            && count(CopyCheck::Corrupt) > 0
             && self.replicator.combine_frames(blob, chunk, blob.whole(chunk), ReadError::Unavailable).await.is_ok();
         Checked { layout, slots, verified, is_combined, expected, differs }
     }
@@ -445,41 +459,43 @@ impl Audit {
     fn count(&self, id: ChunkId, first: &Checked, checks: &Checked) {
         let mut findings = self.findings.lock();
         let is_coded = checks.layout == Layout::ErasureCoded;
-        for (index, &(zone, check, bytes)) in checks.slots.iter().enumerate() {
+        for (index, &CheckedSlot { zone, state, stored_bytes }) in checks.slots.iter().enumerate() {
             let Some(of_zone) = findings.zones.get_mut(zone.get()) else { continue };
-            let words = match check {
-                CopyState::Good => {
+            let words = match state {
+                CopyCheck::Good => {
                     of_zone.good += 1;
-                    of_zone.good_bytes += bytes;
-                    of_zone.replaced += u64::from(first.slots.get(index) == Some(&(zone, CopyState::Corrupt, 0)));
+                    of_zone.good_bytes += stored_bytes;
+                    let was_corrupt =
+                        first.slots.get(index).is_some_and(|slot| slot.zone == zone && slot.state == CopyCheck::Corrupt);
+                    of_zone.replaced += u64::from(was_corrupt);
                     continue;
                 }
-                CopyState::Absent => {
+                CopyCheck::Absent => {
                     of_zone.absent += 1;
                     if is_coded { "lacks a shard in this zone" } else { "has no copy in this zone" }
                 }
-                CopyState::Retired => {
+                CopyCheck::Retired => {
                     of_zone.absent += 1;
                     "is only in this zone's retired contents, and awaits repair"
                 }
-                CopyState::Corrupt => {
+                CopyCheck::Corrupt => {
                     of_zone.damaged += 1;
                     if is_coded { "has a corrupt shard in this zone" } else { "is corrupt in this zone" }
                 }
-                CopyState::Unread => {
+                CopyCheck::Unread => {
                     of_zone.unread += 1;
                     "could not be read: the zone does not respond"
                 }
             };
             findings.report(Some(zone), format!("chunk {} {words}", chunk_name(id)));
         }
-        let count = |state| checks.slots.iter().filter(|slot| slot.1 == state).count();
-        let readable = count(CopyState::Good) + count(CopyState::Retired);
+        let count = |state| checks.slots.iter().filter(|slot| slot.state == state).count();
+        let readable = count(CopyCheck::Good) + count(CopyCheck::Retired);
         if readable < checks.layout.needed() && !checks.is_combined {
             findings.without_copy += 1;
             let mut lost = self.lost.lock();
             if lost.len() < self.config.anomalies_max {
-                let is_unreachable = readable + count(CopyState::Unread) >= checks.layout.needed();
+                let is_unreachable = readable + count(CopyCheck::Unread) >= checks.layout.needed();
                 lost.insert(id, if is_unreachable { Loss::Unreachable } else { Loss::Corrupt });
             }
             findings.report(None, format!("chunk {} has NO GOOD COPY in any reachable zone", chunk_name(id)));
@@ -535,7 +551,8 @@ impl Audit {
             }
             let Some(next) = page.next else {
                 if let Some(of_zone) = self.findings.lock().zones.get_mut(zone.get()) {
-                    (of_zone.listed, of_zone.listed_bytes) = (Some(listing.copies), listing.bytes);
+                    of_zone.listed = Some(listing.copies);
+                    of_zone.listed_bytes = listing.bytes;
                 }
                 return Ok(None);
             };
@@ -554,8 +571,8 @@ impl Audit {
         }
         let replicas = || copies.iter().map(|copy| (copy.found.id, copy.replica.clone())).collect();
         let are_referenced = self.with_retries(|| self.replicator.catalog.are_referenced(zone, replicas())).await?;
-        let mut are_referenced = are_referenced.into_iter();
-        Ok(copies.into_iter().filter(|_| are_referenced.next() == Some(false)).collect())
+        let unreferenced = copies.into_iter().zip(are_referenced).filter(|(_, is_referenced)| !is_referenced);
+        Ok(unreferenced.map(|(copy, _)| copy).collect())
     }
 
     // -- the recheck

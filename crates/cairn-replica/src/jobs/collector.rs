@@ -27,7 +27,7 @@ use cairn_types::{CatalogTime, ChunkId, Incarnation, Locator, ZoneIndex};
 use cairn_zone::{Found, ZoneError};
 
 use crate::catalog_port::{PerZone, PortResult, Replica, with_timeout};
-use crate::jobs::sweep_note::{Position, Progress, SweepNote, ZoneProgress};
+use crate::jobs::sweep_note::{SweepNote, SweepPosition, SweepProgress, ZoneProgress};
 use crate::jobs::sweep_plan::{Scope, SweepHistory, ViewHistory};
 use crate::replicator::{DisabledRule, Replicator};
 
@@ -84,7 +84,7 @@ const DELAY_MAX: Duration = Duration::from_mins(30);
 /// A running sweep of one zone.
 struct Sweep {
     scope: Scope,
-    position: Position,
+    position: SweepPosition,
     /// The copies that this collector has listed.
     listed: u64,
     /// The zone did not respond, or there is no usable view. The sweep can resume after the next session check.
@@ -92,7 +92,7 @@ struct Sweep {
 }
 
 impl Sweep {
-    fn new(scope: Scope, position: Position) -> Self {
+    fn new(scope: Scope, position: SweepPosition) -> Self {
         Self { scope, position, listed: 0, paused: true }
     }
 }
@@ -238,7 +238,7 @@ impl Collector {
         views.seen(view, now);
         let aged = views.aged(now, config.late_after);
         for zone in &mut *zones {
-            let start = |scope| Sweep::new(scope, Position { began: time, ..Position::default() });
+            let start = |scope| Sweep::new(scope, SweepPosition { began: time, ..SweepPosition::default() });
             if let Some(sweep) = &mut zone.full {
                 sweep.scope = Scope::full(&aged);
             } else if zone.swept.starts_full(&aged, time, config.whole_after) {
@@ -254,7 +254,7 @@ impl Collector {
             }
         }
         *next_check = now + config.session_check_interval;
-        note.save(port, &Progress { generation: *generation, zones: zones.each_ref().map(ZoneState::progress) }).await
+        note.save(port, &SweepProgress { generation: *generation, zones: zones.each_ref().map(ZoneState::progress) }).await
     }
 
     async fn page(&self, zone: ZoneIndex, sweep: &mut Sweep) -> PortResult<PageOutcome> {
@@ -324,7 +324,7 @@ impl Collector {
             let salvage = &self.replicator.salvage;
             let is_restored = self.generation > 0;
             let recovered =
-                salvage.exclude_needed_orphans(&self.replicator, (zone, incarnation), &mut candidates, is_restored).await?;
+                salvage.exclude_needed_orphans(&self.replicator, zone, incarnation, &mut candidates, is_restored).await?;
             self.context.add(CHUNKS_RECOVERED, recovered);
         }
         // Generations only increase. If this one matches after the query, it also matched during the query.

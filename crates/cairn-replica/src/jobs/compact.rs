@@ -295,9 +295,12 @@ impl Compaction {
 
     /// Copies a chunk within its zone if the record references this copy. The new copy must be registered under `session`.
     async fn copy(&self, session: &WriterSession, zone: ZoneIndex, id: ChunkId, from: Replica, blob: &Blob) -> Option<Moved> {
-        let chunk = blob.chunk(id.ordinal).filter(|_| !blob.pending_deletion)?;
+        let chunk = blob.chunk(id.ordinal)?;
         let referenced = chunk.replicas.get(zone.get()).and_then(Option::as_ref);
-        let shape = blob.shape(chunk).ok().filter(|_| referenced == Some(&from))?;
+        if blob.pending_deletion || referenced != Some(&from) {
+            return None;
+        }
+        let shape = blob.shape(chunk).ok()?;
         self.context.throttle(shape.stored_length()).await;
         let zones = &self.replicator.zones;
         let pieces = match copy::read_shaped(zones, zone, &from, id, shape).await {

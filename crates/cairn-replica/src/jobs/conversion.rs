@@ -82,7 +82,8 @@ impl Replicator {
     pub async fn queue_conversions(&self, settings: &[u8], tasks: &[(BlobId, Task)]) -> PortResult<()> {
         let entries = tasks.iter().map(|(blob, task)| (Bytes::copy_from_slice(&blob.encode()), Some(task.encode(settings))));
         let change = |old: Option<Bytes>| {
-            (!tasks.is_empty() || old.unwrap_or_default() != settings).then(|| Bytes::copy_from_slice(settings))
+            let is_unchanged = tasks.is_empty() && old.unwrap_or_default() == settings;
+            if is_unchanged { None } else { Some(Bytes::copy_from_slice(settings)) }
         };
         CONVERSIONS.update_entries(self.catalog.notes(), Some(entries.collect()), change).await?;
         Ok(())
@@ -117,6 +118,14 @@ struct Conversion {
     space: Space,
 }
 
+/// An entry of the queue.
+struct QueuedTask {
+    key: Bytes,
+    blob: BlobId,
+    /// `None` if other settings have cancelled it.
+    task: Option<Task>,
+}
+
 /// The bytes of the copies or shards that have no locator yet.
 fn unwritten_bytes(content: &BlobContent) -> u64 {
     let copies = if content.layout == Layout::ThreeCopies { ZONE_COUNT } else { 1 };
@@ -141,7 +150,10 @@ impl Conversion {
         let zones = &self.replicator.zones;
         let from = std::mem::take(&mut self.from);
         let Entries { value, page, next, .. } = CONVERSIONS.entries(catalog.notes(), &[], &from, self.config.page).await?;
-        let Some(settings) = value.filter(|_| !page.entries.is_empty()) else { return Ok((false, None)) };
+        let Some(settings) = value else { return Ok((false, None)) };
+        if page.entries.is_empty() {
+            return Ok((false, None));
+        }
         if catalog.awaits_review().await? {
             let reason = "the catalog awaits review. Run `cairn admin catalog status`".to_owned();
             return Ok((false, Some(Wait { zone: None, reason })));
@@ -154,12 +166,16 @@ impl Conversion {
         self.context.has_lease().await?;
         self.replicator.refresh_incarnations().await?;
         let members = self.context.members().await?;
-        let own = page.entries.into_iter().filter_map(|(key, entry)| {
-            let blob = BlobId::decode(key.as_ref().try_into().ok()?);
-            members.owns(blob).then(|| (key, blob, Task::decode(&entry, &settings)))
-        });
+        let mut own = Vec::new();
+        for (key, entry) in page.entries {
+            let Ok(encoded) = key.as_ref().try_into() else { continue };
+            let blob = BlobId::decode(encoded);
+            if members.owns(blob) {
+                own.push(QueuedTask { key, blob, task: Task::decode(&entry, &settings) });
+            }
+        }
         let job = &*self;
-        let run = |(key, blob, task): (Bytes, BlobId, Option<Task>)| async move {
+        let run = |QueuedTask { key, blob, task }| async move {
             let Some(task) = task else { return Ok(Some((key, None))) };
             match job.convert(blob, task).await {
                 Ok(None) => {}
@@ -169,9 +185,8 @@ impl Conversion {
                     job.context.record_error(format_args!("cannot convert blob {blob:?}: {error}"));
                 }
             }
-            Ok((!job.context.should_stop()).then_some((key, None)))
+            Ok(if job.context.should_stop() { None } else { Some((key, None)) })
         };
-        let own: Vec<_> = own.collect();
         let done: Vec<_> = stream::iter(own).map(run).buffer_unordered(self.config.blobs_at_once.max(1)).collect().await;
         let wait = if done.is_empty() {
             // Administrators see the lease holder's status, even if the tasks belong to other gateways.
@@ -257,7 +272,10 @@ impl Conversion {
         let mut target = source.clone();
         let disks = self.replicator.disk_counts();
         for (ordinal, zone) in self.replicator.crowded_shards(&source.content) {
-            target.content.slot_mut(ordinal, zone)?.take_if(|_| disks[zone.get()] >= DISKS_NEEDED);
+            let slot = target.content.slot_mut(ordinal, zone)?;
+            if disks[zone.get()] >= DISKS_NEEDED {
+                *slot = None;
+            }
         }
         (target != *source).then_some(target)
     }

@@ -65,8 +65,7 @@ impl Replicator {
         let ids: BTreeSet<BlobId> = reports.iter().map(|report| report.id.blob).collect();
         let mut blobs = BTreeMap::new();
         for some in Vec::from_iter(ids).chunks(BATCH) {
-            let found = self.catalog.blobs_by_id(some.to_vec()).await?.into_iter().flatten();
-            blobs.extend(found.filter(|blob| !blob.pending_deletion).map(|blob| (blob.id, blob)));
+            blobs.extend(self.live_blobs(some.to_vec()).await?.into_iter().map(|blob| (blob.id, blob)));
         }
         let mut chunks = CorruptChunks::new();
         for report in reports.iter().filter(|report| !self.is_retired(report.zone, &report.replica())) {
@@ -92,11 +91,14 @@ impl Replicator {
         }
         let notes = self.catalog.notes();
         let is_supported = CORRUPT_COPIES.entries(notes, &[], &[], 0).await?.is_supported && holds(Rule::B15Reports);
-        for some in reports.chunks(PAGE).filter(|_| is_supported) {
+        if !is_supported {
+            return Ok(false);
+        }
+        for some in reports.chunks(PAGE) {
             let entries = some.iter().map(|report| (encode(report), value.clone())).collect();
             CORRUPT_COPIES.update_entries(notes, Some(entries), |text| Some(text.unwrap_or_default())).await?;
         }
-        Ok(is_supported)
+        Ok(true)
     }
 }
 

@@ -43,8 +43,13 @@ pub(crate) struct CorruptionQueue {
 impl CorruptionQueue {
     /// Creates a queue that holds up to `most` waiting reports and remembers as many counted ones.
     pub(crate) fn new(most: usize) -> Self {
-        let (waiting, counted, unsaved) = Default::default();
-        Self { most: most.max(1), order: VecDeque::new(), waiting, counted, unsaved }
+        Self {
+            most: most.max(1),
+            order: VecDeque::new(),
+            waiting: BTreeSet::new(),
+            counted: BTreeSet::new(),
+            unsaved: BTreeSet::new(),
+        }
     }
 
     /// Adds a report and returns whether to count it. Copies beyond the limit are counted at every report.

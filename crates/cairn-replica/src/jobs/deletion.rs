@@ -88,12 +88,15 @@ struct Deletion {
 /// The copies that a zone of this incarnation must delete before it confirms the blob's deletion.
 #[must_use]
 pub fn copies_in(blob: &Blob, zone: ZoneIndex, incarnation: Incarnation) -> Vec<(Locator, ChunkId)> {
-    blob.numbered_chunks()
-        .filter_map(|(ordinal, chunk)| {
-            let replica = chunk.replicas.get(zone.get())?.as_ref()?;
-            (replica.incarnation == incarnation).then(|| (replica.locator.clone(), blob.chunk_id(ordinal)))
-        })
-        .collect()
+    let mut copies = Vec::new();
+    for (ordinal, chunk) in blob.numbered_chunks() {
+        if let Some(Some(replica)) = chunk.replicas.get(zone.get())
+            && replica.incarnation == incarnation
+        {
+            copies.push((replica.locator.clone(), blob.chunk_id(ordinal)));
+        }
+    }
+    copies
 }
 
 /// Whether the result of a delete shows that the chunk no longer exists.
@@ -143,7 +146,11 @@ impl Deletion {
         // A confirmation rewrites the blob's record, and a commit has a size limit.
         let ends_commit = |blob: &&Blob| {
             size += blob.content.replicas().count();
-            size >= CONFIRMED_LOCATORS_MAX && std::mem::take(&mut size) > 0
+            let is_full = size >= CONFIRMED_LOCATORS_MAX;
+            if is_full {
+                size = 0;
+            }
+            is_full
         };
         let commits: Vec<Vec<BlobId>> =
             confirmed.split_inclusive(ends_commit).map(|some| some.iter().map(|blob| blob.id).collect()).collect();
@@ -163,8 +170,11 @@ impl Deletion {
         }
         let losses = self.replicator.losses().await?;
         let mut unneeded = Vec::new();
-        for blob in blobs.into_iter().take_while(|_| !self.context.should_stop()) {
-            if !is_replaced(blob) || may_delete_replaced(&self.replicator, (blob, self.zone), &losses).await? {
+        for blob in blobs {
+            if self.context.should_stop() {
+                break;
+            }
+            if !is_replaced(blob) || may_delete_replaced(&self.replicator, blob, self.zone, &losses).await? {
                 unneeded.push(blob);
             }
             self.context.record_progress();

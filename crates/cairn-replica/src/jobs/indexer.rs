@@ -15,7 +15,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::catalog_port::{BlobCatalog, PortResult, SessionView};
 use crate::replicator::Replicator;
-use crate::volume_index::{NOTE, Progress, Span, decode_key, group_of, predecessor};
+use crate::volume_index::{IndexProgress, NOTE, Span, decode_key, group_of, predecessor};
 
 /// Limits and timing of the index job.
 #[derive(Debug, Clone)]
@@ -72,7 +72,11 @@ struct Indexer {
 }
 
 /// The changes of one commit, and the work that they count as.
-type Step = (EntryChanges, (Counter, u64));
+struct Step {
+    changes: EntryChanges,
+    counter: Counter,
+    amount: u64,
+}
 
 impl Job for Indexer {
     fn round(&mut self) -> Round<'_> {
@@ -81,7 +85,7 @@ impl Job for Indexer {
 }
 
 /// The first blobs of closed sessions that are not indexed.
-fn next_gap(progress: &Progress, view: &SessionView) -> Option<Span> {
+fn next_gap(progress: &IndexProgress, view: &SessionView) -> Option<Span> {
     let indexed = progress.coverage();
     let mut after = None;
     for session in view.open_ids().filter(|open| *open <= view.newest).chain([SessionId(view.newest.0 + 1)]) {
@@ -110,7 +114,7 @@ impl Indexer {
             Some(step) => Some(step),
             None => self.prune_page(&mut progress).await?,
         };
-        let Some((changes, (counter, amount))) = step else { return Ok(false) };
+        let Some(Step { changes, counter, amount }) = step else { return Ok(false) };
         if NOTE.save_entries(catalog.notes(), found.revision, &progress, Some(view.generation), changes).await? {
             self.context.add(counter, amount);
             self.context.record_progress();
@@ -118,7 +122,7 @@ impl Indexer {
         Ok(true)
     }
 
-    async fn index_page(&self, progress: &mut Progress, view: &SessionView) -> PortResult<Option<Step>> {
+    async fn index_page(&self, progress: &mut IndexProgress, view: &SessionView) -> PortResult<Option<Step>> {
         let Some(Span { after, last }) = next_gap(progress, view) else { return Ok(None) };
         let page = self.catalog.blobs(after, self.config.page).await?;
         let mut keys = BTreeSet::new();
@@ -138,15 +142,16 @@ impl Indexer {
         if let Some(last) = reached {
             progress.cover(Span { after, last });
         }
-        Ok(Some((keys.into_iter().map(|key| (key, Some(Bytes::new()))).collect(), (BLOBS_INDEXED, count as u64))))
+        let changes = keys.into_iter().map(|key| (key, Some(Bytes::new()))).collect();
+        Ok(Some(Step { changes, counter: BLOBS_INDEXED, amount: count as u64 }))
     }
 
-    async fn prune_page(&self, progress: &mut Progress) -> PortResult<Option<Step>> {
+    async fn prune_page(&self, progress: &mut IndexProgress) -> PortResult<Option<Step>> {
         let catalog = &self.catalog;
         let now = self.catalog.time().await?;
         let Some(pruned) = progress.pruned.map(CatalogTime) else {
             progress.pruned = Some(now.0);
-            return Ok(Some((Vec::new(), (INDEX_ENTRIES_REMOVED, 0))));
+            return Ok(Some(Step { changes: Vec::new(), counter: INDEX_ENTRIES_REMOVED, amount: 0 }));
         };
         if now.since(pruned) < self.config.prune_after {
             return Ok(None);
@@ -166,11 +171,12 @@ impl Indexer {
                 PortResult::Ok(next.blobs.first().is_none_or(|blob| group_of(blob.id) != group))
             };
             // A later group may belong to an open session.
-            Ok((is_retired || (Some(group) <= indexed && is_empty().await?)).then_some((key, None)))
+            let is_obsolete = is_retired || (Some(group) <= indexed && is_empty().await?);
+            Ok(if is_obsolete { Some((key, None)) } else { None })
         };
         let checked: Vec<_> = stream::iter(page.entries).map(if_obsolete).buffered(QUERIES_AT_ONCE).try_collect().await?;
         let changes: Vec<_> = checked.into_iter().flatten().collect();
-        let count = changes.len() as u64;
-        Ok(Some((changes, (INDEX_ENTRIES_REMOVED, count))))
+        let amount = changes.len() as u64;
+        Ok(Some(Step { changes, counter: INDEX_ENTRIES_REMOVED, amount }))
     }
 }

@@ -261,8 +261,8 @@ impl Quarantine {
                 tracker.reads(volume).then(|| FoundCopy { blob: Arc::clone(blob), ordinal, volume })
             }));
         }
-        (zones.incarnation(zone) == Some(incarnation) && tracker.are_among(&zones.quarantined_volumes(zone)))
-            .then_some(referenced)
+        let is_unchanged = zones.incarnation(zone) == Some(incarnation) && tracker.are_among(&zones.quarantined_volumes(zone));
+        if is_unchanged { Some(referenced) } else { None }
     }
 
     /// Verifies one copy. Returns `false` if it must be retried later.

@@ -184,10 +184,18 @@ struct Copying<'a> {
 struct Recheck {
     began: Duration,
     /// The state of each zone when it began.
-    zones: PerZone<(bool, Option<u64>, Option<u64>)>,
+    zones: PerZone<ZoneReadability>,
     /// `None` once it has ended.
     next: Option<ChunkId>,
     still_lost: u64,
+}
+
+/// A lost chunk may have become readable when this changes.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct ZoneReadability {
+    serves_reads: bool,
+    fault_signature: Option<u64>,
+    retired_signature: Option<u64>,
 }
 
 impl Job for Repair {
@@ -222,7 +230,7 @@ impl Repair {
             let others = ZoneSet::ALL.difference(missing);
             let mut page = self.replicator.catalog.incomplete(others, self.urgent_from.take(), page_length).await?;
             page.blobs.retain(|blob| blob.content.missing(&incarnations).len() > 1);
-            self.urgent_from = page.next.filter(|_| !page.blobs.is_empty());
+            self.urgent_from = if page.blobs.is_empty() { None } else { page.next };
             if self.repair_share(page.blobs, &session, &incarnations).await? > 0 {
                 return Ok(true);
             }
@@ -365,7 +373,7 @@ impl Repair {
         for ((ordinal, zone), pieces) in targets.into_iter().zip(restored) {
             let used = disks.entry(zone).or_insert_with(|| self.replicator.disks_beside(&blob.content, ordinal, zone));
             if let Some(copy) = self.write_copy(copying.session, blob.chunk_id(ordinal), zone, pieces, used).await
-                && self.may_replace_retired(blob, (ordinal, zone), &copy.replica).await
+                && self.may_replace_retired(blob, ordinal, zone, &copy.replica).await
             {
                 // The receiver outlives this sender.
                 let _ = copying.written.send(copy).await;
@@ -417,15 +425,18 @@ impl Repair {
         }
         let intact = replicator.intact(blob, chunk).await;
         let count = intact.content.vacant(chunk, &replicator.incarnations()).len() as u64;
-        let count = if write_again(replicator, blob, intact, (chunk, data)).await? { count } else { 0 };
+        let count = if write_again(replicator, blob, intact, chunk, data).await? { count } else { 0 };
         self.context.advance(COPIES_REPAIRED, count);
         Ok(count)
     }
 
     /// A retired copy may be found only by its locator, so the new copy that takes its slot must pass a read first (B14).
-    async fn may_replace_retired(&self, blob: &Blob, (ordinal, zone): (u32, ZoneIndex), new: &Replica) -> bool {
+    async fn may_replace_retired(&self, blob: &Blob, ordinal: u32, zone: ZoneIndex, new: &Replica) -> bool {
         let is_readable = blob.content.replica(ordinal, zone).is_some_and(|old| self.replicator.is_source(zone, old));
-        let Some(shape) = blob.chunk(ordinal).filter(|_| is_readable).and_then(|stored| blob.shape(stored).ok()) else {
+        if !is_readable {
+            return true;
+        }
+        let Some(shape) = blob.chunk(ordinal).and_then(|stored| blob.shape(stored).ok()) else {
             return true;
         };
         let read = self.replicator.read_back(zone, new, blob.chunk_id(ordinal), shape).await;
@@ -529,8 +540,10 @@ impl Repair {
     async fn recheck_losses(&mut self) -> PortResult<bool> {
         let replicator = &self.replicator;
         let zones = &self.replicator.zones;
-        let state = |zone| {
-            (zones.serves_reads(zone), zones.fault_signature(zone), zones.retired(zone).and_then(RetiredContents::signature))
+        let state = |zone| ZoneReadability {
+            serves_reads: zones.serves_reads(zone),
+            fault_signature: zones.fault_signature(zone),
+            retired_signature: zones.retired(zone).and_then(RetiredContents::signature),
         };
         let now = zones.now();
         let states = ZoneIndex::ALL.map(state);
@@ -542,7 +555,10 @@ impl Repair {
         }
         let Some(from) = self.recheck.next else { return Ok(false) };
         let (losses, next) = replicator.loss_page(from, self.config.reports_per_round).await?;
-        for id in losses.into_keys().take_while(|_| !self.context.should_stop()) {
+        for id in losses.into_keys() {
+            if self.context.should_stop() {
+                break;
+            }
             // An unreadable row must not block the others.
             self.recheck.still_lost += u64::from(replicator.forget_if_settled(id).await != Ok(true));
         }

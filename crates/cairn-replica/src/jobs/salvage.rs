@@ -41,7 +41,8 @@ impl Salvage {
     pub async fn exclude_needed_orphans(
         &self,
         replicator: &Arc<Replicator>,
-        (zone, incarnation): (ZoneIndex, Incarnation),
+        zone: ZoneIndex,
+        incarnation: Incarnation,
         orphans: &mut Vec<Found>,
         is_restored: bool,
     ) -> PortResult<u64> {
@@ -119,7 +120,8 @@ impl Salvage {
 /// so a healthy chunk is read only once. A chunk that is lost in the new form is first written again from the old one.
 pub(super) async fn may_delete_replaced(
     replicator: &Arc<Replicator>,
-    (replaced, zone): (&Blob, ZoneIndex),
+    replaced: &Blob,
+    zone: ZoneIndex,
     losses: &Losses,
 ) -> PortResult<bool> {
     let Some(blob) = replicator.catalog.blob(replaced.id.original()).await?.filter(|blob| !blob.pending_deletion) else {
@@ -185,7 +187,7 @@ pub(crate) async fn read_with(replicator: &Arc<Replicator>, good: &Blob, chunk: 
 
 async fn recover(replicator: &Arc<Replicator>, blob: &Blob, good: Blob, chunk: u32, found: &Orphans) -> PortResult<bool> {
     let Some(data) = read_with(replicator, &good, chunk, found).await else { return Ok(false) };
-    write_again(replicator, blob, good, (chunk, data)).await
+    write_again(replicator, blob, good, chunk, data).await
 }
 
 /// Writes what `good` lacks of a chunk, and registers it in place of the stale locators (B4). Returns whether that succeeded.
@@ -194,7 +196,8 @@ pub(crate) async fn write_again(
     replicator: &Replicator,
     blob: &Blob,
     mut good: Blob,
-    (chunk, data): (u32, Vec<Bytes>),
+    chunk: u32,
+    data: Vec<Bytes>,
 ) -> PortResult<bool> {
     let Some(session) = replicator.session().filter(|session| session.is_open()) else { return Ok(false) };
     let is_readable = |Blob { content, .. }: &Blob| {

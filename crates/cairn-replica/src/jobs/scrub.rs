@@ -30,7 +30,7 @@ use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::replicator::Replicator;
 pub use plan::RATE_MIN;
-use plan::{Claim, PLAN_NOTE, Scan};
+use plan::{Claim, PLAN_NOTE, ScrubScan};
 use skipped::{BlobRange, Skipped};
 
 /// Limits and timing of the scrub.
@@ -130,6 +130,17 @@ struct Scrub {
     skipped: Skipped,
 }
 
+/// A copy or shard of one of several consecutive blobs.
+#[derive(Clone, Copy)]
+struct CopyToScrub {
+    /// Its blob's index among them.
+    index: usize,
+    /// The blob that precedes it.
+    before: Option<BlobId>,
+    ordinal: u32,
+    zone: ZoneIndex,
+}
+
 impl Job for Scrub {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
@@ -224,7 +235,7 @@ impl Scrub {
                 self.next_scan = Some(self.replicator.zones.now() + delay);
                 return Ok(false);
             }
-            let scan = plan.scan.insert(Scan::new(now, catalog.newest_session().await?, stored_bytes));
+            let scan = plan.scan.insert(ScrubScan::new(now, catalog.newest_session().await?, stored_bytes));
             if revision == 0 {
                 scan.resume(&SCRUB_BOOKMARK.load(catalog.notes()).await?.1.unwrap_or_default());
             }
@@ -242,7 +253,8 @@ impl Scrub {
         if plan != saved && !PLAN_NOTE.save(catalog.notes(), revision, &plan).await? {
             return Ok(true);
         }
-        (self.done, self.has_scanned) = (None, true);
+        self.done = None;
+        self.has_scanned = true;
         self.context.advance(SCRUB_SCANS, is_finished.into());
         let Some((claim, blobs)) = claimed else { return Ok(has_more) };
         self.scrub_blobs(&blobs, claim.range.after, claim.zones()).await;
@@ -264,7 +276,12 @@ impl Scrub {
     }
 
     /// Takes a claim that no gateway is working on, or else a new one. Returns it with its blobs.
-    async fn claim(&self, scan: &mut Scan, session: SessionId, zones: ZoneSet) -> PortResult<Option<(Claim, Vec<Arc<Blob>>)>> {
+    async fn claim(
+        &self,
+        scan: &mut ScrubScan,
+        session: SessionId,
+        zones: ZoneSet,
+    ) -> PortResult<Option<(Claim, Vec<Arc<Blob>>)>> {
         let catalog = &self.replicator.catalog;
         let others: Vec<SessionId> = if catalog.is_shared() && !scan.claims.is_empty() {
             catalog.sessions().await?.open_ids().collect()
@@ -287,12 +304,13 @@ impl Scrub {
             is_last = blob.id.session > scan.last_session;
             let fits = !is_last && count < CLAIM_BLOBS_MAX && bytes <= self.rate.saturating_mul(CLAIM_SECONDS);
             if fits {
-                (bytes, count) = (bytes + stored_bytes_in(blob, zones), count + 1);
+                bytes += stored_bytes_in(blob, zones);
+                count += 1;
             }
             fits
         };
         let (blobs, is_end) = self.blobs_while(after, fits).await?;
-        let claim = scan.claim(session, (zones, after), blobs.last().map(|blob| blob.id), is_end || is_last, bytes);
+        let claim = scan.claim(session, zones, after, blobs.last().map(|blob| blob.id), is_end || is_last, bytes);
         Ok(claim.map(|claim| (claim, blobs)))
     }
 
@@ -322,26 +340,29 @@ impl Scrub {
     async fn scrub_blobs(&mut self, blobs: &[Arc<Blob>], mut before: Option<BlobId>, among: ZoneSet) {
         let mut copies = Vec::new();
         for (index, blob) in blobs.iter().enumerate() {
-            copies.extend(
-                blob.numbered_chunks().flat_map(|(ordinal, _)| among.iter().map(move |zone| (index, before, ordinal, zone))),
-            );
+            for (ordinal, _) in blob.numbered_chunks() {
+                copies.extend(among.iter().map(|zone| CopyToScrub { index, before, ordinal, zone }));
+            }
             before = Some(blob.id);
         }
         let job = &*self;
-        let scrub = |(index, before, ordinal, zone): (usize, Option<BlobId>, u32, ZoneIndex)| async move {
-            (!job.scrub_copy(&blobs[index], ordinal, zone).await).then_some((zone, before, blobs[index].id))
-        };
+        let scrub = |copy: CopyToScrub| async move { (copy, job.scrub_copy(&blobs[copy.index], copy.ordinal, copy.zone).await) };
         let reads = usize::try_from(self.rate / RATE_PER_READ).unwrap_or(READS_MAX).clamp(1, READS_MAX);
-        let skipped: Vec<_> = stream::iter(copies).map(scrub).buffer_unordered(reads).collect().await;
-        for (zone, before, blob) in skipped.into_iter().flatten() {
-            self.skipped.skip(zone, before, blob);
+        let results: Vec<_> = stream::iter(copies).map(scrub).buffer_unordered(reads).collect().await;
+        for (copy, is_done) in results {
+            if !is_done {
+                self.skipped.skip(copy.zone, copy.before, blobs[copy.index].id);
+            }
         }
     }
 
     /// Scrubs a chunk's copy in one zone. Returns `false` if it should be read again when the zone is back.
     async fn scrub_copy(&self, blob: &Blob, ordinal: u32, zone: ZoneIndex) -> bool {
         let zones = &self.replicator.zones;
-        let Some(chunk) = blob.chunk(ordinal).filter(|_| !self.context.should_stop()) else { return true };
+        if self.context.should_stop() {
+            return true;
+        }
+        let Some(chunk) = blob.chunk(ordinal) else { return true };
         let Some(replica) = chunk.replica(zone, &self.replicator.incarnations()) else { return true };
         let bytes = blob.shape(chunk).map_or(0, ChunkShape::stored_length);
         self.limiter.lock().set_rate(self.current_rate());

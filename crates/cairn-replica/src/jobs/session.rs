@@ -64,7 +64,7 @@ struct HeldSession {
 }
 
 #[derive(Default)]
-struct State {
+struct HeldSessions {
     must_close_earlier_sessions: bool,
     current: Option<HeldSession>,
     replaced: Vec<HeldSession>,
@@ -84,7 +84,7 @@ pub struct SessionSupervisor {
     catalog: Arc<BlobCatalog>,
     random: Arc<dyn Random>,
     config: SessionConfig,
-    state: Mutex<State>,
+    state: Mutex<HeldSessions>,
 }
 
 struct Heartbeat(Arc<SessionSupervisor>);
@@ -104,7 +104,7 @@ impl SessionSupervisor {
     #[must_use]
     pub fn new(replicator: Arc<Replicator>, random: Arc<dyn Random>, config: SessionConfig) -> Self {
         let catalog = Arc::clone(&replicator.catalog);
-        Self { replicator, catalog, random, config, state: Mutex::new(State::default()) }
+        Self { replicator, catalog, random, config, state: Mutex::new(HeldSessions::default()) }
     }
 
     /// Closes the sessions of the store's earlier processes (L10) before the first session is opened. No other gateway may exist.
@@ -166,7 +166,7 @@ impl SessionSupervisor {
 
     fn last_heartbeat(&self, session: &Arc<WriterSession>, at: Instant) {
         let mut state = self.state.lock();
-        let State { current, replaced, .. } = &mut *state;
+        let HeldSessions { current, replaced, .. } = &mut *state;
         for kept in current.iter_mut().chain(replaced) {
             if Arc::ptr_eq(&kept.session, session) {
                 kept.last_heartbeat = at;
@@ -193,7 +193,7 @@ impl SessionSupervisor {
 
     fn is_due(&self) -> bool {
         let mut state = self.state.lock();
-        let State { current, quarantined_volumes, .. } = &mut *state;
+        let HeldSessions { current, quarantined_volumes, .. } = &mut *state;
         let zones = &self.replicator.zones;
         let quarantined = ZoneIndex::ALL.into_iter().flat_map(|zone| {
             zones.quarantined_volumes(zone).into_iter().map(move |volume| (zone, volume, zones.volume_task(zone, volume)))

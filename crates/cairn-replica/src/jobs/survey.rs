@@ -159,7 +159,7 @@ impl Surveyor {
         let faults = replicator.faults().await?;
         replicator.report_changes().await?;
         let mut checkpoint = Checkpoint::new(NOTE, SAVE_INTERVAL);
-let stored = checkpoint.load(catalog.notes()).await?.value;
+        let stored = checkpoint.load(catalog.notes()).await?.value;
         let mut evidence = stored.unwrap_or_else(|| Evidence::new(faults.clone()));
         evidence.adapt(&faults);
         let has_survey = evidence.current.is_some();
@@ -181,7 +181,7 @@ let stored = checkpoint.load(catalog.notes()).await?.value;
         }
         let is_refresh = evidence.current.as_ref().is_some_and(Survey::is_finished);
         let unfinished = if is_refresh { evidence.refresh.take() } else { evidence.current.take() };
-let survey = match unfinished {
+        let survey = match unfinished {
             Some(survey) if !survey.is_void => survey,
             void => {
                 evidence.refresh = None;
@@ -193,7 +193,8 @@ let survey = match unfinished {
         };
         let losses = replicator.losses().await?;
         let now = replicator.zones.now();
-        let mut scan = RunningSurvey { checkpoint,
+        let mut scan = RunningSurvey {
+            checkpoint,
             evidence,
             survey,
             is_refresh,
@@ -231,6 +232,6 @@ impl RunningSurvey {
             evidence.current = Some(survey);
         }
         self.unsaved_pages = 0;
-Ok(self.checkpoint.save(replicator.catalog.notes(), evidence).await?)
+        Ok(self.checkpoint.save(replicator.catalog.notes(), evidence).await?)
     }
 }

@@ -13,11 +13,11 @@ use crate::catalog_port::{BlobCatalog, PerZone, PortResult};
 use crate::checkpoint::Checkpoint;
 use crate::jobs::sweep_plan::SweepHistory;
 
-const NOTE: Note<Progress> = SWEEPS.json();
+const NOTE: Note<SweepProgress> = SWEEPS.json();
 
 /// The contents of the note. Its times are catalog time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
+pub struct SweepProgress {
     /// The progress is void in any other generation (P5).
     pub generation: u64,
     pub zones: PerZone<ZoneProgress>,
@@ -27,12 +27,12 @@ pub struct Progress {
 pub struct ZoneProgress {
     pub swept: SweepHistory,
     /// The running full sweep.
-    pub full: Option<Position>,
+    pub full: Option<SweepPosition>,
 }
 
 /// How far a sweep has come.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position {
+pub struct SweepPosition {
     pub began: Duration,
     /// The sweep restarts if the zone's incarnation changes.
     pub incarnation: Option<Incarnation>,
@@ -44,28 +44,32 @@ pub struct Position {
 
 /// A collector's access to the note.
 pub struct SweepNote {
-checkpoint: Checkpoint<Progress>,
-/// The progress that this collector last read or saved.
-known: Option<Progress>,
+    checkpoint: Checkpoint<SweepProgress>,
+    /// The progress that this collector last read or saved.
+    known: Option<SweepProgress>,
 }
 
 impl Default for SweepNote {
-fn default() -> Self { Self { checkpoint: Checkpoint::new(NOTE, Duration::ZERO), known: None } }
+    fn default() -> Self {
+        Self { checkpoint: Checkpoint::new(NOTE, Duration::ZERO), known: None }
+    }
 }
 
 impl SweepNote {
     /// Returns the saved progress, unless this collector has already read it or saved it itself.
-    pub async fn load_if_changed(&mut self, port: &BlobCatalog) -> PortResult<Option<Progress>> {
+    pub async fn load_if_changed(&mut self, port: &BlobCatalog) -> PortResult<Option<SweepProgress>> {
         let loaded = self.checkpoint.load(port.notes()).await?;
-if !loaded.has_changed && loaded.value == self.known { return Ok(None); }
-self.known = loaded.value;
-Ok(Some(self.known.clone().unwrap_or_default()))
+        if !loaded.has_changed && loaded.value == self.known {
+            return Ok(None);
+        }
+        self.known = loaded.value;
+        Ok(Some(self.known.clone().unwrap_or_default()))
     }
 
     /// Does nothing if another collector has saved since the last load. The next load then returns that collector's progress.
-    pub async fn save(&mut self, port: &BlobCatalog, progress: &Progress) -> PortResult<()> {
+    pub async fn save(&mut self, port: &BlobCatalog, progress: &SweepProgress) -> PortResult<()> {
         if self.known.as_ref() != Some(progress) && self.checkpoint.save(port.notes(), progress).await? {
-self.known = Some(progress.clone());
+            self.known = Some(progress.clone());
         }
         Ok(())
     }

@@ -163,7 +163,10 @@ async fn write_copies(
     let mut why = String::new();
     for (zone, written) in ZoneIndex::ALL.into_iter().zip(join_all(writes).await) {
         match (written, blob.content.slot_mut(ordinal, zone)) {
-            (Ok(replica), Some(slot)) => (*slot, taken) = (Some(replica), taken + 1),
+            (Ok(replica), Some(slot)) => {
+                *slot = Some(replica);
+                taken += 1;
+            }
             (written, _) => why = written.err().unwrap_or_default(),
         }
     }

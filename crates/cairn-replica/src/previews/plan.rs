@@ -44,14 +44,14 @@ pub(super) struct PreviewPlan {
     /// An index of `sources`.
     pub stage: usize,
     /// Where that source continues.
-#[serde(with = "crate::redundancy::cursor::in_preview")]
-pub cursor: Option<BlobCursor>,
+    #[serde(with = "crate::redundancy::cursor::in_preview")]
+    pub cursor: Option<BlobCursor>,
     /// The faults that have lasted since the pass began.
     #[serde(with = "crate::redundancy::faults::in_preview")]
-pub lasting: FaultSet,
+    pub lasting: FaultSet,
     /// All faults since then.
     #[serde(with = "crate::redundancy::faults::in_preview")]
-pub seen: FaultSet,
+    pub seen: FaultSet,
     /// Whether jobs may have removed copies from records that the pass has read.
     #[serde(skip)]
     pub is_stale: bool,
@@ -81,12 +81,15 @@ impl Question {
             return vec![self.scope()];
         }
         let mut sources = Vec::new();
-for zone in ZoneIndex::ALL {
-let volumes: BTreeSet<u32> = faults.iter().filter(|fault| fault.zone == zone).filter_map(|fault| fault.volume).collect();
-if !volumes.is_empty() { sources.push(BlobSource::Volumes(zone, volumes)); }
-}
-sources.extend([BlobSource::Incomplete, BlobSource::KnownLosses]);
-sources
+        for zone in ZoneIndex::ALL {
+            let volumes: BTreeSet<u32> =
+                faults.iter().filter(|fault| fault.zone == zone).filter_map(|fault| fault.volume).collect();
+            if !volumes.is_empty() {
+                sources.push(BlobSource::Volumes(zone, volumes));
+            }
+        }
+        sources.extend([BlobSource::Incomplete, BlobSource::KnownLosses]);
+        sources
     }
 }
 
@@ -184,10 +187,13 @@ mod tests {
 
     use super::*;
     use crate::catalog_port::{IncompletePosition, ZoneSet};
-use crate::redundancy::faults::{Fault, FaultKind};
+    use crate::redundancy::faults::{Fault, FaultKind};
 
     fn faults(volumes: &[u32]) -> FaultSet {
-        volumes.iter().map(|volume| Fault { zone: ZoneIndex(1), volume: Some(*volume), kind: FaultKind::Unusable(None) }).collect()
+        volumes
+            .iter()
+            .map(|volume| Fault { zone: ZoneIndex(1), volume: Some(*volume), kind: FaultKind::Unusable(None) })
+            .collect()
     }
 
     fn plan(question: Question) -> PreviewPlan {
@@ -249,7 +255,8 @@ use crate::redundancy::faults::{Fault, FaultKind};
             r#"{"chunks":1,"bytes":2}},"blobs":7,"began":8,"expires":9}"#
         );
         let question = Question::Without { zone: ZoneIndex(0), volumes: None };
-        cairn_testkit::notes::assert_stable(|| question.note(), "preview-1-0", text).await; }
+        cairn_testkit::notes::assert_stable(|| question.note(), "preview-1-0", text).await;
+    }
 
     /// U1: the cursors and faults as release 0.6.0 writes them.
     #[tokio::test]

@@ -49,14 +49,14 @@ impl Question {
     }
 
     /// Those of the verdict's faults that can change the result.
-pub(super) async fn view(&self, replicator: &Replicator) -> PortResult<View> {
-let mut faults = replicator.uncleared_faults().await?;
-if *self == Self::Lost {
-// An outage makes no chunk lost.
-faults.observed.retain(|fault| !fault.is_outage());
-}
-let unusable = faults.unusable(self.zones(), replicator.incarnations());
-Ok(View { epoch: faults.recorded.epoch, faults: unusable })
+    pub(super) async fn view(&self, replicator: &Replicator) -> PortResult<View> {
+        let mut faults = replicator.uncleared_faults().await?;
+        if *self == Self::Lost {
+            // An outage makes no chunk lost.
+            faults.observed.retain(|fault| !fault.is_outage());
+        }
+        let unusable = faults.unusable(self.zones(), replicator.incarnations());
+        Ok(View { epoch: faults.recorded.epoch, faults: unusable })
     }
 }
 
@@ -78,7 +78,7 @@ struct Lookup {
 impl PreviewScan {
     pub fn new(plan: PreviewPlan) -> Self {
         let checkpoint = Checkpoint::new(plan.question.note(), SAVE_INTERVAL);
-Self { plan, found: BTreeSet::new(), unsaved: Vec::new(), checkpoint, lookup: None }
+        Self { plan, found: BTreeSet::new(), unsaved: Vec::new(), checkpoint, lookup: None }
     }
 
     /// Continues a saved scan. The entries are read after its position, so they cover it.
@@ -108,7 +108,7 @@ Self { plan, found: BTreeSet::new(), unsaved: Vec::new(), checkpoint, lookup: No
         self.unsaved.clear();
         let expires = self.plan.expires.min(replicator.catalog.time().await?.after(VALIDITY_MAX).0);
         let plan = PreviewPlan { expires, ..self.plan.clone() };
-self.checkpoint.update(notes, |_| Some(Some(plan.clone()))).await?;
+        self.checkpoint.update(notes, |_| Some(Some(plan.clone()))).await?;
         Ok(())
     }
 
@@ -159,29 +159,26 @@ self.checkpoint.update(notes, |_| Some(Some(plan.clone()))).await?;
         Ok(blobs.len() as u64)
     }
 
-    async fn page(
-        &self,
-        replicator: &Replicator,
-        source: &BlobSource,
-        lookup: &Lookup,
-    ) -> PortResult<BlobPage<BlobCursor>> {
-let (after, in_index) = match self.plan.cursor {
-Some(BlobCursor::All(after)) => (after, None),
-Some(BlobCursor::Incomplete(from)) => (None, from),
-Some(BlobCursor::Lost(_)) | None => (None, None),
-};
-match source {
-BlobSource::All | BlobSource::Volumes(..) => replicator.all_blobs_page(lookup.candidates.skip(after)).await,
-BlobSource::Incomplete => replicator.incomplete_blobs_page(self.plan.question.zones(), in_index).await,
-BlobSource::KnownLosses => replicator.lost_blobs_page(&lookup.losses, after).await,
-}
-}
+    async fn page(&self, replicator: &Replicator, source: &BlobSource, lookup: &Lookup) -> PortResult<BlobPage<BlobCursor>> {
+        let (after, in_index) = match self.plan.cursor {
+            Some(BlobCursor::All(after)) => (after, None),
+            Some(BlobCursor::Incomplete(from)) => (None, from),
+            Some(BlobCursor::Lost(_)) | None => (None, None),
+        };
+        match source {
+            BlobSource::All | BlobSource::Volumes(..) => replicator.all_blobs_page(lookup.candidates.skip(after)).await,
+            BlobSource::Incomplete => replicator.incomplete_blobs_page(self.plan.question.zones(), in_index).await,
+            BlobSource::KnownLosses => replicator.lost_blobs_page(&lookup.losses, after).await,
+        }
+    }
 
-fn classify(&mut self, replicator: &Replicator, blob: &Blob, losses: &Losses) {
+    fn classify(&mut self, replicator: &Replicator, blob: &Blob, losses: &Losses) {
         let PreviewPlan { question, epoch, sources, stage, figures, pass, .. } = &mut self.plan;
         let Question::Without { zone, volumes } = &*question else {
             let has_loss = blob.content.ordinals().any(|chunk| replicator.condition(blob, chunk, losses) == Condition::Lost);
-            if has_loss && self.found.insert(blob.id) { self.unsaved.push(blob.id); }
+            if has_loss && self.found.insert(blob.id) {
+                self.unsaved.push(blob.id);
+            }
             return;
         };
         let is_current = |own: ZoneIndex, replica: &Replica| replica.incarnation == epoch.incarnations[own.get()];

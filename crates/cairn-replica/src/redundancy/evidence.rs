@@ -122,8 +122,10 @@ impl Survey {
 
     /// What it has found so far.
     pub fn figures(&self) -> Figures {
-        if self.is_void { return Figures::default(); }
-self.passes().fold(Figures::default(), |sum, (_, pass)| sum.replace(pass.replaced, pass.added))
+        if self.is_void {
+            return Figures::default();
+        }
+        self.passes().fold(Figures::default(), |sum, (_, pass)| sum.replace(pass.replaced, pass.added))
     }
 
     fn change(&mut self, ended: &FaultSet, begun: &FaultSet) {
@@ -274,7 +276,7 @@ mod tests {
         );
         let text = text.replace("BLOB", r#"{"session":1,"counter":2}"#).replace("REST", &rest);
         cairn_testkit::notes::assert_stable(|| NOTE, "survey-2", &text).await;
-let first_page = text.replace(r#"{"All":{"session":1,"counter":2}}"#, r#"{"All":null}"#);
-cairn_testkit::notes::assert_stable(|| NOTE, "survey-2", &first_page.replace(r#""Absent":4"#, r#""Absent":null"#)).await;
+        let first_page = text.replace(r#"{"All":{"session":1,"counter":2}}"#, r#"{"All":null}"#);
+        cairn_testkit::notes::assert_stable(|| NOTE, "survey-2", &first_page.replace(r#""Absent":4"#, r#""Absent":null"#)).await;
     }
 }

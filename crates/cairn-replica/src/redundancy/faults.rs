@@ -43,7 +43,8 @@ pub(crate) enum FaultKind {
 
 impl Fault {
     pub fn is_outage(&self) -> bool {
-        self.kind == FaultKind::Outage }
+        self.kind == FaultKind::Outage
+    }
 
     /// Whether its copies may be missing or unavailable. Those of an unverified or a retired volume still count as readable.
     fn can_fail_reads(&self) -> bool {
@@ -120,7 +121,8 @@ impl Faults {
     /// Whether a zone is offline, or its rebuild cursor exists.
     pub fn has_absent_zone(&self) -> bool {
         let is_absent = |fault: &Fault| fault.volume.is_none() && !matches!(fault.kind, FaultKind::Doubt(_));
-        self.recorded.is_rebuilding || self.observed.iter().any(is_absent) }
+        self.recorded.is_rebuilding || self.observed.iter().any(is_absent)
+    }
 
     /// The faults in these zones that can make a chunk unreadable although its record is complete. `known` are the incarnations
     /// by which this gateway classifies copies.
@@ -177,7 +179,8 @@ impl Replicator {
         self.learn_incarnations(view.incarnations());
         let is_rebuilding = view.zones.iter().any(|record| record.rebuild.is_some());
         let epoch = Epoch { generation: view.generation, incarnations: view.incarnations() };
-Ok(Faults { recorded: RecordedZones { epoch, is_rebuilding }, observed: self.observe_faults() }) }
+        Ok(Faults { recorded: RecordedZones { epoch, is_rebuilding }, observed: self.observe_faults() })
+    }
 
     /// Like [`Replicator::faults`], but without those that a survey has cleared. An embedded zone is in doubt from its opening
     /// on, so every preview would otherwise read all blobs.
@@ -247,7 +250,9 @@ Ok(Faults { recorded: RecordedZones { epoch, is_rebuilding }, observed: self.obs
         let all = || openings.iter().flatten();
         let is_offline = |zone: ZoneIndex| openings[zone.get()].is_none() && self.zones.incarnation(zone).is_none();
         let has_failure = ZoneIndex::ALL.into_iter().any(is_offline) || all().any(|zone| now >= zone.advanced + OPENING_STALL);
-        all().all(|zone| now < zone.began + OPENING_GRACE) || (all().count() > 1 && !has_failure) } }
+        all().all(|zone| now < zone.began + OPENING_GRACE) || (all().count() > 1 && !has_failure)
+    }
+}
 
 #[cfg(test)]
 mod tests {

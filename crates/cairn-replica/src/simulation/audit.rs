@@ -233,7 +233,8 @@ async fn the_parts_of_a_range_add_up_to_the_whole() {
             part.read_copies(split.map_or(range, |(first, _)| first)).await.unwrap();
             recheck(&part).await;
             sum.add(&part.findings());
-            (parts, rest) = (parts + 1, split.map(|(_, rest)| rest));
+            parts += 1;
+            rest = split.map(|(_, rest)| rest);
         }
         assert_eq!((sum, parts), (whole.findings(), expected_parts));
     }

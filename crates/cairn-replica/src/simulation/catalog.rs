@@ -341,7 +341,7 @@ impl Backend for Connection {
             if is_move || matches!(command, Command::AddLocators(_)) {
                 self.commits.until_clear().await;
             }
-            let lost = self.catalog.conditions.lock().moves_lose.filter(|_| is_move);
+            let lost = if is_move { self.catalog.conditions.lock().moves_lose } else { None };
             if lost == Some(Lost::Request) {
                 return Err(Lost::Request.into());
             }

@@ -360,7 +360,10 @@ impl Zone for SimZone {
                     return Err(ZoneError::VolumeUnavailable("a server is off".into()));
                 }
                 let absent = if state.has_unreadable_file { has_unreadable_file() } else { ZoneError::NotFound };
-                let stored = state.chunks.get(&serial).filter(|_| incarnation == state.incarnation).ok_or(absent)?;
+                if incarnation != state.incarnation {
+                    return Err(absent);
+                }
+                let stored = state.chunks.get(&serial).ok_or(absent)?;
                 if stored.id != id {
                     return Err(ZoneError::Mismatch("another chunk".into()));
                 }

@@ -47,7 +47,7 @@ pub enum Admission {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum BreakerState {
     Closed,
     Tripped { probe_at: Duration, pause: Duration },
     Probing { since: Duration, pause: Duration },
@@ -58,65 +58,65 @@ enum State {
 pub struct CircuitBreaker {
     config: CircuitBreakerConfig,
     failures: u32,
-    state: State,
+    state: BreakerState,
 }
 
 impl CircuitBreaker {
     /// Creates a closed breaker, which admits all operations.
     #[must_use]
     pub fn new(config: CircuitBreakerConfig) -> Self {
-        Self { config, failures: 0, state: State::Closed }
+        Self { config, failures: 0, state: BreakerState::Closed }
     }
 
     /// Whether the breaker is closed, so that all operations pass.
     #[must_use]
     pub fn is_closed(&self) -> bool {
-        self.state == State::Closed
+        self.state == BreakerState::Closed
     }
 
     /// Whether [`CircuitBreaker::admit`] would let an operation through. Changes no state.
     #[must_use]
     pub fn would_admit(&self, now: Duration) -> bool {
         match self.state {
-            State::Closed => true,
-            State::Tripped { probe_at, .. } => now >= probe_at,
-            State::Probing { .. } => false,
+            BreakerState::Closed => true,
+            BreakerState::Tripped { probe_at, .. } => now >= probe_at,
+            BreakerState::Probing { .. } => false,
         }
     }
 
     /// Requests admission for one operation.
     pub fn admit(&mut self, now: Duration, is_stalled: bool) -> Admission {
         match self.state {
-            State::Closed if is_stalled => {
+            BreakerState::Closed if is_stalled => {
                 self.trip(now, self.config.probe_after_min);
                 Admission::Skip
             }
-            State::Closed => Admission::Send,
-            State::Tripped { probe_at, pause } if now >= probe_at => {
-                self.state = State::Probing { since: now, pause };
+            BreakerState::Closed => Admission::Send,
+            BreakerState::Tripped { probe_at, pause } if now >= probe_at => {
+                self.state = BreakerState::Probing { since: now, pause };
                 Admission::Probe
             }
-            State::Probing { since, pause } if now.saturating_sub(since) > self.config.stall_after => {
+            BreakerState::Probing { since, pause } if now.saturating_sub(since) > self.config.stall_after => {
                 self.trip(now, self.longer(pause));
                 Admission::Skip
             }
-            State::Tripped { .. } | State::Probing { .. } => Admission::Skip,
+            BreakerState::Tripped { .. } | BreakerState::Probing { .. } => Admission::Skip,
         }
     }
 
     /// Records a success. Even a late response shows that the zone works.
     pub fn succeeded(&mut self) {
         self.failures = 0;
-        self.state = State::Closed;
+        self.state = BreakerState::Closed;
     }
 
     /// Records a failure that is attributable to the zone.
     pub fn failed(&mut self, now: Duration) {
         self.failures = self.failures.saturating_add(1);
         match self.state {
-            State::Closed if self.failures >= self.config.failures_max => self.trip(now, self.config.probe_after_min),
-            State::Probing { pause, .. } => self.trip(now, self.longer(pause)),
-            State::Closed | State::Tripped { .. } => {}
+            BreakerState::Closed if self.failures >= self.config.failures_max => self.trip(now, self.config.probe_after_min),
+            BreakerState::Probing { pause, .. } => self.trip(now, self.longer(pause)),
+            BreakerState::Closed | BreakerState::Tripped { .. } => {}
         }
     }
 
@@ -124,9 +124,9 @@ impl CircuitBreaker {
     pub fn abandoned(&mut self, now: Duration, waited: Duration) {
         if waited >= self.config.stall_after {
             self.failed(now);
-        } else if let State::Probing { pause, .. } = self.state {
+        } else if let BreakerState::Probing { pause, .. } = self.state {
             // The probe was inconclusive, so the next operation is a probe again.
-            self.state = State::Tripped { probe_at: now, pause };
+            self.state = BreakerState::Tripped { probe_at: now, pause };
         }
     }
 
@@ -135,7 +135,7 @@ impl CircuitBreaker {
     }
 
     fn trip(&mut self, now: Duration, pause: Duration) {
-        self.state = State::Tripped { probe_at: now + pause, pause };
+        self.state = BreakerState::Tripped { probe_at: now + pause, pause };
     }
 }
 

@@ -47,7 +47,8 @@ impl Comparison {
         zones: &Zones,
         blob: &Blob,
         index: usize,
-        (ordinal, zone): Slot,
+        ordinal: u32,
+        zone: ZoneIndex,
         replica: &Replica,
     ) -> Result<(), CopyError> {
         let stored = blob.chunk(ordinal).ok_or_else(|| CopyError::Record("the blob has no such chunk".to_owned()))?;
@@ -166,7 +167,7 @@ impl Audit {
             let Some(replica) = blob.content.replica(ordinal, zone) else { continue };
             if self.replicator.is_source(zone, replica) {
                 self.throttle(blob.chunk(ordinal).map_or(0, |stored| stored.data_length.into())).await;
-                let read = comparison.read(&self.replicator.zones, &blob, index, (ordinal, zone), replica).await;
+                let read = comparison.read(&self.replicator.zones, &blob, index, ordinal, zone, replica).await;
                 // A corrupt copy is never served, and the check of the copies has counted it.
                 is_incomplete |= matches!(read, Err(CopyError::Unavailable(_)));
             }
@@ -222,7 +223,7 @@ impl Audit {
         }
         let ChunkData::Read(data) = self.read_variant(proved).await else { return Ok(None) };
         let right = proved.without(proved.differing.iter().copied());
-        let is_replaced = write_again(&self.replicator, &proved.blob, right, (proved.chunk, data)).await == Ok(true);
+        let is_replaced = write_again(&self.replicator, &proved.blob, right, proved.chunk, data).await == Ok(true);
         self.replicator.clear_chunk_cache();
         Ok(is_replaced.then_some(proved.differing.len() as u64))
     }

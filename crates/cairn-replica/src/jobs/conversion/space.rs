@@ -20,11 +20,11 @@ const STORED_PER_FREE_BYTE: u64 = 20;
 /// The space that one gateway's conversions may take.
 pub(super) struct Space {
     free_bytes_min: u64,
-    state: Mutex<State>,
+    state: Mutex<Reservations>,
 }
 
 #[derive(Default)]
-struct State {
+struct Reservations {
     measured: Option<(Instant, Vec<Result<Usage, ZoneError>>)>,
     /// The bytes of the running conversions.
     running: u64,
@@ -43,7 +43,8 @@ impl Space {
         let mut state = self.state.lock().await;
         if state.measured.as_ref().is_none_or(|(at, _)| at.elapsed() >= MEASURED_FOR) {
             let usages = zones.usages().await;
-            (state.measured, state.ended) = (Some((Instant::now(), usages)), 0);
+            state.measured = Some((Instant::now(), usages));
+            state.ended = 0;
         }
         let taken = state.running + state.ended + bytes;
         for (zone, usage) in ZoneIndex::ALL.into_iter().zip(state.measured.iter().flat_map(|(_, usages)| usages)) {

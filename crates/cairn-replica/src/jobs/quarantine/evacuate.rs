@@ -58,9 +58,15 @@ impl Quarantine {
                 ClearLocators { blob: copy.blob.id, zone: self.zone, replicas }
             };
             let mut cleared = self.replicator.catalog.clear_locators(some.iter().map(clearance).collect()).await?.into_iter();
-            let before = rest.len();
-            rest.extend(some.iter().filter(|_| cleared.next() != Some(true)).cloned());
-            self.context.advance(LOST_COPIES_CLEARED, (some.len() - (rest.len() - before)) as u64);
+            let mut count = 0;
+            for copy in some {
+                if cleared.next() == Some(true) {
+                    count += 1;
+                } else {
+                    rest.push(copy.clone());
+                }
+            }
+            self.context.advance(LOST_COPIES_CLEARED, count);
         }
         rest.sort_by_key(|copy| (copy.blob.id, copy.ordinal));
         Ok(rest)

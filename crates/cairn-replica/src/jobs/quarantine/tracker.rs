@@ -47,15 +47,22 @@ struct VolumeState {
 }
 
 #[derive(Debug)]
-struct Scan {
+struct VolumeScan {
     /// The last blob that was checked.
     after: Option<BlobId>,
     /// `None` until the scan has read the index.
     candidates: Option<Arc<Candidates>>,
     /// When the current blob first failed to be read.
     failing_since: Option<Duration>,
-    /// For each volume: whether all its writers' sessions were closed when the scan began, and the result so far.
-    volumes: BTreeMap<u32, (bool, ScanResult)>,
+    volumes: BTreeMap<u32, ScannedVolume>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct ScannedVolume {
+    /// Whether all its writers' sessions were closed when the scan began.
+    writers_closed: bool,
+    /// The result so far.
+    seen: ScanResult,
 }
 
 /// The quarantine state of one zone.
@@ -65,7 +72,7 @@ pub(super) struct Tracker {
     /// The catalog generation that this state is based on.
     generation: u64,
     known: BTreeMap<u32, VolumeState>,
-    scan: Option<Scan>,
+    scan: Option<VolumeScan>,
 }
 
 impl Tracker {
@@ -104,11 +111,14 @@ impl Tracker {
         let due = self.known.iter().filter(|(_, state)| now >= state.not_before).filter_map(|(volume, state)| {
             let writers_closed = state.newest.is_some_and(|newest| are_closed(view, newest));
             // After a complete read, another one is useless until all sessions that could register a lost copy are closed.
-            (writers_closed || !state.is_read).then_some((*volume, (writers_closed, ScanResult::Good)))
+            if state.is_read && !writers_closed {
+                return None;
+            }
+            Some((*volume, ScannedVolume { writers_closed, seen: ScanResult::Good }))
         });
-        let volumes: BTreeMap<u32, (bool, ScanResult)> = due.take(limits.volumes_max.max(1)).collect();
+        let volumes: BTreeMap<u32, ScannedVolume> = due.take(limits.volumes_max.max(1)).collect();
         if !volumes.is_empty() {
-            self.scan = Some(Scan { after: None, candidates: None, failing_since: None, volumes });
+            self.scan = Some(VolumeScan { after: None, candidates: None, failing_since: None, volumes });
         }
     }
 
@@ -158,12 +168,12 @@ impl Tracker {
     /// Whether the scan reads this volume. After a failed read it stops, because the volume needs another scan anyway.
     pub(super) fn reads(&self, volume: u32) -> bool {
         let found = self.scan.as_ref().and_then(|scan| scan.volumes.get(&volume));
-        found.is_some_and(|(_, seen)| *seen != ScanResult::Unread)
+        found.is_some_and(|scanned| scanned.seen != ScanResult::Unread)
     }
 
     /// Whether the scan still reads any volume.
     pub(super) fn reads_any(&self) -> bool {
-        self.scan.as_ref().is_some_and(|scan| scan.volumes.values().any(|(_, seen)| *seen != ScanResult::Unread))
+        self.scan.as_ref().is_some_and(|scan| scan.volumes.values().any(|scanned| scanned.seen != ScanResult::Unread))
     }
 
     /// Whether all scanned volumes are in this set.
@@ -173,7 +183,7 @@ impl Tracker {
 
     /// Records a result for a volume. The worst result is kept.
     pub(super) fn found(&mut self, volume: u32, what: ScanResult) {
-        if let Some((_, seen)) = self.scan.as_mut().and_then(|scan| scan.volumes.get_mut(&volume)) {
+        if let Some(ScannedVolume { seen, .. }) = self.scan.as_mut().and_then(|scan| scan.volumes.get_mut(&volume)) {
             *seen = what.max(*seen);
         }
     }
@@ -192,7 +202,8 @@ impl Tracker {
     /// Advances the scan past a blob.
     pub(super) fn passed(&mut self, blob: BlobId) {
         if let Some(scan) = &mut self.scan {
-            (scan.after, scan.failing_since) = (Some(blob), None);
+            scan.after = Some(blob);
+            scan.failing_since = None;
         }
     }
 
@@ -203,7 +214,7 @@ impl Tracker {
             *self = Self::default();
         }
         let mut cleared = Vec::new();
-        for (volume, (writers_closed, seen)) in self.scan.take().map(|scan| scan.volumes).unwrap_or_default() {
+        for (volume, ScannedVolume { writers_closed, seen }) in self.scan.take().map(|scan| scan.volumes).unwrap_or_default() {
             if let Some(state) = self.known.get_mut(&volume) {
                 state.is_read = seen != ScanResult::Unread;
             }

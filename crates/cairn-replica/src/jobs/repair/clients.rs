@@ -94,10 +94,14 @@ impl Class {
     }
 
     fn set_raised(&mut self, is_raised: bool) {
-        self.slow_from = is_raised.then(|| {
-            let tail = self.baseline.percentile(99).filter(|_| self.baseline.samples() >= SAMPLES_MIN);
-            tail.map_or(Duration::ZERO, |tail| tail * 3 / 2 + JITTER)
-        });
+        if !is_raised {
+            self.slow_from = None;
+            return;
+        }
+        self.slow_from = match self.baseline.percentile(99) {
+            Some(tail) if self.baseline.samples() >= SAMPLES_MIN => Some(tail * 3 / 2 + JITTER),
+            _ => Some(Duration::ZERO),
+        };
     }
 }
 

@@ -99,7 +99,8 @@ impl Job for Pace {
             }
             let held = if self.held_until > Some(now) { Pressure::Recovering } else { Pressure::None };
             self.adapt(if others.slowed { Pressure::Slowed } else { own.max(held) });
-            self.replicator.clients.begin_interval(now, (others.raised || self.is_raised()).then_some(now + SIGNAL_LIFETIME));
+            let raised_until = if others.raised || self.is_raised() { Some(now + SIGNAL_LIFETIME) } else { None };
+            self.replicator.clients.begin_interval(now, raised_until);
             Ok(false)
         })
     }

@@ -11,13 +11,13 @@ use super::ScrubConfig;
 use super::skipped::BlobRange;
 use crate::catalog_port::ZoneSet;
 
-pub(super) const PLAN_NOTE: Note<Plan> = SCRUB.json();
+pub(super) const PLAN_NOTE: Note<ScrubPlan> = SCRUB.json();
 /// The rate of a small store, in bytes per second.
 pub const RATE_MIN: u64 = 16 << 20;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Plan {
-    pub scan: Option<Scan>,
+pub(super) struct ScrubPlan {
+    pub scan: Option<ScrubScan>,
     /// When the last scan ended, in catalog time.
     pub finished_ms: Option<u64>,
     /// How long it took.
@@ -25,12 +25,12 @@ pub(super) struct Plan {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Scan {
+pub(super) struct ScrubScan {
     started_ms: u64,
     /// The newest session when the scan started. Blobs of later sessions are left to the next scan, because clients may write
     /// faster than the scrub reads.
     pub last_session: SessionId,
-    cursors: [Cursor; ZONE_COUNT],
+    cursors: [ClaimCursor; ZONE_COUNT],
     /// The ranges behind the cursors that are not scrubbed yet.
     pub claims: Vec<Claim>,
     /// The stored bytes of all zones when the scan started, and those of the claims so far.
@@ -39,7 +39,7 @@ pub(super) struct Scan {
 
 /// How far a zone's copies have been claimed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-enum Cursor {
+enum ClaimCursor {
     After(Option<BlobId>),
     End,
 }
@@ -59,12 +59,12 @@ impl Claim {
     }
 }
 
-impl Scan {
+impl ScrubScan {
     pub fn new(now: CatalogTime, last_session: SessionId, stored_bytes: u64) -> Self {
         Self {
             started_ms: now.0,
             last_session,
-            cursors: [Cursor::After(None); ZONE_COUNT],
+            cursors: [ClaimCursor::After(None); ZONE_COUNT],
             claims: Vec::new(),
             bytes: (stored_bytes, 0),
         }
@@ -75,28 +75,29 @@ impl Scan {
         let mut numbers = std::str::from_utf8(bookmark).ok()?.split(' ').map_while(|number| number.parse().ok());
         let after = BlobId { session: SessionId(numbers.next()?), counter: numbers.next()? };
         self.last_session = SessionId(numbers.next()?);
-        self.cursors = [Cursor::After(Some(after)); ZONE_COUNT];
+        self.cursors = [ClaimCursor::After(Some(after)); ZONE_COUNT];
         Some(())
     }
 
     /// Those of the zones whose cursors are furthest behind, and that position. `None` if all their copies are claimed.
     pub fn next(&self, among: ZoneSet) -> Option<(ZoneSet, Option<BlobId>)> {
         let cursor = among.iter().map(|zone| self.cursors[zone.get()]).min()?;
-        let Cursor::After(after) = cursor else { return None };
+        let ClaimCursor::After(after) = cursor else { return None };
         Some((among.iter().filter(|zone| self.cursors[zone.get()] == cursor).collect(), after))
     }
 
-    /// Claims the result of [`Scan::next`] up to `last`. Returns `None` if there is no such blob.
+    /// Claims the result of [`ScrubScan::next`] up to `last`. Returns `None` if there is no such blob.
     pub fn claim(
         &mut self,
         session: SessionId,
-        (zones, after): (ZoneSet, Option<BlobId>),
+        zones: ZoneSet,
+        after: Option<BlobId>,
         last: Option<BlobId>,
         is_end: bool,
         bytes: u64,
     ) -> Option<Claim> {
         for zone in zones.iter() {
-            self.cursors[zone.get()] = if is_end { Cursor::End } else { Cursor::After(last.or(after)) };
+            self.cursors[zone.get()] = if is_end { ClaimCursor::End } else { ClaimCursor::After(last.or(after)) };
         }
         self.bytes.1 += bytes;
         let claim = Claim { session, zones: zones.bits(), range: BlobRange { after, last: last? } };
@@ -109,12 +110,13 @@ impl Scan {
     }
 }
 
-impl Plan {
+impl ScrubPlan {
     /// Ends the scan if all its copies are scrubbed, and returns whether it did.
     pub fn finish(&mut self, now: CatalogTime) -> bool {
-        let is_done = |scan: &mut Scan| scan.claims.is_empty() && scan.next(ZoneIndex::ALL.into_iter().collect()).is_none();
+        let is_done = |scan: &mut ScrubScan| scan.claims.is_empty() && scan.next(ZoneIndex::ALL.into_iter().collect()).is_none();
         let Some(scan) = self.scan.take_if(is_done) else { return false };
-        (self.finished_ms, self.duration) = (Some(now.0), scan.elapsed(now));
+        self.finished_ms = Some(now.0);
+        self.duration = scan.elapsed(now);
         true
     }
 

@@ -38,9 +38,9 @@ fn skipped_blobs_are_retried_with_backoff_when_the_zone_returns() {
 fn a_scan_that_falls_behind_raises_the_estimate() {
     let config = ScrubConfig::default();
     let day = |days: u64| cairn_types::CatalogTime(days * 86_400_000);
-    let mut scan = Scan::new(day(0), SessionId(1), 1_000);
-    scan.claim(SessionId(1), (ZoneSet::ALL, None), Some(blob(1)), false, 100);
-    let plan = plan::Plan { scan: Some(scan), ..plan::Plan::default() };
+    let mut scan = ScrubScan::new(day(0), SessionId(1), 1_000);
+    scan.claim(SessionId(1), ZoneSet::ALL, None, Some(blob(1)), false, 100);
+    let plan = plan::ScrubPlan { scan: Some(scan), ..plan::ScrubPlan::default() };
     let estimate = |now| plan.estimate(day(now), &config, 1_000).as_secs() / 86_400;
     assert_eq!([1, 2, 5].map(estimate), [1, 21, 51], "a tenth is done, and the first day says nothing");
 }

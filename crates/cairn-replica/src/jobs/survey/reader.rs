@@ -1,6 +1,5 @@
 //! Reads and classifies the blobs of one pass of a survey (B8, B16).
 
-
 use cairn_types::{BlobId, ZoneIndex};
 use futures::future::try_join_all;
 
@@ -31,7 +30,6 @@ pub(super) struct PassReader {
     /// The outages of the layers above it, whose copies it takes for present.
     above: FaultSet,
 }
-
 
 impl PassReader {
     pub async fn new(replicator: &Replicator, evidence: &Evidence, survey: &Survey, id: PassId) -> PortResult<Self> {
@@ -70,7 +68,7 @@ impl PassReader {
         let is_in_order = matches!(from, BlobCursor::All(_));
         let page = self.read(replicator, from, losses).await?;
         // A pass that has wrapped around ends where it began.
-let end = if pass.has_wrapped && is_in_order { pass.origin } else { None };
+        let end = if pass.has_wrapped && is_in_order { pass.origin } else { None };
         for blob in &page.blobs {
             // A blob that loses its locator in a volume meanwhile becomes incomplete, and those are read later.
             let is_affected = || blob.content.replicas().any(|(_, zone, copy)| replicator.is_affected(&self.own, zone, copy));
@@ -82,9 +80,9 @@ let end = if pass.has_wrapped && is_in_order { pass.origin } else { None };
             }
         }
         pass.next = match (page.next, end) {
-(Some(BlobCursor::All(Some(after))), Some(end)) if after >= end => None,
-(next, _) => next,
-};
+            (Some(BlobCursor::All(Some(after))), Some(end)) if after >= end => None,
+            (next, _) => next,
+        };
         if is_in_order && pass.next.is_none() {
             let has_blobs = self.id == PassId::Recent || (self.id == PassId::Base && !self.indexed.is_empty());
             if pass.origin.is_some() && !pass.has_wrapped {
@@ -111,7 +109,7 @@ let end = if pass.has_wrapped && is_in_order { pass.origin } else { None };
             _ => Some(from),
         };
         let Some(from) = from else { return Ok(BlobPage { blobs: Vec::new(), next: None }) };
-replicator.scan_page(from, losses).await
+        replicator.scan_page(from, losses).await
     }
 
     fn classify(&self, replicator: &Replicator, pass: &mut Pass, blob: &Blob, losses: &Losses) {
@@ -145,7 +143,9 @@ replicator.scan_page(from, losses).await
             // The quarantine job empties the volumes that were declared lost.
             if state == CopyState::Missing && !replicator.has_volumes() {
                 let report = blob.report(ordinal, zone, replica);
-                if replicator.corruption.lock().would_queue(&report) { missing.push(report); }
+                if replicator.corruption.lock().would_queue(&report) {
+                    missing.push(report);
+                }
             }
         }
         if !missing.is_empty()
@@ -158,7 +158,11 @@ replicator.scan_page(from, losses).await
 }
 
 /// Reads the next groups that the index names.
-async fn read_groups(replicator: &Replicator, candidates: &Candidates, after: Option<BlobId>) -> PortResult<BlobPage<BlobCursor>> {
+async fn read_groups(
+    replicator: &Replicator,
+    candidates: &Candidates,
+    after: Option<BlobId>,
+) -> PortResult<BlobPage<BlobCursor>> {
     let groups: Vec<_> = candidates.groups_after(after).take(GROUPS_AT_ONCE).collect();
     let reads: Vec<_> = groups.iter().map(|group| replicator.catalog.blobs_of_group(*group)).collect();
     let blobs = try_join_all(reads).await?.concat();
