@@ -286,7 +286,8 @@ impl StoreMigration {
         }
         let mut report = self.report.lock();
         report.frozen_for += began.elapsed();
-        (report.step, report.problem) = (MigrationPhase::Done, None);
+        report.step = MigrationPhase::Done;
+        report.problem = None;
         true
     }
 
@@ -579,7 +580,7 @@ impl StoreMigration {
         target_row: Option<Bytes>,
     ) -> Result<Option<ImportedRow>, MigrationError> {
         let source_row = if table == tables::STORE_SETTINGS {
-            migrated_setting::<MigrationError>((&self.from, &self.to), &key, source_row, target_row.as_ref())?
+            migrated_setting::<MigrationError>(&self.from, &self.to, &key, source_row, target_row.as_ref())?
         } else {
             source_row
         };

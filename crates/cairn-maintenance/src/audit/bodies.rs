@@ -126,7 +126,7 @@ impl Body<'_> {
         }
         let range_of = |extent: &Extent| match *extent {
             Extent::Inline { .. } => None,
-            Extent::Blob { id, offset, length } => Some((id, offset, length)),
+            Extent::Blob { id, offset, length } => Some(BlobRange { id, offset, length }),
         };
         Some(Identity {
             extents: self.found.extents.iter().map(range_of).collect::<Option<_>>()?,
@@ -140,11 +140,18 @@ impl Body<'_> {
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Identity {
-    extents: Vec<(BlobId, u64, u64)>,
+    extents: Vec<BlobRange>,
     etag: ETag,
     checksum: Option<Vec<u8>>,
     is_part: bool,
     has_md5: bool,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct BlobRange {
+    id: BlobId,
+    offset: u64,
+    length: u64,
 }
 
 /// The findings of bodies that several versions share, so that a gateway reads each of them once.

@@ -19,7 +19,7 @@ use cairn_types::codec::Record;
 use cairn_types::records::{
     BucketRecord, Extent, ImportRecord, InlineId, ManifestId, VersionRecord, VersionSummary, encrypted_length,
 };
-use cairn_types::{BucketId, CatalogTime, ChunkId, WallTime};
+use cairn_types::{BucketId, ChunkId, Now};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::bodies::{Body, Comparer, Finding, Piece};
-use super::objects::{PARTS_PAGE, Position, Scan, problem_of, stored_bytes, worst_loss};
+use super::objects::{AuditPosition, PARTS_PAGE, VersionScan, problem_of, stored_bytes, worst_loss};
 
 /// The page size for buckets. Usually the first one has the next version.
 const BUCKETS_PAGE: u32 = 4;
@@ -37,7 +37,7 @@ const RANGE_VERSIONS_MAX: usize = 4_096;
 /// The versions after a position, up to and including those of the key `last`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Versions {
-    position: Position,
+    position: AuditPosition,
     last: Option<(BucketId, String)>,
     unfinished: Option<Unfinished>,
 }
@@ -53,7 +53,7 @@ struct Unfinished {
 }
 
 impl Versions {
-    pub fn after(position: Position) -> Self {
+    pub fn after(position: AuditPosition) -> Self {
         Self { position, last: None, unfinished: None }
     }
 
@@ -63,12 +63,12 @@ impl Versions {
 }
 
 /// Consecutive versions of one bucket.
-struct Page {
+struct VersionPage {
     bucket: BucketId,
     record: BucketRecord,
     versions: Vec<ListedVersion>,
     /// The position after them.
-    end: Position,
+    end: AuditPosition,
 }
 
 /// What a scan does with each version.
@@ -80,11 +80,11 @@ pub(super) enum Purpose {
 
 /// One part of a scan.
 pub(super) struct DataScan<'a> {
-    pub scan: &'a Scan<'a>,
+    pub scan: &'a VersionScan<'a>,
     pub comparer: Comparer<'a>,
     pub purpose: Purpose,
     /// The start of the audit in both clocks. Later versions are not read, because clients may write faster than the audit reads.
-    pub started: (CatalogTime, WallTime),
+    pub started: Now,
     /// The size of the versions that a gateway reads in a few seconds.
     pub part_bytes: u64,
     /// Limits the versions whose chunks or parts are being read.
@@ -120,7 +120,7 @@ fn is_verified_by(import: &ImportRecord, version: &VersionSummary) -> bool {
 
 impl DataScan<'_> {
     /// The next versions of a range. `None` at its end.
-    async fn page(&self, range: &Versions) -> CatalogResult<Option<Page>> {
+    async fn page(&self, range: &Versions) -> CatalogResult<Option<VersionPage>> {
         let scan = self.scan;
         let database = scan.storage.config().database;
         let mut after = range.position.after;
@@ -144,8 +144,12 @@ impl DataScan<'_> {
                 };
                 versions.retain(|version| range.includes(bucket, version.key.as_str()));
                 if let Some(last) = versions.last() {
-                    let end = if is_truncated { Position::after_version(bucket, last) } else { Position::after_bucket(bucket) };
-                    return Ok(Some(Page { bucket, record: BucketRecord::decode(value)?, versions, end }));
+                    let end = if is_truncated {
+                        AuditPosition::after_version(bucket, last)
+                    } else {
+                        AuditPosition::after_bucket(bucket)
+                    };
+                    return Ok(Some(VersionPage { bucket, record: BucketRecord::decode(value)?, versions, end }));
                 }
             }
             if !buckets.is_truncated {
@@ -169,7 +173,7 @@ impl DataScan<'_> {
                 if bytes >= self.part_bytes || count >= RANGE_VERSIONS_MAX {
                     let key = version.key.as_str();
                     let first = Versions { last: Some((page.bucket, key.to_owned())), ..range.clone() };
-                    return Ok(Some((first, Versions::after(Position::after_key(page.bucket, key)))));
+                    return Ok(Some((first, Versions::after(AuditPosition::after_key(page.bucket, key)))));
                 }
             }
             rest.position = page.end;
@@ -189,7 +193,7 @@ impl DataScan<'_> {
                 (batch, rest) = rest.split_at(self.batch_length(rest));
                 let earlier = range.unfinished;
                 // Only a version that is read alone can be interrupted, because a range has one position.
-                let stop = (batch.len() == 1).then_some(deadline);
+                let stop = if batch.len() == 1 { Some(deadline) } else { None };
                 let checks: Vec<_> = batch.iter().map(|listed| self.version(&page, import, listed, earlier, stop)).collect();
                 let unfinished: Vec<_> = stream::iter(checks).buffer_unordered(self.scan.lookups()).try_collect().await?;
                 range.unfinished = unfinished.into_iter().flatten().next();
@@ -197,7 +201,7 @@ impl DataScan<'_> {
                     return Ok(Some(range));
                 }
                 range.position = match batch.last() {
-                    Some(last) if !rest.is_empty() => Position::after_version(page.bucket, last),
+                    Some(last) if !rest.is_empty() => AuditPosition::after_version(page.bucket, last),
                     _ => page.end.clone(),
                 };
                 if Instant::now() >= deadline {
@@ -223,7 +227,7 @@ impl DataScan<'_> {
     /// Checks a version, and counts it unless `stop` interrupts that.
     async fn version(
         &self,
-        page: &Page,
+        page: &VersionPage,
         import: Option<&ImportRecord>,
         listed: &ListedVersion,
         earlier: Option<Unfinished>,
@@ -275,7 +279,7 @@ impl DataScan<'_> {
 
     /// The data key of an encrypted version. The inner error says why the version's bytes are not compared.
     async fn key_of(&self, version: &VersionRecord) -> Result<Result<Option<DataKey>, Finding>, JobError> {
-        if version.summary.created > self.started.0 && version.summary.last_modified > self.started.1 {
+        if version.summary.created > self.started.catalog && version.summary.last_modified > self.started.wall {
             return Ok(Err(Finding::TooNew));
         }
         let record = match record_of(&version.details.metadata) {
@@ -365,7 +369,7 @@ impl DataScan<'_> {
         }
     }
 
-    fn count(&self, page: &Page, import: Option<&ImportRecord>, listed: &ListedVersion, finding: Finding) {
+    fn count(&self, page: &VersionPage, import: Option<&ImportRecord>, listed: &ListedVersion, finding: Finding) {
         let mut findings = self.scan.findings.lock();
         let contents = &mut findings.contents;
         match finding {

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 use super::bodies::{Comparer, SharedBodies};
 use super::contents::{DataScan, Purpose};
-use super::objects::{LostChunks, Scan, Scanned};
-use super::plan::{Outcome, Run, Work};
+use super::objects::{LostChunks, Scanned, VersionScan};
+use super::plan::{PartOutcome, Run, Work};
 use super::{Audits, ContentFindings};
 
 /// The job's name.
@@ -55,8 +55,15 @@ struct Auditor {
     /// Set until the job has seen that no audit runs.
     opening_until: Option<Instant>,
     share: Option<Share>,
-    /// The last audit that had replaced wrong copies, and their number.
-    replaced: Option<(u64, u64)>,
+    /// The last count for which the chunk cache was emptied.
+    replaced: Option<ReplacedCopies>,
+}
+
+/// How many wrong copies an audit has replaced.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct ReplacedCopies {
+    run: u64,
+    count: u64,
 }
 
 /// This gateway's work on one audit.
@@ -89,8 +96,9 @@ struct Part {
 impl Auditor {
     /// Empties this gateway's chunk cache after any gateway has replaced a wrong copy.
     fn forget_wrong_frames(&mut self, run: &Run) {
-        let replaced = (run.id, run.contents().map_or(0, |contents| contents.replaced));
-        if replaced.1 > 0 && self.replaced.replace(replaced) != Some(replaced) {
+        let replaced = ReplacedCopies { run: run.id, count: run.contents().map_or(0, |contents| contents.replaced) };
+        if replaced.count > 0 && self.replaced != Some(replaced) {
+            self.replaced = Some(replaced);
             self.audits.storage.replicator().clear_chunk_cache();
         }
     }
@@ -104,7 +112,8 @@ impl Job for Auditor {
                 self.forget_wrong_frames(run);
             }
             let Some((run, now)) = latest.filter(|(run, _)| run.is_running()) else {
-                (self.share, self.opening_until) = (None, None);
+                self.share = None;
+                self.opening_until = None;
                 return Ok(false);
             };
             // The copies of a zone that is still opening would count as not read.
@@ -216,7 +225,7 @@ impl Share {
         let work = async {
             match (ready, self.current.clone()) {
                 (Some(index), _) => self.save(audits, context, index).await.map(|()| true),
-                (None, Some((task, work))) => self.do_part(audits, (run, now), task, work).await.map(|()| true),
+                (None, Some((task, work))) => self.do_part(audits, run, now, task, work).await.map(|()| true),
                 (None, None) => self.claim(audits, run, now).await,
             }
         };
@@ -256,7 +265,7 @@ impl Share {
             return Ok(false);
         };
         self.reader.set_rate(run.rate(self.worker, now));
-        let split = self.split(audits, (run, now), &task.work).await?;
+        let split = self.split(audits, run, now, &task.work).await?;
         let id = self.run;
         let worker = self.worker;
         let work = audits
@@ -272,15 +281,16 @@ impl Share {
         run.rate(self.worker, now).saturating_mul(PART.as_secs())
     }
 
-    fn scan<'a>(&'a self, audits: &'a Audits, run: &Run, lost: &'a LostChunks) -> Scan<'a> {
-        Scan { storage: &audits.storage, config: &self.config, only: run.only(), lost, findings: Mutex::default() }
+    fn scan<'a>(&'a self, audits: &'a Audits, run: &Run, lost: &'a LostChunks) -> VersionScan<'a> {
+        VersionScan { storage: &audits.storage, config: &self.config, only: run.only(), lost, findings: Mutex::default() }
     }
 
     fn data_scan<'a>(
         &'a self,
-        scan: &'a Scan<'a>,
+        scan: &'a VersionScan<'a>,
         audit: &'a Audit,
-        (run, now): (&Run, CatalogTime),
+        run: &Run,
+        now: CatalogTime,
         work: &Work,
     ) -> DataScan<'a> {
         let (purpose, reads) = match work {
@@ -299,15 +309,10 @@ impl Share {
     }
 
     /// Divides work that takes longer than a part, so that other gateways can claim the rest.
-    async fn split(
-        &self,
-        audits: &Audits,
-        (run, now): (&Run, CatalogTime),
-        work: &Work,
-    ) -> Result<Option<(Work, Work)>, JobError> {
+    async fn split(&self, audits: &Audits, run: &Run, now: CatalogTime, work: &Work) -> Result<Option<(Work, Work)>, JobError> {
         let lost = LostChunks::new();
         let scan = self.scan(audits, run, &lost);
-        let data = self.data_scan(&scan, &self.reader, (run, now), work);
+        let data = self.data_scan(&scan, &self.reader, run, now, work);
         Ok(match work {
             Work::Copies(blobs) => {
                 let halves = self.reader.split(*blobs, self.part_bytes(run, now)).await?;
@@ -322,7 +327,7 @@ impl Share {
         })
     }
 
-    async fn do_part(&mut self, audits: &Audits, (run, now): (&Run, CatalogTime), task: u64, work: Work) -> Result<(), JobError> {
+    async fn do_part(&mut self, audits: &Audits, run: &Run, now: CatalogTime, task: u64, work: Work) -> Result<(), JobError> {
         let needs_losses = matches!(work, Work::Contents(_) | Work::Differing(_) | Work::Naming(_));
         let lost = if needs_losses { audits.notes().lost(self.run).await? } else { LostChunks::new() };
         if needs_losses && lost.is_empty() && run.has_lost_chunks() {
@@ -330,7 +335,7 @@ impl Share {
         }
         let scan = self.scan(audits, run, &lost);
         let audit = self.reader.next_part();
-        let data = self.data_scan(&scan, &audit, (run, now), &work);
+        let data = self.data_scan(&scan, &audit, run, now, &work);
         let deadline = Instant::now() + PART;
         let rest = match work.clone() {
             Work::Objects(position) => scan.run(position, deadline).await?.map(Work::Objects),
@@ -363,7 +368,7 @@ impl Share {
         let has_overflowed = !notes.add_lost(id, &lost).await?;
         let contents = ContentFindings { has_overflowed, ..scanned.contents };
         notes.add_damaged(id, &scanned.damaged).await?;
-        let outcome = Outcome {
+        let outcome = PartOutcome {
             task,
             work,
             rest,

@@ -37,7 +37,7 @@ pub(super) type LostChunks = BTreeMap<ChunkId, Loss>;
 
 /// Where a scan continues.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Position {
+pub(super) struct AuditPosition {
     /// The last bucket that is complete.
     pub after: Option<BucketId>,
     /// The bucket that is in progress, with the key and the ID of its last version so far. An empty ID stands for all versions
@@ -45,7 +45,7 @@ pub(super) struct Position {
     within: Option<(BucketId, String, String)>,
 }
 
-impl Position {
+impl AuditPosition {
     /// The start of a bucket.
     pub fn before(bucket: BucketId) -> Self {
         Self { after: bucket.0.checked_sub(1).map(BucketId), within: None }
@@ -83,17 +83,17 @@ pub(super) struct Scanned {
 }
 
 /// One part of a scan.
-pub(super) struct Scan<'a> {
+pub(super) struct VersionScan<'a> {
     pub storage: &'a Storage,
     pub config: &'a AuditConfig,
     /// The only bucket to scan.
     pub only: Option<BucketId>,
-    /// If it is empty, [`Scan::run`] checks and counts the versions. Otherwise it finds those that need one of these chunks.
+    /// If it is empty, [`VersionScan::run`] checks and counts the versions. Otherwise it finds those that need one of these chunks.
     pub lost: &'a LostChunks,
     pub findings: Mutex<Scanned>,
 }
 
-impl Scan<'_> {
+impl VersionScan<'_> {
     /// Runs a query, with a limited number of retries.
     pub async fn query<'a, T>(&'a self, query: impl Fn(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> CatalogResult<T> {
         let mut attempts = 1;
@@ -144,7 +144,7 @@ impl Scan<'_> {
     }
 
     /// Scans until about `deadline`. Returns where to continue, or `None` at the end.
-    pub async fn run(&self, mut position: Position, deadline: Instant) -> CatalogResult<Option<Position>> {
+    pub async fn run(&self, mut position: AuditPosition, deadline: Instant) -> CatalogResult<Option<AuditPosition>> {
         loop {
             let after = position.after.map(|id| Bytes::copy_from_slice(&id.0.to_be_bytes()));
             let page = self

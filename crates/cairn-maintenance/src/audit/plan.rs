@@ -9,11 +9,11 @@ use std::time::Duration;
 use cairn_catalog::SessionView;
 use cairn_jobs::RunEnd;
 use cairn_replica::audit::{AuditFindings, Blobs, Listing, Problem, WRONG_MAX};
-use cairn_types::{BucketId, CatalogTime, WallTime, ZoneIndex};
+use cairn_types::{BucketId, CatalogTime, Now, WallTime, ZoneIndex};
 use serde::{Deserialize, Serialize};
 
 use super::contents::Versions;
-use super::objects::Position;
+use super::objects::AuditPosition;
 use super::{AuditOptions, AuditReport, AuditStep, ContentFindings, DamagedVersion, ObjectFindings, WrongVersions};
 
 /// How long a claim lasts. Its holder renews it after half of that.
@@ -25,7 +25,7 @@ pub(super) const LOST_CHUNKS_MAX: usize = 65_536;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Work {
     /// Checks the records of the versions.
-    Objects(Position),
+    Objects(AuditPosition),
     /// Reads the copies of these blobs. A gateway splits off as many as it reads in a few seconds.
     Copies(Blobs),
     /// Searches a zone for unreferenced copies.
@@ -38,7 +38,7 @@ pub(super) enum Work {
     /// Counts the chunks whose copies still differ, from this position in the list of lost chunks.
     Differing(usize),
     /// Finds the versions that need a lost chunk, in an audit that release 0.6.0 has started.
-    Naming(Position),
+    Naming(AuditPosition),
 }
 
 impl Work {
@@ -82,7 +82,7 @@ struct Claim {
 }
 
 /// The outcome of the first part of a task's work.
-pub(super) struct Outcome {
+pub(super) struct PartOutcome {
     pub task: u64,
     pub work: Work,
     pub rest: Option<Work>,
@@ -161,8 +161,8 @@ impl Run {
         self.options.bucket.as_ref().map(|bucket| bucket.id)
     }
 
-    fn first_position(&self) -> Position {
-        self.only().map(Position::before).unwrap_or_default()
+    fn first_position(&self) -> AuditPosition {
+        self.only().map(AuditPosition::before).unwrap_or_default()
     }
 
     pub fn has_lost_chunks(&self) -> bool {
@@ -170,8 +170,8 @@ impl Run {
     }
 
     /// Its start in both clocks.
-    pub fn started(&self) -> (CatalogTime, WallTime) {
-        (CatalogTime(self.started_ms), WallTime(self.date_ms))
+    pub fn started(&self) -> Now {
+        Now { catalog: CatalogTime(self.started_ms), wall: WallTime(self.date_ms) }
     }
 
     /// `None` in an audit that release 0.6.0 has started.
@@ -191,7 +191,7 @@ impl Run {
         let only = self.only();
         let Some(comparing) = &mut self.comparing else {
             let has_named = self.has_named.replace(true) == Some(true);
-            return (self.copies.without_copy > 0 && !has_named).then_some(Work::Naming(first));
+            return if self.has_lost_chunks() && !has_named { Some(Work::Naming(first)) } else { None };
         };
         match comparing.stage {
             Stage::Copies => {
@@ -281,7 +281,7 @@ impl Run {
     }
 
     /// Adds an outcome, unless its work is no longer to be done. Returns whether it did.
-    pub fn add(&mut self, outcome: &Outcome, now: CatalogTime) -> bool {
+    pub fn add(&mut self, outcome: &PartOutcome, now: CatalogTime) -> bool {
         let Some(index) = self.tasks.iter().position(|task| task.id == outcome.task && task.work == outcome.work) else {
             return false;
         };
@@ -351,13 +351,13 @@ mod tests {
     }
 
     /// Claims the first free task, and returns an outcome with one chunk that finishes it.
-    fn claim(run: &mut Run, worker: u64, now: CatalogTime) -> Outcome {
+    fn claim(run: &mut Run, worker: u64, now: CatalogTime) -> PartOutcome {
         let task = run.free_task(worker, NONE, now, true).unwrap().clone();
         let work = run.claim(worker, &task, None, now).unwrap();
         assert_eq!(run.claim(worker + 1, &task, None, now), None, "another worker saw the same task");
         let copies = AuditFindings { chunks: 1, ..AuditFindings::default() };
         let contents = ContentFindings::default();
-        Outcome {
+        PartOutcome {
             task: task.id,
             work,
             rest: None,

@@ -58,11 +58,14 @@ fn generation_text(generation: i64) -> Bytes {
 }
 
 fn erasure_coded_classes(store: &Store) -> Vec<ErasureCodedClass> {
-    let if_coded = |class: StorageClass| {
+    let mut coded = Vec::new();
+    for class in StorageClass::ALL {
         let StorageClassRecord { layout, accepts_shared_disks } = store.config().classes.defaults.get(class);
-        (layout == Layout::ErasureCoded).then(|| ErasureCodedClass { name: class.name().to_owned(), accepts_shared_disks })
-    };
-    StorageClass::ALL.into_iter().filter_map(if_coded).collect()
+        if layout == Layout::ErasureCoded {
+            coded.push(ErasureCodedClass { name: class.name().to_owned(), accepts_shared_disks });
+        }
+    }
+    coded
 }
 
 /// How far a run is.
@@ -280,7 +283,9 @@ impl BackupRun {
         let refused: Vec<&Need> = needs.iter().filter(|need| worst(need) > Some(Gap::Accepted)).collect();
         if (!refused.is_empty() && holds(Rule::S5Accepted)) || (!gaps.is_empty() && !holds(Rule::S5Gaps)) {
             let mut names: Vec<String> = refused.iter().take(NAMED_MAX).map(|need| need.object.to_string()).collect();
-            names.extend((refused.len() > NAMED_MAX).then(|| format!("{} more", refused.len() - NAMED_MAX)));
+            if refused.len() > NAMED_MAX {
+                names.push(format!("{} more", refused.len() - NAMED_MAX));
+            }
             let step = if refused.iter().all(|need| worst(need) == Some(Gap::Lost)) {
                 "The data is lost: see `cairn admin loss list`. To back up everything else, run `cairn admin loss accept \
                  --apply` or delete what is lost, and repeat the backup"
@@ -295,7 +300,9 @@ impl BackupRun {
         manifest.lacking_objects = lacking.len() as u64;
         let first = |needs: Vec<Need>| needs.into_iter().take(LISTED_MAX).map(|need| need.object).collect();
         let mut progress = self.progress.lock();
-        (progress.manifest, progress.lacking, progress.preserved) = (Some(manifest.clone()), first(lacking), first(preserved));
+        progress.manifest = Some(manifest.clone());
+        progress.lacking = first(lacking);
+        progress.preserved = first(preserved);
         Ok(())
     }
 
@@ -314,7 +321,10 @@ impl BackupRun {
         let mut group_bytes = 0;
         while let Some(page) = catalog.next_page().await? {
             self.check_stop()?;
-            for (key, value) in if page.table == tables::BLOBS { page.rows } else { Vec::new() } {
+            if page.table != tables::BLOBS {
+                continue;
+            }
+            for (key, value) in page.rows {
                 let id = tables::read_blob_key(&key)?;
                 let content = BlobRecord::decode(&value)?.content;
                 blobs.push(id);
@@ -396,7 +406,8 @@ impl Copier<'_> {
         let name = blob_name(blob);
         let mut writer = run.directory.writer(run.store_id, &name).await?;
         let (mut earlier, mut failure) = match run.directory.reader(run.store_id, &name).await {
-            Ok(file) => (Some(file).filter(|_| holds(Rule::S6Kept)), None),
+            Ok(file) if holds(Rule::S6Kept) => (Some(file), None),
+            Ok(_) => (None, None),
             Err(error) => (None, Some(error)),
         };
         let mut is_copied = false;
@@ -408,7 +419,9 @@ impl Copier<'_> {
                 match file.next_chunk(chunk.data_length).await {
                     Ok(Some(data)) => {
                         writer.append(vec![data]).await?;
-                        self.shortfall.kept.extend(self.losses.contains_key(&id).then_some(Data::Chunk(id)));
+                        if self.losses.contains_key(&id) {
+                            self.shortfall.kept.insert(Data::Chunk(id));
+                        }
                         run.progress.lock().bytes_reused += length;
                         continue;
                     }

@@ -87,7 +87,9 @@ impl Bodies {
             let extents = match page.table {
                 tables::INLINE => {
                     let id = InlineId(tables::read_number(key)?);
-                    self.present.extend(self.absent.remove(&id).is_none().then_some(id));
+                    if self.absent.remove(&id).is_none() {
+                        self.present.push(id);
+                    }
                     continue;
                 }
                 tables::PARTS => PartRecord::decode(value).map(|part| part.extents).unwrap_or_default(),
@@ -180,17 +182,20 @@ impl Search {
                     self.found.push(Need { object: NamedObject { upload_id, ..self.name(bucket, &key) }, data });
                 }
             }
-            tables::CURRENT => self.add_version(tables::read_current_key(key)?, value)?,
+            tables::CURRENT => {
+                let (bucket, key) = tables::read_current_key(key)?;
+                self.add_version(bucket, key, value)?;
+            }
             tables::NONCURRENT => {
                 let (bucket, key, _) = tables::read_noncurrent_key(key)?;
-                self.add_version((bucket, &key), value)?;
+                self.add_version(bucket, &key, value)?;
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn add_version(&mut self, (bucket, key): (BucketId, &[u8]), value: &Bytes) -> BackupResult<()> {
+    fn add_version(&mut self, bucket: BucketId, key: &[u8], value: &Bytes) -> BackupResult<()> {
         let VersionRow::Version(version) = VersionRow::decode(value)? else { return Ok(()) };
         let data = match version.details.body {
             Body::Manifest { id, .. } => self.parts.get(&id).cloned().unwrap_or_default(),

@@ -56,7 +56,11 @@ pub struct Backup {
 }
 
 /// A store that is being filled, and the session that must commit the chunks (S2).
-type Target<'a> = (&'a Store, &'a WriterSession);
+#[derive(Clone, Copy)]
+struct Target<'a> {
+    store: &'a Store,
+    session: &'a WriterSession,
+}
 
 impl Backup {
     /// Reads the manifest.
@@ -114,7 +118,7 @@ impl Backup {
         store.raise_format(StoreFormat(*store_format)).await?;
         let numbers = AssignedNumbers { sequence: sequence + MARGINS.sequence, session: session + MARGINS.session };
         let session = storage.session().await?;
-        import((store, &session), vec![ImportedRow::Numbers(numbers)]).await?;
+        import(Target { store, session: &session }, vec![ImportedRow::Numbers(numbers)]).await?;
         let findings = self.read(Some(store), skips_damage, &mut progress).await?;
         self.restore_classes(store).await?;
         // The backup can have lifecycle rules, trashed buckets and terminations that were withdrawn since (P5).
@@ -171,7 +175,7 @@ impl Backup {
                 None => None,
             };
             let table = page.table;
-            let target = store.zip(session.as_deref());
+            let target = store.zip(session.as_deref()).map(|(store, session)| Target { store, session });
             let rows = futures::stream::iter(page.rows).map(|(key, value)| async move {
                 if table == tables::BLOBS {
                     self.read_blob(target, &key, &value).await
@@ -203,7 +207,9 @@ impl Backup {
         damage.extend(catalog.damage());
         missing.extend(bodies.absent.keys().copied().map(Data::Body));
         let needs = objects_needing(&self.directory, &self.manifest, missing.clone()).await?;
-        if let Some(store) = store.filter(|_| !missing.is_empty()) {
+        if let Some(store) = store
+            && !missing.is_empty()
+        {
             record_losses(store, &missing, &needs, &bodies).await?;
         }
         Ok(Findings { damage, lacking: needs.into_iter().map(|need| need.object).collect() })
@@ -220,7 +226,7 @@ impl Backup {
             Ok(mut file) => {
                 for (ordinal, chunk) in (0..).zip(&record.content.chunks) {
                     match (file.next_chunk(chunk.data_length).await, target) {
-                        (Ok(Some(data)), Some((store, session))) => {
+                        (Ok(Some(data)), Some(Target { store, session })) => {
                             write_chunk(store.storage().replicator(), session, &mut blob, ordinal, vec![data]).await?;
                         }
                         (Ok(Some(_)), None) => {}
@@ -257,7 +263,7 @@ async fn record_losses(store: &Store, missing: &BTreeSet<Data>, needs: &[Need], 
 }
 
 /// Commits rows, in as many commits as their size requires.
-async fn import((store, session): Target<'_>, rows: Vec<ImportedRow>) -> BackupResult<()> {
+async fn import(Target { store, session }: Target<'_>, rows: Vec<ImportedRow>) -> BackupResult<()> {
     let mut rows = rows.into_iter().peekable();
     let mut pending = PendingRows::default();
     while let Some(row) = rows.next() {

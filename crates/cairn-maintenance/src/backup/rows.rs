@@ -123,7 +123,8 @@ impl<'a> RowWriter<'a> {
                 if blob.pending_deletion.is_some() {
                     continue;
                 }
-                (manifest.blobs, manifest.blob_bytes) = (manifest.blobs + 1, manifest.blob_bytes + blob.content.length());
+                manifest.blobs += 1;
+                manifest.blob_bytes += blob.content.length();
                 value = BlobRecord { content: blob.content.unplaced(blob.content.layout), ..blob }.encode();
             }
             keys.extend(master_keys_of_row(table, &key, &value)?);
