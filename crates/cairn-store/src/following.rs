@@ -11,7 +11,7 @@ use cairn_jobs::JobError;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-const FOLLOWED: Note<BTreeMap<String, Position>> = FOLLOWED_SETTINGS.json();
+const FOLLOWED: Note<BTreeMap<String, SettingsPosition>> = FOLLOWED_SETTINGS.json();
 /// A restore moves the epoch further than this. Two restores of one backup have the same generation.
 const CHANGES_MAX: u64 = 1 << 20;
 
@@ -32,12 +32,12 @@ pub trait Setting: Send + Sync {
 
 /// How far the first database has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Position {
+struct SettingsPosition {
     generation: i64,
     epoch: u64,
 }
 
-impl Position {
+impl SettingsPosition {
     async fn of(NoteAccess(catalog, deadline): NoteAccess<'_>) -> Result<Self, JobError> {
         let generation = with_timeout(deadline, catalog.generations()).await?.now;
         Ok(Self { generation, epoch: with_timeout(deadline, catalog.settings_epoch()).await? })
@@ -59,7 +59,7 @@ pub async fn follow(name: &str, original: &dyn Setting, copy: &dyn Setting) -> R
     let copied = copy.read().await?;
     let followed = FOLLOWED.load(copy.catalog()).await?.1.and_then(|all| all.get(name).copied());
     let mut wanted = original.read().await?;
-    let mut position = Position::of(original.catalog()).await?;
+    let mut position = SettingsPosition::of(original.catalog()).await?;
     let is_trusted = followed.is_some_and(|followed| position.descends_from(followed));
     if !is_trusted {
         for (key, value) in &copied {
@@ -69,11 +69,11 @@ pub async fn follow(name: &str, original: &dyn Setting, copy: &dyn Setting) -> R
                 wanted.insert(key.clone(), *value);
             }
         }
-        position = Position::of(original.catalog()).await?;
+        position = SettingsPosition::of(original.catalog()).await?;
     } else if copied == wanted {
         return Ok(());
     }
-    let record = |all: Option<BTreeMap<String, Position>>| {
+    let record = |all: Option<BTreeMap<String, SettingsPosition>>| {
         let mut all = all.unwrap_or_default();
         all.insert(name.to_owned(), position);
         Some(all)

@@ -33,7 +33,7 @@ use crate::objects::{reaper, trash};
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a gateway reports the jobs whose leases it holds.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-const REPORTS: Note<Vec<Report>> = JOB_REPORTS.json();
+const REPORTS: Note<Vec<JobReport>> = JOB_REPORTS.json();
 /// How long a listing waits for the catalog. Jobs fail mostly while it is unavailable, so the list must work without it.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often an additional database's copy of the settings is compared with the first database.
@@ -41,12 +41,12 @@ const FOLLOW_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The status of a job on the gateway that held its lease.
 #[derive(Serialize, Deserialize)]
-struct Report {
+struct JobReport {
     gateway: String,
     status: JobStatus,
 }
 
-impl Report {
+impl JobReport {
     fn is_about(&self, job: &JobStatus) -> bool {
         (&self.status.name, self.status.zone) == (&job.name, job.zone)
     }
@@ -157,7 +157,8 @@ impl Jobs {
         let found = if asks { tokio::time::timeout(LIST_TIMEOUT, self.holders_and_reports()).await.ok() } else { None };
         let (holders, reports) = found.and_then(Result::ok).unwrap_or_default();
         let listed = |own: JobStatus| {
-            let Some(lease) = own.lease.as_ref().filter(|_| is_shared) else {
+            let lease = if is_shared { own.lease.as_ref() } else { None };
+            let Some(lease) = lease else {
                 return ListedJob { status: own, holder: Some(gateway.clone()), is_standby: false };
             };
             let holder = holders.iter().find(|(name, _)| name == lease).map(|(_, holder)| holder.clone());
@@ -166,11 +167,11 @@ impl Jobs {
                 return ListedJob { status: own, holder, is_standby: false };
             }
             match reports.iter().find(|report| report.is_about(&own) && Some(&report.gateway) == holder.as_ref()) {
-                Some(Report { status, .. }) => {
+                Some(JobReport { status, .. }) => {
                     // This gateway knows of a pause or its end before the holder's next report.
                     let state = if [own.state, status.state].contains(&JobState::Paused) { own.state } else { status.state };
                     // Gateways that share a job have different work, so any of them may be the one that waits.
-                    let wait = own.wait.or_else(|| status.wait.clone()).filter(|_| state != JobState::Paused);
+                    let wait = if state == JobState::Paused { None } else { own.wait.or_else(|| status.wait.clone()) };
                     let assigned = own.rate.and_then(|rate| rate.assigned);
                     let rate = status.rate.map(|rate| JobRate { assigned, ..rate }).or(own.rate);
                     ListedJob { status: JobStatus { state, wait, rate, ..status.clone() }, holder, is_standby: false }
@@ -182,7 +183,7 @@ impl Jobs {
     }
 
     /// The name of each lease with the gateway that holds it, and the reports.
-    async fn holders_and_reports(&self) -> CatalogResult<(Vec<(String, String)>, Vec<Report>)> {
+    async fn holders_and_reports(&self) -> CatalogResult<(Vec<(String, String)>, Vec<JobReport>)> {
         let catalog = &self.core.catalog;
         let (leases, sessions, (_, reports)) =
             futures::try_join!(catalog.leases(), catalog.sessions(), REPORTS.load(self.core.notes()))?;
@@ -200,7 +201,7 @@ impl Jobs {
         let (revision, reports) = REPORTS.load(self.core.notes()).await?;
         let mut reports = reports.unwrap_or_default();
         reports.retain(|report| !held.iter().any(|status| report.is_about(status)));
-        reports.extend(held.into_iter().map(|status| Report { gateway: self.core.config.gateway.clone(), status }));
+        reports.extend(held.into_iter().map(|status| JobReport { gateway: self.core.config.gateway.clone(), status }));
         REPORTS.save(self.core.notes(), revision, &reports).await
     }
 

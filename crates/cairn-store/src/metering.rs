@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 
 pub use self::history::{BucketHistory, HistoryQuery, PeriodUsage, Step};
 pub use self::limits::row_bytes;
-pub(crate) use self::limits::{LimitedBody, Room};
+pub(crate) use self::limits::{LimitedBody, NewRow, Room};
 pub use self::quota::{Addition, REFUSAL_AGE_MAX, SizeLimit};
 pub use self::sizes::{BucketSize, QuotaUse};
 pub use self::throttle::{Pacer, Starved, Throttle};

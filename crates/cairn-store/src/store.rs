@@ -69,8 +69,10 @@ pub struct StoreStatus {
     pub session: Option<SessionId>,
     /// The health of each zone.
     pub zones: [ZoneHealth; ZONE_COUNT],
-    /// The total and free bytes of the memory budget for request bodies.
-    pub write_memory: (usize, usize),
+    /// The memory budget for request bodies, in bytes.
+    pub write_memory: usize,
+    /// Its free bytes.
+    pub free_write_memory: usize,
     /// The number of uploads in progress.
     pub uploads: usize,
     /// The number of corruption reports that await the repair job.
@@ -216,7 +218,8 @@ impl Store {
         StoreStatus {
             session: replicator.session().map(|session| session.id()),
             zones: ZoneIndex::ALL.map(|zone| replicator.zones().health(zone)),
-            write_memory: (replicator.budget().size(), replicator.budget().free()),
+            write_memory: replicator.budget().size(),
+            free_write_memory: replicator.budget().free(),
             uploads: replicator.budget().uploads(),
             corruption_reports: replicator.corruption_reports(),
         }

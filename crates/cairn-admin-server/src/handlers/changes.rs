@@ -209,9 +209,9 @@ async fn rewind(author: &Author, database: &Database, bucket: &Bucket, request: 
     let to = WallTime(to.map_err(|error| ApiError::invalid(format!("the time is invalid: {error}")))?.as_millis() as u64);
     let store = database.stores.get(bucket.id.database())?;
     let step = if apply {
-        store.rewind(author, bucket, (to, &prefix), restart, after, now).await
+        store.rewind(author, bucket, cairn_store::RewindScope { to, prefix: &prefix }, restart, after, now).await
     } else {
-        store.preview_rewind(bucket, (to, &prefix), restart, after, now).await
+        store.preview_rewind(bucket, cairn_store::RewindScope { to, prefix: &prefix }, restart, after, now).await
     };
     let step = step.map_err(|error| match error {
         StoreError::PreconditionFailed => ApiError::new(FailureCode::InUse, "another rewind of this bucket is running"),

@@ -43,7 +43,7 @@ async fn list(database: &Database, name: &str, filter: PrefixFilter) -> ApiResul
     let after = after.map_err(|_| ApiError::invalid("`after` must be the `next` value of a page of prefixes"))?;
     let store = database.stores.get(bucket.database())?;
     let parent = filter.prefix.unwrap_or_default();
-    let page = store.fold_keys((bucket, parent.as_str()), after, |of_key: &mut OfKey, _, row| of_key.add(&row)).await?;
+    let page = store.fold_keys(bucket, parent.as_str(), after, |of_key: &mut OfKey, _, row| of_key.add(&row)).await?;
     let mut sums = BTreeMap::<&str, PrefixUsage>::new();
     for (key, of_key) in &page.entries {
         let slash = key.as_str().strip_prefix(&parent).and_then(|rest| rest.find('/'));

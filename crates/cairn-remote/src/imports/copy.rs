@@ -263,7 +263,7 @@ impl Import {
     ) -> RemoteResult<Option<ImportedKeyRecord>> {
         match data {
             Data::Whole(staged) => {
-                Ok(self.store.import_body(Author::IMPORT, change, (id, last_modified, attributes), staged).await?)
+                Ok(self.store.import_body(Author::IMPORT, change, id, last_modified, attributes, staged).await?)
             }
             Data::Parts(upload, parts) => {
                 let object = Some((ImportedContent::Parts(upload.upload_id, parts), attributes));

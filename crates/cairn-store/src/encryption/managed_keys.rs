@@ -79,7 +79,8 @@ pub(crate) fn rewrap(
     setting: &str,
     record: &KeyRecord,
     known: &[KeyVersion],
-    (from, to): (&KeyRing, &KeyRing),
+    from: &KeyRing,
+    to: &KeyRing,
     random: &dyn cairn_disk::Random,
 ) -> Result<KeyRecord, SecretError> {
     let mut rewrapped = record.clone();
@@ -161,7 +162,8 @@ impl Store {
                 self.ensure_store_key().await?;
             }
             // Another gateway may have created the version within the lifetime of the cache.
-            (found, stored) = (self.current_setting(&setting).await?, None);
+            found = self.current_setting(&setting).await?;
+            stored = None;
         }
         let lost = || StoreError::Corrupt("the catalog lacks the key version that encrypts the object".to_owned());
         let record = match found {

@@ -55,7 +55,7 @@ impl MasterKeys {
 pub fn master_keys_in_use(catalog: &dyn Catalog) -> CatalogFuture<'_, BTreeMap<MasterKeyId, MasterKeyUse>> {
     Box::pin(async move {
         let mut uses = BTreeMap::new();
-        let mut next = Some(Scan::AccessKeys(None));
+        let mut next = Some(KeyScan::AccessKeys(None));
         while let Some(scan) = next {
             next = scan.page(catalog).await?.add_to(&mut uses);
         }
@@ -78,22 +78,22 @@ pub fn master_keys_of_row(table: Table, key: &[u8], value: &Bytes) -> CatalogRes
 }
 
 /// The position of a scan of the encrypted records.
-enum Scan {
+enum KeyScan {
     AccessKeys(Option<String>),
     KeyRecords(Option<String>),
 }
 
-/// The master key of each record in one page of a [`Scan`].
+/// The master key of each record in one page of a [`KeyScan`].
 #[derive(Default)]
-struct ScanPage {
+struct KeyScanPage {
     access_keys: Vec<MasterKeyId>,
     key_versions: Vec<MasterKeyId>,
-    next: Option<Scan>,
+    next: Option<KeyScan>,
 }
 
-impl Scan {
-    async fn page(&self, catalog: &dyn Catalog) -> CatalogResult<ScanPage> {
-        let mut found = ScanPage::default();
+impl KeyScan {
+    async fn page(&self, catalog: &dyn Catalog) -> CatalogResult<KeyScanPage> {
+        let mut found = KeyScanPage::default();
         match self {
             Self::AccessKeys(after) => {
                 let page = catalog.scan_access_keys(ListAfter { after: after.clone(), limit: PAGE }).await?;
@@ -117,9 +117,9 @@ impl Scan {
     }
 }
 
-impl ScanPage {
+impl KeyScanPage {
     /// Counts the page's records, and returns where the scan continues.
-    fn add_to(self, uses: &mut BTreeMap<MasterKeyId, MasterKeyUse>) -> Option<Scan> {
+    fn add_to(self, uses: &mut BTreeMap<MasterKeyId, MasterKeyUse>) -> Option<KeyScan> {
         for id in self.access_keys {
             uses.entry(id).or_default().access_keys += 1;
         }
@@ -135,7 +135,7 @@ impl Store {
     /// keys.
     async fn count_master_key_uses(&self) -> StoreResult<BTreeMap<MasterKeyId, MasterKeyUse>> {
         let mut uses = BTreeMap::new();
-        let mut next = Some(Scan::AccessKeys(None));
+        let mut next = Some(KeyScan::AccessKeys(None));
         while let Some(scan) = next {
             next = self.core.query(|catalog| Box::pin(scan.page(catalog))).await?.add_to(&mut uses);
         }
@@ -218,7 +218,8 @@ impl Store {
             let mut record = found.unwrap_or(MasterKeyRecord { current: from.0, is_backed_up: false, retired: Vec::new() });
             if record.current != to.0 {
                 record.retired.push(record.current);
-                (record.current, record.is_backed_up) = (to.0, false);
+                record.current = to.0;
+                record.is_backed_up = false;
             }
             Ok(record)
         })
@@ -239,7 +240,7 @@ impl Store {
         let added = if name == STORE_KEY { Some(self.new_store_key_version().await?) } else { None };
         let change = |found: Option<KeyRecord>| {
             let before = found.ok_or(AdministrationError::NotFound("KMS key"))?;
-            let mut after = rewrap(name, &before, &before.versions, (ring, ring), &*self.core.random)?;
+            let mut after = rewrap(name, &before, &before.versions, ring, ring, &*self.core.random)?;
             if after != before && after.versions.len() < KEY_VERSIONS_MAX {
                 after.versions.extend(added.clone());
             }
@@ -270,7 +271,8 @@ impl Store {
 /// The value that a store setting must have in the target of a migration, given its values in both stores. Each store has its own
 /// master key, so key records are rewrapped and the target keeps its own [`MasterKeyRecord`].
 pub fn migrated_setting<E: From<DecodeError> + From<SecretError>>(
-    (from, to): (&Store, &Store),
+    from: &Store,
+    to: &Store,
     row_key: &[u8],
     source: Option<Bytes>,
     target: Option<&Bytes>,
@@ -281,7 +283,7 @@ pub fn migrated_setting<E: From<DecodeError> + From<SecretError>>(
             let known = target.map(KeyRecord::decode).transpose()?.map(|record| record.versions).unwrap_or_default();
             let opening = from.settings.key_ring();
             let sealing = to.settings.key_ring();
-            Ok(Some(rewrap(name, &KeyRecord::decode(&source)?, &known, (&opening, &sealing), &*to.core.random)?.encode()))
+            Ok(Some(rewrap(name, &KeyRecord::decode(&source)?, &known, &opening, &sealing, &*to.core.random)?.encode()))
         }
         (_, source) => Ok(source),
     }

@@ -134,11 +134,13 @@ impl Kept {
     /// Adds a row unless it is unreadable or too old, and returns whether it did.
     fn add(&mut self, key: &Bytes, value: &Bytes, is_recent: impl Fn(WallTime) -> bool) -> bool {
         if matches!(rows::split(key), Some((_, Section::Dropped))) {
-            let summary = DroppedRecord::decode(value).ok().filter(|summary| is_recent(summary.last));
-            summary.map(|summary| self.summaries.insert(key.clone(), summary)).is_some()
+            let Some(summary) = DroppedRecord::decode(value).ok().filter(|summary| is_recent(summary.last)) else { return false };
+            self.summaries.insert(key.clone(), summary);
         } else {
-            Stored::of(key, value).filter(|row| is_recent(row.summary.last)).map(|row| self.rows.push(row)).is_some()
+            let Some(row) = Stored::of(key, value).filter(|row| is_recent(row.summary.last)) else { return false };
+            self.rows.push(row);
         }
+        true
     }
 }
 
@@ -161,7 +163,9 @@ async fn deleted_among(history: &History, mut tenants: BTreeSet<TenantId>) -> Ca
 fn settle<'a>(mut head: Head, pruned: impl IntoIterator<Item = (&'a u64, &'a u64)>) -> Head {
     for (tenant, bytes) in pruned {
         let rest = head.added.remove(tenant).unwrap_or(0).saturating_sub(*bytes);
-        head.added.extend((rest > 0).then_some((*tenant, rest)));
+        if rest > 0 {
+            head.added.insert(*tenant, rest);
+        }
     }
     head
 }
@@ -251,8 +255,12 @@ impl Pruning {
                 old.push((key, None));
             } else if !own.add(&key, &value, |last| now.since(last) <= retention) {
                 // An unreadable row goes before its time.
-                let row = Position::of_key(&key).filter(|_| matches!(rows::split(&key), Some((_, Section::Changes))));
-                since = since.max(Some(now.before(retention))).max(row.map(|row| WallTime(row.time.0.saturating_add(1))));
+                since = since.max(Some(now.before(retention)));
+                if let Some((_, Section::Changes)) = rows::split(&key)
+                    && let Some(row) = Position::of_key(&key)
+                {
+                    since = since.max(Some(WallTime(row.time.0.saturating_add(1))));
+                }
                 old.push((key, None));
             }
         }

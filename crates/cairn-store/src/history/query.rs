@@ -134,14 +134,20 @@ impl History {
         let silent = head.writers.iter().filter(|(id, writer)| **id != self.writer && writer.acknowledged < wanted);
         let mut times: Vec<_> = silent.map(|(_, writer)| WallTime(writer.saved)).collect();
         times.sort_unstable_by(|first, second| second.cmp(first));
-        let mut gaps: Vec<_> = (!head.is_finalized).then_some(Gap::NotFinalized).into_iter().collect();
+        let mut gaps = Vec::new();
+        if !head.is_finalized {
+            gaps.push(Gap::NotFinalized);
+        }
         for (bucket, gap) in [(query.bucket.as_str(), Gap::Dropped as fn(_) -> _), ("", Gap::DroppedInTenant)] {
             let prefix = rows::prefix(query.tenant, bucket, Section::Dropped);
             let mut from = Some(Bytes::new());
             while let Some(start) = from {
                 let found = NOTE.entries(self.core.notes(), &prefix, &start, PAGE).await.map_err(store_error)?;
                 for (_, value) in &found.page.entries {
-                    gaps.extend(Some(DroppedRecord::decode(value)?).filter(|dropped| dropped.last >= query.since).map(gap));
+                    let dropped = DroppedRecord::decode(value)?;
+                    if dropped.last >= query.since {
+                        gaps.push(gap(dropped));
+                    }
                 }
                 from = found.next;
             }
@@ -154,7 +160,9 @@ impl History {
         gaps.extend(losses.map(|loss| Gap::Lost { first: WallTime(loss.first), last: WallTime(loss.last) }));
         let since = WallTime(head.since).max(self.now().before(self.config.retention));
         let older_until = head.older_until.map_or_else(|| self.now(), WallTime);
-        gaps.extend((older_until > since.max(query.since)).then_some(Gap::OlderRelease(older_until)));
+        if older_until > since.max(query.since) {
+            gaps.push(Gap::OlderRelease(older_until));
+        }
         Ok(Coverage { since, gaps })
     }
 
@@ -225,7 +233,10 @@ impl History {
                     continue;
                 }
                 let (operation, detail) = Detail::split(&operation);
-                let done = query.from.filter(|_| key == first).map_or(0, |position| position.index);
+                let done = match query.from {
+                    Some(position) if key == first => position.index,
+                    _ => 0,
+                };
                 for (index, entry) in entries.into_iter().rev().enumerate().skip(done) {
                     if entry.time < query.since || !query.selection.has(operation, &detail, &entry.key) {
                         continue;

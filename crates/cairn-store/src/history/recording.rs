@@ -90,9 +90,9 @@ enum Subject {
 /// A running commit. Its outcome is unknown until the recording is ended.
 #[must_use = "end it with the outcome of the commit"]
 #[derive(Default)]
-pub(crate) struct Recording<'a>(Option<Box<Running<'a>>>);
+pub(crate) struct Recording<'a>(Option<Box<RunningCommit<'a>>>);
 
-struct Running<'a> {
+struct RunningCommit<'a> {
     history: Arc<History>,
     author: &'a Author,
     name: HistoryName,
@@ -131,7 +131,7 @@ impl Recording<'_> {
     }
 }
 
-impl Running<'_> {
+impl RunningCommit<'_> {
     fn add(&self, detail: &Detail, entries: Vec<HistoryEntry>) {
         let Self { history, author, name, .. } = self;
         let caller = match author.tenant() {
@@ -161,7 +161,7 @@ impl Running<'_> {
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for RunningCommit<'_> {
     fn drop(&mut self) {
         let subject = std::mem::replace(&mut self.subject, Subject::Nothing);
         let time = self.history.now();
@@ -235,7 +235,7 @@ impl Core {
         let Some(history) = self.history() else { return Recording::default() };
         history.prepare().await;
         let change = Arc::clone(&history.changes).read_owned().await;
-        Recording(Some(Box::new(Running { history, author, name, subject, has_committed: false, _change: change })))
+        Recording(Some(Box::new(RunningCommit { history, author, name, subject, has_committed: false, _change: change })))
     }
 
     /// Begins to record a commit that may make these deletions.

@@ -73,7 +73,7 @@ pub(super) fn prefix(tenant: TenantId, bucket: &str, section: Section) -> Vec<u8
 
 /// The key under which the dropped entries of a caller are counted. In a bucket, each access key has its own.
 pub(super) fn dropped_key(tenant: TenantId, bucket: &str, caller: &Caller) -> Bytes {
-    let access_key_id = caller.access_key_id.as_deref().filter(|_| !bucket.is_empty()).unwrap_or_default();
+    let access_key_id = if bucket.is_empty() { "" } else { caller.access_key_id.as_deref().unwrap_or_default() };
     let digest = xxh3_128([caller.name.as_str(), access_key_id].join("\0").as_bytes());
     [prefix(tenant, bucket, Section::Dropped), digest.to_be_bytes().to_vec()].concat().into()
 }

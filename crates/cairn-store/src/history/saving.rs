@@ -273,12 +273,15 @@ impl History {
                 if listed < reported {
                     head.losses.push(Period { first: listed.unwrap_or(self.started.0), last: writer.saved });
                 }
-                head.writers.extend((occasion != Occasion::Stop).then_some((self.writer, writer)));
+                if occasion != Occasion::Stop {
+                    head.writers.insert(self.writer, writer);
+                }
             };
             self.commit(saver, report).await?;
             saver.reported = Some(writer.saved);
         }
-        (saver.acknowledged, saver.last_save) = (queries, Some(Instant::now()));
+        saver.acknowledged = queries;
+        saver.last_save = Some(Instant::now());
         self.is_registered.store(true, Ordering::Relaxed);
         Ok(())
     }
@@ -287,7 +290,8 @@ impl History {
     fn take_pending(&self, saver: &mut Saver) {
         let entries = {
             let pending = &mut *self.pending.lock();
-            (pending.bytes, pending.since) = (0, None);
+            pending.bytes = 0;
+            pending.since = None;
             if let Some(loss) = pending.loss.take() {
                 saver.loss.get_or_insert(loss).last = loss.last;
             }
@@ -337,7 +341,8 @@ impl History {
             let mut head = head.unwrap_or_else(|| Head { is_finalized, ..Head::new(now) });
             head.older_until.get_or_insert(now);
             if is_finalized && !head.is_finalized {
-                (head.since, head.is_finalized) = (now, true);
+                head.since = now;
+                head.is_finalized = true;
             }
             for (tenant, bytes) in added.iter().filter(|(_, bytes)| is_reported(**bytes)) {
                 *head.added.entry(*tenant).or_default() += bytes;

@@ -322,7 +322,10 @@ fn trashed(found: catalog::FoundBucket, retention: Duration) -> Option<TrashedBu
     let withheld = TrashRecord { is_withheld: true, ..TrashRecord::default() };
     let terms = found.config.get().map_or(withheld, |terms| terms.copied().unwrap_or_default());
     let owner = found.record.owner;
-    (!is_over).then_some(TrashedBucket { id: found.id, tenant, name, owner, since, period, terms, is_nameless: false })
+    if is_over {
+        return None;
+    }
+    Some(TrashedBucket { id: found.id, tenant, name, owner, since, period, terms, is_nameless: false })
 }
 
 /// Canonical ids are not secret. The tenant's creation time keeps them distinct between stores.

@@ -77,7 +77,8 @@ impl Entities<'_> {
             }
             let link = (*kind, found?.id);
             match edit {
-                Edit::Link(..) => record.links.extend((!is_linked).then_some(link)),
+                Edit::Link(..) if is_linked => {}
+                Edit::Link(..) => record.links.push(link),
                 _ if is_linked => record.links.retain(|other| *other != link),
                 _ => return Err(Refusal::Missing.because(not_linked(record, *kind, name))),
             }

@@ -68,7 +68,7 @@ struct Entry<T> {
     value: T,
 }
 
-struct State {
+struct CachedSettings {
     confirmed: Option<Confirmed>,
     /// Counts local changes without a subject, so that a confirmation that was requested before one is not used after it.
     changes: u64,
@@ -86,17 +86,17 @@ struct State {
     missing_settings: Cache<StoreSettingName, u64>,
 }
 
-impl State {
+impl CachedSettings {
     fn current_key(&self, id: &str, epoch: u64) -> Option<CachedKey> {
         let entry = self.access_keys.get(id).filter(|entry| entry.epoch == epoch)?;
-        self.local
-            .is_unchanged([Subject::Key(id), Subject::Tenant(entry.value.key.tenant)], entry.local)
-            .then(|| entry.value.clone())
+        let subjects = [Subject::Key(id), Subject::Tenant(entry.value.key.tenant)];
+        if self.local.is_unchanged(subjects, entry.local) { Some(entry.value.clone()) } else { None }
     }
 
     fn current_bucket(&self, entry: Option<&Entry<Arc<Bucket>>>, epoch: u64) -> Option<Arc<Bucket>> {
         let Entry { local, value: bucket, .. } = entry.filter(|entry| entry.epoch == epoch)?;
-        self.local.is_unchanged([Subject::Bucket(bucket.id), Subject::Tenant(bucket.tenant)], *local).then(|| Arc::clone(bucket))
+        let subjects = [Subject::Bucket(bucket.id), Subject::Tenant(bucket.tenant)];
+        if self.local.is_unchanged(subjects, *local) { Some(Arc::clone(bucket)) } else { None }
     }
 }
 
@@ -111,7 +111,7 @@ impl Drop for Changing<'_> {
 
 pub(crate) struct SettingsCache {
     config: SettingsConfig,
-    state: Mutex<State>,
+    state: Mutex<CachedSettings>,
     refreshing: tokio::sync::Mutex<()>,
     keys: Mutex<Arc<KeyRing>>,
     pub(crate) managed_keys: KeyCache,
@@ -121,7 +121,7 @@ pub(crate) struct SettingsCache {
 
 impl SettingsCache {
     pub(crate) fn new(config: SettingsConfig, keys: KeyRing) -> Self {
-        let state = State {
+        let state = CachedSettings {
             confirmed: None,
             changes: 0,
             changed: None,
@@ -168,7 +168,7 @@ impl SettingsCache {
     }
 
     /// Returns a cached value, or else the count of local changes for the entry that the caller is about to read.
-    fn cached<T>(&self, find: impl FnOnce(&State) -> Option<T>) -> Result<T, u64> {
+    fn cached<T>(&self, find: impl FnOnce(&CachedSettings) -> Option<T>) -> Result<T, u64> {
         let state = self.state.lock();
         find(&state).ok_or(state.local.count)
     }

@@ -39,7 +39,10 @@ pub fn may_reduce_access(action: Action) -> bool {
 }
 
 fn check(suspension: Option<Suspension>, is_change: bool) -> StoreResult<()> {
-    suspension.filter(|suspension| suspension.refuses(is_change)).map_or(Ok(()), |it| Err(StoreError::Suspended(it)))
+    match suspension {
+        Some(suspension) if suspension.refuses(is_change) => Err(StoreError::Suspended(suspension)),
+        _ => Ok(()),
+    }
 }
 
 impl Metering {
@@ -80,7 +83,10 @@ impl Store {
         } else {
             self.suspension_of_bucket(author, id).await?
         };
-        let Some(metering) = author.metering().filter(|_| suspension.is_some()) else { return Ok(setting) };
+        if suspension.is_none() {
+            return Ok(setting);
+        }
+        let Some(metering) = author.metering() else { return Ok(setting) };
         let bucket = Bucket::from(self.core.query(|catalog| catalog.bucket(id)).await?.ok_or(StoreError::NoSuchBucket)?);
         let block = bucket.public_access_block.unwrap_or(PublicAccessBlock::NONE);
         if matches!(setting, BucketSetting::AtRevision { revision, .. } if revision != bucket.revision) {

@@ -114,7 +114,7 @@ impl Token {
             expires: Field::read(from)?,
             tags: if is_extended { Field::read(from)? } else { Vec::new() },
             is_federated: is_extended && Field::read(from)?,
-            issued: (format == TOKEN_FORMAT_DATED).then(|| Field::read(from)).transpose()?,
+            issued: if format == TOKEN_FORMAT_DATED { Some(Field::read(from)?) } else { None },
             secret: Zeroizing::new(Field::read(from)?),
         };
         if from.is_empty() { Ok(token) } else { Err(Problem::Long) }

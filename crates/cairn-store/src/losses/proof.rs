@@ -23,10 +23,10 @@ pub enum Evidence {
 }
 
 /// Receives the stored bytes of one body, in their order.
-pub struct Proof(Box<State>);
+pub struct Proof(Box<ProofState>);
 
 #[allow(clippy::large_enum_variant, reason = "always in a box")]
-enum State {
+enum ProofState {
     Plaintext {
         etag: Option<(Md5, ETag)>,
         checksum: Option<(Hasher, Checksum)>,
@@ -46,7 +46,7 @@ impl Proof {
     pub fn new(digests: &Digests, part: Option<(u32, Salt)>, key: Option<&DataKey>) -> StoreResult<Option<Self>> {
         if let Some(key) = key {
             let key = key.frame_key(part.unwrap_or(WHOLE_OBJECT))?;
-            return Ok(Some(Self(Box::new(State::Ciphertext { key, index: 0, pending: Vec::new() }))));
+            return Ok(Some(Self(Box::new(ProofState::Ciphertext { key, index: 0, pending: Vec::new() }))));
         }
         let etag = Some(digests.etag).filter(|etag| etag.part_count == 0).map(|etag| (Md5::new(), etag));
         let checksum = digests.checksum.filter(|checksum| checksum.part_count() == 0);
@@ -54,13 +54,13 @@ impl Proof {
         if etag.is_none() && checksum.is_none() {
             return Ok(None);
         }
-        Ok(Some(Self(Box::new(State::Plaintext { etag, checksum }))))
+        Ok(Some(Self(Box::new(ProofState::Plaintext { etag, checksum }))))
     }
 
     /// Returns `false` if the proof has already failed.
     pub fn add(&mut self, data: &[u8]) -> bool {
         match &mut *self.0 {
-            State::Plaintext { etag, checksum } => {
+            ProofState::Plaintext { etag, checksum } => {
                 if let Some((md5, _)) = etag {
                     md5.update(data);
                 }
@@ -68,7 +68,7 @@ impl Proof {
                     hasher.update(data);
                 }
             }
-            State::Ciphertext { key, index, pending } => {
+            ProofState::Ciphertext { key, index, pending } => {
                 pending.extend_from_slice(data);
                 // The last frame is authenticated differently, so one stays until more data follows.
                 let whole = pending.len().saturating_sub(1) / FRAME_DATA_LENGTH * FRAME_DATA_LENGTH;
@@ -88,8 +88,10 @@ impl Proof {
     #[must_use]
     pub fn finish(self) -> Option<Evidence> {
         match *self.0 {
-            State::Ciphertext { key, index, pending } => key.open(&pending, index, true).ok().map(|_| Evidence::Authentication),
-            State::Plaintext { etag, checksum } => {
+            ProofState::Ciphertext { key, index, pending } => {
+                key.open(&pending, index, true).ok().map(|_| Evidence::Authentication)
+            }
+            ProofState::Plaintext { etag, checksum } => {
                 if etag.is_some_and(|(md5, etag)| ETag::of_bytes(md5.finalize().into()) == etag) {
                     return Some(Evidence::ETag);
                 }

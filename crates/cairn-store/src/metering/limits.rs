@@ -29,6 +29,14 @@ pub fn row_bytes(key: &ObjectKey, metadata: &ObjectMetadata, tags: &Tags) -> u64
     Size::ROW_BYTES + key.as_bytes().len() as u64 + Size::attributes(metadata, tags)
 }
 
+/// The arguments of [`row_bytes`], which a write without limits never computes.
+#[derive(Clone, Copy)]
+pub(crate) struct NewRow<'a> {
+    pub key: &'a ObjectKey,
+    pub metadata: &'a ObjectMetadata,
+    pub tags: &'a Tags,
+}
+
 /// The limits on the writes to one bucket.
 pub(crate) struct Limits {
     metering: Arc<Metering>,
@@ -82,12 +90,12 @@ impl Store {
         author: &Author,
         bucket: BucketId,
         data: Option<u64>,
-        (key, metadata, tags): (&ObjectKey, &ObjectMetadata, &Tags),
+        row: NewRow<'_>,
         lock: Option<ObjectLock>,
     ) -> StoreResult<Room> {
         let Some(limits) = self.limits(author, bucket).await? else { return Ok(Room::default()) };
         limits.check_lock(lock)?;
-        limits.room(Addition { data, metadata: row_bytes(key, metadata, tags) }).await
+        limits.room(Addition { data, metadata: row_bytes(row.key, row.metadata, row.tags) }).await
     }
 
     /// Checks a version's own lock again before its commit, because a body can take long to arrive.
@@ -157,13 +165,18 @@ impl Store {
     ) -> StoreResult<(Room, Vec<usize>)> {
         let limits = self.limits(author, bucket).await?.filter(|limits| limits.bucket.versioning != Versioning::Unversioned);
         let markers: Vec<_> = targets.iter_mut().enumerate().filter(|(_, target)| target.version_id.is_none()).collect();
-        let Some(limits) = limits.filter(|_| !markers.is_empty()) else { return Ok(Default::default()) };
+        let Some(limits) = limits else { return Ok(Default::default()) };
+        if markers.is_empty() {
+            return Ok(Default::default());
+        }
         let metadata = markers.iter().map(|(_, target)| Size::ROW_BYTES + target.key.as_bytes().len() as u64).sum();
         match limits.room(Addition { data: None, metadata }).await {
             Err(StoreError::QuotaExceeded) => {
                 let mut unconditional = Vec::new();
                 for (position, target) in markers {
-                    unconditional.extend((target.condition == WriteCondition::None).then_some(position));
+                    if target.condition == WriteCondition::None {
+                        unconditional.push(position);
+                    }
                     target.condition = std::mem::take(&mut target.condition).and(WriteCondition::Present);
                 }
                 Ok((Room::default(), unconditional))

@@ -74,8 +74,10 @@ impl SizeLimit {
 
     pub(super) fn of_bucket(bucket: &Bucket) -> StoreResult<Option<Self>> {
         let counts_metadata = bucket.config.get::<MetadataQuotaRecord>()?.is_some_and(|record| record.counts_metadata);
-        let bytes = bucket.quota.bytes.filter(|_| counts_metadata);
-        Ok(bytes.map(|bytes| Self { scope: Scope::Bucket(bucket.id), bytes, counts_metadata }))
+        if !counts_metadata {
+            return Ok(None);
+        }
+        Ok(bucket.quota.bytes.map(|bytes| Self { scope: Scope::Bucket(bucket.id), bytes, counts_metadata }))
     }
 
     fn excess_metadata(self, size: Size) -> u64 {
@@ -92,21 +94,23 @@ impl SizeLimit {
     pub fn allows(self, used: Size, added: Addition) -> bool {
         let all = used.plus(added.size());
         let excess = self.excess_metadata(all);
-        let data = added.data.filter(|_| matches!(self.scope, Scope::Tenant(_)));
-        data.is_none_or(|data| used.data.saturating_add(data.max(1)) <= self.bytes)
-            && (excess == 0 || all.data.saturating_add(excess) <= self.bytes)
+        let data_fits = match (self.scope, added.data) {
+            (Scope::Tenant(_), Some(data)) => used.data.saturating_add(data.max(1)) <= self.bytes,
+            _ => true,
+        };
+        data_fits && (excess == 0 || all.data.saturating_add(excess) <= self.bytes)
     }
 }
 
 /// What this gateway knows of the size of a [`Scope`].
 #[derive(Debug, Default)]
 pub(super) struct KnownSize {
-    state: Mutex<State>,
+    state: Mutex<SizeReading>,
     refreshing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct SizeReading {
     /// The size in each catalog database.
     stored: Vec<Size>,
     read: Option<Instant>,
@@ -131,7 +135,8 @@ impl Reservation {
         let mut state = self.known.state.lock();
         let fits = self.limit.allows(state.stored.iter().copied().chain([state.running, state.ended]).sum(), added);
         if fits {
-            (state.running, self.size) = (state.running.plus(added.size()), self.size.plus(added.size()));
+            state.running = state.running.plus(added.size());
+            self.size = self.size.plus(added.size());
         }
         fits
     }
@@ -200,7 +205,9 @@ impl Metering {
                 Scope::Bucket(bucket) => self.databases.get(bucket.database())?.sizes(&[bucket]).await?,
             };
             let mut state = size.state.lock();
-            (state.stored, state.read, state.ended) = (stored, Some(Instant::now()), state.ended.minus(ended));
+            state.stored = stored;
+            state.read = Some(Instant::now());
+            state.ended = state.ended.minus(ended);
         }
         Ok(())
     }
@@ -236,7 +243,8 @@ impl Metering {
                     return Ok(ids);
                 }
                 ids.push(BucketId(tables::read_number(&id).map_err(store_error)?));
-                (request.after, request.limit) = (Some(key), 2000);
+                request.after = Some(key);
+                request.limit = 2000;
             }
             if !page.is_truncated {
                 return Ok(ids);

@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Metering;
-use super::throttle::{Demand, Limiter, Shared, Throttle};
+use super::throttle::{Demand, Limiter, SharedLimiter, Throttle};
 use crate::api::{Bucket, StoreResult};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ enum Subject {
 }
 
 struct Entry {
-    limiter: Shared,
+    limiter: SharedLimiter,
     /// The recent demand per second, as a part of the limit.
     demand: Demand,
     measured: Instant,
@@ -72,13 +72,14 @@ impl Limiters {
     }
 
     #[allow(clippy::cast_precision_loss, reason = "limits are far below 2^53")]
-    fn get(&self, subject: Subject, limit: Option<u64>) -> Option<Shared> {
+    fn get(&self, subject: Subject, limit: Option<u64>) -> Option<SharedLimiter> {
         let limit = limit? as f64;
         let new = || {
             self.added.notify_one();
             let mut limiter = Limiter::new(limit);
             let now = Instant::now();
-            (limiter.share, limiter.burst) = (self.equal_part(), self.equal_part());
+            limiter.share = self.equal_part();
+            limiter.burst = self.equal_part();
             Entry { limiter: Arc::new(Mutex::new(limiter)), demand: Demand::default(), measured: now, used: now, is_new: true }
         };
         let limiter = Arc::clone(&self.entries.lock().entry(subject).or_insert_with(new).limiter);
@@ -127,7 +128,8 @@ impl Limiters {
             limiter.burst = used * limiter.share + (1.0 - used) * equal_part;
             if std::mem::take(&mut entry.is_new) {
                 // The others may publish their demand a moment later, so the next exchange follows soon.
-                (limiter.share, limiter.burst) = (limiter.share.min(equal_part), limiter.burst.min(equal_part));
+                limiter.share = limiter.share.min(equal_part);
+                limiter.burst = limiter.burst.min(equal_part);
                 self.added.notify_one();
             }
         }

@@ -161,7 +161,8 @@ impl Job for Sampler {
 
 impl Sampler {
     async fn sample(&mut self) -> Result<bool, JobError> {
-        let (Some(metering), saved) = (self.metering.upgrade(), self.saved.take()) else { return Ok(false) };
+        let saved = self.saved.take();
+        let Some(metering) = self.metering.upgrade() else { return Ok(false) };
         if !self.context.has_lease().await.inspect_err(|_| *metering.sizes.lock() = Arc::default())? {
             *metering.sizes.lock() = Arc::default();
             return Ok(false);

@@ -68,13 +68,13 @@ impl Limiter {
     }
 }
 
-pub(super) type Shared = Arc<Mutex<Limiter>>;
+pub(super) type SharedLimiter = Arc<Mutex<Limiter>>;
 
 /// The rate limits that apply to one request: those of its bucket and of its tenant.
 #[derive(Debug, Clone, Default)]
 pub struct Throttle {
-    pub(super) requests: [Option<Shared>; 2],
-    pub(super) bytes: [Option<Shared>; 2],
+    pub(super) requests: [Option<SharedLimiter>; 2],
+    pub(super) bytes: [Option<SharedLimiter>; 2],
     pub(super) is_anonymous: bool,
 }
 
@@ -93,8 +93,10 @@ impl Throttle {
             }
             has_token
         });
-        for limiter in limiters.iter_mut().flatten().filter(|_| is_admitted) {
-            limiter.tokens -= 1.0;
+        if is_admitted {
+            for limiter in limiters.iter_mut().flatten() {
+                limiter.tokens -= 1.0;
+            }
         }
         is_admitted
     }
@@ -102,15 +104,17 @@ impl Throttle {
     /// Returns a pacer for one body, if bytes are limited.
     #[must_use]
     pub fn pacer(&self) -> Option<Pacer> {
-        let pacer = || Pacer { limiters: self.bytes.clone(), is_anonymous: self.is_anonymous, waiting: None };
-        self.bytes.iter().any(Option::is_some).then(pacer)
+        if self.bytes.iter().all(Option::is_none) {
+            return None;
+        }
+        Some(Pacer { limiters: self.bytes.clone(), is_anonymous: self.is_anonymous, waiting: None })
     }
 }
 
 /// Delays the pieces of one body.
 #[derive(Debug)]
 pub struct Pacer {
-    limiters: [Option<Shared>; 2],
+    limiters: [Option<SharedLimiter>; 2],
     is_anonymous: bool,
     /// Since when the next piece waits, and until when it sleeps.
     waiting: Option<(Instant, Pin<Box<Sleep>>)>,
@@ -152,7 +156,10 @@ impl Pacer {
     fn delay(&self) -> Option<Duration> {
         self.limiters.iter().enumerate().find_map(|(level, limiter)| {
             let mut limiter = limiter.as_ref()?.lock();
-            let shortfall = Some(limiter.shortfall(self.is_anonymous)).filter(|tokens| *tokens > 0.0)?;
+            let shortfall = limiter.shortfall(self.is_anonymous);
+            if shortfall <= 0.0 {
+                return None;
+            }
             let delay = Duration::try_from_secs_f64(shortfall / (limiter.limit * limiter.share));
             let delay = delay.unwrap_or(WAIT_MAX).clamp(WAIT_MIN, WAIT_MAX);
             limiter.asked[usize::from(self.is_anonymous)] += delay.as_secs_f64() * limiter.limit * DEMAND_OF_A_BODY;
@@ -176,7 +183,7 @@ impl Pacer {
 mod tests {
     use super::*;
 
-    fn limiter(limit: f64) -> Option<Shared> {
+    fn limiter(limit: f64) -> Option<SharedLimiter> {
         Some(limit).filter(|limit| *limit > 0.0).map(|limit| Arc::new(Mutex::new(Limiter::new(limit))))
     }
 

@@ -81,7 +81,9 @@ impl Metering {
             // In this order, a request cannot count on a meter after its last collection.
             let is_held = Arc::strong_count(meter) > 1;
             let traffic = std::mem::take(&mut *meter.traffic.lock());
-            collected.extend((traffic != Traffic::default()).then(|| (meter.bucket.clone(), traffic)));
+            if traffic != Traffic::default() {
+                collected.push((meter.bucket.clone(), traffic));
+            }
             is_held
         });
         collected

@@ -66,7 +66,8 @@ impl Store {
     /// Folds all versions and delete markers of each of the next keys, newest first. A truncated page is never empty.
     pub async fn fold_keys<T: Default>(
         &self,
-        (bucket, prefix): (BucketId, &str),
+        bucket: BucketId,
+        prefix: &str,
         after: Option<ObjectKey>,
         fold: impl Fn(&mut T, &ObjectKey, VersionRow),
     ) -> StoreResult<Page<(ObjectKey, T)>> {

@@ -34,7 +34,9 @@ impl Store {
         &self,
         author: &Author,
         change: KeyImport,
-        (id, last_modified, attributes): (VersionId, WallTime, VersionAttributes),
+        id: VersionId,
+        last_modified: WallTime,
+        attributes: VersionAttributes,
         StagedBody { stored, digests, encryption }: StagedBody,
     ) -> StoreResult<Option<ImportedKeyRecord>> {
         let attributes = VersionAttributes { etag: digests.etag, checksum: digests.checksum, ..attributes };

@@ -206,7 +206,9 @@ impl Lifecycle {
         let mut suspended = BTreeSet::new();
         if tenants.len() <= SINGLE_LOOKUPS_MAX {
             for tenant in tenants {
-                suspended.extend(self.is_suspended(tenant).await?.then_some(tenant));
+                if self.is_suspended(tenant).await? {
+                    suspended.insert(tenant);
+                }
             }
             return Ok(suspended);
         }
@@ -298,7 +300,7 @@ impl Core {
         let applied = with_timeout(self.config.catalog_deadline, self.catalog.apply_lifecycle(request)).await;
         let done = |Expired { key, is_removal, deleted }: &Expired| Deletion {
             key: key.to_string(),
-            version_id: deleted.version_id.filter(|_| *is_removal),
+            version_id: if *is_removal { deleted.version_id } else { None },
             outcome: DeletionOutcome::Done(deleted.clone()),
         };
         recording.end_with(&applied, |applied, _| applied.expired.iter().map(done).collect());
@@ -309,7 +311,8 @@ impl Core {
 /// How long the bucket's pass has been due; `None` if it is not due.
 fn overdue(bucket: &LifecycleBucket, day: Day, now: CatalogTime) -> Option<Duration> {
     let due = bucket.progress.due(day);
-    (bucket.record.trashed.is_none() && (due <= now || bucket.progress.running.is_some())).then(|| now.since(due))
+    let is_due = due <= now || bucket.progress.running.is_some();
+    if is_due && bucket.record.trashed.is_none() { Some(now.since(due)) } else { None }
 }
 
 /// One page of [`Store::lifecycle_status`].

@@ -40,7 +40,7 @@ use crate::encryption::KeyService;
 use crate::error::store_error;
 use crate::history::{Detail, HistoryName, REWIND, Recording};
 use crate::identity::local_changes::Subject;
-use crate::metering::{LimitedBody, Room};
+use crate::metering::{LimitedBody, NewRow, Room};
 use crate::store::Store;
 
 /// The catalog query for a GET or HEAD.
@@ -66,8 +66,8 @@ impl Store {
 
     async fn put(&self, author: &Author, request: PutObject, body: &mut dyn ObjectBody) -> StoreResult<Written> {
         let PutObject { event, bucket, key, metadata, tags, condition, lock, storage_class } = request;
-        let room =
-            self.admit_version(author, bucket, Some(LimitedBody::known_length(body)), (&key, &metadata, &tags), lock).await?;
+        let row = NewRow { key: &key, metadata: &metadata, tags: &tags };
+        let room = self.admit_version(author, bucket, Some(LimitedBody::known_length(body)), row, lock).await?;
         let ((stored, digests), _room) = self.take_body(body, room).await?;
         self.check_lock(author, bucket, lock).await?;
         let encryption = body.encryption();
@@ -185,7 +185,8 @@ impl Store {
 
     async fn commit_copy(&self, author: &Author, from: &Self, request: CopyObject) -> StoreResult<Written> {
         let CopyObject { source, etag, length, bucket, key, metadata, tags, checksum, condition, lock, storage_class } = request;
-        let _room = self.admit_version(author, bucket, Some(length), (&key, &metadata, &tags), lock).await?.written();
+        let row = NewRow { key: &key, metadata: &metadata, tags: &tags };
+        let _room = self.admit_version(author, bucket, Some(length), row, lock).await?.written();
         let attributes = VersionAttributes { etag, checksum, metadata, tags, storage_class, lock };
         let by_reference = || {
             self.core.commit(|catalog, session| {
@@ -622,7 +623,7 @@ impl ObjectStore for Store {
     fn create_upload<'a>(&'a self, author: &'a Author, request: CreateUpload) -> BoxFuture<'a, StoreResult<UploadId>> {
         Box::pin(async move {
             let CreateUpload { bucket, key, initiator, attributes } = request;
-            let row = (&key, &attributes.metadata, &attributes.tags);
+            let row = NewRow { key: &key, metadata: &attributes.metadata, tags: &attributes.tags };
             let _room = self.admit_version(author, bucket, None, row, attributes.lock).await?.written();
             let nonce = self.core.random.next_u64().to_be_bytes();
             let request = catalog::CreateUpload { bucket, key, initiator, nonce, attributes };

@@ -15,7 +15,8 @@ const PARTS_RELEASED: Counter = Counter("parts_released");
 const COMPLETIONS_EXPIRED: Counter = Counter("completions_expired");
 
 pub(crate) fn job(core: &Arc<Core>) -> Registration {
-    let (core, interval) = (Arc::clone(core), core.config.reaper.idle_pause);
+    let interval = core.config.reaper.idle_pause;
+    let core = Arc::clone(core);
     Registration::new("parts", interval, move |context| Reaper(Arc::clone(&core), context)).progress(PARTS_RELEASED).pausable()
 }
 

@@ -53,6 +53,15 @@ pub struct Rewind {
     pub complete_since: Option<u64>,
 }
 
+/// What an administrator rewinds.
+#[derive(Debug, Clone, Copy)]
+pub struct RewindScope<'a> {
+    /// The time to return to.
+    pub to: WallTime,
+    /// The start of the keys.
+    pub prefix: &'a str,
+}
+
 /// What a rewind does with a key.
 #[derive(Debug, Clone)]
 pub enum RewindAction {
@@ -79,7 +88,7 @@ pub struct RewindStep {
 
 /// The rows of a key that a rewind needs.
 #[derive(Default)]
-struct History {
+struct KeyHistory {
     newest: Option<VersionRow>,
     /// The newest row that was written at or before the time.
     wanted: Option<VersionRow>,
@@ -87,7 +96,7 @@ struct History {
     successor: Option<(VersionId, WallTime)>,
 }
 
-enum Outcome {
+enum KeyOutcome {
     Unchanged,
     Restored,
     Removed,
@@ -129,7 +138,7 @@ pub fn restoring_copy(bucket: BucketId, key: ObjectKey, version: ObjectHead, con
     }
 }
 
-fn plan_key((key, history): (ObjectKey, History), started: u64) -> Option<RewindStep> {
+fn plan_key(key: ObjectKey, history: KeyHistory, started: u64) -> Option<RewindStep> {
     let newest = history.newest?;
     let wanted = if let Some(VersionRow::Version(version)) = history.wanted { Some(version) } else { None };
     let action = match (wanted, &newest) {
@@ -157,9 +166,9 @@ impl Store {
     }
 
     /// The note's revision, and the bucket's unfinished rewind if it has this time and prefix.
-    async fn unfinished_rewind(&self, bucket: &Bucket, (to, prefix): (WallTime, &str)) -> StoreResult<(u64, Option<Rewind>)> {
+    async fn unfinished_rewind(&self, bucket: &Bucket, to: WallTime, prefix: &str) -> StoreResult<(u64, Option<Rewind>)> {
         let (revision, stored) = self.core.query(|catalog| NOTE.of(bucket.id.0).load(catalog)).await?;
-        Ok((revision, stored.filter(|stored| !stored.is_finished && (stored.to, stored.prefix.as_str()) == (to.0, prefix))))
+        Ok((revision, stored.filter(|stored| !stored.is_finished && stored.to == to.0 && stored.prefix == prefix)))
     }
 
     /// Handles one page of keys of the bucket's unfinished rewind. It starts a rewind if there is none, or with `restarts`.
@@ -169,17 +178,17 @@ impl Store {
         &self,
         author: &Author,
         bucket: &Bucket,
-        scope: (WallTime, &str),
+        RewindScope { to, prefix }: RewindScope<'_>,
         restarts: bool,
         position: Option<String>,
         now: WallTime,
     ) -> StoreResult<Rewind> {
-        let (revision, unfinished) = self.unfinished_rewind(bucket, scope).await?;
-        let rewind = match unfinished.filter(|_| !restarts) {
-            Some(rewind) => self.rewind_page(bucket, rewind, now, Some(author)).await?,
+        let (revision, unfinished) = self.unfinished_rewind(bucket, to, prefix).await?;
+        let rewind = match unfinished {
+            Some(rewind) if !restarts => self.rewind_page(bucket, rewind, now, Some(author)).await?,
             None if position.is_some() && !restarts => return Err(StoreError::PreconditionFailed),
             // The start is stored before anything changes, so that a resumed rewind knows which writes are newer.
-            None => self.begin_rewind(bucket, scope.0, scope.1, now).await?,
+            _ => self.begin_rewind(bucket, to, prefix, now).await?,
         };
         let is_saved = self.core.change(|catalog| NOTE.of(bucket.id.0).save(catalog, revision, &rewind)).await?;
         if is_saved { Ok(rewind) } else { Err(StoreError::PreconditionFailed) }
@@ -190,16 +199,17 @@ impl Store {
     pub async fn preview_rewind(
         &self,
         bucket: &Bucket,
-        scope: (WallTime, &str),
+        RewindScope { to, prefix }: RewindScope<'_>,
         restarts: bool,
         position: Option<String>,
         now: WallTime,
     ) -> StoreResult<Rewind> {
-        let new = Rewind { position, ..self.begin_rewind(bucket, scope.0, scope.1, now).await? };
-        let rewind = match self.unfinished_rewind(bucket, scope).await?.1.filter(|_| !restarts) {
-            Some(unfinished) if new.position.is_none() => unfinished,
-            Some(Rewind { started, sequence, .. }) => Rewind { started, sequence, ..new },
-            None => new,
+        let new = Rewind { position, ..self.begin_rewind(bucket, to, prefix, now).await? };
+        let (_, unfinished) = self.unfinished_rewind(bucket, to, prefix).await?;
+        let rewind = match unfinished {
+            Some(unfinished) if !restarts && new.position.is_none() => unfinished,
+            Some(Rewind { started, sequence, .. }) if !restarts => Rewind { started, sequence, ..new },
+            _ => new,
         };
         self.rewind_page(bucket, rewind, now, None).await
     }
@@ -209,7 +219,7 @@ impl Store {
         check_bucket(bucket)?;
         let to = WallTime(rewind.to);
         let started = rewind.sequence;
-        let fold = |history: &mut History, _: &ObjectKey, row: VersionRow| {
+        let fold = |history: &mut KeyHistory, _: &ObjectKey, row: VersionRow| {
             history.newest.get_or_insert_with(|| row.clone());
             match (&history.wanted, &row) {
                 (Some(_), _) => {}
@@ -219,7 +229,7 @@ impl Store {
             }
         };
         let after = rewind.position.as_deref().and_then(|key| key.parse().ok());
-        let page = self.fold_keys((bucket.id, &rewind.prefix), after, fold).await?;
+        let page = self.fold_keys(bucket.id, &rewind.prefix, after, fold).await?;
 
         // This is read after the page, so that it covers every version that the page lacks.
         let start = self.core.query(|catalog| catalog.history_start(bucket.id)).await?;
@@ -245,7 +255,7 @@ impl Store {
 
         rewind.position = page.entries.last().map(|(key, _)| key.to_string());
         rewind.is_finished = !page.is_truncated;
-        Ok(page.entries.into_iter().filter_map(|entry| plan_key(entry, started)).collect())
+        Ok(page.entries.into_iter().filter_map(|(key, history)| plan_key(key, history, started)).collect())
     }
 
     async fn rewind_page(
@@ -257,39 +267,39 @@ impl Store {
     ) -> StoreResult<Rewind> {
         let steps = self.plan_rewind(bucket, &mut rewind, now).await?;
         let keys: Vec<_> = steps.into_iter().map(|step| self.rewind_key(bucket.id, step, applier)).collect();
-        let outcomes: Vec<Outcome> = stream::iter(keys).buffer_unordered(KEYS_AT_ONCE).try_collect().await?;
+        let outcomes: Vec<KeyOutcome> = stream::iter(keys).buffer_unordered(KEYS_AT_ONCE).try_collect().await?;
         for outcome in outcomes {
             *match outcome {
-                Outcome::Unchanged => &mut rewind.unchanged,
-                Outcome::Restored => &mut rewind.restored,
-                Outcome::Removed => &mut rewind.removed,
-                Outcome::Skipped => &mut rewind.skipped,
-                Outcome::Gone => &mut rewind.uncertain,
+                KeyOutcome::Unchanged => &mut rewind.unchanged,
+                KeyOutcome::Restored => &mut rewind.restored,
+                KeyOutcome::Removed => &mut rewind.removed,
+                KeyOutcome::Skipped => &mut rewind.skipped,
+                KeyOutcome::Gone => &mut rewind.uncertain,
             } += 1;
         }
         Ok(rewind)
     }
 
     /// Without an author to apply it, the step is only previewed.
-    async fn rewind_key(&self, bucket: BucketId, step: RewindStep, applier: Option<&Author>) -> StoreResult<Outcome> {
+    async fn rewind_key(&self, bucket: BucketId, step: RewindStep, applier: Option<&Author>) -> StoreResult<KeyOutcome> {
         let key = step.key;
         let condition = WriteCondition::Newest(step.newest);
         let changed = match (step.action, applier) {
-            (RewindAction::Keep, _) => Ok(Outcome::Unchanged),
-            (RewindAction::Skip, _) => Ok(Outcome::Skipped),
-            (RewindAction::Hide, None) => Ok(Outcome::Removed),
-            (RewindAction::Restore(_), None) => Ok(Outcome::Restored),
+            (RewindAction::Keep, _) => Ok(KeyOutcome::Unchanged),
+            (RewindAction::Skip, _) => Ok(KeyOutcome::Skipped),
+            (RewindAction::Hide, None) => Ok(KeyOutcome::Removed),
+            (RewindAction::Restore(_), None) => Ok(KeyOutcome::Restored),
             (RewindAction::Hide, Some(author)) => {
                 let target = DeleteTarget { key, version_id: None, condition, bypasses_governance: false };
-                self.delete_object(author, DeleteVersion { bucket, target }).await.map(|_| Outcome::Removed)
+                self.delete_object(author, DeleteVersion { bucket, target }).await.map(|_| KeyOutcome::Removed)
             }
             (RewindAction::Restore(version), Some(author)) => {
-                self.copy_object(author, restoring_copy(bucket, key, *version, condition)).await.map(|_| Outcome::Restored)
+                self.copy_object(author, restoring_copy(bucket, key, *version, condition)).await.map(|_| KeyOutcome::Restored)
             }
         };
         match changed {
-            Err(StoreError::PreconditionFailed) => Ok(Outcome::Skipped),
-            Err(StoreError::SourceChanged) => Ok(Outcome::Gone),
+            Err(StoreError::PreconditionFailed) => Ok(KeyOutcome::Skipped),
+            Err(StoreError::SourceChanged) => Ok(KeyOutcome::Gone),
             other => other,
         }
     }

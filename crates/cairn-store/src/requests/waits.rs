@@ -115,7 +115,9 @@ impl Stopwatch {
         LIMIT.set(None);
         let polled = poll();
         self.waits.limit = LIMIT.get().or(self.waits.limit);
-        if let Some(wait) = WAIT.get().filter(|_| polled.is_pending()) {
+        if polled.is_pending()
+            && let Some(wait) = WAIT.get()
+        {
             self.start(wait);
         }
         polled

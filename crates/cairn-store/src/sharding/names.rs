@@ -114,7 +114,7 @@ fn covers(pass: Option<&Reconciliation>, first: Generations) -> bool {
 
 /// This gateway's last pass over one additional database.
 #[derive(Clone, Copy)]
-struct Pass {
+struct ReconciliationPass {
     first: Generations,
     own: Generations,
     ended: Instant,
@@ -124,7 +124,7 @@ struct Pass {
 /// What a gateway knows about the names of one additional database.
 #[derive(Default)]
 pub(crate) struct Names {
-    last: Mutex<Option<Pass>>,
+    last: Mutex<Option<ReconciliationPass>>,
     running: tokio::sync::Mutex<()>,
 }
 
@@ -175,7 +175,7 @@ impl Databases {
         let store = self.get(number)?;
         let first = generations(self.first()).await?;
         let own = store.if_available(generations(store)).await?;
-        let is_current = move |last: Pass| {
+        let is_current = move |last: ReconciliationPass| {
             let age = last.ended.elapsed();
             let is_old = (last.has_findings && age >= RECHECK_INTERVAL) || (is_periodic && age >= INTERVAL);
             last.first == first && last.own == own && !is_old
@@ -267,7 +267,11 @@ impl Databases {
     }
 
     /// Runs a pass, unless the last one of this gateway is current.
-    async fn reconcile_unless(&self, number: usize, is_current: impl Fn(Pass) -> bool + Send + Sync) -> StoreResult<Reconciled> {
+    async fn reconcile_unless(
+        &self,
+        number: usize,
+        is_current: impl Fn(ReconciliationPass) -> bool + Send + Sync,
+    ) -> StoreResult<Reconciled> {
         let store = self.get(number)?;
         let names = self.names(number);
         let is_done = || names.last.lock().is_some_and(&is_current);
@@ -360,7 +364,7 @@ impl Databases {
         unreachable.truncate(REPORTED_MAX);
         let has_findings = !unreachable.is_empty();
         self.record(number, first, Some(unreachable)).await?;
-        *self.names(number).last.lock() = Some(Pass { first, own, ended: Instant::now(), has_findings });
+        *self.names(number).last.lock() = Some(ReconciliationPass { first, own, ended: Instant::now(), has_findings });
         Ok(reconciled)
     }
 

@@ -34,8 +34,16 @@ pub(super) struct Tally {
     pub usage: [ClassUsage; CLASSES],
     /// The tasks that are not queued yet.
     pub tasks: BTreeMap<BlobId, Task>,
-    /// For a shared blob: the references seen in erasure-coded classes, and whether one of them requires separate disks.
-    shared: BTreeMap<BlobId, (u128, bool)>,
+    shared: BTreeMap<BlobId, SharedBlob>,
+}
+
+/// The references to a shared blob that a scan has seen in erasure-coded classes.
+#[derive(Default)]
+struct SharedBlob {
+    /// Their number, in units of [`WHOLE`].
+    seen: u128,
+    /// Whether one of them requires separate disks.
+    is_required: bool,
 }
 
 impl Tally {
@@ -76,14 +84,14 @@ impl Tally {
                 self.tasks.entry(id).or_insert(task(!wanted.accepts_shared_disks));
             }
             (Layout::ThreeCopies, Layout::ErasureCoded) if length >= blob_bytes_min => {
-                let (seen, is_required) = self.shared.remove(&id).unwrap_or_default();
+                let SharedBlob { seen, is_required } = self.shared.remove(&id).unwrap_or_default();
                 let seen = seen + WHOLE.div_ceil(sharers.max(1).into());
                 let is_required = is_required || !wanted.accepts_shared_disks;
                 if seen >= WHOLE * u128::from(references) {
                     usage.waiting_bytes += length;
                     self.tasks.insert(id, task(is_required));
                 } else if self.shared.len() < SHARED_MAX {
-                    self.shared.insert(id, (seen, is_required));
+                    self.shared.insert(id, SharedBlob { seen, is_required });
                 }
             }
             _ => {}

@@ -185,7 +185,7 @@ async fn requests_dropped_at_any_moment_leave_nothing() {
         zone.heal();
     }
     world.settled(Duration::from_secs(7_200)).await;
-    assert_eq!(world.store.status().write_memory.0, world.store.status().write_memory.1);
+    assert_eq!(world.store.status().write_memory, world.store.status().free_write_memory);
 }
 
 #[tokio::test(start_paused = true)]

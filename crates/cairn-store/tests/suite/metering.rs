@@ -17,7 +17,8 @@ use crate::common::{Body, World, limits, new_bucket, quick, sample};
 #[tokio::test(start_paused = true)]
 async fn an_hour_has_the_size_of_each_storage_class_once() {
     let mut config = quick();
-    (config.classes.page, config.classes.count_pause_min) = (2, Duration::from_secs(20));
+    config.classes.page = 2;
+    config.classes.count_pause_min = Duration::from_secs(20);
     let world = World::with(config, limits()).await;
     world.catalog.raise_format(StoreFormat::CURRENT).await.unwrap();
     world.faults.is_shared.store(true, Ordering::SeqCst);

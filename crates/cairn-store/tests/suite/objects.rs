@@ -190,7 +190,7 @@ async fn memory_of_bodies_stays_within_its_bound() {
     let puts: Vec<_> = puts.collect();
     let mut lowest = usize::MAX;
     while puts.iter().any(|put| !put.is_finished()) {
-        let (all, free) = world.store.status().write_memory;
+        let cairn_store::StoreStatus { write_memory: all, free_write_memory: free, .. } = world.store.status();
         assert!(free <= all);
         lowest = lowest.min(free);
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -200,7 +200,8 @@ async fn memory_of_bodies_stays_within_its_bound() {
         put.await.unwrap().unwrap();
         assert!(world.get(&format!("{writer}")).await.unwrap() == sample(3 * MIB, writer));
     }
-    assert_eq!(world.store.status().write_memory, (8 * MIB, 8 * MIB), "all memory is released");
+    let status = world.store.status();
+    assert_eq!((status.write_memory, status.free_write_memory), (8 * MIB, 8 * MIB), "all memory is released");
 }
 
 #[tokio::test(start_paused = true)]
@@ -218,7 +219,7 @@ async fn clients_that_stall_do_not_hold_the_memory_of_others() {
         })
         .collect();
     tokio::time::sleep(Duration::from_secs(61)).await;
-    assert!(world.store.status().write_memory.1 < 50_000, "the test needs too little memory for another client's first piece");
+    assert!(world.store.status().free_write_memory < 50_000, "the test needs too little memory for another client's first piece");
     let began = tokio::time::Instant::now();
     world.put("quick", &sample(3 * MIB, 9)).await.unwrap();
     assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());

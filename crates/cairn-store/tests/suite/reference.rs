@@ -145,7 +145,8 @@ impl Run {
             Condition::None => WriteCondition::None,
             Condition::Absent => WriteCondition::Absent,
             Condition::Present => WriteCondition::Present,
-            Condition::Matches(right) => WriteCondition::Matches(vec![current.filter(|_| right).unwrap_or(md5(b"other"))]),
+            Condition::Matches(true) => WriteCondition::Matches(vec![current.unwrap_or(md5(b"other"))]),
+            Condition::Matches(false) => WriteCondition::Matches(vec![md5(b"other")]),
         };
         let result = self.model.check(name, &condition).map_err(|error| match error {
             CatalogError::NoSuchKey => StoreError::NoSuchKey,
@@ -333,7 +334,7 @@ impl Run {
                 let object = self.model.current(name).unwrap();
                 assert_eq!((key.as_str(), version.length, version.etag), (name, object.content.length(), object.etag));
             });
-            after = Some(match page.entries.last().filter(|_| page.is_truncated) {
+            after = Some(match page.next_after() {
                 Some(ListEntry::Item(object)) => ListPosition::Key(object.key.to_string()),
                 Some(ListEntry::Prefix(prefix)) => ListPosition::Prefix(prefix.clone()),
                 None => return,
@@ -351,7 +352,7 @@ impl Run {
                 let object = if let ListedRow::Version(row) = &listed.row { Some((row.length, row.etag)) } else { None };
                 assert_eq!(object, version.object.as_ref().map(|object| (object.content.length(), object.etag)));
             });
-            after = Some(match page.entries.last().filter(|_| page.is_truncated) {
+            after = Some(match page.next_after() {
                 Some(ListEntry::Item(version)) => VersionPosition::Version(version.key.clone(), version.row.version_id()),
                 Some(ListEntry::Prefix(prefix)) => VersionPosition::Name(ListPosition::Prefix(prefix.clone())),
                 None => return,
@@ -375,7 +376,7 @@ impl Run {
                 let expected = self.model.uploads_of(name).nth(row).unwrap();
                 assert_eq!((upload.name.key.as_str(), upload.name.upload_id), (name, expected.id));
             });
-            after = Some(match page.entries.last().filter(|_| page.is_truncated) {
+            after = Some(match page.next_after() {
                 Some(ListEntry::Item(upload)) => UploadPosition::Upload(upload.name.key.clone(), upload.name.upload_id),
                 Some(ListEntry::Prefix(prefix)) => UploadPosition::Name(ListPosition::Prefix(prefix.clone())),
                 None => return,

@@ -112,8 +112,8 @@ async fn a_read_only_tenant_can_only_take_access_away_from_users() {
     let entities = provider.world.store.entities_of(provider.acme.id);
     let text = |effect, action| format!(r#"{{"Statement":{{"Effect":"{effect}","Action":"s3:{action}","Resource":"*"}}}}"#);
     let inline = |name: &str, effect, action| Edit::PutInline(name.to_owned(), text(effect, action));
-    let (link, unlink) =
-        (|kind, name: &str| Edit::Link(kind, name.to_owned()), |kind, name: &str| Edit::Unlink(kind, name.to_owned()));
+    let link = |kind, name: &str| Edit::Link(kind, name.to_owned());
+    let unlink = |kind, name: &str| Edit::Unlink(kind, name.to_owned());
     provider.create(Policy, "guard", &[Edit::Update(text("Deny", "DeleteObject"))]).await;
     provider.create(Group, "guarded", &[link(Policy, "guard")]).await;
     provider.create(Group, "writers", &[inline("write", "Allow", "PutObject")]).await;

@@ -621,8 +621,8 @@ fn data_path(text: &mut Exposition, first: &Database, stores: &[StoreStatus]) {
     text.family(&CHUNK_READS)
         .sample(&["cache"], sum(|all| &all.bytes_from_cache))
         .sample(&["zones"], sum(|all| &all.bytes_from_zones));
-    let size = total(stores, |status| status.write_memory.0);
-    let free = total(stores, |status| status.write_memory.1);
+    let size = total(stores, |status| status.write_memory);
+    let free = total(stores, |status| status.free_write_memory);
     text.family(&WRITE_MEMORY).sample(&["used"], size.saturating_sub(free)).sample(&["free"], free);
     text.single(&UPLOADS_RUNNING, total(stores, |status| status.uploads));
 }

@@ -268,7 +268,17 @@ impl Gateway {
             let bucket = self.bucket(REWOUND).await;
             let to = world.now().before(5 * SECOND);
             for restarts in [true, false] {
-                let _ = self.store.rewind(&administrator(REWIND), &bucket, (to, ""), restarts, None, world.now()).await;
+                let _ = self
+                    .store
+                    .rewind(
+                        &administrator(REWIND),
+                        &bucket,
+                        cairn_store::RewindScope { to, prefix: "" },
+                        restarts,
+                        None,
+                        world.now(),
+                    )
+                    .await;
             }
         }
         if round == ROUNDS / 2 {

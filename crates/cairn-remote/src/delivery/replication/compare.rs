@@ -331,7 +331,7 @@ impl Replication {
     pub async fn join(&self, destination: &Destination, prefix: &str, after: Option<ObjectKey>) -> RemoteResult<JoinedPage> {
         let after = after.filter(|after| after.as_str() >= prefix);
         let fold = |rows: &mut Vec<Row>, key: &ObjectKey, row| rows.push(self.row(key, &row));
-        let own = self.store.fold_keys((self.bucket.id, prefix), after.clone(), fold).await?;
+        let own = self.store.fold_keys(self.bucket.id, prefix, after.clone(), fold).await?;
         let own_end = own.entries.last().filter(|_| own.is_truncated).map(|(key, _)| key.clone());
         let mut keys: BTreeMap<_, (Vec<Row>, Vec<Stored>)> = BTreeMap::new();
         for (key, mut rows) in own.entries {

@@ -36,7 +36,10 @@ impl Directory {
 
     /// Admits a request from a caller who is confined to the tenant with this name. `token` is the hash of their token.
     pub async fn admit(&self, tenant: &str, token: Option<[u8; 32]>, demand: Demand) -> AdministrationResult<()> {
-        let Some(tenant) = self.tenant_of_caller(tenant, token).await?.filter(|_| demand != Demand::Bill) else { return Ok(()) };
+        let Some(tenant) = self.tenant_of_caller(tenant, token).await? else { return Ok(()) };
+        if demand == Demand::Bill {
+            return Ok(());
+        }
         self.metering.check_suspension(tenant.id, demand == Demand::Change).await?;
         if matches!(demand, Demand::Reduction | Demand::Change) {
             let throttle = self.metering.throttle(tenant.id, None, false).await?;

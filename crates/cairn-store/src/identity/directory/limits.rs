@@ -26,6 +26,12 @@ pub struct TerminationOrder {
     pub suspension: Suspension,
 }
 
+pub(super) struct TerminatedTenant {
+    pub id: TenantId,
+    pub limits: TenantLimitsRecord,
+    pub order: Termination,
+}
+
 fn being_deleted() -> AdministrationError {
     Refusal::InUse.because("the tenant's grace period has ended, and its deletion has begun. Nothing was changed.")
 }
@@ -98,9 +104,8 @@ impl Directory {
         }
         let change = |limits: TenantLimitsRecord| match limits.termination {
             Some(termination) if termination.has_begun && suspension.is_none() && holds(Rule::M7Resume) => Err(being_deleted()),
-            termination => {
-                Ok(TenantLimitsRecord { suspension, termination: termination.filter(|_| suspension.is_some()), ..limits })
-            }
+            _ if suspension.is_none() => Ok(TenantLimitsRecord { suspension, termination: None, ..limits }),
+            _ => Ok(TenantLimitsRecord { suspension, ..limits }),
         };
         self.change_suspension(author, tenant, suspension, change).await
     }
@@ -146,8 +151,9 @@ impl Directory {
     }
 
     /// The tenants that are to be deleted, with their limits.
-    pub async fn terminations(&self) -> StoreResult<Vec<(TenantId, TenantLimitsRecord, Termination)>> {
-        Ok(self.all_limits().await?.into_iter().filter_map(|(id, limits)| Some((id, limits, limits.termination?))).collect())
+    pub(super) async fn terminations(&self) -> StoreResult<Vec<TerminatedTenant>> {
+        let all = self.all_limits().await?.into_iter();
+        Ok(all.filter_map(|(id, limits)| Some(TerminatedTenant { id, limits, order: limits.termination? })).collect())
     }
 
     /// Fails if a bucket that the tenant gets now would be deleted at once (M7).
@@ -181,8 +187,11 @@ impl Directory {
     }
 
     async fn check_format_4(&self, refusal: &str) -> AdministrationResult<()> {
-        let message = || format!("{refusal} until the upgrade is finalized. Run `cairn admin upgrade finalize-format --apply`");
-        has_format_4(&self.store).await?.then_some(()).ok_or_else(|| Refusal::InUse.because(message()))
+        if has_format_4(&self.store).await? {
+            return Ok(());
+        }
+        let message = format!("{refusal} until the upgrade is finalized. Run `cairn admin upgrade finalize-format --apply`");
+        Err(Refusal::InUse.because(message))
     }
 
     async fn change_limits(
@@ -192,7 +201,8 @@ impl Directory {
         change: impl Fn(TenantLimitsRecord) -> AdministrationResult<TenantLimitsRecord>,
     ) -> AdministrationResult<()> {
         let derive = |old: Option<TenantLimitsRecord>| {
-            change(old.unwrap_or_default()).map(|new| (new != TenantLimitsRecord::default()).then_some(new))
+            let new = change(old.unwrap_or_default())?;
+            AdministrationResult::Ok(if new == TenantLimitsRecord::default() { None } else { Some(new) })
         };
         self.store.update_setting(author, &TenantLimitsRecord::name(tenant), derive).await.map(drop)
     }

@@ -282,7 +282,8 @@ fn check_kind(key: &KeyRequest) -> AdministrationResult<()> {
 
 /// Names the actor as the creator, if the store's format can hold that.
 pub(super) async fn origin(store: &Store, actor: &Actor) -> AdministrationResult<KeyOrigin> {
-    Ok(KeyOrigin { creator: has_format_4(store).await?.then(|| actor.name.clone()), ..KeyOrigin::default() })
+    let creator = if has_format_4(store).await? { Some(actor.name.clone()) } else { None };
+    Ok(KeyOrigin { creator, ..KeyOrigin::default() })
 }
 
 /// Returns the person that a new key belongs to: its creator, if the account is their own (K4).
@@ -324,7 +325,9 @@ pub(super) async fn resolve_grants(
             NamedScope::Bucket(name) => {
                 let bucket = find_bucket(store, tenant, name).await?;
                 // The person who once created the bucket must not get another's key.
-                resolved.owner = resolved.owner.or(Some(bucket.owner).filter(|_| !is_person(&bucket.owner_name)));
+                if resolved.owner.is_none() && !is_person(&bucket.owner_name) {
+                    resolved.owner = Some(bucket.owner);
+                }
                 resolved.buckets.insert(bucket.id, name.clone());
                 GrantScope::Bucket(bucket.id)
             }

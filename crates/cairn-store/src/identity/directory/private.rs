@@ -25,7 +25,10 @@ fn private_settings(config: &BucketConfig) -> Vec<BucketSetting> {
         |record: &PolicyRecord| Policy::parse(&record.text, PolicyKind::Bucket).map_or(true, |policy| policy.is_public());
     let is_policy_public = config.get().map_or(true, |record| record.is_some_and(is_public));
     let has_acls = !matches!(config.get(), Ok(None | Some(OwnershipRecord { ownership: ObjectOwnership::BucketOwnerEnforced })));
-    let block = (is_policy_public || has_acls).then_some(BucketSetting::PublicAccessBlock(Some(PublicAccessBlock::ALL)));
+    let mut settings = Vec::new();
+    if is_policy_public || has_acls {
+        settings.push(BucketSetting::PublicAccessBlock(Some(PublicAccessBlock::ALL)));
+    }
     let mut changes = Vec::new();
     if !matches!(config.get::<PublicPrefixesRecord>(), Ok(None)) {
         changes.push(BucketConfigChange::delete::<PublicPrefixesRecord>());
@@ -35,10 +38,11 @@ fn private_settings(config: &BucketConfig) -> Vec<BucketSetting> {
         changes.push(BucketConfigChange::delete::<WebsiteRecord>());
     }
     // A statement for everyone in one network is not public by AWS's definition, so no block disables it.
-    if let (Ok(Some(record)), false) = (config.get::<PolicyRecord>(), is_policy_public) {
+    if !is_policy_public && let Ok(Some(record)) = config.get::<PolicyRecord>() {
         changes.extend(without_allows_for_everyone(record));
     }
-    block.into_iter().chain(changes.into_iter().map(BucketSetting::Config)).collect()
+    settings.extend(changes.into_iter().map(BucketSetting::Config));
+    settings
 }
 
 /// The change that removes a policy's statements that allow everyone; `None` if it has none.

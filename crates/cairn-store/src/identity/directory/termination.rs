@@ -17,6 +17,7 @@ use cairn_types::records::{
 use cairn_types::{BucketId, CatalogTime, TenantId};
 use tokio::time::Instant;
 
+use super::limits::TerminatedTenant;
 use super::{Directory, PAGE};
 use crate::administration::{AdministrationResult, Tenant};
 use crate::api::{Author, BucketConfigChange, SettingCondition, StoreError, StoreSettings as _, alias_bucket_id};
@@ -71,14 +72,14 @@ impl Job for Deletion {
                 return Ok(false);
             }
             let mut due = directory.terminations().await?;
-            due.retain(|(_, _, order)| {
+            due.retain(|TerminatedTenant { order, .. }| {
                 let is_held = delayed.includes_unless_recent(order.ordered) && holds(Rule::M7Start);
                 let is_due = (now.catalog >= order.due.catalog || !holds(Rule::M7CatalogTime))
                     && (now.wall >= order.due.wall || !holds(Rule::M7Wall));
                 order.has_begun || (is_due && !is_held)
             });
             self.attempts
-                .retain(|tenant, attempt| due.iter().any(|(id, _, order)| id == tenant && order.ordered == attempt.ordered));
+                .retain(|tenant, attempt| due.iter().any(|due| due.id == *tenant && due.order.ordered == attempt.ordered));
             // After a rollback, the catalog may hold a termination that had been undone (P5).
             if due.is_empty()
                 || (directory.store.core.catalog.generations().await?.has_unreviewed_loss() && holds(Rule::M7Review))
@@ -86,7 +87,7 @@ impl Job for Deletion {
                 return Ok(false);
             }
             let mut has_more = false;
-            for (tenant, limits, order) in due {
+            for TerminatedTenant { id: tenant, limits, order } in due {
                 match self.advance(&directory, tenant, limits, order).await {
                     Ok(more) => has_more |= more,
                     Err(error) => {
@@ -131,7 +132,7 @@ impl Deletion {
             if !delete_buckets(directory, &self.context, &tenant, lifts_locks, &mut attempt.positions).await? {
                 let has_more = attempt.positions.values().any(Option::is_some);
                 let wait = (attempt.began.elapsed() * LOCKED_WAIT_FACTOR).min(LOCKED_WAIT_MAX);
-                attempt.repeat_at = (!has_more).then(|| Instant::now() + wait);
+                attempt.repeat_at = if has_more { None } else { Some(Instant::now() + wait) };
                 return Ok(has_more);
             }
             if !holds(Rule::M7Last) {
@@ -170,31 +171,44 @@ async fn delete_buckets(
         }
     }
     for &bucket in live.iter().chain(&trashed) {
-        let position = positions.get(&bucket).cloned();
-        let turn = async {
-            let after = match position {
-                Some(None) => return AdministrationResult::Ok(Some(None)),
-                Some(after) => after,
-                None => disconnect(directory, bucket).await.map(|()| None)?,
-            };
-            let core = &directory.databases.get(bucket.database())?.core;
-            Ok(match core.purge(Author::TERMINATION, context, bucket, after, lifts_locks).await? {
-                Purged::Until(next) => Some(Some(next)),
-                Purged::Retained => Some(None),
-                Purged::All => (!delete_if_empty(directory, bucket, trashed.contains(&bucket)).await?).then_some(None),
-            })
+        let after = match positions.get(&bucket) {
+            Some(None) => continue,
+            Some(after) => after.clone(),
+            None => None,
         };
         // A failure does not block the other buckets.
-        let left = turn.await.unwrap_or_else(|error| {
+        let purged = purge_turn(directory, context, bucket, after, lifts_locks, trashed.contains(&bucket)).await;
+        let purged = purged.unwrap_or_else(|error| {
             context.record_error(format!("cannot delete a bucket of the tenant {}: {error}", tenant.name));
-            Some(None)
+            Purged::Retained
         });
-        match left {
-            Some(position) => positions.insert(bucket, position),
-            None => positions.remove(&bucket),
+        match purged {
+            Purged::Until(next) => positions.insert(bucket, Some(next)),
+            Purged::Retained => positions.insert(bucket, None),
+            Purged::All => positions.remove(&bucket),
         };
     }
     Ok(positions.is_empty())
+}
+
+/// One turn of a bucket, which is the first if it has no position. [`Purged::All`] means that the bucket is gone too.
+async fn purge_turn(
+    directory: &Directory,
+    context: &Context,
+    bucket: BucketId,
+    after: Option<VersionPosition>,
+    lifts_locks: bool,
+    is_in_trash: bool,
+) -> AdministrationResult<Purged> {
+    if after.is_none() {
+        disconnect(directory, bucket).await?;
+    }
+    let core = &directory.databases.get(bucket.database())?.core;
+    let purged = core.purge(Author::TERMINATION, context, bucket, after, lifts_locks).await?;
+    if matches!(purged, Purged::All) && !delete_if_empty(directory, bucket, is_in_trash).await? {
+        return Ok(Purged::Retained);
+    }
+    Ok(purged)
 }
 
 /// Returns all of a tenant's buckets in the trash, which then cannot be restored.

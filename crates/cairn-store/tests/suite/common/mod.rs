@@ -308,7 +308,8 @@ impl Body {
 
     /// Declares only an upper bound on the length.
     pub fn at_most(mut self, length: u64) -> Self {
-        (self.length, self.is_exact) = (length, false);
+        self.length = length;
+        self.is_exact = false;
         self
     }
 

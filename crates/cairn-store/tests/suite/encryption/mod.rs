@@ -296,7 +296,8 @@ async fn the_stored_format_does_not_change() {
 
     let mut part = Ciphertext::of(&mut open().await.encrypt_part(&mut Body::new(&"frozen".into()), 3).unwrap()).await;
     assert_eq!(part.digests.etag.to_string(), "e560dff360292da3f7267f973b52766f");
-    (part.bytes, part.encryption.salt) = (bytes("3e4039a76bc992a3de725ba706927f5a5c0ecd7acfff").into(), [5; 16]);
+    part.bytes = bytes("3e4039a76bc992a3de725ba706927f5a5c0ecd7acfff").into();
+    part.encryption.salt = [5; 16];
     let world = World::finalized().await;
     let mut metadata = ObjectMetadata::default();
     metadata.attributes.apply(KindChange::put(&record));
