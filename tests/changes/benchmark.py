@@ -6,10 +6,9 @@ import statistics
 import time
 
 from changes.receivers import Changing
-from harness import nginx
+from harness import eventually, nginx
 
 ROUNDS, OBJECTS = 3, 20_000
-DELIVERY_SECONDS_MAX = 120
 
 
 class Benchmark(Changing):
@@ -20,9 +19,9 @@ class Benchmark(Changing):
         result = json.loads(self.output(f"{os.environ['CAIRN_TEST_LOAD']} {options} --connections 32 put"))
         ended = time.monotonic()
         self.assertEqual((result["requests"], result["failed"]), (OBJECTS, 0), result)
-        while any(queue["pending"] for queue in self.queues().values()):
-            self.assertLess(time.monotonic() - ended, DELIVERY_SECONDS_MAX, "the queues do not drain")
-            time.sleep(0.05)
+        eventually(
+            "the queues are empty", lambda: not any(queue["pending"] for queue in self.queues().values()), interval_max=0.05
+        )
         return OBJECTS / (ended - started), time.monotonic() - ended
 
     def measure(self, mode: str) -> None:
@@ -53,9 +52,7 @@ class Benchmark(Changing):
         for number in range(100):
             self.s3.put_object(Bucket="plain", Key=str(number), Body=b"x" * 4096)
             acknowledged = time.monotonic()
-            while len(webhook.records) <= number:
-                self.assertLess(time.monotonic() - acknowledged, DELIVERY_SECONDS_MAX, "the event does not arrive")
-                time.sleep(0.001)
+            eventually("the event has arrived", lambda number=number: len(webhook.records) > number, interval_max=0.001)
             latencies.append(webhook.records[number]["arrived"] - acknowledged)
             time.sleep(number % 10 / 100)
         self.assertEqual([record["s3"]["object"]["key"] for record in webhook.records], [str(number) for number in range(100)])

@@ -12,6 +12,7 @@ from typing import Any
 import boto3
 import issuer
 from botocore.config import Config
+from harness import eventually
 from service import ENDPOINT, TestCase
 from test_access import fetch
 from test_forms import encode
@@ -117,9 +118,11 @@ class ScopedKeys(KeyTestCase):
         key = self.bucket_key("--prefix", "a/", "--expires", "2099-01-31")
         self.assertNotIn("lastUsed", key)
         connect("s3", key).put_object(Bucket=self.bucket, Key="a/1")
-        deadline = time.monotonic() + 10
-        while "lastUsed" not in (listed := admin("key", "list", "--bucket", self.bucket)["items"][0]):
-            self.assertLess(time.monotonic(), deadline)
+
+        def used_keys() -> list[Any]:
+            return [item for item in admin("key", "list", "--bucket", self.bucket)["items"] if "lastUsed" in item]
+
+        [listed] = eventually("the key's use is listed", used_keys, 10, interval_max=0.2)
         self.assertEqual(({"prefix": "a/"}, "2099-01-31T00:00:00.000Z"), (listed["scope"], listed["expires"]))
 
     def test_a_key_expires(self) -> None:

@@ -5,7 +5,7 @@ import time
 
 from faults.embedded import MIB, WATCH_SECONDS, Faults, Store, digests, records
 from faults.retired_stores import thaw
-from harness import ZONES, eventually
+from harness import ZONES, eventually, throughout
 
 
 class BadSectors(Faults):
@@ -76,10 +76,7 @@ class AnotherHistory(Faults):
         lost = ["lost-plain-0", "lost-encrypted-0"]
         store.start().confirm()
         eventually("the loss is known", lambda: store.unreadable() == lost and store.metric("cairn_chunks_without_copy") == 2)
-        deadline = time.monotonic() + WATCH_SECONDS
-        while time.monotonic() < deadline:
-            self.assertEqual(store.unreadable(), lost)
-            time.sleep(0.5)
+        throughout("only those objects are unreadable", lambda: store.unreadable() == lost, WATCH_SECONDS)
         store.delete(*lost)
         store.assert_repaired()
         time.sleep(WATCH_SECONDS)

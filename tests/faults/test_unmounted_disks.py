@@ -1,10 +1,9 @@
 """Disks that are not mounted do not become a new store (L9)."""
 
 import shutil
-import time
 
 from faults.embedded import SMALL, Faults, Store
-from harness import ZONES, Gateway
+from harness import ZONES, Gateway, eventually
 
 EMPTY = "are all empty or missing"
 
@@ -52,10 +51,13 @@ class UnmountedDisks(Faults):
         self.assert_fails(store.failed_start(), "does not belong in a zone")
         (store.zones["gland"] / "foreign").unlink()
         gateway = Gateway(self, store.name, store.command(), wait=False)
-        # The interval is short, so that the gateway is killed while it creates the store.
-        while not any(store.disks.glob("*/identity")):
+
+        def has_an_identity() -> bool:
             self.assertIsNone(gateway.process.poll())
-            time.sleep(0.001)
+            return any(store.disks.glob("*/identity"))
+
+        # The interval is short, so that the gateway is killed while it creates the store.
+        eventually("a zone has an identity", has_an_identity, interval_max=0.001)
         gateway.kill()
         store.start().put("object", size=SMALL)
 

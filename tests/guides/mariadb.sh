@@ -5,7 +5,7 @@ set_up() {
     printf '[client]\nsocket=%s/socket\nuser=root\ndefault-character-set=utf8mb4\n' "$TMPDIR" > ~/.my.cnf
     mariadb-install-db --no-defaults --datadir="$PWD/mariadb" --auth-root-authentication-method=normal --skip-test-db > /dev/null
     setsid --fork mariadbd --no-defaults --user="$(id -un)" --datadir="$PWD/mariadb" --socket="$TMPDIR/socket" --skip-networking
-    timeout 60 sh -c 'until mariadb-admin --silent ping; do sleep 0.2; done'
+    eventually mariadb-admin --silent ping
     mariadb --execute "
         CREATE DATABASE shop CHARACTER SET utf8mb4;
         USE shop;

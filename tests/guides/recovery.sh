@@ -5,7 +5,7 @@ start_store() {
     # The gateway outlives the process group of this call.
     setsid cairn serve --config "$CONFIG" > serve.log 2>&1 &
     echo $! > gateway.pid
-    timeout 120 sh -c 'until grep -q "^Cairn serves S3" serve.log; do sleep 0.2; done'
+    eventually grep '^Cairn serves S3' serve.log
 }
 
 # The gateway is the child of an earlier shell, so this waits for the lock of its data directory.
@@ -45,7 +45,7 @@ compare() {
 # Like a lazy unmount, this leaves the gateway's files open.
 lose_a_disk() {
     mv disks/b failed-disk
-    timeout 120 sh -c 'until cairn admin zone status | grep -q "^b .*\(offline\|rejected\|rebuilding\)"; do sleep 0.2; done'
+    eventually sh -c 'cairn admin zone status | grep "^b .*\(offline\|rejected\|rebuilding\)"'
     write without-a-disk
     mkdir -p disks/b
 }

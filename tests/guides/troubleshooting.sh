@@ -22,7 +22,7 @@ repeat() {
     tear_down
     # shellcheck disable=SC2016 # the inner shell expands them
     setsid sh -c '. "$FIXTURE"; client "$@"' sh "$@" > /dev/null 2>&1 &
-    until [ -s client.pid ]; do sleep 0.1; done
+    eventually test -s client.pid
 }
 
 set_up() {

@@ -5,14 +5,6 @@ free_port() {
     python -c 'import socket; print(socket.create_server(("127.0.0.1", 0)).getsockname()[1])'
 }
 
-eventually() {
-    for _ in $(seq 600); do
-        if "$@" > /dev/null 2>&1; then return 0; fi
-        sleep 0.2
-    done
-    "$@"
-}
-
 # The gateway may be the child of an earlier shell, so this waits for the lock of its data directory.
 stop_store() {
     [ -e gateway.pid ] || return 0

@@ -1,10 +1,10 @@
-"""The fixtures of the Python suites that start their own servers.
+"""The fixtures with which the Python suites start servers and wait.
 
 xtask passes the programs in these variables. A suite needs only those of the servers that it starts.
 
 | Variable | Value |
 |---|---|
-| CAIRN_TEST_BINARY | The `cairn` program |
+| CAIRN_TEST_BINARY | The `cairn` program. The default is the debug build. |
 | CAIRN_TEST_POSTGRES_PROGRAMS | The directory of `postgres`, `initdb` and `psql` |
 | CAIRN_TEST_WEED | The `weed` program |
 | CAIRN_TEST_ETCD | The `etcd` program |
@@ -24,7 +24,7 @@ from .sandbox import Machine, Sandbox, stop
 from .seaweedfs import ZONES, Cluster, Master, VolumeServer, Weed, zone_tables
 from .settings import BINARY, LONG, SEED, SUITE_DIRECTORY
 from .source import OtherCairn, SeaweedS3, Source
-from .waiting import eventually, throughout
+from .waiting import CommandError, eventually, throughout
 from .web import nginx, serve_http
 from .with_gateway import GatewayTest
 
@@ -39,6 +39,7 @@ __all__ = [
     "SUITE_DIRECTORY",
     "ZONES",
     "Cluster",
+    "CommandError",
     "FailingOver",
     "Gateway",
     "GatewayTest",

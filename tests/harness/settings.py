@@ -4,7 +4,7 @@ import os
 import secrets
 from pathlib import Path
 
-BINARY = Path(os.environ["CAIRN_TEST_BINARY"])
+BINARY = Path(os.environ.get("CAIRN_TEST_BINARY", Path(__file__).parents[2] / "target/debug/cairn"))
 SUITE_DIRECTORY = Path(os.environ.get("CAIRN_TEST_DIRECTORY", ".")).absolute()
 # Changes only sizes and seeds, and never whether a test or an assertion runs.
 LONG = "CAIRN_LONG" in os.environ

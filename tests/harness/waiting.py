@@ -7,14 +7,27 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
+class CommandError(Exception):
+    """A command has failed on a simulated host or in a Kubernetes cluster, where faults make that usual for a while."""
+
+
 def eventually(what: str, condition: Callable[[], T], seconds: float = 120, interval_max: float = 2) -> T:
-    """Returns the first true value of `condition`. Many conditions start a process, so the interval grows."""
+    """Returns the first true value of `condition`. Many conditions start a process, so the interval grows.
+
+    A `CommandError` counts as false. Any other exception, also a failed assertion, ends the wait at once.
+    """
     started = time.monotonic()
-    while not (value := condition()):
+    while True:
+        failure = None
+        try:
+            if value := condition():
+                return value
+        except CommandError as error:
+            failure = error
         elapsed = time.monotonic() - started
-        assert elapsed < seconds, f"timed out waiting until {what}"
+        if elapsed >= seconds:
+            raise AssertionError(f"timed out after {seconds} s waiting until {what}") from failure
         time.sleep(min(0.1 + elapsed / 4, interval_max))
-    return value
 
 
 def throughout(what: str, condition: Callable[[], object], seconds: float) -> None:

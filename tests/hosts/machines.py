@@ -9,11 +9,10 @@ import shutil
 import signal
 import struct
 import subprocess
-import time
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+
+from harness import CommandError, eventually
 
 # The addresses of the getting-started page. The workstation also runs the load balancer and the outside store.
 WORKSTATION = "10.0.9.10"
@@ -22,6 +21,8 @@ BASE_PACKAGES = "systemd,systemd-sysv,dbus,sudo,openssh-server,ca-certificates"
 POSTGRESQL_18 = "/opt/postgresql-18"
 # EXT4_IOC_SHUTDOWN, and its flag that flushes neither data nor the journal.
 SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
+# The usual limit of a wait. Three hosts share the cores of one machine.
+WAIT_SECONDS = 240
 
 
 def sh(command: str, fails: bool = False, text: str = "", timeout: float = 900, **variables: str) -> str:
@@ -35,21 +36,9 @@ def sh(command: str, fails: bool = False, text: str = "", timeout: float = 900, 
         timeout=timeout,
         env=os.environ | variables,
     )
-    assert (done.returncode != 0) == fails, f"{variables.get('COMMAND', command)}\nexit {done.returncode}:\n{done.stdout[-4000:]}"
+    if (done.returncode != 0) != fails:
+        raise CommandError(f"{variables.get('COMMAND', command)}\nexit {done.returncode}:\n{done.stdout[-4000:]}")
     return done.stdout
-
-
-def eventually(check: Callable[[], Any], seconds: float = 240) -> Any:
-    end = time.monotonic() + seconds
-    while True:
-        try:
-            result = check()
-            assert result is not False and result is not None, "the condition does not hold"
-            return result
-        except AssertionError:
-            if time.monotonic() > end:
-                raise
-        time.sleep(1)
 
 
 def system() -> Path:
@@ -156,6 +145,10 @@ class Host:
         """Runs a command as the administrator, in that user's home directory."""
         return sh(f'ssh {self.address} "$COMMAND"', fails, COMMAND=self.ssh(command)[-1])
 
+    def run_until_success(self, command: str, seconds: float = WAIT_SECONDS) -> None:
+        # A command that succeeds may print nothing.
+        eventually(f"`{command}` succeeds on {self.name}", lambda: self.run(command) is not None, seconds)
+
     def erase(self, with_disks: bool) -> None:
         self.directory.mkdir(exist_ok=True)
         new_disk(self.directory / "system.img", 20)
@@ -218,7 +211,7 @@ def cut_power(hosts: list[Host]) -> None:
         for mount in [files / "run/system-disk", *files.glob("mnt/disk*")]:
             shut_down(mount)
         os.kill(init, signal.SIGKILL)
-    eventually(lambda: all(host.is_off() for host in hosts))
+    eventually("the hosts are off", lambda: all(host.is_off() for host in hosts), WAIT_SECONDS)
 
 
 def remove(hosts: list[Host]) -> None:

@@ -7,7 +7,8 @@ from pathlib import Path
 import load
 import machines
 import three_hosts
-from machines import Host, eventually
+from harness import eventually
+from machines import WAIT_SECONDS, Host
 from three_hosts import (
     ADMIN,
     GENEVA,
@@ -50,7 +51,7 @@ def compare(loss: str, began: float) -> None:
 
 
 def check_result(recovered: Host) -> None:
-    eventually(lambda: recovered.run(block("check-result").replace("gland", others(recovered)[0].zone)))
+    recovered.run_until_success(block("check-result").replace("gland", others(recovered)[0].zone))
 
 
 def reinstall(host: Host) -> None:
@@ -89,8 +90,12 @@ def lose_the_primarys_database_disk() -> None:
         host.break_disk(DATABASE_DISK)
         host.run(block("unmount-disk").replace(DATA_DISK, DATABASE_DISK))
         host.mount_new_disk(DATABASE_DISK)
-        eventually(lambda: catalog(host).get("primary", {}).get("host") not in (None, host.address))
-        eventually(lambda: not catalog(host)["mayLack"])
+        eventually(
+            "there is a new primary",
+            lambda: catalog(host).get("primary", {}).get("host") not in (None, host.address),
+            WAIT_SECONDS,
+        )
+        eventually("the catalog needs no review", lambda: not catalog(host)["mayLack"], WAIT_SECONDS)
         began = time.monotonic()
         expect("PostgreSQL follows the primary", host.run(block("replace-database-disk")))
     check_result(host)

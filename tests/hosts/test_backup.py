@@ -5,7 +5,8 @@ import time
 
 import load
 import pytest
-from machines import eventually, sh
+from harness import eventually
+from machines import WAIT_SECONDS, sh
 from three_hosts import GLAND, backed_up, block, catalog, healthy, primary, restorable_to, sql
 
 pytestmark = pytest.mark.usefixtures("store")
@@ -23,7 +24,11 @@ def test_dead_repository() -> None:
         for _ in range(8):
             sql(first, "SELECT pg_switch_wal()")
             time.sleep(1)
-        eventually(lambda: int(sql(first, "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'")) <= 4)
+        eventually(
+            "PostgreSQL has released the WAL",
+            lambda: int(sql(first, "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'")) <= 4,
+            WAIT_SECONDS,
+        )
         assert restorable_to(first) <= died
         first.run(f"sudo cp limit {limit}")
         sh("chmod 755 hosts/share")

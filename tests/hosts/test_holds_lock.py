@@ -8,11 +8,12 @@ import ssl
 import subprocess
 import sys
 import tempfile
-import time
 import unittest
 from pathlib import Path
 from typing import Any
 from urllib.request import HTTPSHandler, ProxyHandler, build_opener
+
+from harness import eventually
 
 SCRIPT = Path(__file__).parents[2] / "packaging/hosts/holds_lock.py"
 CLIENT, PEER = (f"127.0.0.1:{port}" for port in os.environ["CAIRN_TEST_PORTS"].split())
@@ -51,14 +52,15 @@ class HoldsLock(unittest.TestCase):
         command += [f"--{name}-urls=http://{PEER}" for name in ["listen-peer", "initial-advertise-peer"]]
         self.etcd = self.enterContext(subprocess.Popen(command, cwd=self.directory, stderr=subprocess.DEVNULL))
         self.addCleanup(self.etcd.kill)
-        deadline = time.monotonic() + 60
-        while True:
+
+        def takes_write() -> bool:
             try:
                 self.post("kv/put", key=KEY, value="geneva")
-                return
             except OSError:
-                self.assertLess(time.monotonic(), deadline, "etcd has not started")
-                time.sleep(0.1)
+                return False
+            return True
+
+        eventually("etcd has started", takes_write, 60, interval_max=0.1)
 
     def start_etcd_with_tls(self, *options: str) -> None:
         """The certificates have no common name, which etcd's JSON API rejects if it also needs a password."""

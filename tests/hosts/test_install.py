@@ -8,7 +8,8 @@ from typing import Any
 
 import load
 import pytest
-from machines import Host, eventually, sh
+from harness import eventually
+from machines import WAIT_SECONDS, Host, sh
 from three_hosts import (
     GENEVA,
     GLAND,
@@ -95,7 +96,9 @@ def test_changes() -> None:
     sh("""rm cluster/secrets/s3-gland-1.pem; sed -i 's|"/mnt/disk2"|&, "/mnt/disk3"|' cluster.toml""")
     with load.running("a new disk and certificate"):
         assert "restart" not in follow_steps()
-        eventually(lambda: certificate(GLAND)["serialNumber"] != old["serialNumber"])
+        eventually(
+            "the gateway has the new certificate", lambda: certificate(GLAND)["serialNumber"] != old["serialNumber"], WAIT_SECONDS
+        )
     assert before == each(lambda host: host.run(processes))
     each(lambda host: host.run("systemctl is-active cairn-volume-3"))
 

@@ -4,7 +4,8 @@ import subprocess
 
 import load
 import pytest
-from machines import Host, eventually
+from harness import eventually
+from machines import WAIT_SECONDS, Host
 from three_hosts import ADMIN, GLAND, PATRONICTL, block, catalog, copy, each, healthy, others, primary, protected, use_binary
 
 pytestmark = pytest.mark.usefixtures("store")
@@ -17,8 +18,8 @@ def test_reboots() -> None:
         init = host.init()
         output = subprocess.run(host.ssh(block("reboot")), capture_output=True, text=True).stdout
         assert "Rebooting" in output, output
-        eventually(lambda: host.init() not in (None, init))
-        eventually(lambda: host.run("sudo journalctl -u cairn-upkeep | grep 'maintenance of this host has ended'"))
+        eventually("the host has rebooted", lambda: host.init() not in (None, init), WAIT_SECONDS)
+        host.run_until_success("sudo journalctl -u cairn-upkeep | grep 'maintenance of this host has ended'")
 
     with load.running("a reboot of each host"):
         each(reboot)
@@ -49,8 +50,8 @@ def test_promotion_gate() -> None:
     new.run("sudo ln -sfn /usr/bin/cairn /usr/local/lib/cairn/cairn")
     for verb in ("restart", "reload"):
         old.run(f"sudo sed -i '/^tags:/d; /cairn_gate/d' /etc/cairn/patroni/patroni.yml; sudo systemctl {verb} cairn-patroni")
-        eventually(lambda: catalog(new)["gate"]["state"] == "unprotected")
-        eventually(lambda: old.run("systemctl is-active cairn-promotion-gate", fails=True))
+        eventually("the store is unprotected", lambda: catalog(new)["gate"]["state"] == "unprotected", WAIT_SECONDS)
+        eventually("the gate has stopped", lambda: old.run("systemctl is-active cairn-promotion-gate", fails=True), WAIT_SECONDS)
         assert "the promotion gate is disabled" in old.run(block("install"))
         old.run(f"sudo systemctl reload cairn-patroni; {block('enable-gate')}")
         assert protected() == new
@@ -62,10 +63,14 @@ def test_can_stop() -> None:
     faulty, other = others(first)
     reasons = {"cairn-etcd": "etcd members", "cairn-patroni": "PostgreSQL servers", "cairn-master": "not healthy"}
     for unit, reason in reasons.items():
-        eventually(lambda: first.run(f"{ADMIN} zone can-stop {other.zone}"))
+        first.run_until_success(f"{ADMIN} zone can-stop {other.zone}")
         faulty.run(f"sudo systemctl stop {unit}")
-        eventually(lambda reason=reason: reason in first.run(f"{ADMIN} zone can-stop {other.zone}", fails=True), 30)
+        eventually(
+            "the command names the faulty unit",
+            lambda reason=reason: reason in first.run(f"{ADMIN} zone can-stop {other.zone}", fails=True),
+            30,
+        )
         assert "Nothing was stopped" in other.run("sudo cairn-host restart --timeout 1s", fails=True)
-        eventually(lambda: first.run(f"{ADMIN} zone can-stop {faulty.zone}"), 60)
+        first.run_until_success(f"{ADMIN} zone can-stop {faulty.zone}", 60)
         faulty.run(f"sudo systemctl start {unit}")
     healthy()

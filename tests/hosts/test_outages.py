@@ -5,7 +5,8 @@ import time
 import load
 import machines
 import pytest
-from machines import WORKSTATION, eventually, sh
+from harness import eventually
+from machines import WAIT_SECONDS, WORKSTATION, sh
 from three_hosts import (
     ADMIN,
     GENEVA,
@@ -31,7 +32,11 @@ def test_partition() -> None:
     with load.running("a partition of the primary"):
         old = primary()
         old.connect(False)
-        eventually(lambda: catalog(others(old)[0]).get("primary", {}).get("host") not in (None, old.address))
+        eventually(
+            "there is a new primary",
+            lambda: catalog(others(old)[0]).get("primary", {}).get("host") not in (None, old.address),
+            WAIT_SECONDS,
+        )
         time.sleep(30)
         old.connect(True)
         healthy()
@@ -51,16 +56,25 @@ def test_long_outage() -> None:
         oldest = "SELECT min(name) FROM pg_ls_waldir() WHERE length(name) = 24 AND name LIKE "
         oldest += "left(pg_walfile_name(pg_current_wal_lsn()), 8) || '%'"
         needed = sql(first, "SELECT pg_walfile_name(pg_current_wal_lsn())")
-        eventually(lambda: sql(first, "SELECT pg_switch_wal(); CHECKPOINT") and sql(first, oldest) > needed)
+        eventually(
+            "the needed WAL is gone",
+            lambda: sql(first, "SELECT pg_switch_wal(); CHECKPOINT") and sql(first, oldest) > needed,
+            WAIT_SECONDS,
+            interval_max=1,
+        )
         # While a review is pending, the old directory stays where it is.
         first.run(f"{ADMIN} catalog restored")
         boot(away)
-        eventually(lambda: away.run("sudo journalctl -u cairn-upkeep | grep 'the catalog needs a review'"))
+        away.run_until_success("sudo journalctl -u cairn-upkeep | grep 'the catalog needs a review'")
         assert old_directories(away) == []
         first.run(f"{ADMIN} catalog reviewed {catalog(first)['generation']}")
         healthy()
     assert len(old_directories(away)) == 1
-    eventually(lambda: sql(first, "SELECT count(*) FROM pg_replication_slots WHERE active AND wal_status <> 'lost'") == "2")
+    eventually(
+        "both standbys stream",
+        lambda: sql(first, "SELECT count(*) FROM pg_replication_slots WHERE active AND wal_status <> 'lost'") == "2",
+        WAIT_SECONDS,
+    )
     first.run(f"{PATRONICTL} edit-config --force -p max_slot_wal_keep_size=4GB -p wal_keep_size=256MB")
 
 
@@ -76,7 +90,7 @@ def test_reinstallation() -> None:
         assert "Replaced the etcd member" in host.run(block("rejoin"))
         assert "its member stays" in host.run(block("rejoin"))
         healthy()
-        eventually(lambda: host.run(f"{ADMIN} zone can-stop {others(host)[0].zone}"))
+        host.run_until_success(f"{ADMIN} zone can-stop {others(host)[0].zone}")
 
 
 def test_power_cut() -> None:
@@ -86,7 +100,12 @@ def test_power_cut() -> None:
         began = time.monotonic()
         for host in HOSTS:
             host.power_on()
-    eventually(lambda: sh(f"curl --fail --cacert cluster/client/ca.crt https://{WORKSTATION}/minio/health/ready"))
+    eventually(
+        "a gateway is ready",
+        lambda: sh(f"curl --fail --include --cacert cluster/client/ca.crt https://{WORKSTATION}/minio/health/ready"),
+        WAIT_SECONDS,
+        interval_max=1,
+    )
     load.put(load.client())
     print(f"measured: the first write succeeded {time.monotonic() - began:.0f} s after the power returned", flush=True)
     healthy()

@@ -6,7 +6,8 @@ import time
 import load
 import machines
 import pytest
-from machines import POSTGRESQL_18, Host, eventually
+from harness import eventually
+from machines import POSTGRESQL_18, WAIT_SECONDS, Host
 from three_hosts import (
     DATABASE,
     GENEVA,
@@ -44,7 +45,7 @@ def prepare_for_18() -> None:
 def check_runs(major: int, may_lack: bool = False) -> None:
     primary()
     assert each(lambda host: int(sql(host, "SHOW server_version_num")) // 10000) == [major] * 3
-    assert eventually(lambda: catalog(GENEVA))["mayLack"] == may_lack
+    assert eventually("the catalog has a status", lambda: catalog(GENEVA), WAIT_SECONDS)["mayLack"] == may_lack
     if not may_lack:
         protected()
     load.verify()
@@ -91,7 +92,9 @@ def restore_across_a_failover(major: int) -> None:
     taken, new = old.run(backups), others(old)[0]
     with load.running("a failover"):
         machines.cut_power([old])
-        eventually(lambda: catalog(new).get("primary", {}).get("host") not in (None, old.address))
+        eventually(
+            "there is a new primary", lambda: catalog(new).get("primary", {}).get("host") not in (None, old.address), WAIT_SECONDS
+        )
         boot(old)
         healthy()
     backed_up()
@@ -115,7 +118,7 @@ def test_interrupted_upgrade() -> None:
         other = others(host)[0]
         assert "Repeat it there, or add --cancel" in other.run(block("upgrade-major"), fails=True)
         assert "the cluster runs PostgreSQL 17" in other.run("sudo cairn-host upgrade-postgresql --cancel")
-        eventually(lambda: catalog(other))
+        eventually("the catalog has a status", lambda: catalog(other), WAIT_SECONDS)
         load.put(load.client())
         boot(host)
     check_runs(17)
@@ -133,7 +136,12 @@ def invalidate_a_slot(first: Host) -> None:
     """The log has the evidence, because the slot can be dropped at any moment."""
     count = "sudo journalctl -u cairn-patroni | grep -c 'invalidating obsolete replication slot' || true"
     before = int(first.run(count))
-    eventually(lambda: sql(first, "SELECT pg_switch_wal(); CHECKPOINT") and int(first.run(count)) > before)
+    eventually(
+        "a slot is invalidated",
+        lambda: sql(first, "SELECT pg_switch_wal(); CHECKPOINT") and int(first.run(count)) > before,
+        WAIT_SECONDS,
+        interval_max=1,
+    )
 
 
 @pytest.mark.timeout(2400)

@@ -7,7 +7,8 @@ import load
 import machines
 import pytest
 import recoveries
-from machines import WORKSTATION, eventually, sh
+from harness import Gateway, Sandbox, client
+from machines import WORKSTATION, sh
 from three_hosts import (
     DATABASE,
     GENEVA,
@@ -63,13 +64,12 @@ def start_outside_store() -> None:
     Path("backup-credentials").write_text("aws_access_key_id = OUTSIDESTORE\naws_secret_access_key = outside/store+secret\n")
     sh(
         f"""openssl req -x509 -newkey rsa:2048 -nodes -keyout backup.key -out backup-ca.crt -days 2 \
-            -subj /CN=backup.example.net -addext subjectAltName=DNS:backup.example.net,IP:{WORKSTATION}
-        export CAIRN_ROOT_ACCESS_KEY_ID=OUTSIDESTORE CAIRN_ROOT_SECRET_ACCESS_KEY=outside/store+secret
-        cairn serve --data outside --listen {WORKSTATION}:9443 --console-listen off \
-            --tls-cert backup-ca.crt --tls-key backup.key >outside.log 2>&1 &"""
+            -subj /CN=backup.example.net -addext subjectAltName=DNS:backup.example.net,IP:{WORKSTATION}"""
     )
-    key = {"AWS_ACCESS_KEY_ID": "OUTSIDESTORE", "AWS_SECRET_ACCESS_KEY": "outside/store+secret"}
-    eventually(lambda: sh(f"aws --ca-bundle backup-ca.crt --endpoint-url https://{WORKSTATION}:9443 s3 mb s3://backups", **key))
+    command = f"cairn serve --data outside --listen {WORKSTATION}:9443 --tls-cert backup-ca.crt --tls-key backup.key"
+    key = ("OUTSIDESTORE", "outside/store+secret")
+    Gateway(Sandbox("outside", Path.cwd()), "outside", command, port=9443, key=key)
+    client(f"https://{WORKSTATION}:9443", attempts=5, key=key, ca="backup-ca.crt").create_bucket(Bucket="backups")
 
 
 @pytest.mark.usefixtures("store")

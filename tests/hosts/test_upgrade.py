@@ -5,7 +5,8 @@ from pathlib import Path
 
 import load
 import pytest
-from machines import eventually, sh
+from harness import eventually
+from machines import WAIT_SECONDS, sh
 from three_hosts import (
     ADMIN,
     GENEVA,
@@ -76,7 +77,11 @@ def test_from_0_3_0() -> None:
     new_cluster("")
     each(lambda host: host.run(block("packages") + block("install")))
     # In that release, a Patroni that starts before the third member of etcd waits for ever.
-    eventually(lambda: all(host.run("sudo journalctl -u cairn-etcd | grep 'cluster version.*3.5'") for host in HOSTS))
+    eventually(
+        "etcd has all its members",
+        lambda: all(host.run("sudo journalctl -u cairn-etcd | grep 'cluster version.*3.5'") for host in HOSTS),
+        WAIT_SECONDS,
+    )
     stuck = "if sudo journalctl -u cairn-patroni | grep '404 page'; then sudo systemctl restart cairn-patroni; fi"
     each(lambda host: host.run(stuck))
     start_clients()

@@ -18,7 +18,8 @@ from typing import Any
 
 import load
 import machines
-from machines import Host, eventually, sh
+from harness import eventually
+from machines import WAIT_SECONDS, Host, sh
 
 REPOSITORY = Path(__file__).parents[2]
 HOSTS = [Host("geneva", "10.0.1.10"), Host("gland", "10.0.2.10"), Host("lucerne", "10.0.3.10")]
@@ -52,7 +53,7 @@ def copy(host: Host) -> None:
 
 def boot(host: Host) -> None:
     host.power_on()
-    eventually(lambda: host.run("true"))
+    host.run_until_success("true")
 
 
 def database() -> str:
@@ -73,7 +74,7 @@ def primary() -> Host:
         command = f"cd /; sudo -u postgres psql -XAtq -h {database()} -c {shlex.quote(standbys)} || true"
         return next((host for host in HOSTS if host.run(command).strip() == "2"), None)
 
-    return eventually(find, 360)
+    return eventually("there is a primary with two synchronous standbys", find, 360)
 
 
 def others(host: Host) -> list[Host]:
@@ -82,7 +83,7 @@ def others(host: Host) -> list[Host]:
 
 def healthy() -> None:
     primary()
-    each(lambda host: eventually(lambda: host.run(block("wait"))))
+    each(lambda host: host.run_until_success(block("wait")))
 
 
 def catalog(host: Host) -> Any:
@@ -92,13 +93,12 @@ def catalog(host: Host) -> Any:
 def protected() -> Host:
     """Waits until the promotion gate has approved the primary, and the gateways obey it. Returns the primary."""
 
-    def check() -> Host:
+    def approved() -> Host | None:
         host = primary()
         gate = catalog(host)["gate"]
-        assert (gate["state"], gate.get("server")) == ("protected", host.name), gate
-        return host
+        return host if gate["state"] == "protected" and gate.get("server") == host.name else None
 
-    return eventually(check)
+    return eventually("the gate has approved the primary", approved, WAIT_SECONDS)
 
 
 def restorable_to(host: Host) -> float:
@@ -108,7 +108,7 @@ def restorable_to(host: Host) -> float:
 
 def backed_up(seconds: float = 300) -> None:
     now = time.time()
-    eventually(lambda: restorable_to(GENEVA) > now, seconds)
+    eventually("the backup has reached the present", lambda: restorable_to(GENEVA) > now, seconds)
 
 
 def old_directories(host: Host) -> list[str]:

@@ -11,10 +11,12 @@ import boto3
 import control_plane
 import images
 import release
-from commands import CONTROL_PLANE, STATE, get, kubectl, report, run, setting, start, wait_for, write
+from commands import CONTROL_PLANE, STATE, WAIT_SECONDS, get, kubectl, report, run, setting, write
+from harness import Gateway, Sandbox, eventually
 from scenario import admin, documented, primary, psql
 
-ADDRESS = f"{CONTROL_PLANE}:9200"
+PORT = 9200
+ADDRESS = f"{CONTROL_PLANE}:{PORT}"
 BUCKET = "backups"
 REGION = "elsewhere"
 GUIDE = "how-to/restore-on-kubernetes.md"
@@ -26,11 +28,9 @@ def now() -> datetime:
 
 def start_store() -> None:
     key_id, secret = "backups", secrets.token_hex(16)
-    variables = f"CAIRN_ROOT_ACCESS_KEY_ID={key_id}", f"CAIRN_ROOT_SECRET_ACCESS_KEY={secret}"
-    options = f"--data={STATE}/backups --listen={ADDRESS} --region={REGION}"
-    tls = f"--tls-cert={control_plane.CERTIFICATE} --tls-key={control_plane.KEY}"
-    start("backups", "env", *variables, setting("BINARY"), "serve", *options.split(), *tls.split())
-    wait_for("the backup store", lambda: run("curl", "--include", "--cacert", control_plane.CA, f"https://{ADDRESS}"))
+    options = f"--listen={ADDRESS} --region={REGION} --tls-cert={control_plane.CERTIFICATE} --tls-key={control_plane.KEY}"
+    command = [setting("BINARY"), "serve", "--data=backups", *options.split()]
+    Gateway(Sandbox("backups", STATE), "backups", command, port=PORT, key=(key_id, secret))
     kubectl(f"create secret generic cairn-backup --from-literal=accessKeyID={key_id} --from-literal=secretAccessKey={secret}")
     kubectl(f"create secret generic backup-ca --from-file={control_plane.CA}")
     store().create_bucket(Bucket=BUCKET)
@@ -63,7 +63,7 @@ def wait_for_sidecars(expected: bool = True) -> None:
         pods = get("pods --selector=cnpg.io/podRole=instance")["items"]
         return [any(container["name"] == "plugin-barman-cloud" for container in pod["spec"]["initContainers"]) for pod in pods]
 
-    wait_for("the instances to restart", lambda: have_sidecar() == [expected] * 3)
+    eventually("the instances have restarted", lambda: have_sidecar() == [expected] * 3, WAIT_SECONDS)
     release.wait_until_ready()
 
 
@@ -113,6 +113,6 @@ def wait_until_restorable(event: str, is_idle: bool = True) -> datetime:
         point = restorable_to()
         return point if point and point > started else None
 
-    point = wait_for(f"a restorable point after {event}", later_point)
+    point = eventually(f"there is a restorable point after {event}", later_point, WAIT_SECONDS)
     report(f"measured: {event}; restorable after {(now() - started).total_seconds():.0f} s")
     return point

@@ -14,7 +14,8 @@ import control_plane
 import images
 import release
 import sandbox
-from commands import KUBECONFIG, LOGS, REPOSITORY, STATE, ZONES, CommandError, apply, kubectl, report, resource, setting
+from commands import KUBECONFIG, LOGS, REPOSITORY, STATE, ZONES, apply, kubectl, report, resource, setting
+from harness import CommandError
 from node import Node
 
 
@@ -56,6 +57,7 @@ def bring_up(arguments: argparse.Namespace) -> None:
 def run_inside(arguments: argparse.Namespace) -> int:
     sandbox.enter("control-plane", {STATE: arguments.state, LOGS: arguments.logs})
     os.environ.update(HOME=str(STATE), TMPDIR=str(STATE), KUBECONFIG=str(KUBECONFIG), AWS_EC2_METADATA_DISABLED="true")
+    os.environ["CAIRN_TEST_DIRECTORY"] = str(LOGS)
     code = 1
     try:
         bring_up(arguments)

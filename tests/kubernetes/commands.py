@@ -6,9 +6,10 @@ import re
 import shutil
 import subprocess
 import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+
+from harness import CommandError
 
 HERE = Path(__file__).resolve().parent
 REPOSITORY = HERE.parent.parent
@@ -23,10 +24,8 @@ CONTROL_PLANE = "10.200.0.1"
 POD_RANGE = "10.244.0.0/16"
 SERVICE_RANGE = "10.96.0.0/16"
 NAMESPACE = "storage"
-
-
-class CommandError(Exception):
-    """A program failed, or a condition was not met in time."""
+# The usual limit of a wait. Three nodes share the cores of one machine.
+WAIT_SECONDS = 420
 
 
 def run(*command: str | Path, stdin: str = "") -> str:
@@ -52,19 +51,6 @@ def start(name: str, *command: str | Path) -> subprocess.Popen[bytes]:
     """Starts a daemon with its output in NAME.log. It ends with its PID namespace at the latest."""
     with (LOGS / f"{name}.log").open("ab") as log:
         return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, process_group=0)
-
-
-def wait_for(what: str, condition: Callable[[], Any], seconds: float = 420) -> Any:
-    """Returns the condition's first true result. A failed command counts as false."""
-    started, last_error = time.monotonic(), None
-    while (elapsed := time.monotonic() - started) < seconds:
-        try:
-            if result := condition():
-                return result
-        except CommandError as error:
-            last_error = error
-        time.sleep(min(5, 0.1 + elapsed / 5))
-    raise CommandError(f"timed out after {seconds} s waiting for {what}") from last_error
 
 
 def kubectl(arguments: str, *more: str) -> str:

@@ -2,7 +2,8 @@
 
 import secrets
 
-from commands import CONTROL_PLANE, KUBECONFIG, NAMESPACE, SERVICE_RANGE, STATE, kubectl, shell, start, wait_for, write
+from commands import CONTROL_PLANE, KUBECONFIG, NAMESPACE, SERVICE_RANGE, STATE, WAIT_SECONDS, kubectl, shell, start, write
+from harness import eventually
 
 CA, CERTIFICATE, KEY, TOKENS = (STATE / name for name in ("ca.crt", "api.crt", "api.key", "tokens.csv"))
 API_SERVER_PID = STATE / "kube-apiserver.pid"
@@ -42,7 +43,7 @@ def start_api_server() -> None:
         --kubelet-preferred-address-types=InternalIP --enable-aggregator-routing
     """)
     write(API_SERVER_PID, pid)
-    wait_for("the API server", lambda: kubectl("get --raw /readyz"))
+    eventually("the API server is ready", lambda: kubectl("get --raw /readyz"), WAIT_SECONDS)
 
 
 def start_all() -> None:

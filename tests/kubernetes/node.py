@@ -17,6 +17,7 @@ from commands import (
     POD_RANGE,
     SERVICE_RANGE,
     STATE,
+    WAIT_SECONDS,
     ZONES,
     apply,
     program,
@@ -24,9 +25,9 @@ from commands import (
     run,
     shell,
     start,
-    wait_for,
     write,
 )
+from harness import eventually
 from images import ARCHIVES, TOOLBOX
 
 VOLUMES = 8
@@ -86,7 +87,9 @@ class Node:
         (LOGS / self.name).mkdir(exist_ok=True)
         self.disk.mkdir(exist_ok=True)
         parent = start(self.name, *sandbox.isolated(self.name, sys.executable, __file__, "init", self.name)).pid
-        write(self.disk / "pid", wait_for(f"{self.name} to start", lambda: run("pgrep", "--parent", str(parent))))
+        write(
+            self.disk / "pid", eventually(f"{self.name} has started", lambda: run("pgrep", "--parent", str(parent)), WAIT_SECONDS)
+        )
         shell(f"""
             ip link add {self.name} type veth peer name eth0 address 02:00:00:00:01:0{self.number} netns {self.pid}
             ip link set {self.name} master nodes up
@@ -143,7 +146,7 @@ class Node:
         """Runs as the node's first process."""
         mounts = {STATE: STATE, LOGS: LOGS, Path("/var/lib"): self.disk, Path("/var/log"): LOGS / self.name}
         sandbox.enter(self.hostname, mounts)
-        wait_for("the node's link", lambda: shell("ip link show eth0"))
+        eventually("the node has its link", lambda: shell("ip link show eth0"), WAIT_SECONDS)
         shell(f"""
             mount --make-rshared /
             echo 1 > /proc/sys/net/ipv4/ip_forward
@@ -180,7 +183,7 @@ class Node:
             cni = {{ bin_dir = "{program("host-local").parent}", conf_dir = "/run/cni" }}
         """
         start(f"{self.name}/containerd", "containerd", "--config", write(Path("/run/containerd.toml"), config))
-        wait_for("containerd", lambda: run("ctr", "version"))
+        eventually("containerd responds", lambda: run("ctr", "version"), WAIT_SECONDS)
         if not run("ctr", "--namespace=k8s.io", "images", "list", "--quiet"):
             for archive in ARCHIVES.glob("*.tar"):
                 run("ctr", "--namespace=k8s.io", "images", "import", archive)

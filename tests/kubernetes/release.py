@@ -7,7 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import images
-from commands import REPOSITORY, STATE, ZONES, get, is_ready, kubectl, marked_block, run, setting, shell, wait_for, write
+from commands import REPOSITORY, STATE, ZONES, get, is_ready, kubectl, marked_block, run, setting, shell, write
+from harness import eventually
 
 CHART = REPOSITORY / "charts/cairn"
 GATEWAYS = "app.kubernetes.io/component=gateway"
@@ -61,13 +62,13 @@ def wait_until_ready(is_clustered: bool = True) -> None:
         return is_ready(item) or status.get("phase") == "Succeeded"
 
     kinds = "nodes,pods,deployments,statefulsets" + (",clusters" if is_clustered else "")
-    wait_for("all pods to be ready", lambda: all(map(is_settled, get(f"{kinds} --all-namespaces")["items"])), 900)
+    eventually("all pods are ready", lambda: all(map(is_settled, get(f"{kinds} --all-namespaces")["items"])), 900)
 
 
 def decline_promotion_gate() -> None:
     """Removes the policy, as a rollback does, and waits until the operator has deleted its record."""
     run("helm", "upgrade", "cairn", CHART, "--reuse-values", "--set=clusters.cloudNativePG.promotionGate=false")
-    wait_for("the record to go", lambda: "cairn/approval" not in get("lease/cairn-catalog")["metadata"]["annotations"], 60)
+    eventually("the record is gone", lambda: "cairn/approval" not in get("lease/cairn-catalog")["metadata"]["annotations"], 60)
     wait_until_ready()
 
 

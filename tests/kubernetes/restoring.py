@@ -8,7 +8,8 @@ from datetime import datetime
 import backups
 import release
 from client import BUCKET, body
-from commands import get, kubectl, marked_block, report, shell, wait_for
+from commands import WAIT_SECONDS, get, kubectl, marked_block, report, shell
+from harness import eventually
 from node import directory_of
 from scenario import Scenario, admin, documented, with_variables
 
@@ -54,7 +55,7 @@ class Restoring(Scenario):
     def conclude(self, output: str) -> None:
         """Runs the commands that restore-catalog has printed: the review, and the deletion of the old Clusters."""
         *deletions, review = re.findall(r"^  (kubectl .*)", output, re.MULTILINE)
-        self.assertIn("The restore is complete", wait_for("the verdict", self.verdict, 180))
+        self.assertIn("The restore is complete", eventually("the restore has a verdict", self.verdict, 180))
         self.assertIn("The catalog needs no review", shell(review))
         shell("\n".join(deletions))
         release.wait_until_ready()
@@ -77,10 +78,10 @@ class Restoring(Scenario):
         # Its pods are not ready.
         kubectl(f"delete clusters.postgresql.cnpg.io {old}")
         documented(backups.GUIDE, "start the gateways")
-        wait_for("the takeover", lambda: admin("catalog restored"))
+        eventually("the takeover succeeds", lambda: admin("catalog restored"), WAIT_SECONDS)
         release.wait_until_ready()
         report(admin("audit"))
-        report(wait_for("the verdict", self.verdict, 180))
+        report(eventually("the restore has a verdict", self.verdict, 180))
         review = re.search(r"cairn admin (catalog reviewed[^`\n]*)", admin("catalog status"))
         self.assertIsNotNone(review, "garbage collection is not paused")
         report(admin(review[1]))

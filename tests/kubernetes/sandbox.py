@@ -12,7 +12,8 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from commands import CommandError, run, shell, wait_for, write
+from commands import run, shell, write
+from harness import CommandError, eventually
 
 CGROUPS = Path("/sys/fs/cgroup")
 UNSHARE = ["unshare", "--net", "--mount", "--pid", "--uts", "--ipc", "--cgroup", "--fork", "--kill-child", "--mount-proc"]
@@ -107,7 +108,7 @@ def remove_cgroups(name: str) -> None:
                     os.rmdir(directory)
         return not any(cgroup.exists() for cgroup in child_cgroups(name))
 
-    wait_for(f"the processes of {name} to exit", attempt, 120)
+    eventually(f"the processes of {name} have exited", attempt, 120)
 
 
 def guard(directory: Path) -> subprocess.Popen[bytes]:

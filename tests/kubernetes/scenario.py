@@ -23,6 +23,7 @@ from commands import (
     NAMESPACE,
     REPOSITORY,
     STATE,
+    WAIT_SECONDS,
     ZONES,
     apply,
     get,
@@ -33,9 +34,9 @@ from commands import (
     run,
     shell,
     start,
-    wait_for,
     write,
 )
+from harness import eventually
 from node import Node
 
 BALANCER = f"http://{CONTROL_PLANE}:9000"
@@ -124,8 +125,12 @@ def switch_over(node: Node) -> None:
     if node_of(primary()) != node:
         pod = get(f"pods --selector=cnpg.io/podRole=instance --field-selector=spec.nodeName={node.name}")["items"][0]
         set_target(pod, "Switchover in progress")
-        wait_for("the switchover", lambda: node_of(primary()) == node)
-        wait_for("a healthy Cluster", lambda: get("clusters/cairn-catalog")["status"]["phase"] == "Cluster in healthy state")
+        eventually("the primary has moved", lambda: node_of(primary()) == node, WAIT_SECONDS)
+        eventually(
+            "the Cluster is healthy",
+            lambda: get("clusters/cairn-catalog")["status"]["phase"] == "Cluster in healthy state",
+            WAIT_SECONDS,
+        )
         release.wait_until_ready()
 
 
@@ -170,7 +175,7 @@ class Scenario(unittest.TestCase):
         selector = get("service/cairn")["spec"]["selector"]
         apply(resource("v1", "Service", "gateways", spec={"clusterIP": "None", "selector": selector, "ports": [{"port": 9000}]}))
         cls.addClassCleanup(start("haproxy", "haproxy", "-db", "-f", write(STATE / "haproxy.cfg", HAPROXY)).kill)
-        wait_for("the load balancer", lambda: run("curl", "--include", BALANCER))
+        eventually("the load balancer responds", lambda: run("curl", "--include", BALANCER), WAIT_SECONDS)
         key = release.secret("cairn-root")
         os.environ.update(AWS_ACCESS_KEY_ID=key["accessKeyID"], AWS_SECRET_ACCESS_KEY=key["secretAccessKey"])
         cls.s3 = boto3.client("s3", endpoint_url=BALANCER)
@@ -194,7 +199,7 @@ class Scenario(unittest.TestCase):
         environment = os.environ | {"AWS_ENDPOINT_URL": BALANCER, "CAIRN_TEST_INTERVAL_SECONDS": "6"}
         with path.open("w") as output, subprocess.Popen(command, stdout=output, env=environment) as process:
             try:
-                wait_for("the clients", MARKER.exists)
+                eventually("the clients have started", MARKER.exists, WAIT_SECONDS)
                 announce_fault()
                 yield
             finally:
@@ -241,5 +246,5 @@ class Scenario(unittest.TestCase):
         report(f"measured: {name}; Service: {requests} requests, {retries} retries, failed: {failures}")
         # These clients belong to the tenant that floods, so they can use up their retries.
         self.assertEqual([failure for failure in failures if not (flood_threads and "SlowDown" in failure)], [])
-        wait_for("a catalog that needs no review (P5)", lambda: not json.loads(admin("--json catalog status"))["mayLack"], 60)
+        eventually("the catalog needs no review (P5)", lambda: not json.loads(admin("--json catalog status"))["mayLack"], 60)
         self.assertEqual(excesses, [])

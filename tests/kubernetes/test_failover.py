@@ -7,7 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import backups
-from commands import ZONES, get, kubectl, run, wait_for
+from commands import WAIT_SECONDS, ZONES, get, kubectl, run
+from harness import eventually
 from node import Node
 from scenario import (
     Phase,
@@ -51,14 +52,14 @@ class Failover(Scenario):
             fault()
             try:
                 kubectl(f"wait node/{node.name} --for=condition=Ready=Unknown --timeout=3m")
-                wait_for("a primary on another node", lambda: node_of(primary()) != node)
+                eventually("another node has the primary", lambda: node_of(primary()) != node, WAIT_SECONDS)
                 self.write()
                 self.assertEqual("fence" in failover_record(), has_primary)
                 announce_fault()
                 phases.append(Phase(f"{recovery.__name__} {node.name}", PAUSE_MAX, PAUSE_MAX))
             finally:
                 recovery()
-        wait_for("the fence to go", lambda: not failover_record())
+        eventually("the fence is gone", lambda: not failover_record(), WAIT_SECONDS)
 
     def test_kill_primary_with_leader(self) -> None:
         """The node also has CloudNativePG's leader. After its return, it can have the primary again."""
@@ -95,7 +96,7 @@ class Failover(Scenario):
                 kubectl("wait configmap/cairn-catalog-failover --for=jsonpath={.data.fence} --timeout=1m")
             finally:
                 node.heal()
-            wait_for("the fence to go", lambda: not failover_record())
+            eventually("the fence is gone", lambda: not failover_record(), WAIT_SECONDS)
         self.assertEqual(timeline(), before + 1)
 
     def test_kill_standby(self) -> None:
@@ -125,5 +126,9 @@ class Failover(Scenario):
             announce_fault(90)
             os.kill(instance_manager(pod), signal.SIGSTOP)
             name, restarts = pod["metadata"]["name"], pod["status"]["containerStatuses"][0]["restartCount"]
-            wait_for("a restart", lambda: get(f"pod/{name}")["status"]["containerStatuses"][0]["restartCount"] > restarts)
+            eventually(
+                "the container has restarted",
+                lambda: get(f"pod/{name}")["status"]["containerStatuses"][0]["restartCount"] > restarts,
+                WAIT_SECONDS,
+            )
             self.write()

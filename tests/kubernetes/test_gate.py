@@ -6,7 +6,8 @@ from typing import Any
 
 import release
 from client import BUCKET
-from commands import get, kubectl, report, wait_for
+from commands import WAIT_SECONDS, get, kubectl, report
+from harness import eventually
 from node import Node
 from scenario import (
     Phase,
@@ -37,14 +38,14 @@ def catalog_status() -> Any:
 
 def wait_until_healthy() -> None:
     wait_until_all_follow()
-    wait_for("the fence to go", lambda: not failover_record())
-    wait_for("a healthy Cluster", lambda: cluster_status()["phase"] == "Cluster in healthy state")
+    eventually("the fence is gone", lambda: not failover_record(), WAIT_SECONDS)
+    eventually("the Cluster is healthy", lambda: cluster_status()["phase"] == "Cluster in healthy state", WAIT_SECONDS)
 
 
 class Gate(Scenario):
     def setUp(self) -> None:
         super().setUp()
-        wait_for("the gate", lambda: catalog_status()["gate"]["state"] == "protected", 120)
+        eventually("the gate protects the store", lambda: catalog_status()["gate"]["state"] == "protected", 120)
 
     def assert_readable(self, key: str) -> None:
         self.assertEqual(self.s3.get_object(Bucket=BUCKET, Key=key)["Body"].read(), bytes(40_000))
@@ -56,7 +57,7 @@ class Gate(Scenario):
             self.write("not-on-the-target")
             phases.append(Phase(title, writes_max=FAILOVER_MAX))
             set_target(behind, "Switchover in progress")
-            wait_for("a new primary", lambda: name(primary()) != name(old), 90)
+            eventually("there is a new primary", lambda: name(primary()) != name(old), 90)
             self.assertEqual(name(primary()), name(ahead))
         self.assert_readable("not-on-the-target")
         self.assertEqual(timeline(), before + 1)
@@ -69,7 +70,7 @@ class Gate(Scenario):
             send(ahead, "STOP", POSTMASTER)
             try:
                 set_target(behind, "Switchover in progress")
-                wait_for("another targetPrimary", lambda: cluster_status()["targetPrimary"] != name(behind), 90)
+                eventually("targetPrimary has changed", lambda: cluster_status()["targetPrimary"] != name(behind), 90)
                 self.assertEqual(psql(behind, "SELECT pg_is_in_recovery()"), "t")
             finally:
                 send(ahead, "CONT", POSTMASTER)
@@ -86,7 +87,7 @@ class Gate(Scenario):
             phases.append(Phase(title, writes_max=FAILOVER_WITH_LEADER_MAX if has_leader else FAILOVER_MAX))
             fault(node)
             try:
-                wait_for("a primary on another node", lambda: node_of(primary()) != node, 120)
+                eventually("another node has the primary", lambda: node_of(primary()) != node, 120)
                 self.write()
             finally:
                 recovery(node)
@@ -128,19 +129,19 @@ class Gate(Scenario):
         chosen, stopped = (name(pod) for pod in standbys())
         others = [name(primary()), stopped]
         kubectl("annotate clusters/cairn-catalog", f"cnpg.io/fencedInstances={json.dumps(others)}")
-        wait_for("the preview", lambda: admin(f"catalog promote {chosen}"), 120)
+        eventually("the preview succeeds", lambda: admin(f"catalog promote {chosen}"), 120)
         report(admin(f"catalog promote {chosen} --apply"))
         self.assertEqual((record()["approved"]["server"], sorted(record()["excluded"])), (chosen, sorted(others)))
-        wait_for("the promotion", lambda: name(primary()) == chosen, 120)
+        eventually("the server is promoted", lambda: name(primary()) == chosen, 120)
         kubectl("annotate clusters/cairn-catalog cnpg.io/fencedInstances-")
         for other in others:
             documented(GUIDE, "replace a standby", f"POD={other}")
-            wait_for(f"the readmission of {other}", lambda other=other: other not in record()["excluded"], 180)
+            eventually(f"{other} is readmitted", lambda other=other: other not in record()["excluded"], 180)
         wait_until_all_follow()
         self.assert_readable("before-the-override")
         self.write()
         self.assertTrue(catalog_status()["mayLack"], "an override needs a review (P5)")
         release.decline_promotion_gate()
         self.assertEqual(get("validatingadmissionpolicies")["items"], [])
-        wait_for("the status", lambda: catalog_status()["gate"]["state"] == "unavailable", 60)
+        eventually("the gate is unavailable", lambda: catalog_status()["gate"]["state"] == "unavailable", 60)
         self.write()

@@ -4,7 +4,8 @@ import unittest
 
 import images
 import release
-from commands import apply, get, is_ready, kubectl, resource, wait_for
+from commands import WAIT_SECONDS, apply, get, is_ready, kubectl, resource
+from harness import eventually
 
 BUCKET = "--namespace=default buckets.apps.cozystack.io/my-data"
 
@@ -21,11 +22,11 @@ class Pods(unittest.TestCase):
     @classmethod
     def setUpClass(cls) -> None:
         apply(resource("apps.cozystack.io/v1alpha1", "Bucket", "my-data"), namespace="default")
-        wait_for("the Bucket", lambda: is_ready(get(BUCKET)))
+        eventually("the Bucket is ready", lambda: is_ready(get(BUCKET)), WAIT_SECONDS)
         cls.url = f"{get(BUCKET)['status']['endpoint']}/my-data/greeting"
         container = {"name": "main", "image": images.TOOLBOX, "envFrom": [{"secretRef": {"name": "my-data-credentials"}}]}
         apply(resource("v1", "Pod", "application", spec={"containers": [container]}), namespace="default")
-        wait_for("the application's pod", lambda: is_ready(get("--namespace=default pod/application")))
+        eventually("the application's pod is ready", lambda: is_ready(get("--namespace=default pod/application")), WAIT_SECONDS)
         curl(f"--fail -X PUT -H content-type:text/plain --data 'from a pod' {cls.url}")
 
     def test_the_key_in_the_secret_reads_the_object(self) -> None:

@@ -15,7 +15,8 @@ import backups
 import pytest
 import release
 from client import BUCKET
-from commands import LOGS, CommandError, get, is_ready, kubectl, marked_block, report, shell, wait_for
+from commands import LOGS, WAIT_SECONDS, get, is_ready, kubectl, marked_block, report, shell
+from harness import CommandError, eventually
 from node import Node, directory_of
 from restoring import Restoring, destroy_catalog, recover
 from scenario import admin, documented, primary, psql, switch_over, with_variables
@@ -53,7 +54,9 @@ def interrupted_restore(after: str, interruption: signal.Signals) -> Iterator[No
         command = ["sh", "-ec", script("restore the catalog")]
         process = subprocess.Popen(command, stdout=output, stderr=output, start_new_session=True)
     try:
-        wait_for(f"the restore to print {after!r}", lambda: after in log.read_text() or process.poll() is not None)
+        eventually(
+            f"the restore has printed {after!r}", lambda: after in log.read_text() or process.poll() is not None, WAIT_SECONDS
+        )
         assert process.poll() is None, log.read_text()
         yield
     finally:
@@ -104,10 +107,12 @@ class Recovery(Restoring):
         switch_over(node)
         instance, claims = primary()["metadata"]["name"], uids("pvc")
         node.kill()
-        wait_for("the failover", lambda: primary()["metadata"]["name"] != instance, 120)
+        eventually("there is a new primary", lambda: primary()["metadata"]["name"] != instance, 120)
         self.write_sizes("without-a-datacentre")
         node.replace("bern")
-        wait_for("the nodes", lambda: is_ready(get("node/bern")) and not is_ready(get("node/gland")))
+        eventually(
+            "only the new node is ready", lambda: is_ready(get("node/bern")) and not is_ready(get("node/gland")), WAIT_SECONDS
+        )
         with self.assertRaisesRegex(CommandError, "kubectl delete node gland"):
             from_page("replace a zone", "DATACENTRE=bern")
         from_page("delete the lost nodes", "LOST=gland")
@@ -131,7 +136,7 @@ class Recovery(Restoring):
         output = documented(backups.GUIDE, "test the backup", f"\n{marked_block(backups.GUIDE, 'define recover')}")
         report(f"{output}measured: test the backup: {time.monotonic() - started:.0f} s")
         self.assertIn(f"with {len(self.objects)} current object versions", output)
-        wait_for("the temporary resources to go", lambda: uids(kinds) == before, 60)
+        eventually("the temporary resources are gone", lambda: uids(kinds) == before, 60)
         listing = backups.store().list_objects_v2(Bucket=backups.BUCKET, Prefix="cairn/", Delimiter="/")
         self.assertEqual(listing["CommonPrefixes"], [{"Prefix": "cairn/cairn-catalog/"}])
 

@@ -5,7 +5,8 @@ import time
 
 import backups
 import release
-from commands import CONTROL_PLANE, CommandError, get, kubectl, report, run, wait_for
+from commands import CONTROL_PLANE, WAIT_SECONDS, get, kubectl, report, run
+from harness import CommandError, eventually
 from restoring import Restoring, destroy_catalog, recover
 from scenario import documented, node_of, node_other_than, primary, psql, switch_over
 
@@ -31,11 +32,11 @@ class Restore(Restoring):
         store, before = backups.store(), backups.restorable_to()
         for key in backups.keys("wals")[-3:]:
             store.delete_object(Bucket=backups.BUCKET, Key=key)
-        wait_for("the gap to be reported", lambda: (point := backups.restorable_to()) is None or point < before, 120)
+        eventually("the gap is reported", lambda: (point := backups.restorable_to()) is None or point < before, 120)
         backups.wait_until_restorable("a gap")
         for key in backups.keys("base"):
             store.delete_object(Bucket=backups.BUCKET, Key=key)
-        wait_for("no restorable point", lambda: backups.restorable_to() is None, 120)
+        eventually("there is no restorable point", lambda: backups.restorable_to() is None, 120)
         backups.wait_until_restorable("the loss of all base backups")
 
     def lose_bucket(self) -> None:
@@ -48,10 +49,12 @@ class Restore(Restoring):
         upgrade = "helm", "upgrade", "cairn", release.CHART, "--reuse-values", "--set"
         endpoint = "clusters.cloudNativePG.backup.endpoint"
         run(*upgrade, f"{endpoint}=https://{CONTROL_PLANE}:9201")
-        wait_for("unarchived WAL", lambda: psql(primary(), "SELECT pg_switch_wal()") and unarchived() >= 4)
+        eventually(
+            "there is unarchived WAL", lambda: psql(primary(), "SELECT pg_switch_wal()") and unarchived() >= 4, WAIT_SECONDS
+        )
         self.write()
         documented(backups.GUIDE, "suspend the backup")
-        wait_for("PostgreSQL to release the WAL", lambda: unarchived() == 0)
+        eventually("PostgreSQL has released the WAL", lambda: unarchived() == 0, WAIT_SECONDS)
         backups.wait_for_sidecars(expected=False)
         run(*upgrade, f"{endpoint}=https://{backups.ADDRESS},clusters.cloudNativePG.backup.suspend=false")
         backups.wait_for_sidecars()
@@ -84,7 +87,11 @@ class Restore(Restoring):
         self.assertEqual(get(f"pods --selector={release.GATEWAYS}")["items"], [])
         # This verdict makes the catalog refuse its review.
         restored = get("pod/cairn-restored-1-1")
-        wait_for("the reporter's verdict", lambda: psql(restored, "SELECT state FROM cairn.pending_restore()") == "incomplete")
+        eventually(
+            "the reporter has a verdict",
+            lambda: psql(restored, "SELECT state FROM cairn.pending_restore()") == "incomplete",
+            WAIT_SECONDS,
+        )
         self.restore("--again")
         self.assertEqual((self.readable("archived"), self.readable("last")), (set(written), set(last)))
 

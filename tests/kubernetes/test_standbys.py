@@ -9,7 +9,8 @@ from typing import Any
 
 import release
 from client import BUCKET
-from commands import CommandError, get, kubectl, report, run, wait_for
+from commands import WAIT_SECONDS, get, kubectl, report, run
+from harness import CommandError, eventually
 from scenario import (
     Phase,
     Scenario,
@@ -75,7 +76,7 @@ def metric(series: str) -> list[float]:
 def wait_until_all_follow() -> None:
     position = psql(primary(), "SELECT pg_current_wal_flush_lsn()")
     query = f"SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum' AND least(sent_lsn, replay_lsn) > '{position}'"
-    wait_for("both standbys to follow", lambda: psql(primary(), query) == "2", 300)
+    eventually("both standbys follow", lambda: psql(primary(), query) == "2", 300)
     release.wait_until_ready()
 
 
@@ -88,7 +89,7 @@ def without_replication(standby: Any, source: Any) -> Iterator[None]:
     run(*iptables, "--insert", *arguments)
     try:
         query = f"SELECT count(*) FROM pg_stat_replication WHERE application_name = '{name(standby)}'"
-        wait_for("the stream to end", lambda: psql(source, query) == "0", 30)
+        eventually("the stream has ended", lambda: psql(source, query) == "0", 30)
         yield
     finally:
         run(*iptables, "--delete", *arguments)
@@ -102,7 +103,7 @@ class Standbys(Scenario):
         candidates = {name(pod): pod for pod in standbys()}
         recoveries = {name(pod): process(pod, "startup") for pod in candidates.values()}
         directories = {name(pod): wal_directory(pod) for pod in (old, *candidates.values())}
-        wait_for("a complete primary", lambda: annotations().get("cairn/complete-primary", "").startswith(name(old)), 60)
+        eventually("the primary is complete", lambda: annotations().get("cairn/complete-primary", "").startswith(name(old)), 60)
         before = timeline()
         title = f"cut {node.name} (primary), and a standby diverges"
         with self.under_load(title, node) as phases, contextlib.ExitStack() as away:
@@ -113,14 +114,14 @@ class Standbys(Scenario):
             # The promotion waits until the loser has diverged.
             for pod in candidates.values():
                 send(pod, "STOP", recoveries[name(pod)])
-            winner = wait_for("the election", lambda: candidates.pop(cluster_status()["targetPrimary"], None), 60)
+            winner = eventually("a candidate is elected", lambda: candidates.pop(cluster_status()["targetPrimary"], None), 60)
             (loser,) = candidates.values()
             fork, size = psql(winner, "SELECT pg_last_wal_receive_lsn()", SEGMENT_BYTES).split()
             high, low = (int(half, 16) for half in fork.split("/"))
             segment = directories[name(old)] / f"{before:08X}{high:08X}{low // int(size):08X}"
             run("cp", "--preserve", segment, directories[name(loser)])
             send(loser, "CONT", recoveries[name(loser)])
-            wait_for("the divergence", lambda: psql(loser, f"SELECT pg_last_wal_replay_lsn() > '{fork}'") == "t", 30)
+            eventually("the loser has diverged", lambda: psql(loser, f"SELECT pg_last_wal_replay_lsn() > '{fork}'") == "t", 30)
             send(winner, "CONT", recoveries[name(winner)])
             self.write()
             seconds = time.time() - phases[0].start
@@ -132,7 +133,7 @@ class Standbys(Scenario):
             announce_fault()
             phases.append(Phase(f"heal {node.name}", PAUSE_MAX, PAUSE_MAX))
         wait_until_all_follow()
-        wait_for("the fence to go", lambda: not failover_record())
+        eventually("the fence is gone", lambda: not failover_record(), WAIT_SECONDS)
         self.assertTrue(annotations()["cairn/lifted-fence"].endswith(name(winner)))
         self.assertGreater(sum(metric("cairn_catalog_standby_rewinds_total")), 0)
 
@@ -152,24 +153,28 @@ class Standbys(Scenario):
             send(old, "STOP", process(old, "archiver"))
             self.write(key)
             position = psql(old, "SELECT pg_current_wal_flush_lsn()")
-            wait_for("the holder's replay", lambda: psql(holder, f"SELECT pg_last_wal_replay_lsn() >= '{position}'") == "t", 30)
+            eventually(
+                "the holder has replayed its WAL",
+                lambda: psql(holder, f"SELECT pg_last_wal_replay_lsn() >= '{position}'") == "t",
+                30,
+            )
             # CloudNativePG stops the holder once it has learned of the fork, which can precede the gateways' comparison.
             recovery = process(holder, "startup")
             send(holder, "STOP", recovery)
             set_target(behind, "Failing over")
             send(old, "QUIT", '$(head -1 "$PGDATA/postmaster.pid")')
-            wait_for("the promotion", lambda: name(primary()) == name(behind), 90)
-        wait_for("the hold", lambda: psql(behind, "SELECT cairn.is_held()") == "t", 60)
+            eventually("the server is promoted", lambda: name(primary()) == name(behind), 90)
+        eventually("the server is held", lambda: psql(behind, "SELECT cairn.is_held()") == "t", 60)
         send(holder, "CONT", recovery)
-        wait_for("the holder to stop", lambda: not (wal_directory(holder).parent / "postmaster.pid").exists(), 60)
-        wait_for("the old primary's rewind", lambda: psql(old, "SELECT cairn.is_held()") == "t", 120)
-        wait_for("the report", lambda: metric('cairn_catalog_stuck_standbys{state="kept"}') == [1, 1, 1], 60)
+        eventually("the holder has stopped", lambda: not (wal_directory(holder).parent / "postmaster.pid").exists(), 60)
+        eventually("the old primary is rewound", lambda: psql(old, "SELECT cairn.is_held()") == "t", 120)
+        eventually("the standby is reported", lambda: metric('cairn_catalog_stuck_standbys{state="kept"}') == [1, 1, 1], 60)
         with self.assertRaisesRegex(CommandError, rf"{holder['status']['podIP']}\).*has acknowledged changes"):
             admin("catalog status")
         started = time.time()
         documented(GUIDE, "start a fenced standby", f"POD={name(holder)}")
         documented(GUIDE, "promote the holder", f"POD={name(holder)}")
-        wait_for("a lease", lambda: metric("cairn_catalog_has_primary") == [1, 1, 1], 120)
+        eventually("every gateway has a lease", lambda: metric("cairn_catalog_has_primary") == [1, 1, 1], 120)
         self.write()
         report(f"measured: a write succeeded {time.time() - started:.0f} s after the runbook began")
         self.assertEqual(self.s3.get_object(Bucket=BUCKET, Key=key)["Body"].read(), bytes(40_000))
@@ -184,7 +189,7 @@ class Standbys(Scenario):
         limits = f"--set={key}.max_slot_wal_keep_size=64MB,{key}.wal_keep_size=32MB"
         run("helm", "upgrade", "cairn", release.CHART, "--reuse-values", limits)
         source = primary()
-        wait_for("the new limit", lambda: psql(source, "SHOW max_slot_wal_keep_size") == "64MB", 60)
+        eventually("the new limit applies", lambda: psql(source, "SHOW max_slot_wal_keep_size") == "64MB", 60)
         standby = standbys()[0]
         before = volume(standby)
         title = "a standby outlives its slot"
@@ -194,9 +199,9 @@ class Standbys(Scenario):
                 # The gateways replace the slot within seconds, so only the missing WAL shows that it was invalidated.
                 position = psql(standby, "SELECT pg_last_wal_replay_lsn() - '0/0'")
                 step = "SELECT pg_switch_wal()", "CHECKPOINT", f"SELECT cloudnativepg.keeps_wal({position})"
-                wait_for("the primary to remove its WAL", lambda: psql(source, *step).endswith("f"), 90)
+                eventually("the primary has removed its WAL", lambda: psql(source, *step).endswith("f"), 90)
             started = time.time()
-            wait_for("the operator", lambda: "cairn/cloned-at" in annotations(), 200)
+            eventually("the operator has cloned the standby", lambda: "cairn/cloned-at" in annotations(), 200)
             announce_fault()
             wait_until_all_follow()
             report(f"measured: {title}; its clone followed {time.time() - started:.0f} s after its return")

@@ -11,7 +11,8 @@ from typing import Any
 import boto3
 import images
 import release
-from commands import NAMESPACE, STATE, CommandError, get, kubectl, marked_block, run, shell, wait_for
+from commands import NAMESPACE, STATE, get, kubectl, marked_block, run, shell
+from harness import CommandError, eventually
 from node import Node, directory_of
 
 BUCKET = "backed-up"
@@ -78,7 +79,7 @@ class StoreBackup(unittest.TestCase):
         for zone in ("gland", "lucerne"):
             shutil.rmtree(directory_of(get(f"pvc/zone-{zone}-cairn-0")) / "store")
         kubectl("scale statefulset/cairn --replicas=1")
-        wait_for("the gateway to fail", lambda: "needs two zones" in kubectl("logs cairn-0"), 90)
+        eventually("the gateway has failed", lambda: "needs two zones" in kubectl("logs cairn-0"), 90)
         documented("restore", "FROM=store TO=restored-1")
         documented("check the restore")
         self.assertEqual(self.read(), objects)
@@ -96,6 +97,6 @@ class StoreBackup(unittest.TestCase):
         self.assertIn("/backup/restored-1 is complete", documented("back up now"))
 
         documented("delete the old backup", f"FROM=store TOOLS={images.TOOLBOX}")
-        wait_for(
-            "the old backup to go", lambda: [path.parent.name for path in node.disk.glob("*/*/manifest")] == ["restored-1"], 60
+        eventually(
+            "the old backup is gone", lambda: [path.parent.name for path in node.disk.glob("*/*/manifest")] == ["restored-1"], 60
         )

@@ -13,7 +13,8 @@ import images
 import pytest
 import release
 from client import BUCKET
-from commands import REPOSITORY, ZONES, CommandError, get, kubectl, report, run, wait_for
+from commands import REPOSITORY, WAIT_SECONDS, ZONES, get, kubectl, report, run
+from harness import CommandError, eventually
 from node import Node
 from restoring import Restoring
 from scenario import admin, documented, node_of, node_other_than, primary, psql, switch_over
@@ -152,7 +153,7 @@ class Upgrade(Restoring):
         with self.under_load("helm upgrade"):
             self.assertIn(warning, run(*UPGRADE, "--set=image.tag=current"))
             if pod_settings() != settings:
-                wait_for("CloudNativePG to apply the new settings", lambda: not old & instances())
+                eventually("CloudNativePG has applied the new settings", lambda: not old & instances(), WAIT_SECONDS)
                 old = instances()
             release.wait_until_ready()
             admin("upgrade finalize")

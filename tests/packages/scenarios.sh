@@ -2,6 +2,9 @@
 # Runs one scenario of the suites `packages` and `cargo-install`. It installs packages, so it runs only in container.sh.
 set -euxo pipefail
 [ "$PWD" = /opt/test ] && [ "${container:-}" = other ] || exit 2
+# shellcheck source=/dev/null
+. ./waiting.sh
+export WAIT_SECONDS=300
 HOME=$(mktemp --directory)
 export HOME AWS_EC2_METADATA_DISABLED=true AWS_DEFAULT_REGION=us-east-1 DEBIAN_FRONTEND=noninteractive
 log=/var/log/cairn-test.log
@@ -16,14 +19,6 @@ s3() { aws --endpoint-url http://127.0.0.1:9000 s3 "$@"; }
 wait_for_service() { cairn admin --config /etc/cairn/cairn.toml zone wait --timeout 2m; }
 zone_status_matches() { cairn admin --config /etc/cairn/cairn.toml zone status | grep -E "$1"; }
 property() { systemctl show --value --property "$1" cairn; }
-
-# Repeats a command until it succeeds. Fails once the scenario has run for five minutes.
-eventually() {
-    until "$@"; do
-        ((SECONDS < 300))
-        sleep 1
-    done
-}
 
 tour() {
     cairn --version

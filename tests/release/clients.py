@@ -8,8 +8,6 @@ import json
 import os
 import socket
 import ssl
-import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +17,8 @@ from botocore.config import Config
 
 ROOT = "root"
 ANONYMOUS = "anonymous"
-WAIT_SECONDS_MAX = 180
+# The limit of a wait for a background job.
+WAIT_SECONDS = 180
 
 
 def credentials(key: str) -> dict[str, str]:
@@ -83,12 +82,3 @@ def tenant_admin_request(tenant: str, method: str, path: str, body: Any = None, 
         connection.request(method, path, None if body is None else json.dumps(body), headers)
         response = connection.getresponse()
         return response.status, json.load(response)
-
-
-def wait_for(what: str, condition: Callable[[], object], *, interval: float = 0.2) -> None:
-    """Polls until a background job has made the condition true."""
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while not condition():
-        if time.monotonic() > deadline:
-            raise AssertionError(f"timed out waiting until {what}")
-        time.sleep(interval)

@@ -9,9 +9,10 @@ import json
 import sys
 
 import webhook
-from clients import admin, s3, wait_for
+from clients import WAIT_SECONDS, admin, s3
 from contents import CHUNK_MAX, HEADERS, KIB, MIB, PART_MIN, body, create_key, put, set_versioning, upload
 from contents_format_2 import SSE_S3
+from harness import eventually
 from remotes import OUTSIDE, define_s3_remote, define_webhook, queue
 
 # With the first part of `multipart`, these are the erasure-coded data.
@@ -41,7 +42,7 @@ def write_erasure_coded() -> None:
         (usage,) = (each["usage"] for each in admin("GET", "/v1/storage-classes")["items"] if each["name"] == "GLACIER")
         return bool(usage and usage["current"] and usage["erasureCodedBytes"] and not usage["waitingBytes"])
 
-    wait_for("the class is converted", is_converted)
+    eventually("the class is converted", is_converted, WAIT_SECONDS)
 
 
 def create_outside_bucket(bucket: str) -> None:
@@ -71,9 +72,9 @@ def write_imports() -> None:
         put(bucket, "deleted", 30, OUTSIDE)
         s3(OUTSIDE).delete_object(Bucket=bucket, Key="deleted")
         admin("POST", "/v1/imports", {"remote": OUTSIDE, "bucket": bucket, "bytesPerSecond": 100 * MIB})
-        wait_for(f"{bucket} is copied", lambda bucket=bucket: import_of(bucket)["upToDate"])
+        eventually(f"{bucket} is copied", lambda bucket=bucket: import_of(bucket)["upToDate"], WAIT_SECONDS)
     admin("POST", f"/v1/imports/{import_of('imported')['id']}/switch", {})
-    wait_for("the import is complete", lambda: import_of("imported")["sourceCanBeTurnedOff"])
+    eventually("the import is complete", lambda: import_of("imported")["sourceCanBeTurnedOff"], WAIT_SECONDS)
     admin("POST", "/v1/jobs/import/pause", {})
     put("importing", "late", 40, OUTSIDE)
 
@@ -94,9 +95,10 @@ def write_subscriptions() -> None:
     configuration = {"Role": f"arn:aws:iam:::role/{OUTSIDE}", "Rules": [rule]}
     s3().put_bucket_replication(Bucket="replicated", ReplicationConfiguration=configuration)
     put("replicated", "delivered", 10, **SSE_S3)
-    wait_for(
+    eventually(
         "the version is replicated",
         lambda: s3().head_object(Bucket="replicated", Key="delivered")["ReplicationStatus"] == "COMPLETED",
+        WAIT_SECONDS,
     )
 
 
@@ -134,10 +136,10 @@ def write_usage_history() -> None:
     def periods() -> list[dict]:
         return [period for item in admin("GET", "/v1/usage?from=yesterday&bucket=metered")["items"] for period in item["periods"]]
 
-    wait_for("the size is sampled", lambda: any(period["byteHours"] for period in periods()))
+    eventually("the size is sampled", lambda: any(period["byteHours"] for period in periods()), WAIT_SECONDS)
     s3().delete_object(Bucket="metered", Key="a")
     s3().delete_bucket(Bucket="metered")
-    wait_for("the requests are saved", lambda: any(period["deletes"] for period in periods()))
+    eventually("the requests are saved", lambda: any(period["deletes"] for period in periods()), WAIT_SECONDS)
 
 
 def write_before_restart() -> None:

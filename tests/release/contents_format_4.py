@@ -13,10 +13,11 @@ from collections.abc import Callable
 from typing import Any
 
 import webhook
-from clients import admin, client, credentials, s3, tenant_admin_request, wait_for
+from clients import WAIT_SECONDS, admin, client, credentials, s3, tenant_admin_request
 from contents import KIB, RETAIN_UNTIL, create_key, put, set_versioning
 from contents_format_2 import policy
 from contents_format_3 import create_outside_bucket
+from harness import eventually
 from people import Session
 from remotes import PICKY, TAGLESS, define_picky_webhook, define_tagless_remote, queue
 
@@ -113,7 +114,9 @@ def write_tenant_states() -> None:
     create_tenant("ending")
     put("data", "locked", 10, "ending", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=RETAIN_UNTIL)
     admin("POST", "/v1/tenants/ending/terminate", {"graceSeconds": 0})
-    wait_for("only the locked version is left", lambda: admin("GET", "/v1/tenants/ending/limits")["usedBytes"] == 10)
+    eventually(
+        "only the locked version is left", lambda: admin("GET", "/v1/tenants/ending/limits")["usedBytes"] == 10, WAIT_SECONDS
+    )
 
     # The deletion retires the token that the request puts into the token file.
     admin("POST", "/v1/tenants", {"name": "reused"})
@@ -164,8 +167,8 @@ def write_set_aside_events() -> None:
     s3().delete_object(Bucket="rejections", Key="rejected")
     # A rejection counts only while the webhook accepts other events.
     put("rejections", "accepted", 10, Metadata={"rejected-request": response["ResponseMetadata"]["RequestId"]})
-    wait_for("the events are set aside", lambda: queue("rejections")["setAside"] == len(SET_ASIDE_EVENTS))
-    wait_for("the other event is delivered", lambda: queue("rejections")["pending"] == len(SET_ASIDE_EVENTS))
+    eventually("the events are set aside", lambda: queue("rejections")["setAside"] == len(SET_ASIDE_EVENTS), WAIT_SECONDS)
+    eventually("the other event is delivered", lambda: queue("rejections")["pending"] == len(SET_ASIDE_EVENTS), WAIT_SECONDS)
 
 
 def replicate(bucket: str) -> None:
@@ -180,7 +183,9 @@ def replicate(bucket: str) -> None:
 
 def put_replicated(bucket: str, key: str, length: int = 10) -> None:
     put(bucket, key, length, Tagging="kind=fixture")
-    wait_for(f"{key} is replicated", lambda: s3().head_object(Bucket=bucket, Key=key)["ReplicationStatus"] == "COMPLETED")
+    eventually(
+        f"{key} is replicated", lambda: s3().head_object(Bucket=bucket, Key=key)["ReplicationStatus"] == "COMPLETED", WAIT_SECONDS
+    )
 
 
 def write_replication() -> None:
@@ -193,9 +198,9 @@ def write_new_epoch() -> None:
     """The remote gets the address of the restarted gateway, so its replicas count as replaced."""
     define_tagless_remote(replace=True)
     put_replicated("verified", "second-epoch")
-    wait_for("the comparison has finished", lambda: not queue("verified")["comparing"])
+    eventually("the comparison has finished", lambda: not queue("verified")["comparing"], WAIT_SECONDS)
     admin("POST", "/v1/buckets/verified/replication/schedule", {"everySeconds": 365 * DAY_SECONDS})
-    wait_for("the replica is verified", lambda: queue("verified")["verified"])
+    eventually("the replica is verified", lambda: queue("verified")["verified"], WAIT_SECONDS)
 
 
 def write_usage_history() -> None:
@@ -209,10 +214,10 @@ def write_usage_history() -> None:
     put_replicated("billed", "replicated", KIB)
     s3().delete_bucket_replication(Bucket="billed")
     put("billed", "described", 10 * KIB, Metadata=LARGE_METADATA)
-    wait_for("the replication is counted", has("bytesReplicated"))
+    eventually("the replication is counted", has("bytesReplicated"), WAIT_SECONDS)
     trashed = admin("POST", "/v1/buckets/billed/trash", {})
-    wait_for("the trash is sampled", has("trashByteHours"))
-    wait_for("the metadata is sampled", has("metadataByteHours"))
+    eventually("the trash is sampled", has("trashByteHours"), WAIT_SECONDS)
+    eventually("the metadata is sampled", has("metadataByteHours"), WAIT_SECONDS)
     admin("POST", f"/v1/trash/{trashed['id']}/purge", {})
 
 
@@ -222,7 +227,7 @@ def wait_for_last_sample() -> None:
     def samples() -> list[int]:
         return [job["counts"].get("samples", 0) for job in admin("GET", "/v1/jobs")["items"] if job["name"] == "bucket-sizes"]
 
-    wait_for("the sizes are sampled", lambda: any(samples()))
+    eventually("the sizes are sampled", lambda: any(samples()), WAIT_SECONDS)
 
 
 STAGES = {

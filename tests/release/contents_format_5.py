@@ -12,10 +12,11 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from clients import admin, client, s3, wait_for
+from clients import WAIT_SECONDS, admin, client, s3
 from contents import CHUNK_MAX, DEFAULT_RETENTION_DAYS, KIB, body, create_key, put
 from contents_format_2 import policy
 from contents_format_4 import create_tenant, put_replicated, replicate, tenant_admin
+from harness import eventually
 from remotes import ONWARD, OUTSIDE, define_s3_remote, queue
 
 IS_EMBEDDED = not Path("master-key").exists()
@@ -63,7 +64,7 @@ def write_dropped_history() -> None:
         key = f"{number}-".ljust(1000, "x")
         s3("noisy").put_object(Bucket="churn", Key=key)
         s3("noisy").delete_object(Bucket="churn", Key=key)
-    wait_for("entries are dropped", lambda: history("churn", "noisy")["coverage"]["gaps"])
+    eventually("entries are dropped", lambda: history("churn", "noisy")["coverage"]["gaps"], WAIT_SECONDS)
 
 
 def write_logging() -> None:
@@ -119,7 +120,7 @@ def write_relay() -> None:
 
 def write_unsent_received_version() -> None:
     """The remote of `third-copy` has the address of the previous gateway, so the version stays pending."""
-    wait_for("the comparison has finished", lambda: not queue("relayed")["comparing"])
+    eventually("the comparison has finished", lambda: not queue("relayed")["comparing"], WAIT_SECONDS)
     admin("POST", f"/v1/buckets/copy-of-relayed/replication/send-received?tenant={OUTSIDE}", {})
     put_replicated("relayed", "after")
     step = admin("POST", "/v1/buckets/relayed/replication/verify", {})
@@ -183,11 +184,15 @@ def write_losses() -> None:
     for name in ("unneeded", *LOST_OBJECTS):
         corrupt(name)
     admin("POST", "/v1/audit", {"settleSeconds": 1})
-    wait_for("the audit has ended", lambda: admin("GET", "/v1/audit")["state"] == "done")
-    wait_for("the losses are known", lambda: losses() == dict.fromkeys(LOST_OBJECTS, "lost"))
-    wait_for("the other chunk is unneeded", lambda: admin("POST", "/v1/losses/accept", {})["lost"]["chunks"] == len(LOST_OBJECTS))
+    eventually("the audit has ended", lambda: admin("GET", "/v1/audit")["state"] == "done", WAIT_SECONDS)
+    eventually("the losses are known", lambda: losses() == dict.fromkeys(LOST_OBJECTS, "lost"), WAIT_SECONDS)
+    eventually(
+        "the other chunk is unneeded",
+        lambda: admin("POST", "/v1/losses/accept", {})["lost"]["chunks"] == len(LOST_OBJECTS),
+        WAIT_SECONDS,
+    )
     admin("POST", "/v1/losses/accept", {"confirm": True})
-    wait_for("the store is healthy", lambda: verdict()["state"] == "healthy")
+    eventually("the store is healthy", lambda: verdict()["state"] == "healthy", WAIT_SECONDS)
 
 
 STAGES = {

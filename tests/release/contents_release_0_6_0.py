@@ -16,10 +16,11 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
-from clients import admin, admin_request, credentials, s3, wait_for
+from clients import WAIT_SECONDS, admin, admin_request, credentials, s3
 from contents import KIB, MIB, RETAIN_UNTIL, create_key, put
 from contents_format_4 import create_tenant
 from contents_format_5 import IS_EMBEDDED
+from harness import eventually
 
 SEGMENT_OBJECT_BYTES = 64 * KIB
 PHOTOS = {"versioning": True, "quota": {"objects": 1}, "users": {"reader": {"readonly": True}}}
@@ -53,7 +54,7 @@ def summary_guards() -> list[str]:
 
 def write_summary_guards() -> None:
     if IS_EMBEDDED:
-        wait_for("each zone has a summary", lambda: len(summary_guards()) == 3)
+        eventually("each zone has a summary", lambda: len(summary_guards()) == 3, WAIT_SECONDS, interval_max=0.2)
         s3("segments").put_object(Bucket="segments", Key="guards", Body=json.dumps(summary_guards()))
 
 
@@ -113,7 +114,7 @@ def count(name: str, counter: str) -> int:
 
 def pause(name: str) -> None:
     admin("POST", f"/v1/jobs/{name}/pause", {})
-    wait_for(f"the job {name} is paused", lambda: job(name)["state"] == "paused")
+    eventually(f"the job {name} is paused", lambda: job(name)["state"] == "paused", WAIT_SECONDS, interval_max=0.2)
 
 
 def write_job_rates() -> None:
@@ -160,7 +161,7 @@ def write_paused_lifecycle_pass() -> None:
     """At one action per second, the job waits for half a minute after the first page."""
     rule = {"ID": "far", "Status": "Enabled", "Filter": {}, "Expiration": {"Date": RETAIN_UNTIL}}
     s3("scanned").put_bucket_lifecycle_configuration(Bucket="many", LifecycleConfiguration={"Rules": [rule]})
-    wait_for("the pass has a position", lifecycle_pass)
+    eventually("the pass has a position", lifecycle_pass, WAIT_SECONDS, interval_max=0.2)
     pause("lifecycle")
 
 
@@ -178,10 +179,10 @@ def write_paused_class_scan() -> None:
 
     def wait_for_pages(pages: int) -> None:
         wanted = examined() + pages * CLASSES_PAGE
-        wait_for("the scan has advanced", lambda: examined() >= wanted, interval=0)
+        eventually("the scan has advanced", lambda: examined() >= wanted, WAIT_SECONDS, interval_max=0)
 
     process = gateway_process()
-    wait_for("no scan is running", lambda: job("storage-classes")["state"] == "idle")
+    eventually("no scan is running", lambda: job("storage-classes")["state"] == "idle", WAIT_SECONDS, interval_max=0.2)
     before = examined()
     wait_for_pages(2)
     os.kill(process, signal.SIGSTOP)
@@ -199,11 +200,13 @@ def write_paused_scrub() -> None:
     """The scrub claims its first minute of work at the lowest rate, and is paused during its second claim."""
     admin("POST", "/v1/jobs/scrub/rate", {"bytesPerSecond": MIB})
     admin("POST", "/v1/jobs/scrub/resume", {})
-    wait_for("the scrub has a claim", lambda: count("scrub", "bytes_scrubbed"))
+    eventually("the scrub has a claim", lambda: count("scrub", "bytes_scrubbed"), WAIT_SECONDS, interval_max=0.2)
     admin("POST", "/v1/jobs/scrub/rate", {"bytesPerSecond": SCRUB_BYTES_PER_SECOND})
-    wait_for("the claim is scrubbed", lambda: count("scrub", "blobs_checked"))
+    eventually("the claim is scrubbed", lambda: count("scrub", "blobs_checked"), WAIT_SECONDS, interval_max=0.2)
     scrubbed = count("scrub", "bytes_scrubbed")
-    wait_for("the scrub has its next claim", lambda: count("scrub", "bytes_scrubbed") > scrubbed)
+    eventually(
+        "the scrub has its next claim", lambda: count("scrub", "bytes_scrubbed") > scrubbed, WAIT_SECONDS, interval_max=0.2
+    )
     pause("scrub")
     if count("scrub", "scrub_scans"):
         raise AssertionError(job("scrub"))

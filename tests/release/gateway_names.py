@@ -21,7 +21,8 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from clients import admin, admin_request
-from names import cairn, document_fields, get, metrics, report, running, schema_fields, wait_until
+from harness import Gateway, Sandbox, eventually, http_get
+from names import BINARY, cairn, document_fields, metrics, report, schema_fields
 
 S3, HEALTH, METRICS, ADMIN_API, CONSOLE = (f"127.0.0.1:{port}" for port in sys.argv[2:])
 ACCESS_KEY_ID = "PUBLICNAMESROOTKEY00"
@@ -114,21 +115,22 @@ def main() -> None:
         "CAIRN_ROOT_SECRET_ACCESS_KEY": SECRET,
         "CAIRN_ADMIN_API_TOKEN": TOKEN,
     }
-    with running("serve", {**options, **secret_variables, "CAIRN_LOG": "debug"}) as log:
-        assert wait_until(lambda: get(HEALTH, "/readyz") and get(HEALTH, "/healthz"))
-        report("health-route", ["/healthz", "/readyz"])
-        send_every_operation()
-        report("metric", metrics(METRICS))
-        report_admin_api()
-        remote = ["--admin-endpoint", f"https://{ADMIN_API}", "--ca-cert", "authority.pem"]
-        cairn("admin", *remote, "zone", "status", CAIRN_ADMIN_TOKEN=TOKEN).check_returncode()
-        report("variable", ["admin CAIRN_ADMIN_TOKEN", *(f"serve {name}" for name in secret_variables)])
-        report("variable", ["serve CAIRN_LOG"] if "DEBUG" in log.read_text() else [])
-        for command in ("doctor --json", "admin usage --json"):
-            report(
-                "output",
-                (f"{command} {field}" for field in document_fields(json.loads(cairn(*command.split(), **options).stdout))),
-            )
+    sandbox = Sandbox("names", Path.cwd())
+    gateway = Gateway(sandbox, "cairn-data", [BINARY, "serve"], **options, **secret_variables, CAIRN_LOG="debug")
+    eventually("the gateway is ready", lambda: http_get(f"http://{HEALTH}/readyz") and http_get(f"http://{HEALTH}/healthz"), 60)
+    report("health-route", ["/healthz", "/readyz"])
+    send_every_operation()
+    report("metric", metrics(METRICS))
+    report_admin_api()
+    remote = ["--admin-endpoint", f"https://{ADMIN_API}", "--ca-cert", "authority.pem"]
+    cairn("admin", *remote, "zone", "status", CAIRN_ADMIN_TOKEN=TOKEN).check_returncode()
+    report("variable", ["admin CAIRN_ADMIN_TOKEN", *(f"serve {name}" for name in secret_variables)])
+    report("variable", ["serve CAIRN_LOG"] if "DEBUG" in gateway.output() else [])
+    for command in ("doctor --json", "admin usage --json"):
+        report(
+            "output",
+            (f"{command} {field}" for field in document_fields(json.loads(cairn(*command.split(), **options).stdout))),
+        )
 
 
 if __name__ == "__main__":

@@ -1,13 +1,10 @@
 """Shared by the scripts that print which public names work, in the format of tests/fixtures/public-names.txt."""
 
-import contextlib
 import os
 import re
 import subprocess
-import sys
-import time
 import urllib.request
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -41,31 +38,6 @@ def cairn(*arguments: str, **variables: str) -> subprocess.CompletedProcess[str]
         timeout=WAIT_SECONDS_MAX,
         check=False,
     )
-
-
-@contextlib.contextmanager
-def running(command: str, variables: dict[str, str]) -> Iterator[Path]:
-    """Runs a long-lived command and yields the path of its log, which is printed if the block fails."""
-    log = Path(f"{command}.log")
-    with log.open("w") as file, subprocess.Popen([BINARY, command], env=variables, stdout=file, stderr=file) as process:
-        try:
-            yield log
-        except BaseException:
-            print(log.read_text()[-4000:], file=sys.stderr)
-            raise
-        finally:
-            process.kill()
-
-
-def wait_until(condition: Callable[[], object]) -> bool:
-    """Polls until the condition is true or the time is up. A connection error counts as false."""
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while time.monotonic() < deadline:
-        with contextlib.suppress(OSError):
-            if condition():
-                return True
-        time.sleep(0.2)
-    return False
 
 
 def get(address: str, path: str) -> str:

@@ -6,6 +6,7 @@ The environment names a Kubernetes API server and has the operator's options.
 """
 
 import base64
+import contextlib
 import json
 import os
 import subprocess
@@ -14,7 +15,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from names import BINARY, cairn, document_fields, metrics, released, report, running, schema_fields, wait_until
+from harness import eventually, http_get
+from names import BINARY, cairn, document_fields, metrics, released, report, schema_fields
 
 RESOURCE = "buckets.apps.cozystack.io"
 POD_NAME = "operator-pod"
@@ -61,6 +63,16 @@ def secret_names(name: str, secret: Any) -> Iterator[str]:
             yield from (f"{name} data {key} {field}" for field in document_fields(json.loads(value)))
 
 
+@contextlib.contextmanager
+def running_operator(variables: dict[str, str]) -> Iterator[None]:
+    """The operator's log goes to the suite's."""
+    with subprocess.Popen([BINARY, "operator"], env=variables, stdout=sys.stderr) as process:
+        try:
+            yield
+        finally:
+            process.kill()
+
+
 def main() -> None:
     kubectl("apply --server-side --filename -", cairn("crd").stdout)
     kubectl(f"wait --for condition=Established customresourcedefinition/{RESOURCE}")
@@ -74,9 +86,9 @@ def main() -> None:
     ]
     kubectl("create --filename -", json.dumps({"apiVersion": "v1", "kind": "List", "items": buckets}))
     variables = {name: value for name, value in os.environ.items() if not name.startswith("CAIRN_TEST_")}
-    with running("operator", {**variables, "POD_NAME": POD_NAME}):
+    with running_operator({**variables, "POD_NAME": POD_NAME}):
         expected = {(name, condition, reason) for name, (_, condition, reason) in BUCKETS.items()}
-        assert wait_until(lambda: expected <= conditions()), conditions()
+        eventually(f"the Buckets have the conditions {expected}", lambda: expected <= conditions(), 60)
         report("condition", (f"{condition} {reason}" for _, condition, reason in conditions()))
         report("finalizer", items(RESOURCE)["example"]["metadata"]["finalizers"])
         for name, secret in items("secrets").items():
@@ -85,7 +97,7 @@ def main() -> None:
             report("lease", [name])
             report("variable", ["operator POD_NAME"] if lease["spec"]["holderIdentity"].startswith(POD_NAME) else [])
         address = os.environ["CAIRN_OPERATOR_LISTEN"]
-        assert wait_until(lambda: any("outcome=Done" in name for name in metrics(address)))
+        eventually("a reconciliation is counted", lambda: 'outcome="Done"' in http_get(f"http://{address}/metrics"), 60)
         # Which failures have been counted by now is a matter of timing.
         report("metric", (name for name in metrics(address) if "outcome=" not in name or "outcome=Done" in name))
 

@@ -1,9 +1,10 @@
 """The records that contents_format_3.py has written still take effect, and the work that they describe is finished."""
 
 import webhook
-from clients import admin, s3, wait_for
+from clients import WAIT_SECONDS, admin, s3
 from contents import KIB, body, put
 from contents_format_3 import CODED_OBJECTS, EVENTS, TENANT_BYTES_MAX, import_of
+from harness import eventually
 from remotes import OUTSIDE, define_s3_remote, queue
 from test_store import StoreTest, read
 
@@ -25,14 +26,18 @@ class Format3(StoreTest):
         self.assertTrue(body("one-chunk", CODED_OBJECTS["one-chunk"]) == read("archive", "copy"))
 
     def test_the_queued_events_arrive_in_order(self) -> None:
-        wait_for("the queue is empty", lambda: queue("events")["pending"] == 0)
+        eventually("the queue is empty", lambda: queue("events")["pending"] == 0, WAIT_SECONDS)
         records = webhook.RECORDS["/events"]
         # An event can arrive twice, and only the events of one key are ordered.
         events = dict.fromkeys((record["eventName"], record["s3"]["object"]["key"].split("/")[-1]) for record in records)
         self.assertEqual(EVENTS, sorted(events, key=lambda event: event[1]))
 
     def test_the_queued_changes_are_replicated(self) -> None:
-        wait_for("the queue is empty", lambda: queue("replicated")["pending"] == 0 and not queue("replicated")["comparing"])
+        eventually(
+            "the queue is empty",
+            lambda: queue("replicated")["pending"] == 0 and not queue("replicated")["comparing"],
+            WAIT_SECONDS,
+        )
         self.assertEqual("COMPLETED", s3().head_object(Bucket="replicated", Key="pending")["ReplicationStatus"])
         self.assertTrue(body("pending", 20 * KIB) == read("replica", "pending", OUTSIDE))
         self.assert_refused("NoSuchKey", read, "replica", "delivered", OUTSIDE)
@@ -49,7 +54,7 @@ class Format3(StoreTest):
         self.assert_refused("InvalidBucketState", put, "importing", "early", 10)
         admin("POST", "/v1/jobs/import/resume", {})
         admin("POST", f"/v1/imports/{import_of('importing')['id']}/switch", {})
-        wait_for("the import is complete", lambda: import_of("importing")["sourceCanBeTurnedOff"])
+        eventually("the import is complete", lambda: import_of("importing")["sourceCanBeTurnedOff"], WAIT_SECONDS)
         self.assertEqual(history("importing", OUTSIDE), history("importing", "root"))
         self.assertEqual(body("late", 40), read("importing", "late"))
 

@@ -8,9 +8,10 @@ import boto3
 from botocore.exceptions import ClientError
 
 import webhook
-from clients import admin, admin_request, client, credentials, s3, tenant_admin_request, wait_for
+from clients import WAIT_SECONDS, admin, admin_request, client, credentials, s3, tenant_admin_request
 from contents import body, put
 from contents_format_4 import GRACE_SECONDS, LARGE_METADATA, RETENTION_DAYS_MAX, SET_ASIDE_EVENTS, import_users, put_replicated
+from harness import eventually
 from remotes import OUTSIDE, PICKY, TAGLESS, move_s3_remote, queue
 from test_store import StoreTest, read
 
@@ -153,12 +154,14 @@ class Changes(StoreTest):
         records = webhook.RECORDS[f"/{PICKY}"]
         put("rejections", "rejected", 20)
         put("rejections", "later", 10)
-        wait_for("another key's event arrives", lambda: records)
-        wait_for("the key's new event is set aside", lambda: queue("rejections")["setAside"] == len(SET_ASIDE_EVENTS) + 1)
+        eventually("another key's event arrives", lambda: records, WAIT_SECONDS)
+        eventually(
+            "the key's new event is set aside", lambda: queue("rejections")["setAside"] == len(SET_ASIDE_EVENTS) + 1, WAIT_SECONDS
+        )
         self.assertEqual({"later"}, {record["s3"]["object"]["key"] for record in records})
 
         admin("POST", "/v1/buckets/rejections/events/retry", {})
-        wait_for("the queue is empty", lambda: queue("rejections")["pending"] == 0)
+        eventually("the queue is empty", lambda: queue("rejections")["pending"] == 0, WAIT_SECONDS)
         # An event can arrive twice.
         retried = {each["s3"]["object"]["sequencer"]: each for each in records if each["s3"]["object"]["key"] == "rejected"}
         self.assertEqual([*SET_ASIDE_EVENTS, "ObjectCreated:Put"], [record["eventName"] for record in retried.values()])
@@ -174,7 +177,7 @@ class Changes(StoreTest):
     def test_the_schedule_verifies_the_replica_at_its_new_address(self) -> None:
         # test_store.py has written this object in this run.
         opened = s3().head_object(Bucket="new", Key="copy")["LastModified"]
-        wait_for("the replica is verified", lambda: queue("verified")["verified"])
+        eventually("the replica is verified", lambda: queue("verified")["verified"], WAIT_SECONDS)
         verified = queue("verified")["verified"]
         self.assertGreaterEqual(datetime.fromisoformat(verified["time"]), opened)
         self.assertEqual((0, 0), (verified["differences"], verified["extra"]))

@@ -2,9 +2,10 @@
 
 import re
 
-from clients import admin, s3, wait_for
+from clients import WAIT_SECONDS, admin, s3
 from contents import body
 from contents_format_5 import LOG_KEY_FORMATS, LOST_OBJECTS, RANGE_COPY_BYTES, create_user, history, losses, verdict
+from harness import eventually
 from remotes import ONWARD, OUTSIDE, move_s3_remote, queue
 from test_store import StoreTest, read
 
@@ -63,15 +64,15 @@ class Policies(StoreTest):
 
 class Replication(StoreTest):
     def test_only_the_version_from_before_send_received_is_sent_on(self) -> None:
-        wait_for("the comparison has finished", lambda: not queue("copy-of-relayed")["comparing"])
-        wait_for("the queue is empty", lambda: queue("copy-of-relayed")["pending"] == 0)
+        eventually("the comparison has finished", lambda: not queue("copy-of-relayed")["comparing"], WAIT_SECONDS)
+        eventually("the queue is empty", lambda: queue("copy-of-relayed")["pending"] == 0, WAIT_SECONDS)
         self.assertEqual(body("before", 10), read("third-copy", "before", OUTSIDE))
         self.assert_refused("NoSuchKey", read, "third-copy", "after", OUTSIDE)
 
 
 class Losses(StoreTest):
     def test_the_store_is_healthy_with_its_accepted_losses(self) -> None:
-        wait_for("the store is healthy", lambda: verdict()["state"] == "healthy")
+        eventually("the store is healthy", lambda: verdict()["state"] == "healthy", WAIT_SECONDS)
         self.assertEqual(dict.fromkeys(LOST_OBJECTS, "accepted"), losses())
         self.assertEqual(len(LOST_OBJECTS), verdict()["figures"]["accepted"]["chunks"])
         self.assertEqual(0, admin("POST", "/v1/losses/accept", {})["lost"]["chunks"])

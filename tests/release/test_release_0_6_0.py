@@ -2,7 +2,7 @@
 
 import json
 
-from clients import admin, s3, wait_for
+from clients import WAIT_SECONDS, admin, s3
 from contents import MIB, body, put
 from contents_format_5 import IS_EMBEDDED
 from contents_release_0_6_0 import (
@@ -23,6 +23,7 @@ from contents_release_0_6_0 import (
     rewind,
     summary_guards,
 )
+from harness import eventually
 from test_store import StoreTest, read
 
 
@@ -79,7 +80,7 @@ class Scans(StoreTest):
         for length in (1000, 100):
             put("many", "z-new", length, "scanned", StorageClass=COUNTED_CLASS)
         self.resume("storage-classes")
-        wait_for("the scan has finished", lambda: counted_bytes() != before)
+        eventually("the scan has finished", lambda: counted_bytes() != before, WAIT_SECONDS)
         self.assertEqual(sum(COUNTED_OBJECTS.values()) + 1000, counted_bytes())
 
     def test_the_scrub_reads_only_the_rest_of_the_store(self) -> None:
@@ -87,7 +88,7 @@ class Scans(StoreTest):
         self.assertEqual(SCRUB_BYTES_PER_SECOND, job("scrub")["rate"]["assigned"])
         admin("POST", "/v1/jobs/scrub/rate", {"bytesPerSecond": 4096 * MIB})
         self.resume("scrub")
-        wait_for("the scrub has finished", lambda: count("scrub", "scrub_scans"))
+        eventually("the scrub has finished", lambda: count("scrub", "scrub_scans"), WAIT_SECONDS)
         self.assertGreater(count("scrub", "bytes_scrubbed"), 0)
         self.assertLess(count("scrub", "bytes_scrubbed"), stored_bytes - SCRUBBED_BYTES // 2)
 

@@ -2,7 +2,8 @@
 //!
 //! Shell variables carry over from block to block. `cairn admin` and the S3 clients are set up for the gateway's root key. A page
 //! that needs more, such as a database to back up, has a fixture: a shell script in `tests/guides` that defines `set_up`,
-//! `after NAME` (called after each block) and `tear_down`. `CAIRN_TEST_SCENARIOS` selects pages by parts of their paths.
+//! `after NAME` (called after each block) and `tear_down`. It can call `eventually` of `tests/harness/waiting.sh`.
+//! `CAIRN_TEST_SCENARIOS` selects pages by parts of their paths.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -184,7 +185,8 @@ impl Shell<'_> {
     /// Calls a function of the fixture, if there is one.
     fn call_fixture(&self, suite: &mut Suite<'_, '_>, call: &[&str]) -> anyhow::Result<()> {
         let Some(fixture) = &self.fixture else { return Ok(()) };
-        let mut command = self.command(suite, ". \"$FIXTURE\"\n\"$@\"", call);
+        let mut command = self.command(suite, ". \"$WAITING\"\n. \"$FIXTURE\"\n\"$@\"", call);
+        command.env("WAITING", suite.context.workspace.root().join("tests/harness/waiting.sh"));
         command.env("FIXTURE", fixture).env("TOOLS", suite.context.workspace.tools());
         suite.output(&mut command).map(drop)
     }

@@ -34,8 +34,8 @@ fn on_new_hosts(context: &mut Context<'_>, scenario: &Scenario) -> anyhow::Resul
     std::os::unix::fs::symlink(SEAWEEDFS.program(&tools), files.join("weed"))?;
     // mmdebstrap needs the machine's settings for its mirror.
     let mut build = Command::new(BOTO3.program(&tools));
-    context
-        .run(build.arg(workspace.root().join("tests/hosts/machines.py")).current_dir(&files).env("CAIRN_TEST_SYSTEM", &system))?;
+    build.arg(workspace.root().join("tests/hosts/machines.py")).current_dir(&files);
+    context.run(build.env("PYTHONPATH", workspace.root().join("tests")).env("CAIRN_TEST_SYSTEM", &system))?;
 
     let path = format!("{}/bin:{}:/usr/sbin:/usr/bin", files.display(), AWS_CLI_1.program(&tools).with_file_name("").display());
     let mut python = Command::new("unshare");

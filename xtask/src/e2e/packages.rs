@@ -55,6 +55,7 @@ fn prepare(context: &Context<'_>) -> anyhow::Result<PathBuf> {
     pages::write_blocks(root, PAGE, &files)?;
     std::fs::write(files.join("tour"), tour::of_readme(root)?)?;
     std::fs::copy(root.join("tests/packages/scenarios.sh"), files.join("scenarios.sh"))?;
+    std::fs::copy(root.join("tests/harness/waiting.sh"), files.join("waiting.sh"))?;
     Ok(files)
 }
 

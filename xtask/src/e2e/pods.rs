@@ -208,7 +208,7 @@ fn cluster(context: &Context<'_>, nodes: Nodes, logs: &Path) -> anyhow::Result<C
         .env_clear()
         .envs(std::env::var_os("TMPDIR").map(|directory| ("TMPDIR", directory)))
         .env("PATH", std::env::join_paths(path)?)
-        .env("PYTHONPATH", scripts)
+        .env("PYTHONPATH", std::env::join_paths([scripts, context.workspace.root().join("tests")])?)
         .env("CAIRN_TEST_BINARY", context.cairn())
         .env("CAIRN_TEST_BARMAN_CLOUD", provision::BARMAN_CLOUD_MANAGER.program(&installed))
         .env("CAIRN_TEST_BARMAN_CLOUD_CRDS", provision::BARMAN_CLOUD_CRDS.program(&installed))

@@ -203,6 +203,8 @@ fn python(context: &Context<'_>, directory: &Path) -> Command {
     let mut command = Command::new(BOTO3.program(&context.workspace.tools()));
     command.env_clear().current_dir(directory).env("HOME", directory).env("LC_ALL", "C.UTF-8");
     command.env("AWS_DEFAULT_REGION", "us-east-1").env("AWS_EC2_METADATA_DISABLED", "true");
+    // The scripts import `harness`.
+    command.env("PYTHONPATH", context.workspace.root().join("tests"));
     // The mock issuer of tokens runs openssl.
     command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
     command
