@@ -166,7 +166,7 @@ class People(PersonTest):
         self.page.route("**/sso/finish", lambda route: route.fulfill(response=route.fetch(url=f"{second}/sso/finish")))
         self.sign_on("lead", "/admin/keys")
         other.wait_for_log("console: authenticated")
-        self.assertNotIn("console: authenticated", self.gateway.output())
+        self.assertNotIn("console: authenticated", self.gateway.complete_output())
         key = self.create_key("*", "administer")
         self.assertIn(key[0], self.send("/admin/keys", url=second).text)
         self.assertEqual(200, self.send("/buckets/results", url=second).status)

@@ -159,7 +159,7 @@ class Requests(unittest.TestCase):
         statuses = [fetch(url, {**ROOT, "secret": "wrong"}, remote("192.0.2.1")).status for _ in range(20)]
         self.assertEqual(([403] * 10, True), (statuses[:10], 429 in statuses))
         self.assertEqual(200, fetch(url, ROOT, remote("192.0.2.2")).status)
-        self.assertNotIn(ROOT["secret"], embedded().output())
+        self.assertNotIn(ROOT["secret"], embedded().complete_output())
 
     def test_policies_see_the_address_and_transport_of_the_browser(self) -> None:
         gateway = embedded()

@@ -66,7 +66,7 @@ class People(PersonTest):
             self.gateway.wait_for_log(pattern)
         eventually("the sign-on is counted", lambda: sign_ons(self.gateway)["succeeded"] > 0)
         for secret in [key[1], deployment()[0].secret]:
-            self.assertNotIn(secret, self.gateway.output())
+            self.assertNotIn(secret, self.gateway.complete_output())
 
     def test_a_reader_gets_no_more_than_reading_and_their_own_keys(self) -> None:
         others = self.gateway.key("--tenant=lab", "--bucket=results")["key"]

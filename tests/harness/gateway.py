@@ -4,6 +4,7 @@ import functools
 import hashlib
 import json
 import re
+import secrets
 import signal
 import subprocess
 from collections.abc import Sequence
@@ -87,6 +88,15 @@ class Gateway:
     def wait_for_log(self, pattern: str) -> str:
         """Returns the output once it matches. A thread writes the log, so a line can follow the response to its request."""
         eventually(f"{self.name} has logged {pattern}", lambda: re.search(pattern, self.output()))
+        return self.output()
+
+    def complete_output(self) -> str:
+        """The output with the lines of all requests so far. Use it to assert that something was not logged."""
+        if self.process.poll() is None:
+            # The audit log records the refusal, and all logs share one queue.
+            missing_key = secrets.token_hex(10).upper()
+            self.run(f"key delete {missing_key}")
+            self.wait_for_log(missing_key)
         return self.output()
 
     def announced(self, words: str) -> str:

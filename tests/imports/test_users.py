@@ -272,6 +272,7 @@ class ImportUsers(unittest.TestCase):
 
     def test_no_output_has_a_secret(self) -> None:
         text = self.execute("cairn", "admin", "import", "users", "users.zip")
-        log = self.gateway.wait_for_log("key imported")
+        log = self.gateway.complete_output()
+        self.assertIn("key imported", log)
         self.assertIn("--root-user", text)
         self.assertNotIn(secret(""), text + log + json.dumps(self.report))

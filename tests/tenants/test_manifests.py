@@ -130,8 +130,10 @@ class Manifests(Changing):
         keys = self.issued()
         self.output("rm -r new/credentials")
         assert "does not have the key" in self.admin(APPLY)
+        first = self.gateway
         self.restart()
-        assert self.issued() == keys and self.writes(key) and key[1] not in self.gateway.log.read_text()
+        assert self.issued() == keys and self.writes(key)
+        assert key[1] not in self.gateway.complete_output() + first.complete_output()
 
     def test_deleted_and_disabled_keys_stay_so(self) -> None:
         """K6."""

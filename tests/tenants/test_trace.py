@@ -158,7 +158,8 @@ class Traces(Provider):
                 send(mangled, Referer=url, Cookie="a=hunter2", **{"X-Api-Key": "hunter2", "User-Agent": 'a"\tb\xc2\x9b2J'})
         Caller(self.gateway, {"accessKeyId": acme.key[1], "secretAccessKey": acme.id}).read()
 
-        views = [trace.text() for trace in traces] + [self.gateway.wait_for_log("log=deletion .* key=file result=deleted")]
+        self.gateway.wait_for_log("log=deletion .* key=file result=deleted")
+        views = [trace.text() for trace in traces] + [self.gateway.complete_output()]
         for view in views:
             self.assertEqual([secret for secret in hidden if secret in view], [])
             self.assertTrue(view.replace("\n", "").isprintable(), view)

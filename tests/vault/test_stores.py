@@ -39,7 +39,9 @@ class Clustered(WithVault):
         self.vault.start()
         self.vault.unseal()
         starting.wait_for_readiness("200 ready")
-        self.assertEqual(files_with(self, keys), [])
+        # A gateway writes its queued lines before its banner.
+        self.assertTrue(starting.wait_until_started())
+        self.assertEqual(files_with(self, keys, second), [])
 
         self.vault.delete_key()
         eventually("the periodic check fails", lambda: second.admin("master-key status")["vault"]["state"] == "rejected")
@@ -91,7 +93,7 @@ class Embedded(WithVault):
         self.assertEqual(stored_as(gateway), [("current", "wrapped", 0), ("retired", None, 3)])
         self.assertIn("still in use", gateway.run(f"master-key destroy {current}").stderr)
         gateway.admin(f"master-key destroy {retired}")
-        self.assertEqual(files_with(self, self.vault.keys_of("wrapped")), [])
+        self.assertEqual(files_with(self, self.vault.keys_of("wrapped"), gateway), [])
         gateway.stop()
         self.assertTrue(self.serve(self.wrapped).has("old"))
 
@@ -111,5 +113,6 @@ class Embedded(WithVault):
         self.output("cairn admin --data store zone wait")
         gateway.stop()
         self.output("rm -r store/gland store/lucerne; cairn admin --data store zone choose-history geneva --confirm")
-        self.assertTrue(self.serve("--config target.toml").has("old"))
-        self.assertEqual(files_with(self, self.vault.keys_of("wrapped")), [])
+        gateway = self.serve("--config target.toml")
+        self.assertTrue(gateway.has("old"))
+        self.assertEqual(files_with(self, self.vault.keys_of("wrapped"), gateway), [])

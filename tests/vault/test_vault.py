@@ -53,7 +53,7 @@ class Embedded(WithVault):
         self.assertEqual(len(self.copies("restored")), 3)
         gateway = self.serve(f"--master-key-file exported {self.vault.options()}", "restored")
         self.assertTrue(gateway.has("old") and gateway.has("new"))
-        self.assertEqual(files_with(self, keys), [])
+        self.assertEqual(files_with(self, keys, gateway), [])
 
     def test_the_running_gateway_wraps_its_key_again_after_vault_has_lost_the_transit_key(self) -> None:
         self.vault.master_key("add wrapped")
@@ -101,7 +101,7 @@ class Embedded(WithVault):
         self.output(f"{admin} export exported")
         new = (self.directory / "new").read_text()
         eventually("all zones have the ciphertext", lambda: [copy.read_text() in new for copy in self.copies()] == [True] * 3)
-        self.assertEqual(files_with(self, keys), [])
+        self.assertEqual(files_with(self, keys, gateway), [])
         self.assertEqual(files_with(self, [(self.directory / "admin-token").read_bytes()]), ["admin-token"])
 
     def test_shares_stay_while_vault_cannot_unwrap_their_key(self) -> None:

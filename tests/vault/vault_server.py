@@ -113,9 +113,11 @@ def assert_fails(machine: Machine, script: str, *causes: str) -> None:
         machine.assertIn(cause, result.stdout + result.stderr)
 
 
-def files_with(machine: Machine, keys: list[bytes]) -> list[str]:
+def files_with(machine: Machine, keys: list[bytes], *running: Gateway) -> list[str]:
     """The files of the test and its logs that hold a share, or one of the keys as bytes, hexadecimal digits or Base64."""
     forms = [form for key in keys for form in (key, key.hex().encode(), base64.b64encode(key))] + [b"CAIRNSHR"]
+    for gateway in running:
+        gateway.complete_output()
     logs = SUITE_DIRECTORY.glob(machine.log("*").name)
     found = []
     for path in [*machine.directory.rglob("*"), *logs]:
