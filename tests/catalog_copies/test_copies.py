@@ -5,6 +5,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from copy import copy as duplicate
 from pathlib import Path
+from typing import Any
 
 from botocore.exceptions import ClientError
 from harness import BUCKET, ZONES, Cluster, Gateway, Machine, Postgres, body, eventually, zone_tables
@@ -123,17 +124,17 @@ class Copies(Machine):
         return staging, clusters, database
 
     def assert_repaired(self, zone: int, *keys: str) -> None:
-        def notices() -> str:
-            return str(self.live.admin("zone status")["zones"][zone].get("notices"))
+        def status() -> Any:
+            return self.live.admin("zone status")["zones"][zone]
 
         def is_repaired() -> bool:
             audit = self.live.admin("audit --settle-seconds 1")
             return audit["zones"][zone]["good"] == audit["chunks"]
 
-        eventually("the zone is quarantined", lambda: "quarantined after" in notices())
+        eventually("the zone is quarantined", lambda: status().get("quarantinedVolumes"))
         self.assertTrue(all(self.live.has(key) for key in keys))
-        if missing := re.search("volumes? ([0-9, ]+) (is|are) on no reachable server", notices()):
-            self.live.admin(f"zone give-up-volume {ZONES[zone]} {missing[1].replace(',', '')}")
+        if missing := status().get("missingVolumes"):
+            self.live.admin(f"zone give-up-volume {ZONES[zone]} {' '.join(map(str, missing))}")
         eventually("the zone is repaired", is_repaired)
         self.live.assert_intact(*keys)
 

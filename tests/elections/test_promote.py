@@ -40,8 +40,12 @@ class Promote(Machine):
 
     def promote(self, gateway: Gateway, server: str) -> None:
         """A slow machine can need longer than one command waits."""
-        command = f"catalog promote {server} --apply"
-        eventually(f"{server} is promoted", lambda: f"{server} is the primary." in gateway.run(command).stdout, seconds=180)
+
+        def is_promoted() -> bool:
+            promotion = gateway.try_admin(f"catalog promote {server} --apply")
+            return promotion.get("promoted", False) and promotion.get("held") != server
+
+        eventually(f"{server} is promoted", is_promoted, seconds=180)
 
     def assert_review_is_pending(self, gateway: Gateway) -> None:
         self.assertTrue(gateway.wait_until_started(), gateway.output())

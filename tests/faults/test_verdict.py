@@ -112,7 +112,8 @@ class Verdict(Faults):
         eventually("the loss is still known", lambda: store.metric(WITHOUT_COPY) == 1)
         self.assert_fails(store.run("zone can-stop lucerne"), "Some data is unreadable.")
 
-        eventually("the loss is accepted", lambda: "Accepted the loss" in store.admin("loss accept --confirm"))
+        eventually("the loss can be accepted", lambda: store.gateway.admin("loss accept")["lost"]["chunks"])
+        self.assertIn("Accepted the loss", store.admin("loss accept --confirm"))
         self.assertIn("Accepted as lost: 15.6 KiB in 1 chunk.", store.wait())
         self.assertEqual((catalogs(), store.unreadable()), (["checkpoint-2", "checkpoint-2", "checkpoint-1"], ["lost"]))
         self.assertRegex(store.admin("loss list"), r" lost +null .* accepted\n")

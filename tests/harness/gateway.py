@@ -134,6 +134,10 @@ class Gateway:
         assert result.stdout, result.stderr
         return json.loads(result.stdout)
 
+    def try_admin(self, command: str) -> Any:
+        """Like `admin`, but returns an empty dictionary if the command prints nothing, as it does for a refusal."""
+        return json.loads(self.run(f"--json {command}").stdout or "{}")
+
     def phases(self) -> list[str]:
         return [zone["phase"] for zone in self.admin("zone status")["zones"]]
 

@@ -137,7 +137,9 @@ class Store(Sandbox):
 
     def wait_for_database(self, database: int) -> None:
         def has_primary() -> bool:
-            return f"PostgreSQL primary: 127.0.0.1:{self.databases[database].port}," in self.text("catalog status")
+            first = self.gateway.try_admin("catalog status")
+            ports = [status.get("primary", {}).get("port") for status in [first, *first.get("further", [])]]
+            return self.databases[database].port in ports
 
         eventually(f"database {database} has a primary", has_primary)
 
