@@ -56,7 +56,7 @@ class Session:
         Path("roles").write_text("".join(f"{role} sub {name}\n" for role in roles) + "store-admin * sub nobody\n")
         self.opener = urllib.request.build_opener(urllib.request.HTTPCookieProcessor(http.cookiejar.CookieJar()))
         self.proof = ""
-        issuer, token = provider(), runpy.run_path(str(Path(__file__).parents[1] / "e2e/issuer.py"))["token"]
+        issuer, token = provider(), runpy.run_path(str(Path(__file__).parents[1] / "client_tools/boto3/issuer.py"))["token"]
         started = json.loads(self.post("/sso/start"))
         query = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(started["location"]).query))
         code = token(name, iss=issuer, aud=CLIENT_ID, nonce=query["nonce"], preferred_username=name)

@@ -56,7 +56,9 @@ class Format2(StoreTest):
         self.assert_refused("AccessDenied", read, "public", "backup/a", "policy")
 
     def test_the_role_can_be_assumed(self) -> None:
-        token = subprocess.check_output([sys.executable, Path(__file__).parents[1] / "e2e/issuer.py", SUBJECT], text=True)
+        token = subprocess.check_output(
+            [sys.executable, Path(__file__).parents[1] / "client_tools/boto3/issuer.py", SUBJECT], text=True
+        )
         (role,) = (role for role in admin("GET", "/v1/roles")["items"] if role["name"] == "web")
         request = {"RoleArn": role["arn"], "RoleSessionName": "fixture", "WebIdentityToken": token.strip()}
         issued = boto3.client("sts", endpoint_url=ENDPOINT).assume_role_with_web_identity(**request)["Credentials"]

@@ -205,11 +205,11 @@ fn with_schemes(
     schemes.iter().try_for_each(|&scheme| with_service(context, scheme, &[], scenarios))
 }
 
-/// The issuer in the tokens of `tests/e2e/issuer.py`.
+/// The issuer in the tokens of `tests/client_tools/boto3/issuer.py`.
 const ISSUER: &str = "https://login.example.com";
-/// The file in which `tests/e2e/issuer.py` publishes its key.
+/// The file in which `tests/client_tools/boto3/issuer.py` publishes its key.
 const ISSUER_KEYS: &str = "jwks.json";
-/// The options with which the server trusts the tokens of `tests/e2e/issuer.py`.
+/// The options with which the server trusts the tokens of `tests/client_tools/boto3/issuer.py`.
 const TRUST_ISSUER: &[&str] = &["--oidc-issuer", ISSUER, "--oidc-jwks-file", ISSUER_KEYS];
 
 /// Writes an empty key set. The server requires the file at start-up, and reads it again for the first token.

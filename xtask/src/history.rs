@@ -1,4 +1,4 @@
-//! The report of `tests/lab/continuity.py`, and the check that its history of requests is linearizable.
+//! The report of `tests/cluster/lab/continuity.py`, and the check that its history of requests is linearizable.
 
 #[allow(dead_code, reason = "the crash test uses the rest")]
 #[path = "../../crates/cairn/tests/trials/crash/model.rs"]

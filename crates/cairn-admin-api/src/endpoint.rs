@@ -77,7 +77,7 @@ pub enum Selector {
 
 /// What an endpoint does while an additional catalog database is unavailable (ADR 16).
 ///
-/// The router enforces `Bucket` and `Refused`. `tests/sharded/test_declarations.py` checks every declaration.
+/// The router enforces `Bucket` and `Refused`. `tests/cluster/sharded/test_declarations.py` checks every declaration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Outage {

@@ -250,7 +250,7 @@ impl Client<'_, '_> {
     }
 
     fn duckdb(&mut self, task: &str) -> anyhow::Result<f64> {
-        let script = self.context.workspace.root().join("tests/bench/parquet.py");
+        let script = self.context.workspace.root().join("tests/client_tools/bench/parquet.py");
         Ok(process::capture(self.command(&DATA_LAKE).arg(script).arg(task))?.trim().parse()?)
     }
 

@@ -1,4 +1,4 @@
-//! Runs the boto3 tests in `tests/e2e`.
+//! Runs the boto3 tests in `tests/client_tools/boto3`.
 
 use std::path::Path;
 
@@ -24,7 +24,7 @@ pub fn over_https(context: &mut Context<'_>) -> anyhow::Result<()> {
 fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let endpoint = suite.service.endpoint().to_owned();
     let ca = suite.service.certificate_authority().map(Path::to_owned);
-    run_tests(suite, &BOTO3, "e2e", &endpoint, ca.as_deref())
+    run_tests(suite, &BOTO3, "client_tools/boto3", &endpoint, ca.as_deref())
 }
 
 /// Runs the Python tests in a directory below `tests` against `endpoint`.

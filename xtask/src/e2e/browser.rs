@@ -1,4 +1,4 @@
-//! Runs the Chromium tests in `tests/browser`.
+//! Runs the Chromium tests in `tests/client_tools/browser`.
 
 use super::service::Scheme;
 use super::{boto3, with_service};
@@ -9,6 +9,6 @@ use crate::steps::Context;
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     with_service(context, Scheme::Http, &["--website-domain", "web.localhost"], |suite| {
         let endpoint = suite.service.endpoint().to_owned();
-        boto3::run_tests(suite, &PLAYWRIGHT, "browser", &endpoint, None)
+        boto3::run_tests(suite, &PLAYWRIGHT, "client_tools/browser", &endpoint, None)
     })
 }

@@ -1,4 +1,4 @@
-//! Runs the Chromium tests in `tests/console`, which start their own servers.
+//! Runs the Chromium tests in `tests/gateway/console`, which start their own servers.
 
 use std::process::Command;
 
@@ -41,7 +41,7 @@ fn run(context: &mut Context<'_>, markers: &str) -> anyhow::Result<()> {
         ("CAIRN_TEST_KEY", tls.key),
         ("CAIRN_TEST_CA", tls.authority),
     ]);
-    Selection { markers, ..Selection::of(&["console"]) }.run(context, &mut command)?;
+    Selection { markers, ..Selection::of(&["gateway/console"]) }.run(context, &mut command)?;
     if context.failures() == 0 {
         std::fs::remove_dir_all(&directory)?;
     }

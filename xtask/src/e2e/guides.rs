@@ -1,8 +1,8 @@
 //! Runs a page of the docs from top to bottom against a new gateway, and compares the output with what the page shows.
 //!
 //! Shell variables carry over from block to block. `cairn admin` and the S3 clients are set up for the gateway's root key. A page
-//! that needs more, such as a database to back up, has a fixture: a shell script in `tests/guides` that defines `set_up`,
-//! `after NAME` (called after each block) and `tear_down`. It can call `eventually` of `tests/harness/waiting.sh`.
+//! that needs more, such as a database to back up, has a fixture: a shell script in `tests/client_tools/guides` that defines
+//! `set_up`, `after NAME` (called after each block) and `tear_down`. It can call `eventually` of `tests/harness/waiting.sh`.
 //! `CAIRN_TEST_SCENARIOS` selects pages by parts of their paths.
 
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ struct Guide {
     page: &'static str,
     /// Additional options of `cairn serve`.
     options: &'static [&'static str],
-    /// The name of the fixture in `tests/guides`.
+    /// The name of the fixture in `tests/client_tools/guides`.
     fixture: Option<&'static str>,
 }
 
@@ -132,7 +132,7 @@ fn run(context: &mut Context<'_>, guides: &[Guide], tools: &[&Tool]) -> anyhow::
     for guide in guides.iter().filter(|guide| selected.includes(guide.page)) {
         let text = std::fs::read_to_string(context.workspace.root().join("docs").join(guide.page))?;
         let blocks = pages::blocks(&text).map_err(|(line, what)| anyhow!("docs/{}:{line}: {what}", guide.page))?;
-        let fixture = guide.fixture.map(|name| context.workspace.root().join("tests/guides").join(name));
+        let fixture = guide.fixture.map(|name| context.workspace.root().join("tests/client_tools/guides").join(name));
         let shell = Shell { programs: &programs, fixture };
         with_service(context, Scheme::Http, guide.options, |suite| {
             let outcome = suite.check(guide.page, |suite| shell.run_page(suite, &blocks));

@@ -1,4 +1,4 @@
-//! The suites for the output of `cairn cluster init`. `tests/hosts` has their scenarios.
+//! The suites for the output of `cairn cluster init`. `tests/cluster/hosts` has their scenarios.
 
 use std::process::Command;
 
@@ -34,7 +34,7 @@ fn on_new_hosts(context: &mut Context<'_>, scenario: &Scenario) -> anyhow::Resul
     std::os::unix::fs::symlink(SEAWEEDFS.program(&tools), files.join("weed"))?;
     // mmdebstrap needs the machine's settings for its mirror.
     let mut build = Command::new(BOTO3.program(&tools));
-    build.arg(workspace.root().join("tests/hosts/machines.py")).current_dir(&files);
+    build.arg(workspace.root().join("tests/cluster/hosts/machines.py")).current_dir(&files);
     context.run(build.env("PYTHONPATH", workspace.root().join("tests")).env("CAIRN_TEST_SYSTEM", &system))?;
 
     let path = format!("{}/bin:{}:/usr/sbin:/usr/bin", files.display(), AWS_CLI_1.program(&tools).with_file_name("").display());
@@ -52,16 +52,16 @@ fn on_new_hosts(context: &mut Context<'_>, scenario: &Scenario) -> anyhow::Resul
 pub fn unit(context: &mut Context<'_>) -> anyhow::Result<()> {
     let root = context.workspace.root();
     let mut command = Command::new(BOTO3.program(&context.workspace.tools()));
-    command.current_dir(root.join("tests/hosts")).env("CAIRN_TEST_ETCD", ETCD.program(&context.workspace.tools()));
+    command.current_dir(root.join("tests/cluster/hosts")).env("CAIRN_TEST_ETCD", ETCD.program(&context.workspace.tools()));
     command.env("CAIRN_TEST_PORTS", format!("{} {}", ports::port(), ports::port()));
     command.env("PYTHONPATH", root.join("packaging/hosts/cairn-host"));
     Selection::of(&[
-        "hosts/test_cairn_host.py",
-        "hosts/test_cairn_host_disks.py",
-        "hosts/test_cairn_host_gate.py",
-        "hosts/test_cairn_host_restore.py",
-        "hosts/test_cairn_host_versions.py",
-        "hosts/test_holds_lock.py",
+        "cluster/hosts/test_cairn_host.py",
+        "cluster/hosts/test_cairn_host_disks.py",
+        "cluster/hosts/test_cairn_host_gate.py",
+        "cluster/hosts/test_cairn_host_restore.py",
+        "cluster/hosts/test_cairn_host_versions.py",
+        "cluster/hosts/test_holds_lock.py",
     ])
     .run(context, &mut command)
 }

@@ -121,7 +121,7 @@ pub fn render(context: &mut Context<'_>, markers: &str) -> anyhow::Result<()> {
     let tools = context.workspace.tools();
     let mut python = Command::new(provision::PYYAML.program(&tools));
     python.env("CAIRN_TEST_HELM", HELM.program(&tools));
-    Selection { markers, ..Selection::of(&["chart"]) }.run(context, &mut python)
+    Selection { markers, ..Selection::of(&["cluster/chart"]) }.run(context, &mut python)
 }
 
 /// Runs the Velero scenarios.

@@ -25,7 +25,7 @@ const COSI: [&str; 2] = [r#"job="cairn-cosi""#, r#"job="check-cairn-cosi-metrics
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     let read = |path| std::fs::read_to_string(context.workspace.root().join(path));
     let rules = read("charts/cairn/files/alerts.yaml")?;
-    let cases = read("tests/monitoring/alerts.yaml")?;
+    let cases = read("tests/cluster/monitoring/alerts.yaml")?;
     let runbooks = read("docs/operations/runbooks.md")?;
     let port = ports::port();
     // Only a gateway with TLS exports the certificate's metrics.

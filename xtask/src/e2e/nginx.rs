@@ -1,4 +1,5 @@
-//! Runs the nginx example from the reverse proxy guide in front of a gateway, and tests it with boto3 over TLS (`tests/proxy`).
+//! Runs the nginx example from the reverse proxy guide in front of a gateway, and tests it with boto3 over TLS
+//! (`tests/client_tools/proxy`).
 
 use std::fs::File;
 use std::net::TcpStream;
@@ -56,7 +57,7 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         sleep(Duration::from_millis(20));
     }
 
-    boto3::run_tests(suite, &BOTO3, "proxy", &format!("https://127.0.0.1:{port}"), Some(&tls.authority))?;
+    boto3::run_tests(suite, &BOTO3, "client_tools/proxy", &format!("https://127.0.0.1:{port}"), Some(&tls.authority))?;
     nginx.stop()?;
     // nginx logs a warning for each body that it buffers in a file.
     suite.check("nginx streams every body and logs no error", |_| {

@@ -1,6 +1,6 @@
 //! Installs Cairn in each documented way, in a temporary container, and runs the README's tour there.
 //!
-//! The scenarios are in `tests/packages/scenarios.sh`. They run the blocks of the install page, which they get as files.
+//! The scenarios are in `tests/release/packages/scenarios.sh`. They run the blocks of the install page, which they get as files.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -54,7 +54,7 @@ fn prepare(context: &Context<'_>) -> anyhow::Result<PathBuf> {
     fresh_directory(&files)?;
     pages::write_blocks(root, PAGE, &files)?;
     std::fs::write(files.join("tour"), tour::of_readme(root)?)?;
-    std::fs::copy(root.join("tests/packages/scenarios.sh"), files.join("scenarios.sh"))?;
+    std::fs::copy(root.join("tests/release/packages/scenarios.sh"), files.join("scenarios.sh"))?;
     std::fs::copy(root.join("tests/harness/waiting.sh"), files.join("waiting.sh"))?;
     Ok(files)
 }
@@ -65,7 +65,7 @@ fn in_containers(context: &mut Context<'_>, files: &Path, scenarios: &[&str]) ->
     let [aws, helm] = [&AWS_CLI_1, &HELM].map(|tool| tool.program(&tools).with_file_name(""));
     let path = format!("/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:{}:{}", aws.display(), helm.display());
     for scenario in scenarios {
-        let mut container = Command::new(context.workspace.root().join("tests/packages/container.sh"));
+        let mut container = Command::new(context.workspace.root().join("tests/release/packages/container.sh"));
         container.args([files, &tools]).args(["bash", "scenarios.sh", scenario]).env_clear().env("PATH", &path);
         context.check(scenario, |context| context.run(&mut container))?;
     }

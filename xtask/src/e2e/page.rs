@@ -3,7 +3,7 @@
 //! A block runs under `sh -eu` in the scratch directory, with the tool first in `PATH`. It gets the variables that
 //! docs/tools/README.md tells users to set: `ENDPOINT`, `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, and for HTTPS `CA`. The
 //! block `settings` is prepended to every other block. A block for one scheme has a name that ends in `over http` or `over
-//! https`. Blocks that would teach a reader nothing about Cairn are in `tests/guides/TOOL.blocks`.
+//! https`. Blocks that would teach a reader nothing about Cairn are in `tests/client_tools/guides/TOOL.blocks`.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -35,7 +35,7 @@ impl Page {
     pub fn open(suite: &Suite<'_, '_>, name: &'static str, program: &Path) -> anyhow::Result<Self> {
         let path = suite.context.workspace.root().join(DIRECTORY).join(name);
         let mut text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        let further = suite.context.workspace.root().join("tests/guides").join(name).with_extension("blocks");
+        let further = suite.context.workspace.root().join("tests/client_tools/guides").join(name).with_extension("blocks");
         if further.exists() {
             text += &std::fs::read_to_string(further)?;
         }

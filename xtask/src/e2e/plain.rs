@@ -16,7 +16,7 @@ pub fn fetch(suite: &mut Suite<'_, '_>, url: &str) -> anyhow::Result<(String, Pa
     let body = suite.scratch.join("fetched");
     let workspace = suite.context.workspace;
     let mut command = suite.command(&NEEDS.program(&workspace.tools()).with_file_name("python"));
-    command.arg(workspace.root().join("tests").join("e2e").join("fetch.py")).arg(url).arg(&body);
+    command.arg(workspace.root().join("tests/client_tools/boto3/fetch.py")).arg(url).arg(&body);
     if suite.service.scheme() == Scheme::Https {
         let Some(authority) = suite.service.certificate_authority() else { bail!("no certificate authority") };
         command.arg(authority);

@@ -1,5 +1,5 @@
-//! Kubernetes with real nodes and pods: `cargo xtask kubernetes` and its suites. `tests/kubernetes` holds the cluster and the
-//! scenarios, and this module gives them their tools.
+//! Kubernetes with real nodes and pods: `cargo xtask kubernetes` and its suites. `tests/cluster/kubernetes` holds the cluster and
+//! the scenarios, and this module gives them their tools.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -143,7 +143,8 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
 /// Uses a Bucket from a pod on one node, and backs up and restores the store.
 pub fn one_node(context: &mut Context<'_>) -> anyhow::Result<()> {
     let mut command = cluster(context, Nodes::One, &context.workspace.logs().join(context.name))?;
-    Selection::of(&["kubernetes/test_pods.py", "kubernetes/test_store_backup.py"]).run(context, command.args(["--", "python"]))
+    Selection::of(&["cluster/kubernetes/test_pods.py", "cluster/kubernetes/test_store_backup.py"])
+        .run(context, command.args(["--", "python"]))
 }
 
 /// Runs each scenario of a file below `tests` on a new cluster with three nodes.
@@ -194,7 +195,7 @@ fn cluster(context: &Context<'_>, nodes: Nodes, logs: &Path) -> anyhow::Result<C
         return Err(cause.context(Unavailable("cgroup v1")));
     }
     let installed = context.workspace.tools();
-    let scripts = context.workspace.root().join("tests/kubernetes");
+    let scripts = context.workspace.root().join("tests/cluster/kubernetes");
     // PostgreSQL 18 only goes into an image, and its directory has another `openssl`.
     let on_path = tools(nodes).iter().filter(|tool| tool.name != provision::POSTGRESQL_18.name);
     let directories = on_path.map(|tool| tool.program(&installed).with_file_name(""));

@@ -1,5 +1,5 @@
-//! Runs the tests in `tests/sdk` for the AWS SDKs for Go, Java and JavaScript. Each also uploads and downloads a directory tree,
-//! which this module generates and compares.
+//! Runs the tests in `tests/client_tools/sdk` for the AWS SDKs for Go, Java and JavaScript. Each also uploads and downloads a
+//! directory tree, which this module generates and compares.
 
 mod report;
 
@@ -21,7 +21,7 @@ use crate::steps::Context;
 /// The SDK for Go 2.
 pub fn go(context: &mut Context<'_>) -> anyhow::Result<()> {
     let program = context.workspace.target().join("e2e").join("sdk-go.test");
-    let mut build = recipes::go(context, &context.workspace.root().join("tests").join("sdk").join("go"));
+    let mut build = recipes::go(context, &context.workspace.root().join("tests/client_tools/sdk/go"));
     build.args(["test", "-c", "-o"]).arg(&program);
     context.run(&mut build).context("the test program does not build")?;
     with_each_scheme(context, |suite| {
@@ -40,7 +40,7 @@ pub fn java(context: &mut Context<'_>) -> anyhow::Result<()> {
     let libraries = SDK_JAVA.program(&context.workspace.tools()).join("*");
     let classes = context.workspace.target().join("e2e").join("sdk-java");
     fresh_directory(&classes)?;
-    let sources = context.workspace.root().join("tests").join("sdk").join("java").join("src").join("test").join("java");
+    let sources = context.workspace.root().join("tests/client_tools/sdk/java/src/test/java");
     let mut build = Command::new("javac");
     build
         .args(["-Xlint:all,-classfile,-processing", "-Werror", "--release", "17", "-d"])
@@ -76,7 +76,7 @@ pub fn javascript(context: &mut Context<'_>) -> anyhow::Result<()> {
         // Node resolves modules from the script's directory, so copy the scripts next to `node_modules`.
         let program = suite.directory("program")?;
         let workspace = suite.context.workspace;
-        for file in files_below(&workspace.root().join("tests").join("sdk").join("javascript"))? {
+        for file in files_below(&workspace.root().join("tests/client_tools/sdk/javascript"))? {
             if file.extension().is_some_and(|extension| extension == "mjs") {
                 let name = file.file_name().context("a file has a name")?;
                 std::fs::copy(&file, program.join(name))?;

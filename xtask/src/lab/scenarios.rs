@@ -91,9 +91,9 @@ mod tests {
     #[test]
     fn only_an_upgrade_needs_a_release() {
         let version = |node: &str| Scenario { node: node.to_owned() }.release().map(|release| Some(release?.version));
-        assert_eq!(version("hosts/test_upgrade.py::test_from_0_3_0").unwrap(), Some("0.3.0"));
-        assert_eq!(version("kubernetes/test_upgrade.py::Upgrade::test_from_latest").unwrap(), Some(PREVIOUS.version));
-        assert_eq!(version("hosts/test_install.py::test_access").unwrap(), None);
-        assert!(version("hosts/test_upgrade.py::test_from_0_0_9").is_err());
+        assert_eq!(version("cluster/hosts/test_upgrade.py::test_from_0_3_0").unwrap(), Some("0.3.0"));
+        assert_eq!(version("cluster/kubernetes/test_upgrade.py::Upgrade::test_from_latest").unwrap(), Some(PREVIOUS.version));
+        assert_eq!(version("cluster/hosts/test_install.py::test_access").unwrap(), None);
+        assert!(version("cluster/hosts/test_upgrade.py::test_from_0_0_9").is_err());
     }
 }

@@ -79,7 +79,7 @@ pub const PLAYWRIGHT: Tool = Tool {
 };
 
 /// axe-core, which checks the accessibility of pages, and oidc-provider, at which the tests of single sign-on sign in.
-pub const AXE: Tool = Tool { name: "axe-core", recipe: Recipe::Npm { project: "tests/console" } };
+pub const AXE: Tool = Tool { name: "axe-core", recipe: Recipe::Npm { project: "tests/gateway/console" } };
 
 /// chdb, which is ClickHouse as a Python library.
 pub const CHDB: Tool =
@@ -131,7 +131,7 @@ pub const DATA_LAKE: Tool = Tool {
 pub const SDK_GO: Tool = Tool {
     name: "sdk-go",
     recipe: Recipe::GoModules {
-        project: "tests/sdk/go",
+        project: "tests/client_tools/sdk/go",
         packages: &[
             "github.com/aws/aws-sdk-go-v2/config",
             "github.com/aws/aws-sdk-go-v2/feature/s3/manager",
@@ -142,19 +142,20 @@ pub const SDK_GO: Tool = Tool {
 };
 
 /// The dependencies of the tests for the AWS SDK for Java.
-pub const SDK_JAVA: Tool = Tool { name: "sdk-java", recipe: Recipe::Maven { project: "tests/sdk/java" } };
+pub const SDK_JAVA: Tool = Tool { name: "sdk-java", recipe: Recipe::Maven { project: "tests/client_tools/sdk/java" } };
 
 /// The dependencies of the tests for the AWS SDK for JavaScript.
-pub const SDK_JAVASCRIPT: Tool = Tool { name: "sdk-javascript", recipe: Recipe::Npm { project: "tests/sdk/javascript" } };
+pub const SDK_JAVASCRIPT: Tool =
+    Tool { name: "sdk-javascript", recipe: Recipe::Npm { project: "tests/client_tools/sdk/javascript" } };
 
 /// Spark. It needs the JDK of [`MAVEN`].
 pub const SPARK: Tool = Tool { name: "spark", recipe: Recipe::Python { packages: &["pyspark==4.3.0"], program: "python" } };
 
 /// Hadoop's S3A connector, in the version of Spark's Hadoop.
-pub const HADOOP_AWS: Tool = Tool { name: "hadoop-aws", recipe: Recipe::Maven { project: "tests/guides/spark" } };
+pub const HADOOP_AWS: Tool = Tool { name: "hadoop-aws", recipe: Recipe::Maven { project: "tests/client_tools/guides/spark" } };
 
 /// The Kafka broker and its tools.
-pub const KAFKA: Tool = Tool { name: "kafka", recipe: Recipe::Maven { project: "tests/changes/kafka" } };
+pub const KAFKA: Tool = Tool { name: "kafka", recipe: Recipe::Maven { project: "tests/gateway/changes/kafka" } };
 /// Maven and a JDK.
 pub const MAVEN: Tool =
     Tool { name: "maven", recipe: Recipe::Debian { packages: &["maven", "openjdk-17-jdk-headless"], program: "/usr/bin/mvn" } };
@@ -237,7 +238,7 @@ pub const MINIO: Tool =
 /// The benchmark's stock client, which is built on minio-go.
 pub const MINIO_GO_LOAD: Tool = Tool {
     name: "minio-go-load",
-    recipe: Recipe::GoProgram { project: "tests/bench/minio-go", program: "minio-go-load", others: &[] },
+    recipe: Recipe::GoProgram { project: "tests/client_tools/bench/minio-go", program: "minio-go-load", others: &[] },
 };
 
 /// Garage, a peer in the benchmark and the source of an import. It only runs as a separate program.
@@ -448,7 +449,7 @@ pub const DEBIAN_HOSTS: Tool = Tool {
 pub const VELERO: Tool = Tool {
     name: "velero",
     recipe: Recipe::GoProgram {
-        project: "tests/velero",
+        project: "tests/client_tools/velero",
         program: "velero",
         others: &["github.com/vmware-tanzu/velero-plugin-for-aws/velero-plugin-for-aws"],
     },

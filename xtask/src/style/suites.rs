@@ -3,7 +3,7 @@
 use super::sources::Sources;
 
 /// The directories whose suites name each file. The other suites run a whole directory.
-const SELECTED_BY_FILE: [&str; 3] = ["hosts/", "kubernetes/", "scale/"];
+const SELECTED_BY_FILE: [&str; 3] = ["cluster/hosts/", "cluster/kubernetes/", "cluster/scale/"];
 
 /// Reports the files in those directories that have tests, and that xtask does not name.
 pub fn files_without_suite(sources: &Sources) -> Vec<String> {
@@ -27,13 +27,13 @@ mod tests {
     #[test]
     fn a_path_that_only_selects_a_suite_does_not_run_the_file() {
         let sources = Sources::of(&[
-            ("tests/faults/test_any.py", "def test_a(): ..."),
-            ("tests/hosts/helpers.py", "def start(): ..."),
-            ("tests/hosts/test_left.py", "def test_b(): ..."),
-            ("tests/hosts/test_run.py", "def test_c(): ..."),
-            ("xtask/src/table.rs", r#"paths: &["tests/hosts/test_left.py"], run: "hosts/test_run.py""#),
+            ("tests/gateway/disk_faults/test_any.py", "def test_a(): ..."),
+            ("tests/cluster/hosts/helpers.py", "def start(): ..."),
+            ("tests/cluster/hosts/test_left.py", "def test_b(): ..."),
+            ("tests/cluster/hosts/test_run.py", "def test_c(): ..."),
+            ("xtask/src/table.rs", r#"paths: &["tests/cluster/hosts/test_left.py"], run: "cluster/hosts/test_run.py""#),
         ]);
-        let expected = ["tests/hosts/test_left.py: no suite runs this file; name it in xtask/src/steps/table"];
+        let expected = ["tests/cluster/hosts/test_left.py: no suite runs this file; name it in xtask/src/steps/table"];
         assert_eq!(files_without_suite(&sources), expected);
     }
 }

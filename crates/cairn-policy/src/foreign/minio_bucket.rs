@@ -1,6 +1,6 @@
 //! Translates a bucket policy of MinIO, which applies it only to anonymous requests and reads its actions differently from AWS.
 //!
-//! `tests/imports/test_policies.py` compares the results with a running MinIO.
+//! `tests/gateway/imports/test_policies.py` compares the results with a running MinIO.
 
 use std::collections::{BTreeMap, BTreeSet};
 

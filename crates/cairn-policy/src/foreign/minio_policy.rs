@@ -1,6 +1,6 @@
 //! Translates the actions and resources of a MinIO policy. MinIO reads both differently from AWS.
 //!
-//! The differences were observed on a running MinIO. `tests/imports/test_users.py` compares the results with it.
+//! The differences were observed on a running MinIO. `tests/gateway/imports/test_users.py` compares the results with it.
 
 use serde::Deserialize;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Checks the decisions for translated keys. `tests/imports/test_users.py` compares more of them with a real MinIO.
+//! Checks the decisions for translated keys. `tests/gateway/imports/test_users.py` compares more of them with a real MinIO.
 
 use serde_json::{Value, json};
 

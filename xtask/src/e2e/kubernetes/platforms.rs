@@ -1,4 +1,4 @@
-//! The chart for other platforms, on a plain API server. `tests/chart` has the cases that need no cluster.
+//! The chart for other platforms, on a plain API server. `tests/cluster/chart` has the cases that need no cluster.
 
 use serde_json::{Value, json};
 

@@ -19,7 +19,7 @@ impl Suite<'_, '_> {
     pub fn access_changes(&mut self) -> anyhow::Result<()> {
         let output = self.scratch("output")?;
         let mut command = self.client(BOTO3.program(&self.context.workspace.tools()))?;
-        command.arg(self.context.workspace.root().join("tests/lab/access_changes.py"));
+        command.arg(self.context.workspace.root().join("tests/cluster/lab/access_changes.py"));
         command.args(Zone::ALL.map(|zone| format!("http://{}", zone.at(ports::S3))));
         let streams = Streams { input: None, output: File::create(&output)?, errors: self.context.log.try_clone()? };
         let client = Running::start(&mut command, streams)?;

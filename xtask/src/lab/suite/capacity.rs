@@ -57,7 +57,7 @@ impl Suite<'_, '_> {
     fn write_through_six_gateways(&mut self) -> anyhow::Result<()> {
         let write_seconds: u64 = self.size(40, 120);
         let mut command = self.client(BOTO3.program(&self.context.workspace.tools()))?;
-        command.arg(self.context.workspace.root().join("tests/lab/steady_writes.py")).arg(write_seconds.to_string());
+        command.arg(self.context.workspace.root().join("tests/cluster/lab/steady_writes.py")).arg(write_seconds.to_string());
         for zone in Zone::ALL {
             self.start_second_gateway(zone)?;
             command.args([ports::S3, ports::S3 + ports::SECOND_GATEWAY].map(|port| format!("http://{}", zone.at(port))));

@@ -45,7 +45,10 @@ impl Suite<'_, '_> {
     pub(super) fn continuity_client(&self, flood_threads: u32) -> anyhow::Result<Command> {
         let marker = self.scratch(MARKER)?;
         let mut command = self.client(BOTO3.program(&self.context.workspace.tools()))?;
-        command.arg(self.context.workspace.root().join("tests/lab/continuity.py")).arg(&marker).arg(flood_threads.to_string());
+        command
+            .arg(self.context.workspace.root().join("tests/cluster/lab/continuity.py"))
+            .arg(&marker)
+            .arg(flood_threads.to_string());
         command.args(Zone::ALL.map(|zone| format!("http://{}", zone.at(ports::S3))));
         Ok(command)
     }

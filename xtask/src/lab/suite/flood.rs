@@ -119,7 +119,7 @@ impl Suite<'_, '_> {
             let text = |name: &str| key[name].as_str().with_context(|| format!("the key has no {name}"));
             command.env(variable, format!("{}:{}", text("accessKeyId")?, text("secretAccessKey")?));
         }
-        command.arg(self.context.workspace.root().join("tests/lab/flood.py")).arg(&marker);
+        command.arg(self.context.workspace.root().join("tests/cluster/lab/flood.py")).arg(&marker);
         command.args([WRITERS.into(), peak_seconds, FLOOD_SECONDS].map(|number| number.to_string()));
         let streams = Streams { input: None, output: File::create(&output)?, errors: self.context.log.try_clone()? };
         let client = Running::start(&mut command, streams)?;

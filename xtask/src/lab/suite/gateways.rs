@@ -128,7 +128,7 @@ impl Suite<'_, '_> {
         if let Some(endpoint) = endpoint {
             command.env("AWS_ENDPOINT_URL", endpoint).env("AWS_MAX_ATTEMPTS", "1");
         }
-        command.arg(self.context.workspace.root().join("tests").join("lab").join("client.py")).args(task);
+        command.arg(self.context.workspace.root().join("tests/cluster/lab/client.py")).args(task);
         let output = File::create(output)?;
         let errors = self.context.log.try_clone()?;
         Running::start(&mut command, Streams { input: None, output, errors })

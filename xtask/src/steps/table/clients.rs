@@ -49,7 +49,7 @@ pub const STEPS: &[Step] = &[
             WIRE,
             "xtask/src/e2e/boto3",
             "docs/tools/boto3.md",
-            "tests/e2e/",
+            "tests/client_tools/boto3/",
             "crates/cairn-http/",
             "crates/cairn/src/tls",
         ],
@@ -66,7 +66,7 @@ pub const STEPS: &[Step] = &[
             "crates/cairn-console/",
             "crates/cairn/src/console.rs",
             "crates/cairn-admin-api/",
-            "tests/console/",
+            "tests/gateway/console/",
             "xtask/src/e2e/console",
         ],
         needs: e2e::console::TOOLS,
@@ -90,7 +90,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "chart-values",
         what: "the chart's common values reach every workload, and the values of every release still render",
-        paths: &["charts/", "crates/cairn-operator/fixtures/", "tests/chart/", "docs/how-to/kubernetes-platforms.md"],
+        paths: &["charts/", "crates/cairn-operator/fixtures/", "tests/cluster/chart/", "docs/how-to/kubernetes-platforms.md"],
         needs: e2e::kubernetes::RENDER_TOOLS,
         needs_build: false,
         seconds: 35,
@@ -102,13 +102,13 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "chart-install",
         what: "a real scheduler puts a new installation in three datacentres, and an upgrade moves no pod",
-        paths: &["charts/", "tests/chart_install/", "docs/how-to/kubernetes-platforms.md"],
+        paths: &["charts/", "tests/cluster/chart_install/", "docs/how-to/kubernetes-platforms.md"],
         needs: &[&provision::BOTO3, &provision::ETCD, &provision::KUBERNETES, &provision::HELM, &provision::CLOUDNATIVEPG],
         needs_build: false,
         seconds: 90,
         cpu_seconds: 90,
         minutes_max: 15,
-        run: |context| e2e::own_servers::run(context, e2e::own_servers::all(&["chart_install"], 1)),
+        run: |context| e2e::own_servers::run(context, e2e::own_servers::all(&["cluster/chart_install"], 1)),
         ..EXTENDED
     },
     Step {
@@ -167,7 +167,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "velero",
         what: "Velero backs up a namespace into a Bucket, restores it, and schedules and deletes backups",
-        paths: &["tests/velero/", "docs/tools/velero.md", "xtask/src/e2e/kubernetes/velero"],
+        paths: &["tests/client_tools/velero/", "docs/tools/velero.md", "xtask/src/e2e/kubernetes/velero"],
         needs: e2e::kubernetes::VELERO_TOOLS,
         seconds: 120,
         cpu_seconds: 60,
@@ -182,7 +182,7 @@ pub const STEPS: &[Step] = &[
             "charts/",
             "crates/cairn-metrics/",
             "crates/cairn/src/metrics/",
-            "tests/monitoring/",
+            "tests/cluster/monitoring/",
             "docs/operations/runbooks.md",
             "xtask/src/e2e/monitoring",
         ],
@@ -198,7 +198,7 @@ pub const STEPS: &[Step] = &[
         what: "the commands of the how-to guides work and print what the guides show",
         paths: &[
             GUIDES,
-            "tests/guides/",
+            "tests/client_tools/guides/",
             "docs/how-to/",
             "docs/data-protection.md",
             "docs/operations/backup-and-restore.md",
@@ -217,7 +217,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-browser",
         what: "Chromium shows public images, seeks in a video, uploads under CORS and browses a website",
-        paths: &[S3, "tests/browser/", "xtask/src/e2e/browser"],
+        paths: &[S3, "tests/client_tools/browser/", "xtask/src/e2e/browser"],
         needs: &[&provision::CHROMIUM, &provision::PLAYWRIGHT],
         seconds: 20,
         cpu_seconds: 20,
@@ -228,7 +228,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-nginx",
         what: "boto3 over TLS through the nginx example in the reverse proxy guide",
-        paths: &[S3, "crates/cairn-http/", "tests/proxy/", "docs/how-to/reverse-proxy.md", "xtask/src/e2e/nginx"],
+        paths: &[S3, "crates/cairn-http/", "tests/client_tools/proxy/", "docs/how-to/reverse-proxy.md", "xtask/src/e2e/nginx"],
         needs: &[&provision::NGINX, &provision::BOTO3],
         seconds: 10,
         cpu_seconds: 10,
@@ -243,7 +243,7 @@ pub const STEPS: &[Step] = &[
             WIRE,
             "xtask/src/e2e/aws",
             "docs/tools/aws-cli.md",
-            "tests/guides/aws-cli.",
+            "tests/client_tools/guides/aws-cli.",
             "xtask/src/e2e/tour",
             "README.md",
         ],
@@ -256,7 +256,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-aws-2",
         what: "AWS CLI 2 from Debian: sync, cp, presign, rm",
-        paths: &[S3, WIRE, "xtask/src/e2e/aws", "docs/tools/aws-cli.md", "tests/guides/aws-cli."],
+        paths: &[S3, WIRE, "xtask/src/e2e/aws", "docs/tools/aws-cli.md", "tests/client_tools/guides/aws-cli."],
         needs: &[&provision::AWS_CLI_2, &provision::AWS_CLI_1],
         seconds: 160,
         cpu_seconds: 170,
@@ -266,7 +266,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-rclone",
         what: "rclone: sync, check --download",
-        paths: &[S3, WIRE, "xtask/src/e2e/rclone", "docs/tools/rclone.md", "tests/guides/rclone."],
+        paths: &[S3, WIRE, "xtask/src/e2e/rclone", "docs/tools/rclone.md", "tests/client_tools/guides/rclone."],
         needs: &[&provision::RCLONE],
         seconds: 80,
         cpu_seconds: 100,
@@ -276,7 +276,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-restic",
         what: "restic: backup, check --read-data and restore, of files and of a PostgreSQL dump",
-        paths: &[S3, WIRE, "xtask/src/e2e/restic", "docs/tools/restic.md", "tests/guides/restic."],
+        paths: &[S3, WIRE, "xtask/src/e2e/restic", "docs/tools/restic.md", "tests/client_tools/guides/restic."],
         needs: &[&provision::RESTIC, &provision::POSTGRESQL],
         seconds: 60,
         cpu_seconds: 50,
@@ -286,7 +286,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-mc",
         what: "mc: mirror, diff, versions, share",
-        paths: &[S3, WIRE, "xtask/src/e2e/mc", "docs/tools/mc.md", "tests/guides/mc."],
+        paths: &[S3, WIRE, "xtask/src/e2e/mc", "docs/tools/mc.md", "tests/client_tools/guides/mc."],
         needs: &[&provision::MC, e2e::PLAIN],
         seconds: 60,
         cpu_seconds: 60,
@@ -296,7 +296,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-s3cmd",
         what: "s3cmd: sync, multipart put, signurl",
-        paths: &[S3, WIRE, "xtask/src/e2e/s3cmd", "docs/tools/s3cmd.md", "tests/guides/s3cmd."],
+        paths: &[S3, WIRE, "xtask/src/e2e/s3cmd", "docs/tools/s3cmd.md", "tests/client_tools/guides/s3cmd."],
         needs: &[&provision::S3CMD, e2e::PLAIN],
         seconds: 60,
         cpu_seconds: 50,
@@ -306,7 +306,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-sdk-go",
         what: "AWS SDK for Go 2: common operations, the transfer manager, checksums",
-        paths: &[S3, WIRE, "xtask/src/e2e/sdk", "tests/sdk/go/", "docs/tools/sdk-go.md"],
+        paths: &[S3, WIRE, "xtask/src/e2e/sdk", "tests/client_tools/sdk/go/", "docs/tools/sdk-go.md"],
         needs: &[&provision::SDK_GO],
         seconds: 70,
         cpu_seconds: 80,
@@ -316,7 +316,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-sdk-java",
         what: "AWS SDK for Java 2: common operations, the asynchronous client, checksums",
-        paths: &[S3, WIRE, "xtask/src/e2e/sdk", "tests/sdk/java/", "docs/tools/sdk-java.md"],
+        paths: &[S3, WIRE, "xtask/src/e2e/sdk", "tests/client_tools/sdk/java/", "docs/tools/sdk-java.md"],
         needs: &[&provision::MAVEN, &provision::SDK_JAVA],
         seconds: 110,
         cpu_seconds: 160,
@@ -326,7 +326,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-sdk-javascript",
         what: "AWS SDK for JavaScript 3: common operations, managed uploads, checksums",
-        paths: &[S3, WIRE, "xtask/src/e2e/sdk", "tests/sdk/javascript/", "docs/tools/sdk-javascript.md"],
+        paths: &[S3, WIRE, "xtask/src/e2e/sdk", "tests/client_tools/sdk/javascript/", "docs/tools/sdk-javascript.md"],
         needs: &[&provision::SDK_JAVASCRIPT],
         seconds: 60,
         cpu_seconds: 70,
@@ -339,7 +339,7 @@ pub const STEPS: &[Step] = &[
         paths: &[
             GUIDES,
             S3,
-            "tests/guides/duckdb.sh",
+            "tests/client_tools/guides/duckdb.sh",
             "docs/tools/parquet.md",
             "docs/tools/delta-lake.md",
             "docs/tools/iceberg.md",
@@ -353,7 +353,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-spark",
         what: "Spark writes, replaces and reads a table through Hadoop S3A",
-        paths: &[GUIDES, S3, "tests/guides/spark", "docs/tools/spark.md"],
+        paths: &[GUIDES, S3, "tests/client_tools/guides/spark", "docs/tools/spark.md"],
         needs: e2e::guides::SPARK_TOOLS,
         seconds: 90,
         cpu_seconds: 120,
@@ -365,8 +365,8 @@ pub const STEPS: &[Step] = &[
         what: "MariaDB, ClickHouse and PostgreSQL are backed up, restored and compared",
         paths: &[
             GUIDES,
-            "tests/guides/mariadb.sh",
-            "tests/guides/barman.sh",
+            "tests/client_tools/guides/mariadb.sh",
+            "tests/client_tools/guides/barman.sh",
             "docs/tools/mariadb.md",
             "docs/tools/clickhouse.md",
             "docs/tools/barman.md",
@@ -384,7 +384,7 @@ pub const STEPS: &[Step] = &[
             GUIDES,
             "crates/cairn-s3/src/iam/",
             "crates/cairn-s3/src/operation/",
-            "tests/guides/terraform.sh",
+            "tests/client_tools/guides/terraform.sh",
             "docs/tools/terraform.md",
         ],
         needs: e2e::guides::TERRAFORM_TOOLS,

@@ -19,7 +19,7 @@ const FAILOVER_PATHS: &[&str] = &[
     "xtask/src/lab/suite/continuity.rs",
     "xtask/src/lab/suite/elections.rs",
     "xtask/src/lab/suite/gate.rs",
-    "tests/lab/continuity.py",
+    "tests/cluster/lab/continuity.py",
 ];
 const HOST_PATHS: &[&str] = &[
     "crates/cairn/src/cluster/",
@@ -28,10 +28,11 @@ const HOST_PATHS: &[&str] = &[
     "docs/getting-started/three-datacentres.md",
     "docs/operations/hosts",
     "docs/operations/recover-hosts.md",
-    "tests/hosts/",
+    "tests/cluster/hosts/",
     "xtask/src/e2e/hosts.rs",
 ];
-const CHART_PATHS: &[&str] = &["charts/cairn/", "crates/cairn-operator/src/", "tests/kubernetes/", "xtask/src/e2e/pods.rs"];
+const CHART_PATHS: &[&str] =
+    &["charts/cairn/", "crates/cairn-operator/src/", "tests/cluster/kubernetes/", "xtask/src/e2e/pods.rs"];
 
 pub const STEPS: &[Step] = &[
     Step {
@@ -57,7 +58,7 @@ pub const STEPS: &[Step] = &[
             "crates/cairn-replica/src/",
             "crates/cairn-zone/src/seaweedfs/",
             "xtask/src/lab/suite/gateways.rs",
-            "tests/lab/client.py",
+            "tests/cluster/lab/client.py",
         ],
         seconds: 540,
         cpu_seconds: 600,
@@ -109,7 +110,7 @@ pub const STEPS: &[Step] = &[
             "packaging/hosts/holds_lock.py",
             "xtask/src/lab/suite/elections.rs",
             "xtask/src/lab/suite/sequences",
-            "tests/lab/continuity.py",
+            "tests/cluster/lab/continuity.py",
         ],
         load: Load::Exclusive,
         seconds: 180,
@@ -126,8 +127,8 @@ pub const STEPS: &[Step] = &[
             "crates/cairn-zone/src/seaweedfs/",
             "xtask/src/lab/suite/capacity.rs",
             "xtask/src/lab/suite/continuity.rs",
-            "tests/lab/continuity.py",
-            "tests/lab/steady_writes.py",
+            "tests/cluster/lab/continuity.py",
+            "tests/cluster/lab/steady_writes.py",
         ],
         load: Load::Exclusive,
         seconds: 600,
@@ -137,7 +138,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "lab-flood",
         what: "a flood of writes slows only its own tenant down, raises the alert, and loses nothing in a failover",
-        paths: &["crates/cairn-catalog/src/commit_queue", "xtask/src/lab/suite/flood.rs", "tests/lab/flood.py"],
+        paths: &["crates/cairn-catalog/src/commit_queue", "xtask/src/lab/suite/flood.rs", "tests/cluster/lab/flood.py"],
         needs: &[
             &provision::NAMESPACES,
             &provision::SEAWEEDFS,
@@ -198,7 +199,7 @@ pub const STEPS: &[Step] = &[
         paths: HOST_PATHS,
         seconds: 1000,
         cpu_seconds: 800,
-        run: |context| hosts::run(context, "hosts/test_install.py"),
+        run: |context| hosts::run(context, "cluster/hosts/test_install.py"),
         ..HOSTS
     },
     Step {
@@ -207,7 +208,7 @@ pub const STEPS: &[Step] = &[
         paths: HOST_PATHS,
         seconds: 1100,
         cpu_seconds: 800,
-        run: |context| hosts::run(context, "hosts/test_maintenance.py"),
+        run: |context| hosts::run(context, "cluster/hosts/test_maintenance.py"),
         ..HOSTS
     },
     Step {
@@ -216,7 +217,7 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Release,
         seconds: 1400,
         cpu_seconds: 1000,
-        run: |context| hosts::run(context, "hosts/test_outages.py"),
+        run: |context| hosts::run(context, "cluster/hosts/test_outages.py"),
         ..HOSTS
     },
     Step {
@@ -225,7 +226,7 @@ pub const STEPS: &[Step] = &[
         paths: HOST_PATHS,
         seconds: 700,
         cpu_seconds: 500,
-        run: |context| hosts::run(context, "hosts/test_backup.py"),
+        run: |context| hosts::run(context, "cluster/hosts/test_backup.py"),
         ..HOSTS
     },
     Step {
@@ -234,7 +235,7 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Release,
         seconds: 2350,
         cpu_seconds: 1050,
-        run: |context| hosts::run(context, "hosts/test_restore.py"),
+        run: |context| hosts::run(context, "cluster/hosts/test_restore.py"),
         ..HOSTS
     },
     Step {
@@ -243,7 +244,7 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Release,
         seconds: 1800,
         cpu_seconds: 1400,
-        run: |context| hosts::run(context, "hosts/test_upgrade.py"),
+        run: |context| hosts::run(context, "cluster/hosts/test_upgrade.py"),
         ..HOSTS
     },
     Step {
@@ -252,7 +253,7 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Release,
         seconds: 2260,
         cpu_seconds: 950,
-        run: |context| hosts::run(context, "hosts/test_postgresql.py"),
+        run: |context| hosts::run(context, "cluster/hosts/test_postgresql.py"),
         ..HOSTS
     },
     Step {
@@ -261,7 +262,7 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Release,
         seconds: 1220,
         cpu_seconds: 950,
-        run: |context| hosts::run(context, "hosts/test_rotation.py"),
+        run: |context| hosts::run(context, "cluster/hosts/test_rotation.py"),
         ..HOSTS
     },
     Step {
@@ -274,7 +275,7 @@ pub const STEPS: &[Step] = &[
             "Dockerfile",
             "docs/operations/kubernetes-backup.md",
             "docs/operations/recover-kubernetes.md",
-            "tests/kubernetes/",
+            "tests/cluster/kubernetes/",
             "xtask/src/e2e/pods.rs",
         ],
         needs: pods::ONE_NODE,
@@ -290,12 +291,12 @@ pub const STEPS: &[Step] = &[
         paths: &[
             "charts/cairn/templates/cosi",
             "crates/cairn-operator/src/cosi",
-            "tests/kubernetes/cosi.py",
-            "tests/kubernetes/test_cosi.py",
+            "tests/cluster/kubernetes/cosi.py",
+            "tests/cluster/kubernetes/test_cosi.py",
         ],
         seconds: 420,
         cpu_seconds: 450,
-        run: |context| pods::three_nodes(context, "kubernetes/test_cosi.py"),
+        run: |context| pods::three_nodes(context, "cluster/kubernetes/test_cosi.py"),
         ..NODES
     },
     Step {
@@ -304,7 +305,7 @@ pub const STEPS: &[Step] = &[
         paths: CHART_PATHS,
         seconds: 720,
         cpu_seconds: 1100,
-        run: |context| pods::three_nodes(context, "kubernetes/test_drain.py"),
+        run: |context| pods::three_nodes(context, "cluster/kubernetes/test_drain.py"),
         ..NODES
     },
     Step {
@@ -313,7 +314,7 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Release,
         seconds: 3200,
         cpu_seconds: 4400,
-        run: |context| pods::three_nodes(context, "kubernetes/test_failover.py"),
+        run: |context| pods::three_nodes(context, "cluster/kubernetes/test_failover.py"),
         ..NODES
     },
     Step {
@@ -322,7 +323,7 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Release,
         seconds: 600,
         cpu_seconds: 900,
-        run: |context| pods::three_nodes(context, "kubernetes/test_gate.py"),
+        run: |context| pods::three_nodes(context, "cluster/kubernetes/test_gate.py"),
         ..NODES
     },
     Step {
@@ -331,7 +332,7 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Release,
         seconds: 1300,
         cpu_seconds: 1800,
-        run: |context| pods::three_nodes(context, "kubernetes/test_standbys.py"),
+        run: |context| pods::three_nodes(context, "cluster/kubernetes/test_standbys.py"),
         ..NODES
     },
     Step {
@@ -340,7 +341,7 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Release,
         seconds: 1000,
         cpu_seconds: 1500,
-        run: |context| pods::three_nodes(context, "kubernetes/test_stability.py"),
+        run: |context| pods::three_nodes(context, "cluster/kubernetes/test_stability.py"),
         ..NODES
     },
     Step {
@@ -349,7 +350,7 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Release,
         seconds: 4500,
         cpu_seconds: 5000,
-        run: |context| pods::three_nodes(context, "kubernetes/test_restore.py"),
+        run: |context| pods::three_nodes(context, "cluster/kubernetes/test_restore.py"),
         ..NODES
     },
     Step {
@@ -358,7 +359,7 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Release,
         seconds: 860,
         cpu_seconds: 1300,
-        run: |context| pods::three_nodes(context, "kubernetes/test_recovery.py"),
+        run: |context| pods::three_nodes(context, "cluster/kubernetes/test_recovery.py"),
         ..NODES
     },
     Step {
@@ -367,7 +368,7 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Release,
         seconds: 3000,
         cpu_seconds: 3900,
-        run: |context| pods::three_nodes(context, "kubernetes/test_upgrade.py"),
+        run: |context| pods::three_nodes(context, "cluster/kubernetes/test_upgrade.py"),
         ..NODES
     },
 ];

@@ -20,8 +20,8 @@ const WITH_NGINX: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &NGINX];
 /// What the behaviour of a catalog with several databases depends on.
 const SHARDING_PATHS: &[&str] = &[
     "tests/harness/",
-    "tests/sharded/",
-    "tests/tenants/",
+    "tests/cluster/sharded/",
+    "tests/gateway/tenants/",
     "crates/cairn/src/databases.rs",
     "crates/cairn-admin-server/src/",
     "crates/cairn-engines/src/clustered/",
@@ -37,7 +37,7 @@ pub const STEPS: &[Step] = &[
         seconds: 259,
         cpu_seconds: 120,
         minutes_max: 20,
-        run: |context| run(context, all(&["catalog_copies"], 5)),
+        run: |context| run(context, all(&["cluster/restores_and_clones"], 5)),
         ..SUITE
     },
     Step {
@@ -47,7 +47,7 @@ pub const STEPS: &[Step] = &[
         seconds: 180,
         cpu_seconds: 240,
         minutes_max: 30,
-        run: |context| run(context, all(&["elections"], 5)),
+        run: |context| run(context, all(&["cluster/elections"], 5)),
         ..SUITE
     },
     Step {
@@ -57,7 +57,7 @@ pub const STEPS: &[Step] = &[
         seconds: 140,
         cpu_seconds: 55,
         minutes_max: 15,
-        run: |context| run(context, all(&["catalog_backup"], 2)),
+        run: |context| run(context, all(&["cluster/catalog_backup"], 2)),
         ..SUITE
     },
     Step {
@@ -67,7 +67,7 @@ pub const STEPS: &[Step] = &[
         seconds: 390,
         cpu_seconds: 260,
         minutes_max: 20,
-        run: |context| run(context, all(&["clustered_faults"], 8)),
+        run: |context| run(context, all(&["cluster/zone_faults"], 8)),
         ..SUITE
     },
     Step {
@@ -77,7 +77,7 @@ pub const STEPS: &[Step] = &[
         seconds: 110,
         cpu_seconds: 130,
         minutes_max: 20,
-        run: |context| run(context, unmarked(&["sharded"], 6)),
+        run: |context| run(context, unmarked(&["cluster/sharded"], 6)),
         ..SUITE
     },
     Step {
@@ -87,7 +87,7 @@ pub const STEPS: &[Step] = &[
         seconds: 85,
         cpu_seconds: 80,
         minutes_max: 60,
-        run: |context| run(context, all(&["sharded_workload"], 2)),
+        run: |context| run(context, all(&["cluster/sharded_workload"], 2)),
         ..SUITE
     },
     Step {
@@ -97,7 +97,7 @@ pub const STEPS: &[Step] = &[
         seconds: 156,
         cpu_seconds: 112,
         minutes_max: 20,
-        run: |context| run_with_mounts(context, all(&["faults"], 4)),
+        run: |context| run_with_mounts(context, all(&["gateway/disk_faults"], 4)),
         ..SUITE
     },
     Step {
@@ -107,7 +107,7 @@ pub const STEPS: &[Step] = &[
         seconds: 235,
         cpu_seconds: 124,
         minutes_max: 30,
-        run: |context| run(context, all(&["scale/erasure_coding.py"], 6)),
+        run: |context| run(context, all(&["cluster/scale/erasure_coding.py"], 6)),
         ..SUITE
     },
     Step {
@@ -117,7 +117,7 @@ pub const STEPS: &[Step] = &[
         seconds: 112,
         cpu_seconds: 64,
         minutes_max: 20,
-        run: |context| run(context, all(&["vault"], 2)),
+        run: |context| run(context, all(&["gateway/vault"], 2)),
         ..SUITE
     },
     Step {
@@ -127,7 +127,7 @@ pub const STEPS: &[Step] = &[
         seconds: 189,
         cpu_seconds: 151,
         minutes_max: 30,
-        run: |context| run_with_history(context, unmarked(&["imports"], 2)),
+        run: |context| run_with_history(context, unmarked(&["gateway/imports"], 2)),
         ..SUITE
     },
     Step {
@@ -137,7 +137,7 @@ pub const STEPS: &[Step] = &[
         seconds: 103,
         cpu_seconds: 86,
         minutes_max: 20,
-        run: |context| run(context, unmarked(&["changes"], 2)),
+        run: |context| run(context, unmarked(&["gateway/changes"], 2)),
         ..SUITE
     },
     Step {
@@ -147,7 +147,7 @@ pub const STEPS: &[Step] = &[
         seconds: 113,
         cpu_seconds: 74,
         minutes_max: 20,
-        run: |context| run(context, unmarked(&["tenants"], 3)),
+        run: |context| run(context, unmarked(&["gateway/tenants"], 3)),
         ..SUITE
     },
     Step {
@@ -157,7 +157,7 @@ pub const STEPS: &[Step] = &[
         seconds: 13,
         cpu_seconds: 5,
         minutes_max: 10,
-        run: |context| run(context, unmarked(&["audit_trail"], 1)),
+        run: |context| run(context, unmarked(&["gateway/audit_trail"], 1)),
         ..SUITE
     },
     Step {
@@ -166,8 +166,8 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Extended,
         paths: &[
             "tests/harness/",
-            "tests/audit_trail/",
-            "tests/tenants/",
+            "tests/gateway/audit_trail/",
+            "tests/gateway/tenants/",
             "crates/cairn-store/src/history",
             "crates/cairn-store/src/author.rs",
             "crates/cairn-store/src/requests",
@@ -179,7 +179,7 @@ pub const STEPS: &[Step] = &[
         seconds: 50,
         cpu_seconds: 31,
         minutes_max: 20,
-        run: |context| run(context, extended(&["audit_trail"], 3)),
+        run: |context| run(context, extended(&["gateway/audit_trail"], 3)),
         ..SUITE
     },
     Step {
@@ -189,7 +189,7 @@ pub const STEPS: &[Step] = &[
         seconds: 65,
         cpu_seconds: 30,
         minutes_max: 15,
-        run: |context| run(context, all(&["growth"], 1)),
+        run: |context| run(context, all(&["gateway/growth"], 1)),
         ..SUITE
     },
     Step {
@@ -198,9 +198,9 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Extended,
         paths: &[
             "tests/harness/",
-            "tests/round_trips/",
-            "tests/changes/receivers.py",
-            "tests/tenants/iam.py",
+            "tests/gateway/round_trips/",
+            "tests/gateway/changes/receivers.py",
+            "tests/gateway/tenants/iam.py",
             "crates/cairn-catalog/src/postgres/",
             "crates/cairn-s3/src/operation/",
             "crates/cairn-store/src/objects/",
@@ -211,7 +211,7 @@ pub const STEPS: &[Step] = &[
         seconds: 60,
         cpu_seconds: 40,
         minutes_max: 15,
-        run: |context| run(context, all(&["round_trips"], 1)),
+        run: |context| run(context, all(&["gateway/round_trips"], 1)),
         ..SUITE
     },
     Step {
@@ -220,9 +220,9 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Extended,
         paths: &[
             "tests/harness/",
-            "tests/many_disks/",
+            "tests/cluster/many_disks/",
             "crates/cairn/src/doctor/hardware/",
-            "tests/clustered_faults/zones.py",
+            "tests/cluster/zone_faults/zones.py",
             "crates/cairn-replica/src/zones",
             "crates/cairn-zone/src/disk_health.rs",
             "crates/cairn-zone/src/seaweedfs/",
@@ -231,7 +231,7 @@ pub const STEPS: &[Step] = &[
         seconds: 400,
         cpu_seconds: 150,
         minutes_max: 30,
-        run: |context| run(context, all(&["many_disks"], 1)),
+        run: |context| run(context, all(&["cluster/many_disks"], 1)),
         ..SUITE
     },
     Step {
@@ -240,7 +240,7 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Extended,
         paths: &[
             "tests/harness/",
-            "tests/scale/",
+            "tests/cluster/scale/",
             "crates/cairn-replica/src/jobs",
             "crates/cairn-replica/src/volume_index.rs",
             "crates/cairn-zone/src/seaweedfs/",
@@ -249,19 +249,19 @@ pub const STEPS: &[Step] = &[
         seconds: 410,
         cpu_seconds: 100,
         minutes_max: 20,
-        run: |context| run(context, all(&["scale/test_repair.py"], 3)),
+        run: |context| run(context, all(&["cluster/scale/test_repair.py"], 3)),
         ..SUITE
     },
     Step {
         name: "vault-kubernetes",
         what: "a gateway logs in to Vault with the token of a real Kubernetes API server",
         tier: Tier::Extended,
-        paths: &["tests/harness/", "tests/vault/", "crates/cairn/src/master_key/"],
+        paths: &["tests/harness/", "tests/gateway/vault/", "crates/cairn/src/master_key/"],
         needs: &[&BOTO3, &VAULT, &KUBERNETES, &ETCD],
         seconds: 40,
         cpu_seconds: 15,
         minutes_max: 20,
-        run: |context| run(context, all(&["vault/kubernetes_auth.py"], 1)),
+        run: |context| run(context, all(&["gateway/vault/kubernetes_auth.py"], 1)),
         ..SUITE
     },
     Step {
@@ -270,7 +270,7 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Extended,
         paths: &[
             "tests/harness/",
-            "tests/imports/",
+            "tests/gateway/imports/",
             "crates/cairn-remote/src/client/",
             "crates/cairn-remote/src/imports/",
             "crates/cairn-store/src/objects/import.rs",
@@ -281,7 +281,7 @@ pub const STEPS: &[Step] = &[
         seconds: 120,
         cpu_seconds: 90,
         minutes_max: 20,
-        run: |context| run(context, extended(&["imports"], 2)),
+        run: |context| run(context, extended(&["gateway/imports"], 2)),
         ..SUITE
     },
     Step {
@@ -290,7 +290,7 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Extended,
         paths: &[
             "tests/harness/",
-            "tests/changes/",
+            "tests/gateway/changes/",
             "crates/cairn-remote/src/client/",
             "crates/cairn-remote/src/delivery/",
             "crates/cairn-s3/src/operation/bucket_notification.rs",
@@ -301,19 +301,24 @@ pub const STEPS: &[Step] = &[
         seconds: 120,
         cpu_seconds: 60,
         minutes_max: 20,
-        run: |context| run_with_load(context, extended(&["changes"], 3)),
+        run: |context| run_with_load(context, extended(&["gateway/changes"], 3)),
         ..SUITE
     },
     Step {
         name: "change-faults",
         what: "every change reaches a webhook, Kafka, MinIO and Cairn under kill -9, a failover and outages",
         tier: Tier::Extended,
-        paths: &["tests/harness/", "tests/changes/", "crates/cairn-remote/src/client/", "crates/cairn-remote/src/delivery/"],
+        paths: &[
+            "tests/harness/",
+            "tests/gateway/changes/",
+            "crates/cairn-remote/src/client/",
+            "crates/cairn-remote/src/delivery/",
+        ],
         needs: &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MAVEN, &KAFKA],
         seconds: 240,
         cpu_seconds: 150,
         minutes_max: 20,
-        run: |context| run(context, all(&["changes/faults.py"], 3)),
+        run: |context| run(context, all(&["gateway/changes/faults.py"], 3)),
         ..SUITE
     },
     Step {
@@ -322,8 +327,8 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Extended,
         paths: &[
             "tests/harness/",
-            "tests/tenants/",
-            "tests/changes/receivers.py",
+            "tests/gateway/tenants/",
+            "tests/gateway/changes/receivers.py",
             "crates/cairn-store/src/metering",
             "crates/cairn-catalog/src/state/metering.rs",
             "crates/cairn-catalog/src/state/quota.rs",
@@ -339,7 +344,7 @@ pub const STEPS: &[Step] = &[
         seconds: 120,
         cpu_seconds: 90,
         minutes_max: 20,
-        run: |context| run(context, extended(&["tenants"], 3)),
+        run: |context| run(context, extended(&["gateway/tenants"], 3)),
         ..SUITE
     },
     Step {
@@ -351,7 +356,7 @@ pub const STEPS: &[Step] = &[
         seconds: 230,
         cpu_seconds: 170,
         minutes_max: 20,
-        run: |context| run_sharded(context, &["tenants", "changes"], 3),
+        run: |context| run_sharded(context, &["gateway/tenants", "gateway/changes"], 3),
         ..SUITE
     },
     Step {
@@ -363,7 +368,7 @@ pub const STEPS: &[Step] = &[
         seconds: 300,
         cpu_seconds: 80,
         minutes_max: 20,
-        run: |context| run(context, extended(&["sharded"], 2)),
+        run: |context| run(context, extended(&["cluster/sharded"], 2)),
         ..SUITE
     },
     Step {
@@ -372,7 +377,7 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Extended,
         paths: &[
             "tests/harness/",
-            "tests/tenants/",
+            "tests/gateway/tenants/",
             "crates/cairn-store/src/metering",
             "crates/cairn-catalog/src/state/metering.rs",
         ],
@@ -380,21 +385,21 @@ pub const STEPS: &[Step] = &[
         seconds: 90,
         cpu_seconds: 30,
         minutes_max: 20,
-        run: |context| run(context, all(&["tenants/faults.py"], 1)),
+        run: |context| run(context, all(&["gateway/tenants/faults.py"], 1)),
         ..SUITE
     },
     Step {
         name: "import-benchmark",
         what: "measures the speed of an import beside rclone's, and its memory for ten times the objects",
         needs: &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &RCLONE],
-        run: |context| run(context, all(&["imports/benchmark.py"], 1)),
+        run: |context| run(context, all(&["gateway/imports/benchmark.py"], 1)),
         ..BENCHMARK
     },
     Step {
         name: "change-benchmark",
         what: "measures the rate of PUTs with a webhook beside that without one, and the latency of an event",
         needs: WITH_NGINX,
-        run: |context| run_with_load(context, all(&["changes/benchmark.py"], 1)),
+        run: |context| run_with_load(context, all(&["gateway/changes/benchmark.py"], 1)),
         ..BENCHMARK
     },
     Step {
@@ -402,14 +407,14 @@ pub const STEPS: &[Step] = &[
         what: "measures a quiet tenant's latency beside a flood, the accuracy and cost of limits, and the time to export a month",
         needs: WITH_NGINX,
         minutes_max: 20,
-        run: |context| run_with_load(context, all(&["tenants/benchmark.py"], 1)),
+        run: |context| run_with_load(context, all(&["gateway/tenants/benchmark.py"], 1)),
         ..BENCHMARK
     },
     Step {
         name: "erasure-benchmark",
         what: "measures the rate of erasure-coded reads beside MinIO's, and of conversion beside PUTs",
         needs: &[&BOTO3, &MINIO, &CURL],
-        run: |context| run_with_load(context, all(&["scale/erasure_benchmark.py"], 1)),
+        run: |context| run_with_load(context, all(&["cluster/scale/erasure_benchmark.py"], 1)),
         ..BENCHMARK
     },
     Step {
@@ -417,21 +422,21 @@ pub const STEPS: &[Step] = &[
         what: "measures the CPU time and the space that a 4 KiB PUT costs the PostgreSQL primary, beside release 0.5.0",
         needs: CLUSTER,
         minutes_max: 40,
-        run: |context| run_beside(context, "0.5.0", all(&["scale/commit_benchmark.py"], 1)),
+        run: |context| run_beside(context, "0.5.0", all(&["cluster/scale/commit_benchmark.py"], 1)),
         ..BENCHMARK
     },
     Step {
         name: "shard-benchmark",
         what: "measures the rate of 4 KiB PUTs with one and two catalog databases, whose primaries have the same CPU limit",
         needs: CLUSTER,
-        run: |context| run_with_load(context, all(&["sharded/benchmark.py"], 1)),
+        run: |context| run_with_load(context, all(&["cluster/sharded/benchmark.py"], 1)),
         ..BENCHMARK
     },
     Step {
         name: "volume-benchmark",
         what: "measures a gateway's idle work and PUT latency with 20,000 SeaweedFS volumes beside those with 200",
         needs: CLUSTER,
-        run: |context| run(context, all(&["scale/benchmark.py"], 1)),
+        run: |context| run(context, all(&["cluster/scale/benchmark.py"], 1)),
         ..BENCHMARK
     },
 ];

@@ -1,7 +1,7 @@
 use super::{drifted, unused_excerpts, versions_not_named};
 use crate::style::sources::Sources;
 
-const PROGRAM: (&str, &str) = ("tests/e2e/x.py", "    # page: put\n    put()\n    # page end\n");
+const PROGRAM: (&str, &str) = ("tests/client_tools/boto3/x.py", "    # page: put\n    put()\n    # page end\n");
 
 fn with_page(block: &str) -> Sources {
     Sources::of(&[("docs/tools/x.md", block), PROGRAM])
@@ -9,17 +9,17 @@ fn with_page(block: &str) -> Sources {
 
 #[test]
 fn an_excerpt_must_match_its_source() {
-    let good = with_page("<!-- from: tests/e2e/x.py put -->\n```python\nput()\n```\n");
+    let good = with_page("<!-- from: tests/client_tools/boto3/x.py put -->\n```python\nput()\n```\n");
     assert_eq!(drifted(&good), Vec::<String>::new());
     assert_eq!(unused_excerpts(&good), Vec::<String>::new());
 
-    let other = with_page("<!-- from: tests/e2e/x.py put -->\n```python\nput(1)\n```\n");
-    assert_eq!(drifted(&other), ["docs/tools/x.md:2: the excerpt differs from tests/e2e/x.py put"]);
-    let name = with_page("<!-- from: tests/e2e/x.py get -->\n```python\nput()\n```\n");
-    assert_eq!(drifted(&name), ["docs/tools/x.md:2: tests/e2e/x.py has no excerpt \"get\""]);
-    assert_eq!(unused_excerpts(&name), ["tests/e2e/x.py:1: no page shows \"put\""]);
-    let path = with_page("<!-- from: tests/e2e/y.py put -->\n```python\nput()\n```\n");
-    assert_eq!(drifted(&path), ["docs/tools/x.md:2: there is no file tests/e2e/y.py"]);
+    let other = with_page("<!-- from: tests/client_tools/boto3/x.py put -->\n```python\nput(1)\n```\n");
+    assert_eq!(drifted(&other), ["docs/tools/x.md:2: the excerpt differs from tests/client_tools/boto3/x.py put"]);
+    let name = with_page("<!-- from: tests/client_tools/boto3/x.py get -->\n```python\nput()\n```\n");
+    assert_eq!(drifted(&name), ["docs/tools/x.md:2: tests/client_tools/boto3/x.py has no excerpt \"get\""]);
+    assert_eq!(unused_excerpts(&name), ["tests/client_tools/boto3/x.py:1: no page shows \"put\""]);
+    let path = with_page("<!-- from: tests/client_tools/boto3/y.py put -->\n```python\nput()\n```\n");
+    assert_eq!(drifted(&path), ["docs/tools/x.md:2: there is no file tests/client_tools/boto3/y.py"]);
 }
 
 #[test]
