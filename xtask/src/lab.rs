@@ -27,9 +27,9 @@ use std::process::{Command, ExitCode};
 use anyhow::Context as _;
 use clap::Subcommand;
 
-use crate::clock;
 use crate::steps::Context;
 use crate::workspace::Workspace;
+use crate::{clock, wait};
 use life::Lab;
 pub use namespaces::are_possible;
 use plan::{Link, Name, Place, Zone, ports};
@@ -256,7 +256,7 @@ fn heal(lab: &Lab, zone: Option<Zone>) -> anyhow::Result<()> {
         lab.heal(*zone)?;
     }
     for zone in &zones {
-        let took = life::wait_until("SeaweedFS is healthy", HEAL_SECONDS_MAX, || lab.has_volume_servers(*zone))?;
+        let took = wait::until("SeaweedFS is healthy", HEAL_SECONDS_MAX, || lab.has_volume_servers(*zone))?;
         println!("{}: SeaweedFS is healthy after {:.1} s", zone.name(), took.as_secs_f64());
     }
     let mut others = Zone::ALL.into_iter().filter(|zone| !zones.contains(zone));
@@ -266,11 +266,11 @@ fn heal(lab: &Lab, zone: Option<Zone>) -> anyhow::Result<()> {
         return Ok(());
     }
     if lab.shape().has_postgresql() {
-        let took = life::wait_until("PostgreSQL is healthy", HEAL_SECONDS_MAX, || lab.has_quorum())?;
+        let took = wait::until("PostgreSQL is healthy", HEAL_SECONDS_MAX, || lab.has_quorum())?;
         println!("PostgreSQL has a primary and two streaming standbys after {:.1} s", took.as_secs_f64());
     }
     if lab.shape().speaks_s3() {
-        let took = life::wait_until("the load balancer sees all gateways", HEAL_SECONDS_MAX, || lab.balancer_is_up())?;
+        let took = wait::until("the load balancer sees all gateways", HEAL_SECONDS_MAX, || lab.balancer_is_up())?;
         println!("the load balancer sees three gateways after {:.1} s", took.as_secs_f64());
     }
     Ok(())

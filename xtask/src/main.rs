@@ -12,8 +12,6 @@ mod image;
 mod lab;
 mod manual;
 mod pages;
-#[path = "../../crates/cairn-testkit/src/polling.rs"]
-mod polling;
 #[path = "../../crates/cairn-testkit/src/ports.rs"]
 mod ports;
 mod process;
@@ -23,6 +21,7 @@ mod results;
 mod runner;
 mod steps;
 mod style;
+mod wait;
 mod workspace;
 
 use std::process::ExitCode;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::clock;
+use crate::{clock, wait};
 
 /// The time between SIGTERM and SIGKILL.
 const STOPPING_SECONDS_MAX: u64 = 10;
@@ -102,6 +102,14 @@ impl Running {
     /// The exit status, if the program has exited.
     pub fn ended(&mut self) -> anyhow::Result<Option<ExitStatus>> {
         self.child.try_wait().with_context(|| format!("cannot wait for {}", self.name))
+    }
+
+    /// For a check of [`wait::until`] that needs the program: ends the wait if it has exited.
+    pub fn ensure_running(&mut self) -> anyhow::Result<()> {
+        match self.ended().map_err(wait::fatal)? {
+            Some(status) => Err(wait::fatal(anyhow::anyhow!("{} exited with {status}", self.name))),
+            None => Ok(()),
+        }
     }
 
     /// Waits for the exit. At `deadline` it stops the program and fails.

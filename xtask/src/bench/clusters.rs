@@ -25,6 +25,7 @@ use crate::lab::stack::{self, Programs, Shape, Stack, gateway, patroni, seaweedf
 use crate::lab::{database, namespaces};
 use crate::provision::{SEAWEEDFS_LARGE_DISK, SEAWEEDFS_RECENT, Tool};
 use crate::steps::Context;
+use crate::wait;
 
 /// The round-trip time between datacentres.
 const ROUND_TRIP_MS: u64 = 5;
@@ -155,7 +156,7 @@ pub fn without_chunk_cache() -> Shape {
 pub fn erasure_code(context: &Context<'_>, lab: &Lab, class: &str, bytes: u64) -> anyhow::Result<()> {
     let admin = |words: &[&str]| gateway::administer(&context.cairn(), &gateway::data(lab.name(), Zone::Geneva), words);
     admin(&["storage-class", "set", class, "--layout", "erasure-coded", "--accept-shared-disks"])?;
-    life::wait_until("the objects are erasure-coded", CONVERSION_SECONDS_MAX, || {
+    wait::until("the objects are erasure-coded", CONVERSION_SECONDS_MAX, || {
         let classes = admin(&["storage-class", "list"])?;
         let found = classes["items"].as_array().into_iter().flatten().find(|item| item["name"] == class);
         ensure!(found.is_some_and(|item| item["usage"]["erasureCodedBytes"] == bytes), "{found:?}");

@@ -16,9 +16,9 @@ use serde_json::json;
 use super::peers::{Peer, Service};
 use super::report::median;
 use super::{Arguments, machine};
-use crate::clock;
 use crate::ports;
 use crate::steps::Context;
+use crate::{clock, wait};
 
 /// The number of 20 KiB objects. They are just too large to be stored inline, so each is one chunk.
 const MOVED_OBJECTS: u64 = 80_000;
@@ -99,15 +99,20 @@ pub(super) fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Re
     let objects = MOVED_OBJECTS.to_string();
     let stride = STRIDE.to_string();
     bench.ask(&["delete", "--prefix", "moved/", "--objects", &objects, "--stride", &stride, "--connections", "16"])?;
-    bench.wait("compaction does not begin", |bench| Ok(bench.metric(MOVED)? > 0.0))?;
+    wait::until("compaction has begun", TIMEOUT.as_secs(), || {
+        ensure!(bench.metric(MOVED).map_err(wait::fatal)? > 0.0, "no chunk has moved");
+        Ok(())
+    })?;
     let busy = bench.rounds("while chunks are moved", arguments.rounds, true)?;
     let began = clock::now();
     let at_first = bench.metric(MOVED)?;
-    bench.wait("compaction does not end", |bench| {
-        let before = bench.metric(MOVED)?;
+    wait::until("compaction has ended", TIMEOUT.as_secs(), || {
+        let metric = |name| bench.metric(name).map_err(wait::fatal);
+        let before = metric(MOVED)?;
         // Compaction polls for work every ten seconds.
         sleep(Duration::from_secs(15));
-        Ok(bench.metric(MOVED)? <= before && bench.metric(WAITING)? <= 0.0)
+        ensure!(metric(MOVED)? <= before && metric(WAITING)? <= 0.0, "chunks still move or wait");
+        Ok(())
     })?;
     let moved = bench.metric(MOVED)?;
     println!(
@@ -145,15 +150,6 @@ impl Bench<'_, '_> {
         let text = crate::http::ask(self.metrics_port, "/metrics").context("cannot read the metrics")?;
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         line.and_then(|value| value.trim().parse().ok()).with_context(|| format!("there is no metric {name}"))
-    }
-
-    fn wait(&self, complaint: &str, done: impl Fn(&Self) -> anyhow::Result<bool>) -> anyhow::Result<()> {
-        let deadline = clock::now() + TIMEOUT;
-        while !done(self)? {
-            ensure!(clock::now() < deadline, "{complaint} in {} s", TIMEOUT.as_secs());
-            sleep(Duration::from_millis(200));
-        }
-        Ok(())
     }
 
     /// Measures every case `rounds` times and returns the results by case.

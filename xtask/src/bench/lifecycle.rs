@@ -7,7 +7,6 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
-use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -18,7 +17,7 @@ use super::report::median;
 use super::subject::Endpoint as _;
 use super::{Arguments, machine};
 use crate::steps::Context;
-use crate::{clock, process};
+use crate::{process, wait};
 
 /// A rule that is due at once for everything under `old/`.
 const RULES: &str = "<LifecycleConfiguration><Rule><Prefix>old/</Prefix><Status>Enabled</Status>\
@@ -92,11 +91,11 @@ fn measure(context: &mut Context<'_>, arguments: &Arguments, scratch: &Path, obj
     let mut without = (0..arguments.rounds.div_ceil(2)).map(|_| bench.round()).collect::<anyhow::Result<Vec<_>>>()?;
 
     bench.load(&format!("configure --subresource lifecycle --document {RULES}"))?;
-    let deadline = clock::now() + START_TIMEOUT;
-    while ["running", "finished"].map(|pass| bench.pass(pass).is_ok_and(|pass| !pass.is_null())) == [false; 2] {
-        ensure!(clock::now() < deadline, "the pass did not start in {} s", START_TIMEOUT.as_secs());
-        sleep(Duration::from_millis(100));
-    }
+    wait::until("the pass has started", START_TIMEOUT.as_secs(), || {
+        let has_pass = |state| bench.pass(state).is_ok_and(|pass| !pass.is_null());
+        ensure!(["running", "finished"].into_iter().any(has_pass), "there is no pass");
+        Ok(())
+    })?;
     let mut during = Vec::new();
     let pass = loop {
         let round = bench.round()?;

@@ -22,7 +22,7 @@ use crate::e2e;
 use crate::ports;
 use crate::process::{self, Running, Streams};
 use crate::steps::Context;
-use crate::{clock, http, provision};
+use crate::{clock, http, provision, wait};
 
 /// The access key of all services, which listen only on loopback for one run. Garage 2.2 accepts no other key format.
 pub const ACCESS_KEY_ID: &str = "GK000000000000000000000001";
@@ -271,17 +271,14 @@ impl Service {
     }
 
     fn wait_for(&mut self, mut ready: impl FnMut() -> bool) -> anyhow::Result<()> {
-        let deadline = clock::now() + Duration::from_secs(READY_SECONDS_MAX);
-        while !ready() {
-            for process in &mut self.processes {
-                if let Some(status) = process.ended()? {
-                    bail!("a process exited with {status}");
-                }
+        wait::until("it is ready", READY_SECONDS_MAX, || {
+            if ready() {
+                return Ok(());
             }
-            ensure!(clock::now() < deadline, "it was not ready after {READY_SECONDS_MAX} s");
-            sleep(Duration::from_millis(100));
-        }
-        Ok(())
+            self.processes.iter_mut().try_for_each(Running::ensure_running)?;
+            bail!("it does not respond")
+        })
+        .map(drop)
     }
 
     /// Verifies that each copy or shard is at least as large as its part of the data. Garage deduplicates the load's many

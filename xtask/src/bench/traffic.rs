@@ -13,13 +13,13 @@ use anyhow::{Context as _, ensure};
 use super::cases::{KIB, MIB};
 use super::clusters::{Labs, erasure_code, load_command, without_chunk_cache};
 use super::{Arguments, conclude, report_of};
-use crate::clock;
-use crate::lab::life::{Lab, wait_until};
+use crate::lab::life::Lab;
 use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::{balancer, gateway};
 use crate::lab::{database, namespaces};
 use crate::provision::{HAPROXY, MINIO_GO_LOAD};
 use crate::steps::Context;
+use crate::{clock, wait};
 
 const OBJECTS: u64 = 24;
 const OBJECT_BYTES: u64 = 10 * MIB;
@@ -107,7 +107,7 @@ impl Meter<'_, '_> {
         let lost = self.zone.others().last().context("the lab has one datacentre")?;
         self.lab.erase_seaweedfs(lost)?;
         let replace = format!("zone replace {}", lost.name());
-        wait_until("the cluster can be replaced", WAIT_SECONDS_MAX, || self.admin(&replace).map(drop))?;
+        wait::until("the cluster can be replaced", WAIT_SECONDS_MAX, || self.admin(&replace).map(drop))?;
         self.measure(title, |meter| {
             meter.admin(&format!("{replace} --confirm"))?;
             meter.wait_for_repair().map(|()| OBJECTS * OBJECT_BYTES)

@@ -11,7 +11,7 @@ use super::{Suite, page, with_service};
 use crate::process::{Streams, capture};
 use crate::provision::{CURL, HELM, MC, PROMTOOL};
 use crate::steps::Context;
-use crate::{http, ports};
+use crate::{http, ports, wait};
 
 /// The labels of a gateway in the rules file, and in the release that this suite renders.
 const PLAIN: &str = r#"job="cairn""#;
@@ -104,13 +104,16 @@ fn scrape(suite: &mut Suite<'_, '_>, port: u16) -> anyhow::Result<String> {
 }
 
 fn scrape_until(port: u16, path: &str, awaited: &[&str]) -> anyhow::Result<String> {
-    for _ in 0..120 {
-        if let Some(response) = http::ask(port, path).filter(|text| awaited.iter().all(|name| text.contains(name))) {
-            return Ok(response.split_once("\r\n\r\n").context("the response has no body")?.1.to_owned());
+    let mut response = String::new();
+    wait::until(&format!("the gateway's {path} is complete"), 120, || {
+        response = http::ask(port, path).context("it does not respond")?;
+        match awaited.iter().find(|name| !response.contains(**name)) {
+            Some(name) => anyhow::bail!("it lacks {name}"),
+            None => Ok(()),
         }
-        std::thread::sleep(std::time::Duration::from_secs(1));
-    }
-    anyhow::bail!("the gateway's {path} stayed incomplete")
+    })?;
+    let (_, body) = response.split_once("\r\n\r\n").context("the response has no body")?;
+    Ok(body.to_owned())
 }
 
 fn test_rules(suite: &mut Suite<'_, '_>, rules: &str, cases: &str) -> anyhow::Result<()> {

@@ -3,10 +3,8 @@
 
 use std::fs::File;
 use std::net::TcpStream;
-use std::thread::sleep;
-use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 
 use super::service::{DOMAIN, Scheme};
 use super::{Suite, boto3, certificate, with_schemes};
@@ -14,8 +12,9 @@ use crate::pages::{self, Kind};
 use crate::process::{Running, Streams};
 use crate::provision::{BOTO3, NGINX};
 use crate::steps::Context;
-use crate::{clock, ports};
+use crate::{ports, wait};
 
+const START_SECONDS_MAX: u64 = 120;
 const GUIDE: &str = "docs/how-to/reverse-proxy.md";
 
 /// Runs the suite. The gateway serves plain HTTP, and nginx terminates TLS.
@@ -50,12 +49,12 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let mut command = suite.command(&NGINX.program(&suite.context.workspace.tools()));
     command.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(&directory);
     let mut nginx = Running::start(&mut command, Streams::to_log(&File::create(&log_path)?)?)?;
-    while TcpStream::connect(("127.0.0.1", port)).is_err() {
-        if nginx.ended()?.is_some() || clock::now() >= suite.context.deadline {
-            bail!("nginx did not start: {}", std::fs::read_to_string(&log_path)?);
-        }
-        sleep(Duration::from_millis(20));
-    }
+    wait::until("nginx accepts connections", START_SECONDS_MAX, || {
+        nginx.ensure_running()?;
+        TcpStream::connect(("127.0.0.1", port))?;
+        Ok(())
+    })
+    .with_context(|| format!("nginx did not start: {}", std::fs::read_to_string(&log_path).unwrap_or_default()))?;
 
     boto3::run_tests(suite, &BOTO3, "client_tools/proxy", &format!("https://127.0.0.1:{port}"), Some(&tls.authority))?;
     nginx.stop()?;

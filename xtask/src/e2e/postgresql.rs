@@ -3,16 +3,15 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 
 use super::Suite;
 use crate::process::{self, Running, Streams};
 use crate::provision::POSTGRESQL;
 use crate::steps::Context;
-use crate::{clock, ports};
+use crate::{clock, ports, wait};
 
 /// How long the server may take to start, in seconds.
 const START_SECONDS_MAX: u64 = 30;
@@ -55,12 +54,9 @@ impl Postgresql {
         serve.args(["-D", "data", "-h", "127.0.0.1", "-k", "", "-c", "fsync=off", "-c", "max_locks_per_transaction=256"]);
         server.running = Some(Running::start(&mut serve, Streams::to_log(&context.log)?)?);
         let deadline = clock::now() + Duration::from_secs(START_SECONDS_MAX);
-        while process::run(&mut server.program("pg_isready"), &context.log, deadline).is_err() {
-            if clock::now() >= deadline {
-                bail!("PostgreSQL was not ready after {START_SECONDS_MAX} s");
-            }
-            sleep(Duration::from_millis(100));
-        }
+        wait::until("PostgreSQL is ready", START_SECONDS_MAX, || {
+            process::run(&mut server.program("pg_isready"), &context.log, deadline)
+        })?;
         Ok(server)
     }
 

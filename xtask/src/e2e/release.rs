@@ -11,7 +11,6 @@ pub mod upgrade;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
@@ -212,15 +211,4 @@ fn python(context: &Context<'_>, directory: &Path) -> Command {
 
 fn script_path(context: &Context<'_>, script: &str) -> PathBuf {
     context.workspace.root().join("tests/release").join(script)
-}
-
-/// Polls `condition` until it is true.
-fn wait_until(what: &str, mut condition: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-    let deadline = clock::now() + Duration::from_secs(WAIT_SECONDS_MAX);
-    let mut poll = clock::Poll::every(Duration::from_millis(100));
-    while !condition()? {
-        ensure!(clock::now() < deadline, "timed out after {WAIT_SECONDS_MAX} s waiting until {what}");
-        poll.pause();
-    }
-    Ok(())
 }

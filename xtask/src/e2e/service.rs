@@ -7,16 +7,14 @@ use std::io::Write as _;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread::sleep;
-use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 
 use super::certificate;
 use crate::process::{Running, Streams};
 use crate::results::{Outcome, Test};
 use crate::steps::Context;
-use crate::{clock, http, ports};
+use crate::{http, ports, wait};
 
 /// The domain for virtual-hosted-style requests.
 pub const DOMAIN: &str = "s3.localhost";
@@ -207,19 +205,12 @@ fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
 
 /// Waits until a server's health port reports it ready. Fails if the server exits or times out.
 pub fn wait_until_ready(running: &mut Running, admin_port: u16) -> anyhow::Result<()> {
-    let deadline = clock::now() + Duration::from_secs(READY_SECONDS_MAX);
-    loop {
-        if let Some(status) = running.ended()? {
-            bail!("it exited with {status}");
-        }
-        if is_ready(admin_port) {
-            return Ok(());
-        }
-        if clock::now() >= deadline {
-            bail!("it was not ready after {READY_SECONDS_MAX} s");
-        }
-        sleep(Duration::from_millis(20));
-    }
+    wait::until("it is ready", READY_SECONDS_MAX, || {
+        running.ensure_running()?;
+        ensure!(is_ready(admin_port), "/readyz does not return 200");
+        Ok(())
+    })
+    .map(drop)
 }
 
 /// Whether `GET /readyz` returns 200.

@@ -5,15 +5,15 @@
 use std::fs::File;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
 use super::Suite;
 use super::service::Keys;
 use crate::process::{Running, Streams};
-use crate::{clock, pages};
+use crate::{pages, wait};
 
+const START_SECONDS_MAX: u64 = 120;
 /// The endpoint in the README, which the test replaces with that of its own gateway.
 const README_ENDPOINT: &str = "http://127.0.0.1:9000";
 
@@ -45,11 +45,12 @@ fn paste(suite: &mut Suite<'_, '_>, aws: &Path, variables: &[(&str, &str)], tour
     let streams = Streams { input: None, output: File::create(&banner_path)?, errors: suite.context.log.try_clone()? };
     let mut gateway = Running::start(&mut serve, streams)?;
     let mut banner = String::new();
-    while !banner.contains("Ctrl-C") {
-        ensure!(gateway.ended()?.is_none() && clock::now() < suite.context.deadline, "the gateway did not start: {banner}");
-        std::thread::sleep(Duration::from_millis(50));
+    wait::until("the gateway has started", START_SECONDS_MAX, || {
+        gateway.ensure_running()?;
         banner = std::fs::read_to_string(&banner_path)?;
-    }
+        ensure!(banner.contains("Ctrl-C"), "its banner is incomplete: {banner}");
+        Ok(())
+    })?;
     let endpoint = banner.split_whitespace().find(|word| word.starts_with("http://")).context("the banner has no endpoint")?;
     let printed_commands = || banner.lines().filter(|line| line.starts_with("  ")).collect::<Vec<_>>().join("\n");
     let pasted = tour.map_or_else(printed_commands, |tour| tour.replace(README_ENDPOINT, endpoint));

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::lab::namespaces;
 use crate::process::capture;
 use crate::provision::PODMAN;
-use crate::{clock, http};
+use crate::{http, wait};
 
 /// One container runs at a time, under this name.
 const CONTAINER: &str = "cairn";
@@ -85,13 +85,16 @@ impl Podman {
     /// Replaces the container, and waits until its health check passes. Without systemd, Podman does not schedule the check.
     pub fn start(&self, arguments: &[impl AsRef<OsStr>]) -> anyhow::Result<()> {
         capture(self.run().arg("--detach").args(arguments))?;
-        let deadline = clock::now() + HEALTHY_WITHIN;
-        while capture(&mut self.command(&["healthcheck", "run", CONTAINER])).is_err() {
-            if clock::now() > deadline || self.state()?["Running"] != true {
-                bail!("the container is not healthy: {}\n{}", self.state()?, self.logs()?);
+        wait::until("the container is healthy", HEALTHY_WITHIN.as_secs(), || {
+            let health = capture(&mut self.command(&["healthcheck", "run", CONTAINER])).map(drop);
+            if health.is_err() && self.state()?["Running"] != true {
+                return Err(wait::fatal(anyhow::anyhow!("it has stopped")));
             }
-            std::thread::sleep(Duration::from_millis(200));
-        }
+            health
+        })
+        .with_context(|| {
+            format!("the container is not healthy: {}\n{}", self.state().unwrap_or_default(), self.logs().unwrap_or_default())
+        })?;
         Ok(())
     }
 

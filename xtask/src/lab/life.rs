@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
@@ -20,7 +20,7 @@ use super::guard::Guard;
 use super::plan::{Name, Place, Zone, ports};
 use super::stack::{self, Programs, Shape, Stack, balancer, etcd, gate, gateway, patroni, seaweedfs};
 use super::{component, database, http, namespaces};
-use crate::clock;
+use crate::{clock, wait};
 
 /// The file that describes a lab.
 const RECORD: &str = "lab.json";
@@ -28,8 +28,6 @@ const RECORD: &str = "lab.json";
 const RECORD_VERSION: u32 = 1;
 /// Timeout of each start phase.
 const START_SECONDS_MAX: u64 = 300;
-/// Polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout for killed processes to exit.
 const KILL_SECONDS_MAX: u64 = 60;
 
@@ -121,7 +119,7 @@ impl Lab {
             say(&format!("{:5.1} s  {}", started.elapsed().as_secs_f64(), names.join(", ")));
         }
         if of.contains(&gateway::PHASE) && gate::turns_on(self) {
-            let took = wait_until("the promotion gate is on", START_SECONDS_MAX, || {
+            let took = wait::until("the promotion gate is on", START_SECONDS_MAX, || {
                 gate::approved(&self.name, Zone::Geneva)?.context("etcd has no record of approvals").map(drop)
             })?;
             say(&format!("{:5.1} s  the record of approvals", took.as_secs_f64()));
@@ -172,18 +170,17 @@ impl Lab {
     fn wait_for_phase(&self, phase: u8) -> anyhow::Result<()> {
         let started = clock::now();
         for component in self.components().iter().filter(|component| component.phase == phase) {
-            let mut poll = clock::Poll::every(POLL_INTERVAL);
-            while let Err(error) = self.is_ready(component) {
-                let log = || component.end_of_log(&self.name);
-                if component.state(&self.name) == State::Down {
-                    bail!("{} {} exited:\n{}", component.home.name(), component.name, log());
+            let seconds_left = START_SECONDS_MAX.saturating_sub(started.elapsed().as_secs());
+            let name = format!("{} {}", component.home.name(), component.name);
+            let is_up = || {
+                let readiness = self.is_ready(component);
+                if readiness.is_err() && component.state(&self.name) == State::Down {
+                    return Err(wait::fatal(anyhow::anyhow!("{name} exited")));
                 }
-                if is_past(started, START_SECONDS_MAX) {
-                    let what = format!("{} {} was not up after {START_SECONDS_MAX} s", component.home.name(), component.name);
-                    return Err(error).with_context(|| format!("{what}; the end of its log:\n{}\n", log()));
-                }
-                poll.pause();
-            }
+                readiness
+            };
+            wait::until(&format!("{name} is up"), seconds_left, is_up)
+                .with_context(|| format!("the end of the log of {name}:\n{}\n", component.end_of_log(&self.name)))?;
         }
         Ok(())
     }
@@ -253,24 +250,6 @@ impl Lab {
     }
 }
 
-/// Polls until `check` succeeds and returns the time that took.
-///
-/// # Errors
-/// The last error of `check`, after `seconds_max`.
-pub fn wait_until(what: &str, seconds_max: u64, mut check: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<Duration> {
-    let started = clock::now();
-    let mut poll = clock::Poll::every(POLL_INTERVAL);
-    loop {
-        let Err(error) = check() else {
-            return Ok(started.elapsed());
-        };
-        if is_past(started, seconds_max) {
-            return Err(error).with_context(|| format!("timed out after {seconds_max} s waiting until {what}"));
-        }
-        poll.pause();
-    }
-}
-
 /// Removes a lab or its leftovers.
 ///
 /// # Errors
@@ -310,7 +289,7 @@ fn kill_all(name: &Name) -> anyhow::Result<BTreeSet<i32>> {
         if processes.is_empty() {
             return Ok(killed);
         }
-        ensure!(!is_past(started, KILL_SECONDS_MAX), "processes {processes:?} were killed but do not exit");
+        ensure!(started.elapsed().as_secs() < KILL_SECONDS_MAX, "processes {processes:?} were killed but do not exit");
         for process in processes {
             signal(process, Signal::KILL);
             killed.insert(process);
@@ -341,10 +320,6 @@ pub fn keep_logs(name: &Name, to: &Path) -> anyhow::Result<()> {
         }
     }
     Ok(())
-}
-
-fn is_past(started: Instant, seconds_max: u64) -> bool {
-    started.elapsed() > Duration::from_secs(seconds_max)
 }
 
 /// The endpoints to print for a running lab.

@@ -33,10 +33,10 @@ use super::life::{self, Lab};
 use super::plan::{Name, Place, Zone};
 use super::stack::{Programs, Shape, patroni};
 use super::{database, scenarios};
-use crate::clock;
 use crate::provision::{self, Unavailable};
 use crate::results::{Outcome, Test};
 use crate::steps::Context;
+use crate::{clock, wait};
 use database::Target;
 use remains::Run;
 use table::{SUITES, Scenario, Uses};
@@ -228,7 +228,7 @@ impl Suite<'_, '_> {
     fn primary(&self) -> anyhow::Result<Zone> {
         let name = self.name()?;
         let mut primary = None;
-        life::wait_until("PostgreSQL has a primary", RECOVERY_SECONDS_MAX, || {
+        wait::until("PostgreSQL has a primary", RECOVERY_SECONDS_MAX, || {
             primary = Some(database::primary(name)?);
             Ok(())
         })?;
@@ -237,7 +237,7 @@ impl Suite<'_, '_> {
 
     /// Retries until success and returns the time since `began`.
     fn retry<T>(began: Instant, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<Duration> {
-        life::wait_until("it succeeds", RECOVERY_SECONDS_MAX, || attempt().map(drop))?;
+        wait::until("it succeeds", RECOVERY_SECONDS_MAX, || attempt().map(drop))?;
         Ok(began.elapsed())
     }
 }

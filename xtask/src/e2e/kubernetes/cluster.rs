@@ -3,9 +3,8 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use rcgen::KeyPair;
 use rustix::process::Signal;
 
@@ -13,7 +12,7 @@ use super::super::certificate;
 use super::super::{Suite, fresh_directory};
 use crate::process::{self, Running, Streams};
 use crate::provision::{ETCD, KUBERNETES};
-use crate::{clock, ports};
+use crate::{ports, wait};
 
 /// The startup limit of the API server, in seconds.
 const READY_SECONDS_MAX: u64 = 90;
@@ -109,16 +108,14 @@ impl Cluster {
             .args(["--service-cluster-ip-range=10.0.0.0/24", "--endpoint-reconciler-type=none"])
             .args(["--disable-admission-plugins=ServiceAccount"]);
         self.run(suite, "kube-apiserver", &mut command)?;
-        let deadline = clock::now() + Duration::from_secs(READY_SECONDS_MAX);
         let mut ready = self.kubectl(suite, "get --raw /readyz");
-        let mut poll = clock::Poll::every(Duration::from_millis(200));
-        while process::capture(&mut ready).is_err() {
-            let has_ended = self.running.first_mut().map(|(_, running)| running.ended()).transpose()?.flatten().is_some();
-            if has_ended || clock::now() >= deadline {
-                bail!("the API server was not ready after {READY_SECONDS_MAX} s: see {}", self.directory.display());
+        wait::until("the API server is ready", READY_SECONDS_MAX, || {
+            if let Some((_, first)) = self.running.first_mut() {
+                first.ensure_running()?;
             }
-            poll.pause();
-        }
+            process::capture(&mut ready).map(drop)
+        })
+        .with_context(|| format!("see {}", self.directory.display()))?;
         Ok(())
     }
 

@@ -10,8 +10,8 @@ use serde_json::Value;
 
 use super::super::Suite;
 use super::fixture::{AS_INSTALLED, Fixture, Launch, READY, bucket, buckets, condition, decode};
-use crate::clock;
 use crate::process::{Running, Streams};
+use crate::wait;
 
 /// More writes than any step needs.
 const WRITES_MAX: u64 = 40;
@@ -93,13 +93,16 @@ pub fn crash_until_done(
         let overrides = [("--lease", lease.as_str()), ("--watch-namespaces", namespace)];
         let mut operator = fixture
             .launch(suite, &Launch { overrides: &overrides, as_admin: true, writes_max: Some(changes), ..AS_INSTALLED })?;
-        let deadline = clock::now() + Duration::from_secs(RUN_SECONDS_MAX);
-        while operator.ended()?.is_none() {
-            if is_done(suite)? {
-                return Ok(changes);
+        let mut has_finished = false;
+        wait::until(&format!("the operator has crashed or finished {step}"), RUN_SECONDS_MAX, || {
+            if operator.ended().map_err(wait::fatal)?.is_none() {
+                has_finished = is_done(suite).map_err(wait::fatal)?;
+                ensure!(has_finished, "it still runs, with {changes} writes allowed");
             }
-            ensure!(clock::now() < deadline, "{step}: with {changes} writes allowed, the operator neither crashed nor finished");
-            sleep(Duration::from_millis(100));
+            Ok(())
+        })?;
+        if has_finished {
+            return Ok(changes);
         }
     }
     bail!("{step}: needs more than {WRITES_MAX} writes")

@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::Command;
-use std::thread::sleep;
-use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use serde_json::Value;
@@ -16,7 +14,7 @@ use super::cluster::{Cluster, GO_GC};
 use crate::pages::{self, Block};
 use crate::process::{Running, Streams, capture};
 use crate::provision::{AWS_CLI_1, HELM, MC, RCLONE, RESTIC, S3CMD, VELERO};
-use crate::{clock, http, ports};
+use crate::{http, ports, wait};
 
 /// The limit for a polled condition, in seconds.
 const TIMEOUT_SECONDS: u64 = 60;
@@ -180,21 +178,9 @@ impl Fixture {
         })
     }
 
-    /// Polls until the condition holds. An error counts as not yet.
+    /// [`wait::until`] with the time limit of these scenarios, for a condition that is true or false.
     pub fn until(what: &str, mut holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-        let started = clock::now();
-        loop {
-            let outcome = holds();
-            if matches!(outcome, Ok(true)) {
-                return Ok(());
-            }
-            if started.elapsed().as_secs() >= TIMEOUT_SECONDS {
-                let why = outcome.err().map(|error| format!(" ({error:#})")).unwrap_or_default();
-                bail!("timed out after {TIMEOUT_SECONDS} s waiting until {what}{why}");
-            }
-            // Most conditions start kubectl, so the interval grows.
-            sleep((started.elapsed() / 4).clamp(Duration::from_millis(200), Duration::from_secs(1)));
-        }
+        wait::until(what, TIMEOUT_SECONDS, || if holds()? { Ok(()) } else { bail!("it is not so") }).map(drop)
     }
 
     /// Reads the access key from a Secret.

@@ -7,11 +7,11 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use super::{Fixture, python, script_path, wait_until};
+use super::{Fixture, WAIT_SECONDS_MAX, python, script_path};
 use crate::e2e::{ISSUER, ISSUER_KEYS, Keys, create_issuer_keys, wait_until_ready};
-use crate::ports;
 use crate::process::{self, Running, Streams};
 use crate::steps::Context;
+use crate::{ports, wait};
 
 /// A running gateway. Dropping it kills the process.
 pub struct Gateway {
@@ -114,9 +114,8 @@ impl Gateway {
 
     /// Waits until every zone takes reads and writes and no chunk is under-replicated.
     pub fn wait_until_healthy(&self) -> anyhow::Result<()> {
-        let mut status = Value::Null;
-        wait_until("all zones are healthy", || {
-            status = self.admin("zone status")?;
+        wait::until("all zones are healthy", WAIT_SECONDS_MAX, || {
+            let status = self.admin("zone status").map_err(wait::fatal)?;
             let is_healthy = |zone: &Value| {
                 // The notice of an embedded zone means that it still lacks a share of a master key.
                 ((zone["phase"] == "voting" && zone["notices"].is_null()) || zone["phase"] == "serving")
@@ -127,9 +126,10 @@ impl Gateway {
             let repair = &status["repair"];
             // Old releases have no verdict. The queue is also empty before a rebuild's scan has found the lost copies.
             let is_repaired = repair["known"] == true && repair["rebuilding"] == false && repair["incompleteBlobs"] == 0;
-            Ok(zones.iter().all(is_healthy) && is_repaired)
+            ensure!(zones.iter().all(is_healthy) && is_repaired, "{status}");
+            Ok(())
         })
-        .with_context(|| status.to_string())
+        .map(drop)
     }
 
     /// Runs a full audit, which must find exactly the fixture's losses and no orphaned copy. Each zone must have three good

@@ -15,14 +15,14 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
+use super::WAIT_SECONDS_MAX;
 use super::gateway::{Gateway, Options};
-use super::wait_until;
 use crate::e2e::postgresql::Postgresql;
 use crate::e2e::{certificate, fresh_directory, random_token};
 use crate::process::{self, Running, Streams};
 use crate::provision::{FAKETIME, SEAWEEDFS};
 use crate::steps::Context;
-use crate::{http, ports};
+use crate::{http, ports, wait};
 
 const ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
 const DUMP: &str = "catalog.sql";
@@ -255,9 +255,12 @@ fn start_seaweedfs(context: &Context<'_>, directory: &Path) -> anyhow::Result<(V
         Ok((Running::start(&mut command, Streams::to_log(&log)?)?, port, format!("127.0.0.1:{port}.{grpc}")))
     };
     let reports = |port: u16, path: &str, text: &str| {
-        wait_until(&format!("SeaweedFS reports {text} at {path}"), || {
-            Ok(http::ask(port, path).is_some_and(|response| response.contains(text)))
+        wait::until(&format!("SeaweedFS reports {text} at {path}"), WAIT_SECONDS_MAX, || {
+            let response = http::ask(port, path).context("it does not respond")?;
+            anyhow::ensure!(response.contains(text), "{response}");
+            Ok(())
         })
+        .map(drop)
         .with_context(|| format!("see the logs in {}", directory.display()))
     };
     let master_arguments = ["-mdir=.", "-peers=none", "-volumeSizeLimitMB=1024", "-telemetry=false"];

@@ -8,13 +8,13 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::{Programs, RECOVERY_SECONDS_MAX, Shape, Suite};
-use crate::clock;
 use crate::lab::component::{self, Component, Home};
 use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::{gateway, seaweedfs};
-use crate::lab::{http, life, namespaces};
+use crate::lab::{http, namespaces};
 use crate::process::{Running, Streams};
 use crate::provision::{BOTO3, Tool, Unavailable};
+use crate::{clock, wait};
 
 /// The smaller of SeaweedFS's stock volume sizes.
 const VOLUME_MIB: u32 = 1_000;
@@ -96,7 +96,7 @@ impl Suite<'_, '_> {
             *word = word.replace(&*from.to_string_lossy(), &to.to_string_lossy());
         }
         second.start(name)?;
-        life::wait_until("the second gateway is ready", RECOVERY_SECONDS_MAX, || {
+        wait::until("the second gateway is ready", RECOVERY_SECONDS_MAX, || {
             let response = http::get(name, Place::Zone(zone), zone.at(ports::ADMIN + ports::SECOND_GATEWAY), "/readyz")?;
             ensure!(response.status == 200, "/readyz returns {}", response.status);
             Ok(())

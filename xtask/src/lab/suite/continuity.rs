@@ -10,14 +10,14 @@ use anyhow::{Context as _, ensure};
 
 use super::gateways::Fault;
 use super::{Programs, RECOVERY_SECONDS_MAX, ROUND_TRIP_MS, Shape, Suite};
-use crate::clock;
 use crate::history::Report;
 use crate::lab::component::{self, Home};
 use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::patroni;
-use crate::lab::{database, http, life, wire};
+use crate::lab::{database, http, wire};
 use crate::process::{Running, Streams};
 use crate::provision::{BOTO3, PATRONI};
+use crate::{clock, wait};
 
 /// The clients run while this file exists.
 const MARKER: &str = "running";
@@ -65,7 +65,7 @@ impl Suite<'_, '_> {
         let primary = self.primary()?;
         let streams = Streams { input: None, output: File::create(&output)?, errors: self.context.log.try_clone()? };
         let client = Running::start(&mut command, streams)?;
-        life::wait_until("the clients have started", RECOVERY_SECONDS_MAX, || Ok(marker.metadata().map(drop)?))?;
+        wait::until("the clients have started", RECOVERY_SECONDS_MAX, || Ok(marker.metadata().map(drop)?))?;
         sleep(CALM);
         let disturbed = disturbance(self, primary);
         wire::ask(self.name()?, "unslow")?;
@@ -92,7 +92,7 @@ impl Suite<'_, '_> {
     }
 
     pub(super) fn wait_for_successor_of(&self, old: Zone) -> anyhow::Result<()> {
-        life::wait_until("another server is the primary", RECOVERY_SECONDS_MAX, || self.has_successor(old)).map(drop)
+        wait::until("another server is the primary", RECOVERY_SECONDS_MAX, || self.has_successor(old)).map(drop)
     }
 
     pub(super) fn has_successor(&self, old: Zone) -> anyhow::Result<()> {
@@ -138,7 +138,7 @@ impl Suite<'_, '_> {
 
     /// An early failover prevents another one for a while (P7), which would add to the next scenario's pause.
     pub(super) fn wait_for_cooldown(&self) -> anyhow::Result<()> {
-        life::wait_until("the failover cooldown has ended", RECOVERY_SECONDS_MAX, || {
+        wait::until("the failover cooldown has ended", RECOVERY_SECONDS_MAX, || {
             ensure!(!self.has_key(Zone::Geneva, "cairn-failover-cooldown")?, "its key exists");
             Ok(())
         })
@@ -262,7 +262,7 @@ impl Suite<'_, '_> {
             suite.commit("INSERT INTO public.remarks VALUES ('not on the candidate')")?;
             sleep(CALM);
             suite.patronictl(&["switchover", "--force", "--leader", primary.name(), "--candidate", candidate.name()])?;
-            life::wait_until("a new primary commits", 3 * patroni::LEADER_SECONDS, || {
+            wait::until("a new primary commits", 3 * patroni::LEADER_SECONDS, || {
                 ensure!(suite.commit(TIMELINE)? != before, "no server has been promoted");
                 suite.commit("INSERT INTO public.remarks VALUES (gen_random_uuid())").map(drop)
             })?;
@@ -278,7 +278,7 @@ impl Suite<'_, '_> {
         const ADVICE: &str = "patronictl resume";
         let report = self.disturb(0, |suite, primary| {
             suite.patronictl(&["pause"])?;
-            let explained = life::wait_until("the gateway is ready for reads only", RECOVERY_SECONDS_MAX, || {
+            let explained = wait::until("the gateway is ready for reads only", RECOVERY_SECONDS_MAX, || {
                 let response = http::get(suite.name()?, Place::Client, primary.at(ports::ADMIN), "/readyz")?;
                 let text = String::from_utf8_lossy(&response.body);
                 ensure!(response.status == 200 && text.contains(ADVICE), "{text}");

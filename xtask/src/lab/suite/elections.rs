@@ -13,6 +13,7 @@ use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::{gateway, patroni};
 use crate::lab::{life, namespaces};
 use crate::process::{Running, Streams};
+use crate::wait;
 
 /// Delays each direction between the candidates. That lengthens the election, and stays within Patroni's timeout of 2 s.
 const ELECTION_DELAY_MS: u64 = 700;
@@ -54,7 +55,7 @@ impl Suite<'_, '_> {
                     let launcher = suite.launcher()?;
                     let mut restart = suite.start_restart(primary)?;
                     if is_slow {
-                        life::wait_until("the shutdown has begun", RECOVERY_SECONDS_MAX, || {
+                        wait::until("the shutdown has begun", RECOVERY_SECONDS_MAX, || {
                             ensure!(!std::path::Path::new(&format!("/proc/{launcher}")).exists(), "the server still runs");
                             Ok(())
                         })?;
@@ -101,7 +102,7 @@ impl Suite<'_, '_> {
     /// Suspends one WAL sender or all of them, as soon as the primary has one. Returns its datacentre, where `heal` resumes them.
     pub(super) fn stall_replication(&self, only: Option<usize>) -> anyhow::Result<Zone> {
         let mut stalled = None;
-        life::wait_until("the primary has a WAL sender", RECOVERY_SECONDS_MAX, || {
+        wait::until("the primary has a WAL sender", RECOVERY_SECONDS_MAX, || {
             let primary = database::primary(self.name()?)?;
             let rows = self.superuser_sql(primary, "SELECT pid FROM pg_stat_replication ORDER BY application_name")?;
             let senders = rows.lines().map(str::parse).collect::<Result<Vec<i32>, _>>()?;
@@ -127,14 +128,14 @@ impl Suite<'_, '_> {
             primary.others().try_for_each(|zone| lab.hang(zone, Some(gateway::NAME)).map(drop))?;
             suite.stall_replication(None)?;
             suite.superuser_sql(primary, SKIP_SEGMENT)?;
-            life::wait_until("Patroni reports the lag of both standbys", patroni::LEADER_SECONDS, || {
+            wait::until("Patroni reports the lag of both standbys", patroni::LEADER_SECONDS, || {
                 let members = database::members(lab.name())?;
                 ensure!(members.iter().filter(|member| member.lag >= Some(SEGMENT_BYTES)).count() == 2, "{members:?}");
                 Ok(())
             })?;
             lab.kill(primary, None)?;
             primary.others().try_for_each(|zone| lab.heal(zone))?;
-            let took = life::wait_until("Patroni has failed over", 3 * patroni::LEADER_SECONDS, || suite.has_successor(primary))?;
+            let took = wait::until("Patroni has failed over", 3 * patroni::LEADER_SECONDS, || suite.has_successor(primary))?;
             Self::retry(crate::clock::now(), || suite.commit("INSERT INTO public.remarks VALUES (gen_random_uuid())"))?;
             suite.context.say(&format!("       a standby was promoted {} after the kill", super::seconds(took)))
         })
@@ -159,7 +160,7 @@ impl Suite<'_, '_> {
             let manager = i32::try_from(manager.context("Patroni is down")?)?;
             lab.hang(primary, None)?;
             let processes = namespaces::processes(&name.namespace(Place::Zone(primary)))?;
-            life::wait_until("the lock is released", RECOVERY_SECONDS_MAX, || {
+            wait::until("the lock is released", RECOVERY_SECONDS_MAX, || {
                 ensure!(suite.has_key(candidates[0], "cairn-failover-cooldown")?, "it is not");
                 Ok(())
             })?;

@@ -10,9 +10,9 @@ use anyhow::{Context as _, ensure};
 use super::{RECOVERY_SECONDS_MAX, Suite};
 use crate::e2e::tree::{self, Random};
 use crate::lab::component::{self, Home};
-use crate::lab::life;
 use crate::lab::plan::{Zone, ports};
 use crate::lab::stack::{gateway, patroni, seaweedfs};
+use crate::wait;
 
 /// Inline, one chunk, and a multipart upload whose last part is inline.
 const LENGTHS: [usize; 5] = [64, 16_000, 16_384, 300_000, (8 << 20) + 100];
@@ -130,7 +130,7 @@ impl Suite<'_, '_> {
             lab.heal(zone)?;
         }
         for zone in Zone::ALL {
-            life::wait_until("the gateway is back", RECOVERY_SECONDS_MAX, || {
+            wait::until("the gateway is back", RECOVERY_SECONDS_MAX, || {
                 let status = self.administer(zone, &["zone", "status"])?;
                 ensure!(status["ready"] == true, "{status}");
                 Ok(())

@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 
 use super::gateways::Fault;
 use super::{Programs, RECOVERY_SECONDS_MAX, Shape, Suite};
-use crate::clock;
+use crate::lab::http;
 use crate::lab::plan::{Place, Zone, ports};
-use crate::lab::{http, life};
 use crate::process::{Running, Streams};
 use crate::provision::{BOTO3, PROMTOOL};
+use crate::{clock, wait};
 
 const WRITERS: u32 = 2100;
 const ROUND_TRIP_MS: u64 = 5;
@@ -123,7 +123,7 @@ impl Suite<'_, '_> {
         command.args([WRITERS.into(), peak_seconds, FLOOD_SECONDS].map(|number| number.to_string()));
         let streams = Streams { input: None, output: File::create(&output)?, errors: self.context.log.try_clone()? };
         let client = Running::start(&mut command, streams)?;
-        life::wait_until("the flood has started", RECOVERY_SECONDS_MAX, || Ok(marker.metadata().map(drop)?))?;
+        wait::until("the flood has started", RECOVERY_SECONDS_MAX, || Ok(marker.metadata().map(drop)?))?;
         Ok(Flood { client, marker, output })
     }
 

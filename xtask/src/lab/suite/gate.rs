@@ -12,6 +12,7 @@ use crate::lab::component::{self, Home};
 use crate::lab::plan::Zone;
 use crate::lab::stack::{gate, patroni};
 use crate::lab::{database, life};
+use crate::wait;
 
 /// More than two of Patroni's cycles, which a healthy cluster needs to create the record.
 const CREATION: Duration = Duration::from_secs(12);
@@ -19,7 +20,7 @@ const CREATION: Duration = Duration::from_secs(12);
 impl Suite<'_, '_> {
     /// The record names the primary, the gateways obey it, and no promotion has started a review.
     pub fn gate_protects(&self) -> anyhow::Result<()> {
-        life::wait_until("the promotion gate protects the store", RECOVERY_SECONDS_MAX, || {
+        wait::until("the promotion gate protects the store", RECOVERY_SECONDS_MAX, || {
             let primary = database::primary(self.name()?)?;
             let approved = gate::approved(self.name()?, primary)?;
             ensure!(approved.is_some_and(|approved| approved.server == primary), "{} leads, with {approved:?}", primary.name());
@@ -78,7 +79,7 @@ impl Suite<'_, '_> {
         gate::configure_patroni(name, zone, has_gate)?;
         let manager = self.lab()?.component(zone, patroni::NAME).and_then(|manager| manager.process_id(name));
         life::signal(i32::try_from(manager.context("Patroni is down")?)?, Signal::HUP);
-        life::wait_until("Patroni has reloaded its files", RECOVERY_SECONDS_MAX, || {
+        wait::until("Patroni has reloaded its files", RECOVERY_SECONDS_MAX, || {
             let member = database::key(name, zone, &format!("members/{}", zone.name()))?.context("the member has no key")?;
             ensure!(member.contains("cairn_gate") == has_gate, "the member is {member}");
             Ok(())

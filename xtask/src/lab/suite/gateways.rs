@@ -10,14 +10,14 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::{RECOVERY_SECONDS_MAX, Suite, seconds};
-use crate::clock;
 use crate::e2e::{Size, tree};
-use crate::lab::life::{self, Lab};
+use crate::lab::life::Lab;
 use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::{self, gateway};
 use crate::lab::{http, lose, namespaces, wire};
 use crate::process::{Running, Streams};
 use crate::provision::{AWS_CLI_1, BOTO3};
+use crate::{clock, wait};
 
 /// Duration of the load when the primary is unaffected.
 const LOAD_SECONDS: u64 = 25;
@@ -79,7 +79,7 @@ pub(super) fn wait_for_first_write(journal: &str) -> anyhow::Result<()> {
 }
 
 fn wait_for_lines(path: &Path, count: usize) -> anyhow::Result<()> {
-    life::wait_until("the client has started", RECOVERY_SECONDS_MAX, || {
+    wait::until("the client has started", RECOVERY_SECONDS_MAX, || {
         let lines = std::fs::read_to_string(path)?.lines().count();
         ensure!(lines >= count, "{} has {lines} lines", path.display());
         Ok(())
@@ -305,9 +305,9 @@ impl Suite<'_, '_> {
     /// a scan has found the lost copies, so only [`Self::zone_wait`] shows the end of a rebuild.
     pub(super) fn wait_until_healthy(&self) -> anyhow::Result<()> {
         let lab = self.lab()?;
-        life::wait_until("PostgreSQL is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
-        life::wait_until("the load balancer sees all gateways", RECOVERY_SECONDS_MAX, || lab.balancer_is_up())?;
-        life::wait_until("all zones serve and the repair queue is empty", RECOVERY_SECONDS_MAX, || {
+        wait::until("PostgreSQL is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
+        wait::until("the load balancer sees all gateways", RECOVERY_SECONDS_MAX, || lab.balancer_is_up())?;
+        wait::until("all zones serve and the repair queue is empty", RECOVERY_SECONDS_MAX, || {
             let status = self.administer(Zone::Geneva, &["zone", "status"])?;
             let repair = &status["repair"];
             let zones = status["zones"].as_array().context("the zones")?;
@@ -334,7 +334,7 @@ impl Suite<'_, '_> {
         let zone = self.target(Which::Primary)?;
         let name = self.name()?.clone();
         self.lab()?.cut(zone)?;
-        let took = life::wait_until("the partitioned gateway is not ready", RECOVERY_SECONDS_MAX, || {
+        let took = wait::until("the partitioned gateway is not ready", RECOVERY_SECONDS_MAX, || {
             let response = http::get(&name, Place::Zone(zone), zone.at(ports::ADMIN), "/readyz")?;
             ensure!(response.status == 503, "it returns {}", response.status);
             Ok(())

@@ -6,13 +6,13 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 
 use super::{RECOVERY_SECONDS_MAX, ROUND_TRIP_MS, STATEMENT_SECONDS_MAX, Suite, remains, seconds};
-use crate::clock;
 use crate::lab::component::Home;
 use crate::lab::database::{self, Target};
 use crate::lab::life::{self, Lab};
 use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::{Programs, Shape, Stack, gateway, patroni, seaweedfs};
 use crate::lab::{http, lose, namespaces, status, wire};
+use crate::{clock, wait};
 
 /// A connection counts as silent after this long without data.
 const SILENCE_SECONDS: u64 = 2;
@@ -41,7 +41,7 @@ impl Suite<'_, '_> {
         let least = Duration::from_millis(2 * ROUND_TRIP_MS);
         let mut own = Duration::MAX;
         // A busy machine can be this slow on its own, but not every time.
-        life::wait_until("an exchange within a datacentre is the shorter one", RECOVERY_SECONDS_MAX, || {
+        wait::until("an exchange within a datacentre is the shorter one", RECOVERY_SECONDS_MAX, || {
             own = exchange(Zone::Geneva)?;
             ensure!(own < least, "it took {own:?}");
             Ok(())
@@ -131,7 +131,7 @@ impl Suite<'_, '_> {
         let own = http::get(name, Place::Zone(zone), service, "/version")?;
         ensure!(own.status == 200, "{} returns {} to a local request", zone.name(), own.status);
         ensure!(lab.at_fault(zone).is_empty(), "something in {} does not run", zone.name());
-        life::wait_until("the partitioned etcd loses its quorum", RECOVERY_SECONDS_MAX, || {
+        wait::until("the partitioned etcd loses its quorum", RECOVERY_SECONDS_MAX, || {
             ensure!(!database::etcd_has_quorum(name, zone), "it does");
             Ok(())
         })?;
@@ -144,7 +144,7 @@ impl Suite<'_, '_> {
         let after = connection.read(RECOVERY_SECONDS_MAX)?;
         ensure!(after == before, "{} returns {:?} and not {:?}", zone.name(), after, before);
         let answered_after = healed.elapsed();
-        life::wait_until("PostgreSQL is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
+        wait::until("PostgreSQL is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
         let line = format!(
             "       {} partitioned for {}: PostgreSQL committed after {}; healed: the pending request completed after {}, PostgreSQL healthy after {}",
             zone.name(),
@@ -201,14 +201,14 @@ impl Suite<'_, '_> {
         );
         lab.heal(zone)?;
         let healed = clock::now();
-        life::wait_until("SeaweedFS is healthy", RECOVERY_SECONDS_MAX, || lab.has_volume_servers(zone))?;
-        life::wait_until("the chunk is back", RECOVERY_SECONDS_MAX, || {
+        wait::until("SeaweedFS is healthy", RECOVERY_SECONDS_MAX, || lab.has_volume_servers(zone))?;
+        wait::until("the chunk is back", RECOVERY_SECONDS_MAX, || {
             let response = http::get(name, Place::Client, zone.at(port), &path)?;
             ensure!(response.status == 200 && response.body == bytes, "{} returns {}", zone.name(), response.status);
             Ok(())
         })?;
         let wait_until_healthy = healed.elapsed();
-        life::wait_until("PostgreSQL is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
+        wait::until("PostgreSQL is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
         ensure!(lab.at_fault(zone).is_empty(), "not everything runs again");
         let line = format!(
             "       {} {word}: the others stored a chunk each after {} and PostgreSQL committed after {}; healed: SeaweedFS healthy after {}, PostgreSQL after {}",
@@ -244,18 +244,17 @@ impl Suite<'_, '_> {
             .args(["lab", "--name", &name.to_string(), "up", "--gateway", gateway::NONE, "--binary"])
             .arg(self.context.cairn());
         let mut up = crate::process::Running::start(&mut command, crate::process::Streams::to_log(&self.context.log)?)?;
-        let started = clock::now();
-        // By then the proxy, etcd and SeaweedFS are running.
-        while namespaces::processes(&name.namespace(Place::Zone(Zone::Lucerne)))?.len() < 4 {
-            if let Some(status) = up.ended()? {
-                bail!("`up` exited with {status}");
+        wait::until("`up` has reached PostgreSQL", RECOVERY_SECONDS_MAX, || {
+            // By then the proxy, etcd and SeaweedFS are running.
+            if namespaces::processes(&name.namespace(Place::Zone(Zone::Lucerne))).map_err(wait::fatal)?.len() >= 4 {
+                return Ok(());
             }
-            ensure!(started.elapsed() < Duration::from_secs(RECOVERY_SECONDS_MAX), "`up` did not reach PostgreSQL");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            up.ensure_running()?;
+            bail!("lucerne has too few processes")
+        })?;
         if killed == Killed::Up {
             drop(up);
-            life::wait_until("nothing is left", RECOVERY_SECONDS_MAX, || remains::none(&name))?;
+            wait::until("nothing is left", RECOVERY_SECONDS_MAX, || remains::none(&name))?;
             return Ok(());
         }
         remains::kill_guard(&name)?;

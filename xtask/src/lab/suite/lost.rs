@@ -8,11 +8,10 @@ use serde_json::Value;
 
 use super::gateways::Which;
 use super::{RECOVERY_SECONDS_MAX, Suite, seconds};
-use crate::clock;
 use crate::lab::component::{self, Home};
-use crate::lab::life;
 use crate::lab::plan::Zone;
 use crate::lab::stack::seaweedfs;
+use crate::{clock, wait};
 
 impl Suite<'_, '_> {
     /// A zone's status, as reported by the gateway in `reporter`.
@@ -33,7 +32,7 @@ impl Suite<'_, '_> {
         let volume = remove_largest_volume(&data)?;
         self.lab()?.heal(zone)?;
         let named = format!("volume {volume} is on no reachable server");
-        life::wait_until("the volume is reported missing", RECOVERY_SECONDS_MAX, || {
+        wait::until("the volume is reported missing", RECOVERY_SECONDS_MAX, || {
             let status = self.zone_status(zone, reporter)?;
             ensure!(status["notices"].to_string().contains(&named), "{status}");
             Ok(())
@@ -55,7 +54,7 @@ impl Suite<'_, '_> {
         self.lab()?.erase_seaweedfs(zone)?;
         let ask = ["zone", "replace", zone.name()];
         ensure!(self.administer(reporter, &ask).is_err(), "a cluster that has only just gone missing can be replaced");
-        life::wait_until("the cluster can be replaced", RECOVERY_SECONDS_MAX, || {
+        wait::until("the cluster can be replaced", RECOVERY_SECONDS_MAX, || {
             let response = self.administer(reporter, &ask)?;
             ensure!(response["done"] == false, "{response}");
             Ok(())
@@ -65,7 +64,7 @@ impl Suite<'_, '_> {
         let response = self.administer(reporter, &[&ask[..], &["--confirm"]].concat())?;
         ensure!(response["done"] == true && response["next"].as_u64() > before["incarnation"].as_u64(), "{response}");
         for gateway in Zone::ALL {
-            life::wait_until("the new cluster takes writes", RECOVERY_SECONDS_MAX, || {
+            wait::until("the new cluster takes writes", RECOVERY_SECONDS_MAX, || {
                 let status = self.zone_status(zone, gateway)?;
                 ensure!(status["takesWrites"] == true, "{status}");
                 Ok(())

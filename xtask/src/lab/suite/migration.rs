@@ -7,13 +7,13 @@ use anyhow::{Context as _, ensure};
 use rustix::process::Signal;
 
 use super::{RECOVERY_SECONDS_MAX, Suite};
-use crate::clock;
 use crate::e2e::tree;
 use crate::lab::component::{self, Home, State};
 use crate::lab::life;
 use crate::lab::plan::{Place, Zone};
 use crate::lab::stack::{self, gateway};
 use crate::process::{Running, Streams};
+use crate::{clock, wait};
 
 /// The embedded store's port, beside the load balancer's.
 const PORT: u16 = 9100;
@@ -46,7 +46,7 @@ impl Suite<'_, '_> {
             ("CAIRN_ROOT_SECRET_ACCESS_KEY", stack::SECRET_ACCESS_KEY),
         ]);
         let running = Running::start(&mut command, Streams::to_log(&self.context.log)?)?;
-        life::wait_until("the embedded store is ready", SERVICE_SECONDS_MAX, || {
+        wait::until("the embedded store is ready", SERVICE_SECONDS_MAX, || {
             let status = self.administer_at(&data, &["zone", "status"])?;
             ensure!(status["ready"] == true, "{status}");
             Ok(())
@@ -58,7 +58,7 @@ impl Suite<'_, '_> {
     fn migrate_to(&self, data: &Path, configuration: &Path, last: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<String> {
         let to = configuration.to_string_lossy().into_owned();
         self.administer_at(data, &["migrate", "start", "--to", &to])?;
-        life::wait_until("everything was copied once", RECOVERY_SECONDS_MAX, || {
+        wait::until("everything was copied once", RECOVERY_SECONDS_MAX, || {
             let migration = self.administer_at(data, &["migrate", "status"])?;
             ensure!(migration["state"] == "following", "{migration}");
             Ok(())
@@ -66,7 +66,7 @@ impl Suite<'_, '_> {
         last()?;
         let mut migration = serde_json::Value::Null;
         // A gateway that an earlier scenario killed keeps its session for a minute.
-        life::wait_until("the other gateways' sessions have expired", RECOVERY_SECONDS_MAX, || {
+        wait::until("the other gateways' sessions have expired", RECOVERY_SECONDS_MAX, || {
             if !migration.is_null() {
                 // Each attempt freezes writes.
                 std::thread::sleep(Duration::from_secs(5));
@@ -145,7 +145,7 @@ impl Suite<'_, '_> {
                 let gateway = lab.component(zone, gateway::NAME).context("there is a gateway")?;
                 let process = gateway.process_id(lab.name()).context("the gateway runs")?;
                 life::signal(i32::try_from(process)?, Signal::TERM);
-                life::wait_until("the gateway has ended", SERVICE_SECONDS_MAX, || {
+                wait::until("the gateway has ended", SERVICE_SECONDS_MAX, || {
                     ensure!(gateway.state(lab.name()) == State::Down, "it runs");
                     Ok(())
                 })?;

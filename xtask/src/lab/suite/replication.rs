@@ -5,11 +5,11 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use super::{RECOVERY_SECONDS_MAX, STATEMENT_SECONDS_MAX, Suite, seconds};
-use crate::clock;
 use crate::lab::database::{self, Target};
+use crate::lab::http;
 use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::patroni;
-use crate::lab::{http, life};
+use crate::{clock, wait};
 
 /// The interval between writes to a partitioned primary.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(200);
@@ -17,7 +17,7 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(200);
 impl Suite<'_, '_> {
     pub fn quorum(&mut self) -> anyhow::Result<()> {
         let lab = self.lab()?;
-        life::wait_until("PostgreSQL is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
+        wait::until("PostgreSQL is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
         let ask = |statement| self.sql(Place::Client, Target::Primary, statement, STATEMENT_SECONDS_MAX);
         let names = ask("SHOW synchronous_standby_names")?;
         ensure!(names.starts_with("ANY 1 ("), "synchronous_standby_names is {names:?}");
@@ -87,7 +87,7 @@ impl Suite<'_, '_> {
         let new = self.primary()?;
         lab.heal(old)?;
         let healed = clock::now();
-        life::wait_until("PostgreSQL is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
+        wait::until("PostgreSQL is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
         let back_after = healed.elapsed();
         let now = self.primary()?;
         ensure!(timeline(old)? == timeline(now)? && timeline(now)? > old_timeline, "{} is on another timeline", old.name());
@@ -100,7 +100,7 @@ impl Suite<'_, '_> {
                     STATEMENT_SECONDS_MAX,
                 )
             };
-            life::wait_until("a standby has read what was written", RECOVERY_SECONDS_MAX, || {
+            wait::until("a standby has read what was written", RECOVERY_SECONDS_MAX, || {
                 ensure!(count("before")? == "1" && count("after %")? != "0", "{} lacks acknowledged rows", zone.name());
                 Ok(())
             })?;

@@ -8,10 +8,10 @@ use anyhow::ensure;
 use super::{RECOVERY_SECONDS_MAX, Suite};
 use crate::e2e::tree;
 use crate::lab::database::{self, Target};
-use crate::lab::life;
 use crate::lab::plan::{Place, Zone};
 use crate::lab::stack::{gateway, patroni};
 use crate::provision::AWS_CLI_1;
+use crate::wait;
 
 /// Too large to be stored inline.
 const LARGE_BYTES: usize = 1 << 20;
@@ -28,7 +28,7 @@ impl Suite<'_, '_> {
         let administrator = (patroni::ADMINISTRATOR, "postgres");
         for statement in statements {
             // Retry until the killed gateways' connections are gone.
-            life::wait_until("the database has no connections", RECOVERY_SECONDS_MAX, || {
+            wait::until("the database has no connections", RECOVERY_SECONDS_MAX, || {
                 let timeout = Duration::from_secs(COPY_SECONDS_MAX);
                 database::run(lab.name(), Place::Client, Target::Primary, administrator, statement, timeout).map(drop)
             })?;
@@ -67,7 +67,7 @@ impl Suite<'_, '_> {
             &format!("CREATE DATABASE {user} OWNER {user} TEMPLATE backup"),
         ])?;
         // A gateway whose catalog is outdated is not ready until the takeover (P8).
-        life::wait_until("the gateway has opened the store", RECOVERY_SECONDS_MAX, || {
+        wait::until("the gateway has opened the store", RECOVERY_SECONDS_MAX, || {
             self.administer(Zone::Geneva, &["catalog", "status"]).map(drop)
         })?;
         let report = self.administer(Zone::Geneva, &["catalog", "restored"])?;

@@ -13,11 +13,11 @@ use rustix::process::Signal;
 use self::schedule::{Event, Milestone, Next, SEQUENCE_LENGTH, Step};
 use super::gateways::Fault;
 use super::{Programs, RECOVERY_SECONDS_MAX, ROUND_TRIP_MS, Shape, Suite, seconds};
-use crate::clock;
 use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::{gate, patroni};
 use crate::lab::{database, life, namespaces, wire};
 use crate::process::{Running, Streams};
+use crate::{clock, wait};
 
 const SEED: &str = "CAIRN_SEED";
 const FAULTS: &str = "CAIRN_TEST_FAULTS";
@@ -54,7 +54,7 @@ impl Suite<'_, '_> {
             clients.env("CAIRN_TEST_SECONDS_MAX", (RECOVERY_SECONDS_MAX * u64::try_from(count)?).to_string());
             suite.disturb_clients(clients, |suite, _| {
                 suite.follow(&schedule::generate(seed, count), &progress)?;
-                life::wait_until("both standbys stream", RECOVERY_SECONDS_MAX, || {
+                wait::until("both standbys stream", RECOVERY_SECONDS_MAX, || {
                     suite.copy_after_failed_rewind()?;
                     suite.lab()?.has_quorum()
                 })
@@ -97,7 +97,7 @@ impl Suite<'_, '_> {
     }
 
     fn wait_for_next(&mut self, next: Next, progress: &Path, ended: f64) -> anyhow::Result<()> {
-        life::wait_until("service has returned", SERVICE_SECONDS_MAX.into(), || {
+        wait::until("service has returned", SERVICE_SECONDS_MAX.into(), || {
             self.restart_exited()?;
             let needed = match next {
                 Next::Primary => return database::primary(self.name()?).map(drop),
@@ -201,7 +201,7 @@ impl Suite<'_, '_> {
     }
 
     fn wait_for_milestone(&mut self, milestone: Milestone, old: Zone) -> anyhow::Result<()> {
-        let reached = life::wait_until("the failover has advanced", MILESTONE_SECONDS_MAX, || match milestone {
+        let reached = wait::until("the failover has advanced", MILESTONE_SECONDS_MAX, || match milestone {
             Milestone::Injection => Ok(()),
             Milestone::Election => self.has_lost_lock(old),
             Milestone::Promotion => self.has_successor(old),
@@ -241,7 +241,7 @@ impl Suite<'_, '_> {
             Ok(now) if now != before => Ok(()),
             _ => self.has_lost_lock(old),
         };
-        life::wait_until("the switchover has begun", SERVICE_SECONDS_MAX.into(), || {
+        wait::until("the switchover has begun", SERVICE_SECONDS_MAX.into(), || {
             if has_begun().is_ok() {
                 return Ok(());
             }
@@ -260,7 +260,7 @@ impl Suite<'_, '_> {
         let before = approved()?;
         let mut now = before;
         let mut running = None;
-        life::wait_until("another promotion is approved", SERVICE_SECONDS_MAX.into(), || {
+        wait::until("another promotion is approved", SERVICE_SECONDS_MAX.into(), || {
             now = approved()?;
             if now == before {
                 let switchover = running.insert(self.start_switchover(old, standby, Duration::ZERO)?);

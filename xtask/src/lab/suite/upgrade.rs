@@ -9,7 +9,6 @@ use rustix::process::Signal;
 
 use super::gateways::wait_for_first_write;
 use super::{Programs, RECOVERY_SECONDS_MAX, ROUND_TRIP_MS, Shape, Suite};
-use crate::clock;
 use crate::e2e::release::upgrade::Release;
 use crate::lab::component::State;
 use crate::lab::life;
@@ -17,6 +16,7 @@ use crate::lab::plan::{Zone, ports};
 use crate::lab::stack::{balancer, gateway};
 use crate::process::{Running, Streams};
 use crate::provision::AWS_CLI_1;
+use crate::{clock, wait};
 
 /// How long clients keep writing. Every step of the upgrade must end within this time.
 const LOAD: Duration = Duration::from_secs(100);
@@ -117,19 +117,19 @@ impl Suite<'_, '_> {
         let gateway = lab.component(zone, gateway::NAME).context("the lab has no gateways")?;
         balancer::drain(lab.name(), zone)?;
         life::signal(i32::try_from(gateway.process_id(lab.name()).context("the gateway is down")?)?, Signal::TERM);
-        life::wait_until("the gateway has stopped", RECOVERY_SECONDS_MAX, || {
+        wait::until("the gateway has stopped", RECOVERY_SECONDS_MAX, || {
             ensure!(gateway.state(lab.name()) == State::Down, "it is still running");
             Ok(())
         })?;
         lab.heal(zone)?;
-        life::wait_until("the gateway is ready", RECOVERY_SECONDS_MAX, || {
+        wait::until("the gateway is ready", RECOVERY_SECONDS_MAX, || {
             let response =
                 crate::lab::http::get(lab.name(), crate::lab::plan::Place::Zone(zone), zone.at(ports::ADMIN), "/readyz")?;
             ensure!(response.status == 200, "it responds with {}", response.status);
             Ok(())
         })?;
         balancer::resume(lab.name(), zone)?;
-        life::wait_until("the load balancer uses the gateway", RECOVERY_SECONDS_MAX, || lab.balancer_is_up()).map(drop)
+        wait::until("the load balancer uses the gateway", RECOVERY_SECONDS_MAX, || lab.balancer_is_up()).map(drop)
     }
 
     /// Starts a read of each bucket and a write, directly against the straggler and without retries. Returns each with its
