@@ -17,38 +17,25 @@ jobs:
         with: {persist-credentials: false}
       - run: cargo xtask test --only advisories
 
-  list:
-    runs-on: ubuntu-24.04
-    outputs:
-      suites: ${{ steps.list.outputs.suites }}
-    steps:
-      - uses: actions/checkout@v6
-        with: {persist-credentials: false}
-      - id: list
-        shell: bash
-        run: |
-          suites=$(cargo xtask test --list | jq -Rcn '[inputs | split(" ")[0]] - ["advisories"]')
-          echo "suites=$suites" >> "$GITHUB_OUTPUT"
-
-  suite:
-    needs: list
+  suites:
     runs-on: [self-hosted, cairn-test]
-    timeout-minutes: 240
+    timeout-minutes: 1380
     strategy:
       fail-fast: false
+      # A push to main then waits for only one of these jobs.
+      max-parallel: 1
       matrix:
-        suite: ${{ fromJSON(needs.list.outputs.suites) }}
-    env:
-      SUITE: ${{ matrix.suite }}
+        # xtask/src/runner/groups.rs divides the suites.
+        group: [1, 2, 3]
     steps:
       # The upgrade suites build released commits.
       - uses: actions/checkout@v6
         with: {fetch-depth: 0, persist-credentials: false}
       # --long draws new seeds.
-      - run: cargo xtask test --long --only "$SUITE"
+      - run: cargo xtask test --long --group ${{ matrix.group }}
       # The logs also have the figures of the benchmarks.
       - if: always()
         uses: actions/upload-artifact@v7
         with:
-          name: logs-${{ matrix.suite }}
+          name: logs-${{ matrix.group }}
           path: target/xtask/logs

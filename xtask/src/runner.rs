@@ -4,6 +4,7 @@
 //! their results.
 
 mod changes;
+mod groups;
 mod options;
 mod report;
 mod schedule;

@@ -24,6 +24,9 @@ pub struct Options {
     /// Run only these suites, of any tier.
     #[arg(long, group = "suites", value_name = "SUITE", value_delimiter = ',')]
     pub only: Vec<String>,
+    /// Run the suites of this job of the weekly workflow.
+    #[arg(long, group = "suites", value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..=super::groups::COUNT))]
+    pub group: Option<u64>,
     /// Leave out the suites that would not end within this time, and name them.
     #[arg(long)]
     pub minutes: Option<u64>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use super::schedule::Machine;
-use super::{Options, changes};
+use super::{Options, changes, groups};
 use crate::provision::Tool;
 use crate::steps::{self, BUILD, Step, Tier};
 use crate::workspace::Workspace;
@@ -20,9 +20,12 @@ pub struct Selection {
 /// The steps that the options select, with the build if they need it.
 pub fn select(workspace: &Workspace, options: &Options) -> anyhow::Result<Selection> {
     let all: Vec<&'static Step> = steps::all().collect();
-    let mut wanted = match &options.changed {
-        Some(commit) => by_paths(&all, &changes::since(workspace.root(), commit)?),
-        None => by_name_or_tier(&all, options)?,
+    let mut wanted = if let Some(commit) = &options.changed {
+        by_paths(&all, &changes::since(workspace.root(), commit)?)
+    } else if let Some(group) = options.group {
+        groups::members(&all, group)
+    } else {
+        by_name_or_tier(&all, options)?
     };
     let within_budget = |steps: &[&'static Step]| match options.budget() {
         Some(budget) => within(budget, steps, Machine::this(options.long), |tool| tool.seconds_to_install(workspace)),
