@@ -169,13 +169,21 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     }
     let binaries = arguments.binaries.as_deref().map(binaries_in).transpose()?;
     let mut peers = arguments.peers.iter().map(|name| Peer::named(name)).collect::<anyhow::Result<Vec<_>>>()?;
-    peers.extend(arguments.long.then_some(Peer::Garage));
-    peers.extend(arguments.previous.is_some().then_some(Peer::Previous));
+    if arguments.long {
+        peers.push(Peer::Garage);
+    }
+    if arguments.previous.is_some() {
+        peers.push(Peer::Previous);
+    }
     // Every ratio is relative to Cairn.
-    peers.extend((peers.len() > 1).then_some(Peer::Cairn));
+    if peers.len() > 1 {
+        peers.push(Peer::Cairn);
+    }
     peers.sort_unstable();
     peers.dedup();
-    peers.contains(&Peer::Previous).then(|| embedded::previous_binary(arguments)).transpose()?;
+    if peers.contains(&Peer::Previous) {
+        embedded::previous_binary(arguments)?;
+    }
     ensure!(!peers.is_empty() && arguments.rounds > 0, "nothing to measure");
     let (mut context, log_path) = Context::of_command("bench", workspace, HOURS_MAX * 60)?;
     context.binaries = binaries;

@@ -41,8 +41,13 @@ struct Campaign<'run> {
     arguments: &'run Arguments,
     fuzzer: Fuzzer,
     ledger_path: PathBuf,
-    /// The ledger and the targets that wait for a turn. A failed target gets no further turn.
-    state: Mutex<(Ledger, Vec<&'run str>)>,
+    turns: Mutex<Turns<'run>>,
+}
+
+struct Turns<'run> {
+    ledger: Ledger,
+    /// The targets that wait for a turn. A failed target gets no further turn.
+    waiting: Vec<&'run str>,
 }
 
 /// Fuzzes until each target has had its time or has failed.
@@ -56,22 +61,22 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     }
     names.retain(|name| arguments.only.is_empty() || arguments.only.contains(name));
     let ledger_path = workspace.root().join("fuzz").join("ledger.json");
-    let state = Mutex::new((Ledger::read(&ledger_path)?, names.iter().map(String::as_str).collect()));
-    let campaign = Campaign { arguments, fuzzer, ledger_path, state };
+    let turns = Mutex::new(Turns { ledger: Ledger::read(&ledger_path)?, waiting: names.iter().map(String::as_str).collect() });
+    let campaign = Campaign { arguments, fuzzer, ledger_path, turns };
     let jobs = arguments.jobs.map_or_else(std::thread::available_parallelism, Ok)?;
     std::thread::scope(|scope| {
         for _ in 0..jobs.get() {
             scope.spawn(|| campaign.work());
         }
     });
-    let passed = campaign.state().1.len();
+    let passed = campaign.turns().waiting.len();
     println!("{passed} passed, {} failed", names.len() - passed);
     Ok(if passed == names.len() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 impl<'run> Campaign<'run> {
-    fn state(&self) -> MutexGuard<'_, (Ledger, Vec<&'run str>)> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn turns(&self) -> MutexGuard<'_, Turns<'run>> {
+        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn work(&self) {
@@ -83,7 +88,7 @@ impl<'run> Campaign<'run> {
     }
 
     fn next(&self) -> Option<(&'run str, u32)> {
-        let (ledger, waiting) = &mut *self.state();
+        let Turns { ledger, waiting } = &mut *self.turns();
         let (name, remaining) = ledger.least_fuzzed(waiting, self.arguments.seconds)?;
         waiting.retain(|other| *other != name);
         Some((name, self.arguments.turn_seconds.get().min(remaining.try_into().unwrap_or(u32::MAX))))
@@ -92,7 +97,7 @@ impl<'run> Campaign<'run> {
     fn turn(&self, name: &'run str, cpu_seconds: u32) -> anyhow::Result<()> {
         let figures = self.fuzzer.run(name, cpu_seconds)?;
         self.fuzzer.keep(name)?;
-        let (ledger, waiting) = &mut *self.state();
+        let Turns { ledger, waiting } = &mut *self.turns();
         ledger.add(name, figures);
         ledger.write(&self.ledger_path)?;
         waiting.push(name);

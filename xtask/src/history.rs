@@ -16,7 +16,7 @@ const CHECKER_STACK_BYTES: usize = 256 << 20;
 
 /// The output of `continuity.py`.
 #[derive(Deserialize)]
-pub struct Report {
+pub struct ContinuityReport {
     /// The slowest request of each kind, in seconds.
     pub pauses: BTreeMap<String, f64>,
     /// The longest wait for an old object at each gateway, in seconds.
@@ -55,7 +55,7 @@ enum Kind {
     Refused,
 }
 
-impl Report {
+impl ContinuityReport {
     /// Checks the history of every key, and returns the number of requests.
     pub fn check(&self) -> anyhow::Result<usize> {
         self.keys.iter().try_for_each(History::check)?;

@@ -23,7 +23,7 @@ use crate::results::{Counts, Outcome, Test};
 use crate::steps::{BUILD, Context, Load, Step};
 use crate::workspace::Workspace;
 pub use options::Options;
-use report::{Report, Row};
+use report::{Row, RunReport};
 use schedule::Machine;
 use selection::Selection;
 use step_process::StepProcess;
@@ -49,7 +49,7 @@ pub fn run(workspace: &Workspace, options: &Options) -> anyhow::Result<ExitCode>
     } else if options.install_tools {
         install_all(workspace, &steps)?.is_empty()
     } else {
-        let report = Report { rows: Vec::new(), left_out, started: clock::now(), built: None };
+        let report = RunReport { rows: Vec::new(), left_out, started: clock::now(), built: None };
         let mut run = Run { workspace, options, missing_tools: MissingTools::new(), report };
         run.all(&steps)?;
         println!("{}", run.report.text());
@@ -63,7 +63,7 @@ struct Run<'run> {
     workspace: &'run Workspace,
     options: &'run Options,
     missing_tools: MissingTools,
-    report: Report,
+    report: RunReport,
 }
 
 impl Run<'_> {
@@ -80,11 +80,14 @@ impl Run<'_> {
     }
 
     /// Runs steps until none is left.
-    fn steps(&mut self, mut waiting: Vec<&'static Step>) -> anyhow::Result<()> {
-        waiting.retain(|step| {
-            let outcome = obstacle(step, &self.missing_tools, &self.report.rows);
-            outcome.map(|outcome| self.finish(Row::not_run(step, outcome))).is_none()
-        });
+    fn steps(&mut self, steps: Vec<&'static Step>) -> anyhow::Result<()> {
+        let mut waiting = Vec::new();
+        for step in steps {
+            match obstacle(step, &self.missing_tools, &self.report.rows) {
+                Some(outcome) => self.finish(Row::not_run(step, outcome)),
+                None => waiting.push(step),
+            }
+        }
         // Suites on an external service would see each other's buckets. At full size, one suite needs about 30 GiB of disk.
         let machine = Machine::this(service_is_there() || self.options.long);
         let mut running: Vec<StepProcess> = Vec::new();

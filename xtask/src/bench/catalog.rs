@@ -126,7 +126,9 @@ fn measure(
             let report = catalog.load(context, &format!("{load} --seed {case}{round} --seconds {}", arguments.seconds))?;
             let measurement = Measurement::read(&report, std::time::Duration::ZERO)?;
             println!("  {title}, {} versions: p50 {:.3} ms", catalog.objects, measurement.p50_ms);
-            measured[index].extend((round > 0).then_some(measurement));
+            if round > 0 {
+                measured[index].push(measurement);
+            }
         }
     }
     Ok(measured)

@@ -20,7 +20,7 @@ const STARTS_MAX: usize = 3;
 /// Installs the peers and measures all rounds.
 pub fn measure(context: &mut Context<'_>, arguments: &Arguments, peers: &[Peer]) -> anyhow::Result<Results> {
     let cases = cases::select(&arguments.only, &arguments.connections)?;
-    let previous = peers.contains(&Peer::Previous).then(|| previous_binary(arguments)).transpose()?;
+    let previous = if peers.contains(&Peer::Previous) { Some(previous_binary(arguments)?) } else { None };
     if peers.contains(&Peer::SeaweedFs) {
         provision::SEAWEEDFS_LARGE_DISK.provide(context).context("cannot install SeaweedFS")?;
     }

@@ -38,8 +38,10 @@ pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<Ex
     let mut table = format!("| `{SETTING}` | Back to back | After {short} s | After {long} s |\n|---|--:|--:|--:|\n");
     let mut missed = Vec::new();
     for (title, is_generated) in [("0, as generated", true), ("1, the default of Linux", false)] {
-        for zone in Zone::ALL.into_iter().filter(|_| !is_generated) {
-            namespaces::set_sysctl(&lab.name().namespace(Place::Zone(zone)), SETTING, "1")?;
+        if !is_generated {
+            for zone in Zone::ALL {
+                namespaces::set_sysctl(&lab.name().namespace(Place::Zone(zone)), SETTING, "1")?;
+            }
         }
         let mut samples: [Vec<f64>; 3] = Default::default();
         for _ in 0..arguments.rounds {

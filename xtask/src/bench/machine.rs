@@ -57,7 +57,7 @@ pub fn describe(directory: &Path) -> anyhow::Result<Machine> {
     }
     one.sort_by(f64::total_cmp);
     three.sort_by(f64::total_cmp);
-    let (disk, file_system) = disk(directory)?;
+    let Storage { disk, file_system } = storage(directory)?;
     let kernel = read("/proc/sys/kernel/osrelease");
     Ok(Machine {
         cores: std::thread::available_parallelism().map_or(1, usize::from),
@@ -89,8 +89,13 @@ fn timed(sync: impl FnOnce() -> std::io::Result<()>) -> std::io::Result<f64> {
     Ok(started.elapsed().as_secs_f64() * 1e3)
 }
 
-/// The disk type and the file system of a directory.
-fn disk(directory: &Path) -> anyhow::Result<(String, String)> {
+/// The types of the disk and the file system that hold a directory.
+struct Storage {
+    disk: String,
+    file_system: String,
+}
+
+fn storage(directory: &Path) -> anyhow::Result<Storage> {
     let device = std::fs::metadata(directory)?.dev();
     let numbers = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
     let mounts = read("/proc/self/mountinfo");
@@ -113,7 +118,7 @@ fn disk(directory: &Path) -> anyhow::Result<(String, String)> {
         (_, true) => "one rotational disk",
         (_, false) => "one solid-state disk",
     };
-    Ok((kind.to_owned(), file_system))
+    Ok(Storage { disk: kind.to_owned(), file_system })
 }
 
 fn read(path: &str) -> String {

@@ -128,11 +128,18 @@ pub struct Service {
     processes: Vec<Running>,
 }
 
+/// The resident memory of a service.
+pub struct ResidentBytes {
+    pub current: u64,
+    pub peak: u64,
+}
+
 impl Service {
     /// Starts a service on an empty directory and waits until it is ready. `previous` is the binary of [`Peer::Previous`].
     pub fn start(context: &mut Context<'_>, peer: Peer, directory: &Path, previous: Option<&Path>) -> anyhow::Result<Self> {
         e2e::fresh_directory(directory)?;
-        Self::launch(context, peer, directory, &[], previous.filter(|_| peer == Peer::Previous))
+        let binary = if peer == Peer::Previous { previous } else { None };
+        Self::launch(context, peer, directory, &[], binary)
     }
 
     /// Starts a service on existing data and waits until it is ready. `options` are additional arguments for Cairn.
@@ -308,16 +315,16 @@ impl Service {
     }
 
     /// The current and the peak resident memory of its processes.
-    pub fn resident_bytes(&self) -> anyhow::Result<(u64, u64)> {
-        let mut total = (0, 0);
+    pub fn resident_bytes(&self) -> anyhow::Result<ResidentBytes> {
+        let mut total = ResidentBytes { current: 0, peak: 0 };
         for process in &self.processes {
             let status = std::fs::read_to_string(format!("/proc/{}/status", process.id()))?;
             let field = |name: &str| -> Option<u64> {
                 let rest = status.lines().find_map(|line| line.strip_prefix(name))?;
                 rest.trim().strip_suffix(" kB")?.parse::<u64>().ok()
             };
-            total.0 += field("VmRSS:").context("no VmRSS")? * 1024;
-            total.1 += field("VmHWM:").context("no VmHWM")? * 1024;
+            total.current += field("VmRSS:").context("no VmRSS")? * 1024;
+            total.peak += field("VmHWM:").context("no VmHWM")? * 1024;
         }
         Ok(total)
     }

@@ -29,11 +29,13 @@ pub struct RoundTrips {
 fn latency_ms(
     context: &mut Context<'_>,
     cairn: &mut Subject<'_, Gateway>,
-    (client, gateway): (Zone, Zone),
+    client: Zone,
+    gateway: Zone,
     operation: Operation,
     round: usize,
 ) -> anyhow::Result<f64> {
-    (cairn.endpoint.client, cairn.endpoint.zone) = (client, gateway);
+    cairn.endpoint.client = client;
+    cairn.endpoint.zone = gateway;
     let series = if operation.kind == Kind::Put { format!("{}-{round}", gateway.name()) } else { "single".to_owned() };
     let measured = cairn.measure(context, Case { operation, connections: 1 }, &series)?;
     ensure!(measured.failed == 0, "{}: {} requests failed", operation.title(), measured.failed);
@@ -54,8 +56,8 @@ impl RoundTrips {
         let far = cairn.endpoint.zone;
         // The proxy's timers fire late, so measure what the link adds to one small request.
         let small = Operation { kind: Kind::Get, bytes: 4 * KIB };
-        let local_ms = latency_ms(context, cairn, (near, near), small, 0)?;
-        let link_ms = latency_ms(context, cairn, (far, near), small, 0)? - local_ms;
+        let local_ms = latency_ms(context, cairn, near, near, small, 0)?;
+        let link_ms = latency_ms(context, cairn, far, near, small, 0)? - local_ms;
         let operations = cases.iter().map(|case| case.operation).filter(|operation| match operation.kind {
             Kind::Put => operation.bytes <= MIB,
             Kind::Get => operation.bytes == 256 * KIB,
@@ -66,7 +68,7 @@ impl RoundTrips {
             println!("single requests, round {}", round + 1);
             for (&operation, of_zones) in &mut samples {
                 for (zone, of_zone) in [near, far].into_iter().zip(of_zones) {
-                    of_zone.push(latency_ms(context, cairn, (zone, zone), operation, round)? / link_ms);
+                    of_zone.push(latency_ms(context, cairn, zone, zone, operation, round)? / link_ms);
                 }
             }
         }

@@ -317,7 +317,9 @@ fn delete_largest_folder(context: &mut Context<'_>, size: &mut Size) -> anyhow::
 
 /// Measures memory and disk use after the load, and the startup time after a crash under load.
 fn finish(context: &mut Context<'_>, size: &mut Size) -> anyhow::Result<()> {
-    (size.resident_bytes, size.resident_bytes_max) = size.service.resident_bytes()?;
+    let resident = size.service.resident_bytes()?;
+    size.resident_bytes = resident.current;
+    size.resident_bytes_max = resident.peak;
     size.disk_bytes = bytes_below(&size.service.directory().join("data"))?;
     // Kill the service right after writes, so that it has a log to replay.
     let words = ["put-between", "--filled", &size.objects.to_string(), "--first", "999000000000", "--connections", "16"];
@@ -326,8 +328,7 @@ fn finish(context: &mut Context<'_>, size: &mut Size) -> anyhow::Result<()> {
     let began = clock::now();
     let again = Service::start_on(context, Peer::Cairn, &size.service.directory(), &[])?;
     size.start_after_load_ms = began.elapsed().as_secs_f64() * 1e3;
-    let (_, resident_bytes_max) = again.resident_bytes()?;
-    size.resident_bytes_max = size.resident_bytes_max.max(resident_bytes_max);
+    size.resident_bytes_max = size.resident_bytes_max.max(again.resident_bytes()?.peak);
     again.remove()
 }
 

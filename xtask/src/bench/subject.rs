@@ -79,7 +79,8 @@ impl<'run, E: Endpoint> Subject<'run, E> {
             if let Some(bucket) = variant.target_bucket() {
                 subject.prepare(context, &["create-bucket", "--bucket", bucket])?;
             }
-            let (subresource, document) = variant.configuration();
+            let subresource = variant.subresource();
+            let document = variant.document();
             subject.prepare(context, &["configure", "--subresource", subresource, "--document", document])?;
         }
         subject.fill(context, "warm-up/", 64 * KIB, WARM_UP_BYTES / (64 * KIB))?;
@@ -117,7 +118,9 @@ impl<'run, E: Endpoint> Subject<'run, E> {
         let seconds = self.seconds_of(case.operation);
         let load = format!("{command} {data} --connections {connections} --seconds {seconds}");
         let mut load = words(&load);
-        load.extend((self.endpoint.peer() == Peer::Variant(Variant::Anonymous)).then_some("--anonymous"));
+        if self.endpoint.peer() == Peer::Variant(Variant::Anonymous) {
+            load.push("--anonymous");
+        }
         // A few large objects are read long before the round ends, so they are evicted and read again.
         let can_evict = !E::HAS_CHUNK_CACHE || self.arguments.no_chunk_cache;
         let repeats = kind == Kind::GetUncached && case.operation.is_large() && can_evict;
@@ -175,7 +178,11 @@ impl<'run, E: Endpoint> Subject<'run, E> {
     fn load(&self, context: &mut Context<'_>, load: &[&str]) -> anyhow::Result<Value> {
         let mut command = self.endpoint.load_command(context);
         let bucket: &[&str] = if load.contains(&"--bucket") { &[] } else { &["--bucket", "bench"] };
-        report_of(context, command.args(load).args(bucket).args(self.arguments.unsigned.then_some("--unsigned")))
+        command.args(load).args(bucket);
+        if self.arguments.unsigned {
+            command.arg("--unsigned");
+        }
+        report_of(context, &mut command)
     }
 }
 

@@ -22,12 +22,21 @@ pub enum Variant {
 }
 
 impl Variant {
-    /// The subresource and the document that enable the feature on an empty bucket.
-    pub fn configuration(self) -> (&'static str, &'static str) {
+    /// The subresource of a bucket that configures the feature.
+    pub fn subresource(self) -> &'static str {
         match self {
-            Self::Policy | Self::Anonymous => ("policy", POLICY),
-            Self::SseS3 => ("encryption", SSE_S3),
-            Self::Logging => ("logging", LOGGING),
+            Self::Policy | Self::Anonymous => "policy",
+            Self::SseS3 => "encryption",
+            Self::Logging => "logging",
+        }
+    }
+
+    /// The document that enables the feature on an empty bucket.
+    pub fn document(self) -> &'static str {
+        match self {
+            Self::Policy | Self::Anonymous => POLICY,
+            Self::SseS3 => SSE_S3,
+            Self::Logging => LOGGING,
         }
     }
 

@@ -21,8 +21,9 @@ use crate::{clock, process};
 
 /// The size of the large object, which has 20 parts of the AWS CLI's size.
 const LARGE_BYTES: u64 = 160 * MIB;
-/// The files that restic backs up, and the size of each.
-const FILES: (u64, u64) = (200, 512 * KIB);
+/// The number of files that restic backs up.
+const FILES: u64 = 200;
+const FILE_BYTES: u64 = 512 * KIB;
 const BALANCER: SocketAddrV4 = SocketAddrV4::new(Place::Client.address(), ports::S3);
 
 /// What a workload reads. Preparing it takes longer than a round, so only the selected workloads get theirs.
@@ -161,7 +162,7 @@ pub fn measure(context: &mut Context<'_>, arguments: &Arguments) -> anyhow::Resu
     let directory = context.workspace.target().join("bench");
     std::fs::create_dir(directory.join("files"))?;
     random_file(&directory.join("large"), LARGE_BYTES)?;
-    (0..FILES.0).try_for_each(|number| random_file(&directory.join(format!("files/{number}")), FILES.1))?;
+    (0..FILES).try_for_each(|number| random_file(&directory.join(format!("files/{number}")), FILE_BYTES))?;
     let mut pair = Vec::new();
     for peer in [Peer::Cairn, Peer::SeaweedFs] {
         let lab = labs.bring_up(context, clusters::shape(peer, arguments))?;

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 
 use super::fresh_directory;
 use super::release::upgrade::RELEASES;
-use crate::history::Report;
+use crate::history::ContinuityReport;
 use crate::process;
 use crate::provision::{BOTO3, DATA_LAKE, ETCD, KAFKA, MINIO, NGINX, PATRONI, POSTGRESQL, SEAWEEDFS, SIDECAR_BARMAN, STRACE};
 use crate::pytest::Selection;
@@ -77,7 +77,8 @@ pub fn run_with_history(context: &mut Context<'_>, tests: Selection<'_>) -> anyh
         return Ok(());
     }
     context.check("the requests across a switch are linearizable", |context| {
-        let report: Report = serde_json::from_slice(&std::fs::read(&history).context("no test has recorded a history")?)?;
+        let report: ContinuityReport =
+            serde_json::from_slice(&std::fs::read(&history).context("no test has recorded a history")?)?;
         context.say(&format!("{} requests were checked", report.check()?))
     })
 }

@@ -176,7 +176,7 @@ fn histories(logs: &Path) -> anyhow::Result<Vec<PathBuf>> {
 
 /// Returns the line for the log.
 fn check_history(path: &Path) -> anyhow::Result<String> {
-    let report: crate::history::Report = serde_json::from_slice(&std::fs::read(path)?)?;
+    let report: crate::history::ContinuityReport = serde_json::from_slice(&std::fs::read(path)?)?;
     let requests = report.check().with_context(|| format!("{} is not linearizable", path.display()))?;
     Ok(format!("measured: {requests} requests are linearizable"))
 }

@@ -85,13 +85,15 @@ impl Fuzzer {
         let deadline = clock::now() + Duration::from_secs(60 + u64::from(cpu_seconds)) * SLOWDOWN_MAX;
         let status = Running::start(&mut command, Streams::to_log(&output)?)?.wait(deadline)?;
         let figures = Figures::parse(&String::from_utf8_lossy(&std::fs::read(&words)?));
-        figures.filter(|_| status.code() == Some(INTERRUPTED)).with_context(|| {
-            format!(
-                "libFuzzer exited with {status}; copy the input from {} to crates/cairn-fuzz/regressions/{name}/; the output is in {}",
+        match figures {
+            Some(figures) if status.code() == Some(INTERRUPTED) => Ok(figures),
+            _ => anyhow::bail!(
+                "libFuzzer exited with {status}; copy the input from {} to crates/cairn-fuzz/regressions/{name}/; \
+                 the output is in {}",
                 broken.display(),
                 words.display()
-            )
-        })
+            ),
+        }
     }
 
     /// Minimizes a target's corpus and saves it in the repository. After an error the previous archive is unchanged.

@@ -90,7 +90,9 @@ fn build(context: &mut Context<'_>, storage: &Path, checkout: &Path, archive: &P
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from).or_else(|| Some(std::env::home_dir()?.join(".cargo")));
     let settings = home.context("Cargo's home directory is unknown")?.join("config.toml");
     command.arg(format!("--volume={AUTHORITIES}:{RUST}/ca.crt:ro"));
-    command.args(settings.exists().then(|| format!("--volume={}:{RUST}/config.toml:ro", settings.display())));
+    if settings.exists() {
+        command.arg(format!("--volume={}:{RUST}/config.toml:ro", settings.display()));
+    }
     context.run(command.current_dir(checkout).arg("."))?;
     context.run(buildah(context, storage).args(["push", NAME, &format!("docker-archive:{}:{NAME}", archive.display())]))
 }

@@ -72,7 +72,7 @@ pub struct Component {
 
 /// The state of a process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum State {
+pub enum ProcessState {
     Running,
     /// Suspended by SIGSTOP.
     Hung,
@@ -95,7 +95,7 @@ impl Component {
     /// # Errors
     /// If it cannot be spawned. An exit shortly afterwards is not detected here.
     pub fn start(&self, lab: &Name) -> anyhow::Result<()> {
-        if self.state(lab) != State::Down {
+        if self.state(lab) != ProcessState::Down {
             return Ok(());
         }
         let directory = self.directory(lab);
@@ -129,15 +129,15 @@ impl Component {
     }
 
     /// The process's current state.
-    pub fn state(&self, lab: &Name) -> State {
+    pub fn state(&self, lab: &Name) -> ProcessState {
         let Some((process, started)) = self.process(lab) else {
-            return State::Down;
+            return ProcessState::Down;
         };
         match stat(process) {
-            Some((_, now)) if now != started => State::Down,
-            Some(('T' | 't', _)) => State::Hung,
-            Some(('Z' | 'X', _)) | None => State::Down,
-            Some(_) => State::Running,
+            Some((_, now)) if now != started => ProcessState::Down,
+            Some(('T' | 't', _)) => ProcessState::Hung,
+            Some(('Z' | 'X', _)) | None => ProcessState::Down,
+            Some(_) => ProcessState::Running,
         }
     }
 
@@ -150,7 +150,10 @@ impl Component {
 
     /// The process ID, if the process exists.
     pub fn process_id(&self, lab: &Name) -> Option<u32> {
-        (self.state(lab) != State::Down).then(|| self.process(lab).map(|(process, _)| process))?
+        if self.state(lab) == ProcessState::Down {
+            return None;
+        }
+        self.process(lab).map(|(process, _)| process)
     }
 
     fn identity(&self, lab: &Name) -> PathBuf {

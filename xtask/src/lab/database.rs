@@ -110,19 +110,19 @@ pub enum Target {
     Member(Zone),
 }
 
+/// The user that runs a statement, and the database that it connects to.
+#[derive(Clone, Copy)]
+pub struct Login {
+    pub user: &'static str,
+    pub database: &'static str,
+}
+
 /// Runs a statement with `psql` and returns its output. On timeout the client is killed, but the server may still execute the
 /// statement.
 ///
 /// # Errors
 /// If the statement fails or times out.
-pub fn run(
-    lab: &Name,
-    from: Place,
-    target: Target,
-    (user, database): (&str, &str),
-    statement: &str,
-    timeout: Duration,
-) -> anyhow::Result<String> {
+pub fn run(lab: &Name, from: Place, target: Target, login: Login, statement: &str, timeout: Duration) -> anyhow::Result<String> {
     let (hosts, kind) = match target {
         Target::Primary => (Zone::ALL.map(|zone| zone.address().to_string()).join(","), "read-write"),
         Target::Member(zone) => (zone.address().to_string(), "any"),
@@ -137,8 +137,8 @@ pub fn run(
         .envs([
             ("PGHOST", hosts.as_str()),
             ("PGPORT", &ports::POSTGRESQL.to_string()),
-            ("PGUSER", user),
-            ("PGDATABASE", database),
+            ("PGUSER", login.user),
+            ("PGDATABASE", login.database),
             ("PGPASSWORD", patroni::PASSWORD),
             ("PGTARGETSESSIONATTRS", kind),
             ("PGCONNECT_TIMEOUT", "3"),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use rustix::process::Signal;
 
-use super::component::{self, Component, Home, State};
+use super::component::{self, Component, Home, ProcessState};
 use super::life::{Lab, signal};
 use super::namespaces;
 use super::plan::{Place, Zone};
@@ -127,9 +127,12 @@ impl Lab {
     }
 
     /// The components of a datacentre that are not running, with their state.
-    pub fn at_fault(&self, zone: Zone) -> Vec<(&Component, State)> {
+    pub fn at_fault(&self, zone: Zone) -> Vec<(&Component, ProcessState)> {
         let of_zone = self.components().iter().filter(|component| component.home == Home::Zone(zone));
-        of_zone.map(|component| (component, component.state(self.name()))).filter(|(_, state)| *state != State::Running).collect()
+        of_zone
+            .map(|component| (component, component.state(self.name())))
+            .filter(|(_, state)| *state != ProcessState::Running)
+            .collect()
     }
 }
 

@@ -15,7 +15,7 @@ use anyhow::{Context as _, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
-use super::component::{Component, Home, State};
+use super::component::{Component, Home, ProcessState};
 use super::guard::Guard;
 use super::plan::{Name, Place, Zone, ports};
 use super::stack::{self, Programs, Shape, Stack, balancer, etcd, gate, gateway, patroni, seaweedfs};
@@ -174,7 +174,7 @@ impl Lab {
             let name = format!("{} {}", component.home.name(), component.name);
             let is_up = || {
                 let readiness = self.is_ready(component);
-                if readiness.is_err() && component.state(&self.name) == State::Down {
+                if readiness.is_err() && component.state(&self.name) == ProcessState::Down {
                     return Err(wait::fatal(anyhow::anyhow!("{name} exited")));
                 }
                 readiness

@@ -157,9 +157,11 @@ pub fn reconnect(lab: &Name, place: Place, link: Link) -> anyhow::Result<()> {
     let address = place.address().to_string();
     let hardware = place.hardware_address(false);
     ip(&["-n", &border, "neighbour", "replace", &address, "lladdr", &hardware, "nud", "permanent", "dev", BORDER])?;
-    for other in place.others().filter(|_| link == Link::Proxy) {
-        let address = format!("{}/32", place.address());
-        ip(&["-n", &lab.border_namespace(other), "address", "replace", &address, "dev", "lo"])?;
+    if link == Link::Proxy {
+        for other in place.others() {
+            let address = format!("{}/32", place.address());
+            ip(&["-n", &lab.border_namespace(other), "address", "replace", &address, "dev", "lo"])?;
+        }
     }
     Ok(())
 }

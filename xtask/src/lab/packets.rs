@@ -61,6 +61,11 @@ pub fn start(lab: &Name, one_way: impl Fn() -> Duration + Clone + Send + 'static
 /// `None` for anything but TCP over IPv4. An ICMP error would reveal a partition, which must be silent.
 fn destination(packet: &[u8]) -> Option<Place> {
     let header: &[u8; 20] = packet.first_chunk()?;
+    let version = header[0] >> 4;
+    let protocol = header[9];
+    if version != 4 || protocol != TCP {
+        return None;
+    }
     let address = Ipv4Addr::new(header[16], header[17], header[18], header[19]);
-    Place::of_address(address).filter(|_| header[0] >> 4 == 4 && header[9] == TCP)
+    Place::of_address(address)
 }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-use super::component::{Component, Home, State};
+use super::component::{Component, Home, ProcessState};
 use super::database::{self, Member};
 use super::life::Lab;
 use super::plan::{Place, Zone, ports};
@@ -56,8 +56,8 @@ pub fn query(lab: &Lab) -> anyhow::Result<Status> {
     let mut others = Vec::new();
     for component in lab.components().iter().filter(|component| !matches!(component.home, Home::Zone(_))) {
         let report = match component.state(lab.name()) {
-            State::Running if component.name == balancer::NAME => of_balancer(lab),
-            State::Running => match wire::ask(lab.name(), "lost").as_deref() {
+            ProcessState::Running if component.name == balancer::NAME => of_balancer(lab),
+            ProcessState::Running => match wire::ask(lab.name(), "lost").as_deref() {
                 Ok("0") => "up".to_owned(),
                 Ok(lost) => format!("up, {lost} responses dropped on request"),
                 Err(_) => "no response".to_owned(),
@@ -74,7 +74,7 @@ fn cell(lab: &Lab, zone: Zone, name: &str, members: Option<&[Member]>) -> String
         return "none".to_owned();
     };
     match component.state(lab.name()) {
-        State::Running => of_running(lab, zone, component, members),
+        ProcessState::Running => of_running(lab, zone, component, members),
         state => word(state).to_owned(),
     }
 }
@@ -124,11 +124,11 @@ fn of_balancer(lab: &Lab) -> String {
     }
 }
 
-const fn word(state: State) -> &'static str {
+const fn word(state: ProcessState) -> &'static str {
     match state {
-        State::Running => "up",
-        State::Hung => "hung",
-        State::Down => "down",
+        ProcessState::Running => "up",
+        ProcessState::Hung => "hung",
+        ProcessState::Down => "down",
     }
 }
 

@@ -214,8 +214,8 @@ impl Suite<'_, '_> {
 
     /// Runs a statement as the gateways' user in their database.
     fn sql(&self, from: Place, target: Target, statement: &str, timeout_seconds: u64) -> anyhow::Result<String> {
-        let whose = (patroni::USER, patroni::USER);
-        database::run(self.name()?, from, target, whose, statement, Duration::from_secs(timeout_seconds))
+        let login = database::Login { user: patroni::USER, database: patroni::USER };
+        database::run(self.name()?, from, target, login, statement, Duration::from_secs(timeout_seconds))
     }
 
     /// Runs a statement directly on the primary. With several hosts, `psql` would fail at one that resets the connection.

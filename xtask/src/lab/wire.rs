@@ -101,8 +101,13 @@ struct Settings {
     slowed: Mutex<BTreeMap<Direction, Duration>>,
 }
 
-/// The sender, the receiver and the server's port.
-type Direction = (IpAddr, IpAddr, u16);
+/// One direction of the connections to a port.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Direction {
+    from: IpAddr,
+    to: IpAddr,
+    server_port: u16,
+}
 
 /// A rule for dropping responses.
 struct Loss {
@@ -115,9 +120,10 @@ impl Settings {
         Duration::from_micros(self.one_way_us.load(Ordering::Relaxed))
     }
 
-    fn extra_latency(&self, (from, to, port): Direction) -> Duration {
+    fn extra_latency(&self, direction: Direction) -> Duration {
         let slowed = self.slowed.lock().unwrap_or_else(PoisonError::into_inner);
-        slowed.get(&(from, to, port)).or_else(|| slowed.get(&(from, to, 0))).copied().unwrap_or_default()
+        let all_ports = Direction { server_port: 0, ..direction };
+        slowed.get(&direction).or_else(|| slowed.get(&all_ports)).copied().unwrap_or_default()
     }
 
     fn set_round_trip(&self, round_trip_ms: u64) -> anyhow::Result<()> {
@@ -157,7 +163,7 @@ impl Settings {
                 Ok(String::new())
             }
             ["slow", from, to, port, milliseconds] => {
-                let direction = (from.parse()?, to.parse()?, port.parse()?);
+                let direction = Direction { from: from.parse()?, to: to.parse()?, server_port: port.parse()? };
                 let latency = Duration::from_millis(milliseconds.parse()?);
                 self.slowed.lock().unwrap_or_else(PoisonError::into_inner).insert(direction, latency);
                 Ok(String::new())
@@ -370,11 +376,13 @@ enum End {
 /// Forwards between the two ends of a connection.
 async fn join(mut near: TcpStream, mut far: TcpStream, port: u16, settings: &Settings) {
     let (Ok(client), Ok(server)) = (near.peer_addr(), near.local_addr()) else { return reset(&far) };
+    let to_server = Direction { from: client.ip(), to: server.ip(), server_port: port };
+    let to_client = Direction { from: server.ip(), to: client.ip(), server_port: port };
     let end = {
         let (near_reads, near_writes) = near.split();
         let (far_reads, far_writes) = far.split();
-        let mut there = pin!(travel(near_reads, far_writes, (client.ip(), server.ip(), port), None, settings));
-        let mut back = pin!(travel(far_reads, near_writes, (server.ip(), client.ip(), port), Some(port), settings));
+        let mut there = pin!(travel(near_reads, far_writes, to_server, None, settings));
+        let mut back = pin!(travel(far_reads, near_writes, to_client, Some(port), settings));
         // After one side closes, the other may still send.
         tokio::select! {
             end = &mut there => if end == End::Closed { back.await } else { end },

@@ -67,7 +67,7 @@ impl Row {
 }
 
 /// The results of a run.
-pub struct Report {
+pub struct RunReport {
     pub rows: Vec<Row>,
     /// The suites that did not fit in `--minutes`.
     pub left_out: Vec<&'static Step>,
@@ -76,7 +76,7 @@ pub struct Report {
     pub built: Option<Instant>,
 }
 
-impl Report {
+impl RunReport {
     /// The counts of the last line.
     pub fn counts(&self) -> Counts {
         let counted = |row: &Row, test: &Test| !(row.step.is_benchmark && test.outcome == Outcome::Passed);
@@ -104,10 +104,13 @@ impl Report {
         let mut tests: Vec<(&Row, &Test)> =
             self.rows.iter().flat_map(|row| row.tests.iter().map(move |test| (row, test))).collect();
         tests.retain(|(row, test)| row.step.load != Load::Static && test.seconds > 0.0);
+        if tests.is_empty() {
+            return Vec::new();
+        }
         tests.sort_by(|(_, left), (_, right)| right.seconds.total_cmp(&left.seconds));
         let lines =
             tests.iter().take(SLOWEST).map(|(row, test)| format!("{:>8.1} s  {}: {}", test.seconds, row.step.name, test.name));
-        tests.first().map(|_| "\nslowest tests".to_owned()).into_iter().chain(lines).collect()
+        std::iter::once("\nslowest tests".to_owned()).chain(lines).collect()
     }
 
     /// The failed tests. Each suite gets an equal share of the lines.
@@ -121,7 +124,9 @@ impl Report {
             let mut lines = row.lines(failed);
             let hidden = lines.len().saturating_sub(share);
             lines.truncate(share);
-            if let Some(last) = lines.last_mut().filter(|_| hidden > 0) {
+            if hidden > 0
+                && let Some(last) = lines.last_mut()
+            {
                 *last = format!("{last} (the log has {hidden} more)");
             }
             lines
@@ -148,12 +153,15 @@ fn left_out(steps: &[&Step]) -> Option<String> {
 }
 
 fn table(kind: &str, verb: &str, rows: &[&Row]) -> Vec<String> {
+    if rows.is_empty() {
+        return Vec::new();
+    }
     let heading = format!("\n{kind:<22} {:>9} {:>9} {verb:>8} {:>7} {:>7}", "elapsed", "CPU", "failed", "skipped");
     let line = |row: &&Row| {
         let Counts { passed, failed, skipped } = Counts::of(&row.tests);
         format!("{:<22} {:>9} {:>9} {passed:>8} {failed:>7} {skipped:>7}", row.step.name, seconds(row.elapsed), seconds(row.cpu))
     };
-    rows.first().map(|_| heading).into_iter().chain(rows.iter().map(line)).collect()
+    std::iter::once(heading).chain(rows.iter().map(line)).collect()
 }
 
 fn one_line(text: &str) -> String {

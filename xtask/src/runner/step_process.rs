@@ -49,9 +49,10 @@ impl StepProcess {
         log.set_len(0)?;
         File::create(workspace.results(step.name))?;
         let mut command = Command::new(process::own_program());
-        command
-            .args(["step", step.name, &format!("--fuzz-seconds={}", options.fuzz_seconds)])
-            .args(options.long.then_some("--long"));
+        command.args(["step", step.name, &format!("--fuzz-seconds={}", options.fuzz_seconds)]);
+        if options.long {
+            command.arg("--long");
+        }
         let supervisor = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).spawn();
         Ok(Self { step, supervisor: supervisor.context("cannot start a step")?, started: clock::now() })
     }

@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::report::{Report, Row};
+use super::report::{Row, RunReport};
 use super::schedule::Machine;
 use super::{MissingTools, Options, judged, obstacle, selection, step_process};
 use crate::provision::{self, Recipe};
@@ -30,8 +30,8 @@ fn row(step: &'static Step, outcomes: &[Outcome]) -> Row {
     Row { step, tests, elapsed: Duration::from_secs(3), cpu: Duration::from_secs(2) }
 }
 
-fn report(rows: Vec<Row>) -> Report {
-    Report { rows, left_out: Vec::new(), started: clock::now(), built: None }
+fn report(rows: Vec<Row>) -> RunReport {
+    RunReport { rows, left_out: Vec::new(), started: clock::now(), built: None }
 }
 
 fn failed(reason: &str) -> Outcome {
@@ -113,7 +113,7 @@ fn the_report_has_the_times_the_slowest_tests_and_every_skip() {
     let mut slow = row(WAITS, &[Outcome::Passed, skipped("needs root"), failed("two\n lines"), Outcome::Passed]);
     (slow.tests[0].seconds, slow.tests[3].seconds) = (1.0, 2.5);
     let report =
-        Report { left_out: vec![PODS, CHART], ..report(vec![slow, row(BENCHMARK, &[Outcome::Passed, failed("wrong")])]) };
+        RunReport { left_out: vec![PODS, CHART], ..report(vec![slow, row(BENCHMARK, &[Outcome::Passed, failed("wrong")])]) };
     let text = report.text().split(' ').filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ");
     assert!(text.contains("\nwaits 3.0 s 2.0 s 2 1 1\n") && text.contains("\nbenchmark 3.0 s 2.0 s 1 1 0\n"), "{text}");
     let end = "slowest tests\n 2.5 s waits: test3\n 1.0 s waits: test0\n\nSKIPPED waits: test1: needs root\n\

@@ -54,8 +54,13 @@ impl<'run> Context<'run> {
 impl Context<'_> {
     /// The path of the `cairn` binary under test.
     pub fn cairn(&self) -> PathBuf {
-        let named = std::env::var_os(BINARY).filter(|_| self.binaries.is_none());
-        named.and_then(|path| std::path::absolute(path).ok()).unwrap_or_else(|| self.program("cairn"))
+        if self.binaries.is_none()
+            && let Some(named) = std::env::var_os(BINARY)
+            && let Ok(path) = std::path::absolute(named)
+        {
+            return path;
+        }
+        self.program("cairn")
     }
 
     /// The path of one of the workspace's programs.

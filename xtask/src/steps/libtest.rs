@@ -36,25 +36,28 @@ pub fn run(context: &mut Context<'_>, command: &mut Command) -> anyhow::Result<(
     if !command.get_args().any(|argument| argument == "--") {
         command.arg("--");
     }
-    command.args(["-Zunstable-options", "--format=json", "--report-time"]).envs(context.long.then_some(("CAIRN_LONG", "1")));
+    command.args(["-Zunstable-options", "--format=json", "--report-time"]);
+    if context.long {
+        command.env("CAIRN_LONG", "1");
+    }
     context.say(&format!("$ {}", process::shown(command)))?;
     let path = context.workspace.logs().join(format!("{}.libtest.jsonl", context.name));
     let streams = Streams { input: None, output: File::create(&path)?, errors: context.log.try_clone()? };
     let status = process::run_with(command.env("CARGO_TERM_COLOR", "never"), streams, context.deadline);
-    let report = Report::parse(&String::from_utf8_lossy(&std::fs::read(&path)?));
+    let report = LibtestReport::parse(&String::from_utf8_lossy(&std::fs::read(&path)?));
     std::fs::remove_file(path)?;
     context.say(&report.output)?;
     context.record_program(status, &report.tests)
 }
 
 /// What the test programs printed.
-struct Report {
+struct LibtestReport {
     tests: Vec<Test>,
     /// The output of failed tests, and all output that libtest did not capture.
     output: String,
 }
 
-impl Report {
+impl LibtestReport {
     fn parse(text: &str) -> Self {
         let mut report = Self { tests: Vec::new(), output: String::new() };
         let mut unfinished: Vec<String> = Vec::new();
@@ -112,7 +115,7 @@ mod tests {
 
     #[test]
     fn each_test_has_its_outcome_and_time() {
-        let report = Report::parse(
+        let report = LibtestReport::parse(
             r#"{ "type": "suite", "event": "started", "test_count": 7 }
 { "type": "test", "event": "started", "name": "a" }
 { "type": "test", "event": "started", "name": "hung" }

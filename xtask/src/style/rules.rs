@@ -18,10 +18,9 @@ pub fn unknown(sources: &Sources) -> Vec<String> {
     let rules = rules(sources);
     let letters: BTreeSet<char> = rules.iter().filter_map(|rule| rule.chars().next()).collect();
     let mut findings = Vec::new();
-    for file in sources.all() {
+    for file in sources.all().filter(|file| file.is("rs") || file.is("md")) {
         let of_rust = file.is("rs");
-        let of_docs = file.is("md");
-        for (number, line) in file.text.lines().enumerate().filter(|_| of_rust || of_docs) {
+        for (number, line) in file.text.lines().enumerate() {
             let text = if of_rust { line.split_once("//").map_or("", |(_, comment)| comment) } else { line };
             let unknown =
                 cited(text).filter(|rule| rule.starts_with(|letter| letters.contains(&letter)) && !rules.contains(*rule));

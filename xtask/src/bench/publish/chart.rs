@@ -7,8 +7,8 @@ use anyhow::Context as _;
 use super::figures::{Ratio, Run};
 
 const WIDTH: f64 = 800.0;
-/// The left and right edges of the plot.
-const PLOT: (f64, f64) = (300.0, 775.0);
+const PLOT_LEFT: f64 = 300.0;
+const PLOT_RIGHT: f64 = 775.0;
 /// The distance between the marks of one row.
 const STEP: f64 = 7.0;
 /// Colours that people with a colour vision deficiency can tell apart.
@@ -30,7 +30,7 @@ impl Scale {
     }
 
     fn x(&self, ratio: f64) -> f64 {
-        PLOT.0 + (ratio.log2() - self.low) / (self.high - self.low) * (PLOT.1 - PLOT.0)
+        PLOT_LEFT + (ratio.log2() - self.low) / (self.high - self.low) * (PLOT_RIGHT - PLOT_LEFT)
     }
 
     fn ticks(&self) -> impl Iterator<Item = f64> {
@@ -64,7 +64,9 @@ pub fn svg(run: &Run) -> anyhow::Result<String> {
             let mut middle = y + 9.0;
             for (peer, ratio) in table.peers.iter().zip(table.ratios(row)) {
                 let Some(ratio) = ratio else { continue };
-                legend.extend((!legend.contains(&peer)).then_some(peer));
+                if !legend.contains(&peer) {
+                    legend.push(peer);
+                }
                 let colour = legend.iter().zip(COLOURS).find(|(name, _)| **name == peer).context("too many peers")?.1;
                 let [median, least, most] = [ratio.median, ratio.least, ratio.most].map(|ratio| scale.x(ratio));
                 write!(marks, r#"<path d="M{least:.1} {middle}H{most:.1}" stroke="{colour}" stroke-width="1.5"/>"#)?;

@@ -92,16 +92,26 @@ impl Table {
     /// small requests measure delayed acknowledgements, also between its nodes.
     pub fn ratios(&self, row: &Row) -> impl Iterator<Item = Option<Ratio>> {
         let is_large = row.title.contains(" MiB");
-        self.peers.iter().zip(row.ratios()).map(move |(peer, ratio)| (is_large || peer != Peer::Garage.title()).then_some(ratio))
+        self.peers.iter().zip(row.ratios()).map(move |(peer, ratio)| {
+            let is_published = is_large || peer != Peer::Garage.title();
+            is_published.then_some(ratio)
+        })
     }
 
     /// The case and the peer with the lowest median ratio.
-    pub fn weakest(&self) -> Option<(&Row, &str, Ratio)> {
+    pub fn weakest(&self) -> Option<Comparison<'_>> {
         let ratios = self.rows.iter().flat_map(|row| {
-            self.peers.iter().zip(self.ratios(row)).filter_map(move |(peer, ratio)| Some((row, peer.as_str(), ratio?)))
+            self.peers.iter().zip(self.ratios(row)).filter_map(move |(peer, ratio)| Some(Comparison { row, peer, ratio: ratio? }))
         });
-        ratios.min_by(|one, other| one.2.median.total_cmp(&other.2.median))
+        ratios.min_by(|one, other| one.ratio.median.total_cmp(&other.ratio.median))
     }
+}
+
+/// How Cairn compares with one peer in one case.
+pub struct Comparison<'table> {
+    pub row: &'table Row,
+    pub peer: &'table str,
+    pub ratio: Ratio,
 }
 
 impl Row {
@@ -144,7 +154,7 @@ mod tests {
             row("two bad rounds", [[50.0, 200.0, 100.0], [400.0, 100.0, 400.0]]),
         ];
         let table = Table { peers: vec!["A".to_owned(), "B".to_owned()], failed: Vec::new(), rows };
-        let (row, peer, ratio) = table.weakest().unwrap();
+        let Comparison { row, peer, ratio } = table.weakest().unwrap();
         assert_eq!((row.title.as_str(), peer), ("two bad rounds", "B"));
         assert_eq!(ratio.to_string(), "**0.50** (0.25–4.00)");
     }

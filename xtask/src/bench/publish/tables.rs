@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use anyhow::Context as _;
 
-use super::figures::{Run, Table};
+use super::figures::{Comparison, Run, Table};
 use crate::bench::peers::Peer;
 use crate::bench::report::{median, shown};
 
@@ -68,7 +68,8 @@ pub fn readme(run: &Run) -> anyhow::Result<String> {
         rows.push(cells);
     }
     let weakest = run.tables().into_iter().filter_map(|(_, table)| table.weakest());
-    let (row, peer, ratio) = weakest.min_by(|one, other| one.2.median.total_cmp(&other.2.median)).context("the run is empty")?;
+    let Comparison { row, peer, ratio } =
+        weakest.min_by(|one, other| one.ratio.median.total_cmp(&other.ratio.median)).context("the run is empty")?;
     Ok(format!("{}\nThe weakest case is {}, at {:.1}× the rate of {peer}.\n", grid(&head, rows), row.title, ratio.median))
 }
 

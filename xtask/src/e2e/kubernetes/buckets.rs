@@ -113,7 +113,7 @@ fn foreign_secret(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Resul
     fixture.apply(suite, "default", &bucket("taken", &Value::Null))?;
     Fixture::until("the Bucket reports the cause", || {
         let found = fixture.get(suite, "default", "buckets.apps.cozystack.io taken")?;
-        Ok(condition(&found, "Stalled") == ("True".to_owned(), "SecretNameConflict".to_owned()))
+        Ok(condition(&found, "Stalled").is("True", "SecretNameConflict"))
     })?;
     let secret = fixture.get(suite, "default", "secret taken-credentials")?;
     ensure!(secret["data"] == serde_json::json!({ "mine": "eWVz" }), "{secret}");
@@ -209,7 +209,7 @@ fn locking(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     fixture.shell(suite, "kubectl --namespace vault delete buckets.apps.cozystack.io ledger --wait=false")?;
     Fixture::until("the Bucket reports the end of the retention", || {
         let found = fixture.get(suite, "vault", "buckets.apps.cozystack.io ledger")?;
-        let is_retained = condition(&found, "Stalled") == ("True".to_owned(), "Retained".to_owned());
+        let is_retained = condition(&found, "Stalled").is("True", "Retained");
         Ok(is_retained && status::reports_retention_end(&found))
     })?;
     fixture.shell(suite, "kubectl delete namespace vault --timeout=60s")?;
@@ -233,7 +233,7 @@ fn invalid(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     fixture.apply(suite, "default", &bucket("10.0.0.1", &Value::Null))?;
     Fixture::until("the Bucket reports InvalidName", || {
         let found = fixture.get(suite, "default", "buckets.apps.cozystack.io 10.0.0.1")?;
-        Ok(condition(&found, "Stalled") == ("True".to_owned(), "InvalidName".to_owned()))
+        Ok(condition(&found, "Stalled").is("True", "InvalidName"))
     })?;
     fixture.shell(suite, "kubectl delete buckets.apps.cozystack.io 10.0.0.1 --timeout=60s")?;
     std::fs::write(suite.scratch.join("resource.json"), bucket("my-data", &serde_json::json!({ "locking": true })).to_string())?;
@@ -251,7 +251,7 @@ fn quota(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     fixture.shell(suite, "kubectl annotate buckets.apps.cozystack.io small looked=at")?;
     let exceeded = |fixture: &Fixture, suite: &Suite<'_, '_>| {
         let found = fixture.get(suite, "default", "buckets.apps.cozystack.io small")?;
-        anyhow::Ok(condition(&found, "QuotaExceeded").0)
+        anyhow::Ok(condition(&found, "QuotaExceeded").status)
     };
     Fixture::until("QuotaExceeded is true", || Ok(exceeded(fixture, suite)? == "True"))?;
     fixture.apply(suite, "default", &bucket("small", &quota(2)))?;

@@ -186,7 +186,7 @@ fn namespaced_operator(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyh
     fixture.shell(suite, &format!("{} && ! {} && ! {}", may("one"), may("three"), may("default")))?;
     // The main operator watches all namespaces.
     fixture.stop_operator()?;
-    let launch = Launch { release: ("narrow", "narrow-cairn-operator"), ..AS_INSTALLED };
+    let launch = Launch { namespace: "narrow", deployment: "narrow-cairn-operator", ..AS_INSTALLED };
     let mut running = fixture.launch(suite, &launch)?;
     for namespace in ["one", "two", "three"] {
         fixture.apply(suite, namespace, &bucket("my-data", &Value::Null))?;

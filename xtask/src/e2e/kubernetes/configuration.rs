@@ -153,8 +153,8 @@ impl<'a> Subject<'a> {
 
 fn has_settled(found: &Value, reason: &str) -> bool {
     found["status"]["observedGeneration"] == found["metadata"]["generation"]
-        && condition(found, "Ready").0 == "True"
-        && condition(found, "Configured").1 == reason
+        && condition(found, "Ready").status == "True"
+        && condition(found, "Configured").reason == reason
 }
 
 /// Returns the public URL of an object.
@@ -258,7 +258,7 @@ fn web(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     ensure!(assets.has(suite, "cors")? && !assets.has(suite, "website")?, "the operator removed the wrong configurations");
     let status = &found["status"];
     ensure!(
-        status["websiteURL"].is_null() && status["applied"] == json!({}) && condition(&found, "Stalled").0 == "False",
+        status["websiteURL"].is_null() && status["applied"] == json!({}) && condition(&found, "Stalled").status == "False",
         "{status}"
     );
     Ok(())
@@ -275,7 +275,7 @@ fn empty_lists(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<(
     lists.admin(suite, "bucket publish lists --prefix logos/")?;
     lists.touch(suite, "upgraded")?;
     let found = lists.wait(suite, "EditRequired")?;
-    ensure!(message(&found, "Configured").contains("logos/") && condition(&found, "Stalled").0 == "False", "{found}");
+    ensure!(message(&found, "Configured").contains("logos/") && condition(&found, "Stalled").status == "False", "{found}");
     lists.expect(suite, &object, ORIGIN, 200)?;
     spec["versioning"] = true.into();
     lists.apply(suite, &spec, "Applied")?;
@@ -303,7 +303,7 @@ fn block(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     blocked.admin(suite, "public-access block --bucket blocked")?;
     spec["users"] = json!({ "reader": { "readonly": true } });
     let found = blocked.apply(suite, &spec, "PublicAccessBlocked")?;
-    ensure!(condition(&found, "Stalled").0 == "True", "{found}");
+    ensure!(condition(&found, "Stalled").status == "True", "{found}");
     fixture.key(suite, "blocked", "blocked-reader-credentials")?;
     blocked.expect(suite, &object, ORIGIN, 403)?;
     for command in message(&found, "Configured").split('`').skip(1).step_by(2) {
@@ -472,7 +472,7 @@ fn unfinalized(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<(
     ensure!(message(&found, "Configured").contains("cairn admin upgrade finalize"), "{found}");
     spec["users"] = json!({ "web": { "prefix": "web/" } });
     fixture.apply(suite, "early", &bucket("early", &spec))?;
-    Fixture::until("the user's prefix is reported", || Ok(condition(&early.get(suite)?, "Ready").1 == "UpgradeRequired"))?;
+    Fixture::until("the user's prefix is reported", || Ok(condition(&early.get(suite)?, "Ready").reason == "UpgradeRequired"))?;
     ensure!(fixture.is_absent(suite, "early", "secret early-web-credentials")?, "the user got a key without its prefix");
     fixture.shell(suite, "cairn admin --data old/data upgrade finalize")?;
     early.touch(suite, "finalized")?;

@@ -154,7 +154,7 @@ impl Cosi<'_> {
         let socket = self.socket.display().to_string();
         let listen = format!("127.0.0.1:{}", self.metrics_port);
         let overrides = [("--socket", socket.as_str()), ("--listen", listen.as_str())];
-        let launch = Launch { release: (NAMESPACE, "cairn-cosi"), overrides: &overrides, ..AS_INSTALLED };
+        let launch = Launch { namespace: NAMESPACE, deployment: "cairn-cosi", overrides: &overrides, ..AS_INSTALLED };
         self.driver = Some(self.fixture.launch(suite, &launch)?);
         self.started = clock::now();
         Fixture::until("the driver responds", || {

@@ -47,7 +47,7 @@ fn secret_names(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
 
 fn lifetime(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let found = apply(fixture, suite, "photos", &["reader", "writer"])?;
-    ensure!(condition(&found, "CozystackSecretsReady").0 == "True", "{found}");
+    ensure!(condition(&found, "CozystackSecretsReady").status == "True", "{found}");
     let in_step = |suite: &Suite<'_, '_>, user: &str| {
         let primary = format!("photos-{user}-credentials");
         holds_key_of(fixture, suite, &format!("bucket-photos-{user}"), &primary)?;
@@ -116,8 +116,11 @@ fn without_default_user(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow:
 
 fn collisions(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let has_conflict = |found: &Value| {
-        let is_reported = condition(found, "CozystackSecretsReady") == ("False".to_owned(), "SecretNameConflict".to_owned());
-        ensure!(is_reported && condition(found, "Ready").0 == "True" && condition(found, "Stalled").0 == "False", "{found}");
+        let is_reported = condition(found, "CozystackSecretsReady").is("False", "SecretNameConflict");
+        ensure!(
+            is_reported && condition(found, "Ready").status == "True" && condition(found, "Stalled").status == "False",
+            "{found}"
+        );
         Ok(())
     };
     // A Secret that belongs to something else stays as it is.

@@ -117,8 +117,8 @@ fn crash_recovery(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Resul
     let was_unknown = std::cell::Cell::new(false);
     let made = crash_until_done(fixture, suite, "steps", "making", |suite| {
         let found = fixture.get(suite, "steps", "buckets.apps.cozystack.io walk")?;
-        was_unknown.set(was_unknown.get() || condition(&found, "Ready") == ("Unknown".to_owned(), "Creating".to_owned()));
-        Ok(condition(&found, "Ready").0 == "True")
+        was_unknown.set(was_unknown.get() || condition(&found, "Ready").is("Unknown", "Creating"));
+        Ok(condition(&found, "Ready").status == "True")
     })?;
     ensure!(was_unknown.get(), "the Bucket never reported Creating");
     let held = |suite: &Suite<'_, '_>| fixture.held_keys(suite, "steps", &names);
@@ -270,7 +270,7 @@ fn unreachable_endpoint(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow:
     let mut operator = fixture.launch(suite, &Launch { overrides: &overrides, as_admin: true, ..AS_INSTALLED })?;
     Fixture::until("the Bucket reports NotAnswering", || {
         let found = fixture.get(suite, "unserved", "buckets.apps.cozystack.io my-data")?;
-        Ok(condition(&found, "Ready") == ("False".to_owned(), "NotAnswering".to_owned()))
+        Ok(condition(&found, "Ready").is("False", "NotAnswering"))
     })?;
     operator.stop()?;
     let mut operator = fixture.launch(suite, &Launch { overrides: &overrides[..2], as_admin: true, ..AS_INSTALLED })?;
@@ -348,7 +348,7 @@ fn gateway_outage(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Resul
         crate::process::capture(&mut apply)?;
         Fixture::until("the Bucket reports GatewayError", || {
             let found: Value = serde_json::from_str(&crate::process::capture(&mut get)?)?;
-            Ok(condition(&found, "Ready") == ("False".to_owned(), "GatewayError".to_owned()))
+            Ok(condition(&found, "Ready").is("False", "GatewayError"))
         })
     })?;
     fixture.shell(suite, &format!("{READY}/patient"))?;
@@ -442,7 +442,7 @@ fn bucket_limits(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
     })?;
     Fixture::until("the Bucket reports TooManyBuckets", || {
         let found = fixture.get(suite, "bounded", "buckets.apps.cozystack.io one-more")?;
-        Ok(condition(&found, "Stalled") == ("True".to_owned(), "TooManyBuckets".to_owned()))
+        Ok(condition(&found, "Stalled").is("True", "TooManyBuckets"))
     })?;
     fixture.shell(suite, "cairn admin --data data tenant set-quota bounded.test")?;
     fixture.shell(suite, &format!("{READY}/one-more --namespace bounded")).map(drop)

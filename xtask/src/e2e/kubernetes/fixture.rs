@@ -32,8 +32,10 @@ pub struct Fixture {
 /// How to start an operator: with the arguments of a release's Deployment, and these differences.
 #[derive(Clone, Copy)]
 pub struct Launch<'a> {
-    /// The release's namespace and the name of the Deployment: its operator's, or its COSI driver's.
-    pub release: (&'a str, &'a str),
+    /// The release's namespace.
+    pub namespace: &'a str,
+    /// The Deployment of the release's operator or of its COSI driver.
+    pub deployment: &'a str,
     /// Arguments to override or add.
     pub overrides: &'a [(&'a str, &'a str)],
     /// Whether it runs as cluster administrator instead of the chart's service account.
@@ -44,7 +46,7 @@ pub struct Launch<'a> {
 
 /// The main release's operator, unchanged.
 pub const AS_INSTALLED: Launch<'_> =
-    Launch { release: (chart::NAMESPACE, "cairn-operator"), overrides: &[], as_admin: false, writes_max: None };
+    Launch { namespace: chart::NAMESPACE, deployment: "cairn-operator", overrides: &[], as_admin: false, writes_max: None };
 
 impl Fixture {
     /// Starts the cluster, installs the chart and starts the operator.
@@ -92,7 +94,7 @@ impl Fixture {
             ("--ca-cert", authority.clone()),
             ("--s3-ca-cert", authority),
         ];
-        let (namespace, name) = launch.release;
+        let Launch { namespace, deployment: name, .. } = *launch;
         let deployment = self.get(suite, namespace, &format!("deployment {name}"))?;
         let rendered = deployment["spec"]["template"]["spec"]["containers"][0]["args"].as_array().context("its arguments")?;
         let mut arguments = BTreeMap::new();
@@ -280,12 +282,24 @@ pub fn buckets(all: impl Iterator<Item = Value>) -> Value {
     serde_json::json!({ "apiVersion": "v1", "kind": "List", "items": all.collect::<Vec<_>>() })
 }
 
-/// Returns the status and the reason of a condition.
-pub fn condition(resource: &Value, kind: &str) -> (String, String) {
+/// A condition in the status of a resource.
+pub struct Condition {
+    pub status: String,
+    pub reason: String,
+}
+
+impl Condition {
+    pub fn is(&self, status: &str, reason: &str) -> bool {
+        self.status == status && self.reason == reason
+    }
+}
+
+/// Returns a condition. Its fields are empty if the resource lacks it.
+pub fn condition(resource: &Value, kind: &str) -> Condition {
     let all = resource["status"]["conditions"].as_array().into_iter().flatten();
     let found = all.into_iter().find(|condition| condition["type"] == kind);
     let text = |name: &str| found.and_then(|found| found[name].as_str()).unwrap_or_default().to_owned();
-    (text("status"), text("reason"))
+    Condition { status: text("status"), reason: text("reason") }
 }
 
 /// The command that waits for a Bucket. The caller appends its name.

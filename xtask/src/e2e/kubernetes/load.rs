@@ -40,7 +40,7 @@ fn leader_failover(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::
     let ready = |fixture: &Fixture, suite: &Suite<'_, '_>| -> anyhow::Result<(usize, usize)> {
         let found = fixture.get(suite, "default", "buckets.apps.cozystack.io")?;
         let all = found["items"].as_array().context("a list")?;
-        Ok((all.iter().filter(|one| condition(one, "Ready").0 == "True").count(), all.len()))
+        Ok((all.iter().filter(|one| condition(one, "Ready").status == "True").count(), all.len()))
     };
     // The standby, like the chart's second replica.
     let port = ports::port();
@@ -59,7 +59,8 @@ fn leader_failover(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::
     Fixture::until("some are ready", || Ok(ready(fixture, suite)?.0 > before))?;
     drop(fixture.operator.take());
     let started = clock::now();
-    (fixture.operator, fixture.metrics_port) = (Some(standby), port);
+    fixture.operator = Some(standby);
+    fixture.metrics_port = port;
     let (then, _) = ready(fixture, suite)?;
     let all = before + many;
     ensure!(then < all, "all {all} were ready before the kill, so nothing was tested");
@@ -165,7 +166,7 @@ fn flood(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     Fixture::until("all are ready", || {
         let found = fixture.get(suite, "flood", "buckets.apps.cozystack.io")?;
         let all = found["items"].as_array().context("a list")?;
-        Ok(all.len() == many && all.iter().all(|one| condition(one, "Ready").0 == "True"))
+        Ok(all.len() == many && all.iter().all(|one| condition(one, "Ready").status == "True"))
     })?;
     let took = started.elapsed().as_secs_f64();
     suite.context.say(&format!("applied {many} Buckets in {applied:.1} s; all were ready after {took:.1} s"))?;

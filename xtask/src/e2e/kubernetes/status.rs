@@ -42,7 +42,7 @@ pub fn check_ready_status(fixture: &Fixture, suite: &mut Suite<'_, '_>, name: &s
     ensure!(status["bucketName"] == name && status["endpoint"] == endpoint, "{status}");
     ensure!(status["observedGeneration"] == found["metadata"]["generation"], "{found}");
     for (kind, holds) in [("Ready", "True"), ("CredentialsReady", "True"), ("QuotaExceeded", "False"), ("Stalled", "False")] {
-        ensure!(condition(&found, kind).0 == holds, "{kind}: {status}");
+        ensure!(condition(&found, kind).status == holds, "{kind}: {status}");
     }
     Ok(())
 }
@@ -52,7 +52,7 @@ fn pool(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     fixture.apply(suite, "default", &bucket("pooled", &serde_json::json!({ "storagePool": "fast" })))?;
     Fixture::until("the Bucket reports the cause", || {
         let found = fixture.get(suite, "default", "buckets.apps.cozystack.io pooled")?;
-        Ok(condition(&found, "Stalled") == ("True".to_owned(), "UnknownStoragePool".to_owned()))
+        Ok(condition(&found, "Stalled").is("True", "UnknownStoragePool"))
     })?;
     let listed = fixture.shell(suite, "cairn admin --data data bucket list --tenant default.test")?;
     ensure!(listed.contains("my-data") && !listed.contains("pooled"), "{listed}");
@@ -76,7 +76,7 @@ fn secret_name_conflict(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow:
         fixture.apply(suite, namespace, second)?;
         Fixture::until("the second Bucket reports the conflict", || {
             let found = fixture.get(suite, namespace, &format!("buckets.apps.cozystack.io {}", name(second)))?;
-            let is_conflict = |kind, holds: &str| condition(&found, kind) == (holds.to_owned(), "SecretNameConflict".to_owned());
+            let is_conflict = |kind, holds: &str| condition(&found, kind).is(holds, "SecretNameConflict");
             Ok(is_conflict("Stalled", "True") && is_conflict("Ready", "False") && is_conflict("CredentialsReady", "False"))
         })?;
         Fixture::until("an event reports the conflict", || {
@@ -110,7 +110,7 @@ fn terminating_namespace(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow
         fixture.shell(suite, "kubectl --namespace closing delete secret my-data-credentials")?;
         Fixture::until("the Bucket reports NamespaceEnds", || {
             let found = fixture.get(suite, "closing", "buckets.apps.cozystack.io my-data")?;
-            Ok(condition(&found, "Ready") == ("False".to_owned(), "NamespaceEnds".to_owned()))
+            Ok(condition(&found, "Ready").is("False", "NamespaceEnds"))
         })?;
         let now = fixture.permanent_keys(suite, TENANT)?;
         ensure!(now == before, "keys were issued: {before:?} became {now:?}");

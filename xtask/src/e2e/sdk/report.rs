@@ -45,7 +45,10 @@ pub fn of_junit(report: &str) -> Vec<Test> {
 pub fn of_tap(report: &str) -> Vec<Test> {
     let lines: Vec<&str> = report.lines().map(str::trim).collect();
     let test = |(index, line): (usize, &&str)| {
-        let (verdict, name) = line.split_once(" - ").filter(|_| line.starts_with("ok ") || line.starts_with("not ok "))?;
+        if !line.starts_with("ok ") && !line.starts_with("not ok ") {
+            return None;
+        }
+        let (verdict, name) = line.split_once(" - ")?;
         let field = |key: &str| lines[index..].iter().take_while(|line| **line != "...").find_map(|line| line.strip_prefix(key));
         let (name, outcome) = match name.split_once(" # SKIP").or_else(|| name.split_once(" # TODO")) {
             Some((name, reason)) => (name, Outcome::Skipped(reason.trim().to_owned())),

@@ -28,19 +28,20 @@ pub fn component(lab: &Name, generated: &Generated<'_>, shape: &Shape, program: 
         text = adapt(&text, "/minio/health/ready", "/status")?;
         text = adapt(&text, &format!(":{}", ports::S3), &format!(":{}", ports::SEAWEEDFS_S3))?;
     }
-    with_configuration(lab, (Home::Client, NAME), &text, SocketAddrV4::new(Place::Client.address(), ports::S3), program)
+    with_configuration(lab, Home::Client, NAME, &text, SocketAddrV4::new(Place::Client.address(), ports::S3), program)
 }
 
 /// Starts another load balancer inside a datacentre, with this generated file. Returns its address.
 pub fn start_in(lab: &Name, zone: Zone, file: &str, port: u16, program: &Path) -> anyhow::Result<SocketAddrV4> {
     let text = std::fs::read_to_string(lab.directory().join("cluster").join(file))?;
-    with_configuration(lab, (Home::Zone(zone), file), &text, zone.at(port), program)?.start(lab)?;
+    with_configuration(lab, Home::Zone(zone), file, &text, zone.at(port), program)?.start(lab)?;
     Ok(zone.at(port))
 }
 
 fn with_configuration(
     lab: &Name,
-    (home, name): (Home, &str),
+    home: Home,
+    name: &str,
     text: &str,
     address: SocketAddrV4,
     program: &Path,

@@ -4,5 +4,11 @@ use super::generated::Unit;
 
 /// The component's name.
 pub const NAME: &str = "etcd";
-pub const UNIT: Unit<'_> =
-    Unit { name: "cairn-etcd", configuration: "etcd", data: ("/var/lib/cairn-etcd", "data"), component: NAME, phase: 1 };
+pub const UNIT: Unit<'_> = Unit {
+    name: "cairn-etcd",
+    configuration: "etcd",
+    data_on_host: "/var/lib/cairn-etcd",
+    data_in_lab: "data",
+    component: NAME,
+    phase: 1,
+};

@@ -16,7 +16,8 @@ pub const NAME: &str = "promotion-gate";
 const UNIT: Unit<'_> = Unit {
     name: "cairn-promotion-gate",
     configuration: NAME,
-    data: ("/var/lib/cairn-postgresql", ""),
+    data_on_host: "/var/lib/cairn-postgresql",
+    data_in_lab: "",
     component: NAME,
     phase: 2,
 };

@@ -25,7 +25,14 @@ pub const NAME: &str = "gateway";
 /// # Errors
 /// If the configuration cannot be read or written, or has an unknown placeholder.
 pub fn component(lab: &Name, generated: &Generated<'_>, shape: &Shape, zone: Zone, program: &Path) -> anyhow::Result<Component> {
-    let unit = Unit { name: "cairn", configuration: NAME, data: ("/var/lib/cairn", "data"), component: NAME, phase: PHASE };
+    let unit = Unit {
+        name: "cairn",
+        configuration: NAME,
+        data_on_host: "/var/lib/cairn",
+        data_in_lab: "data",
+        component: NAME,
+        phase: PHASE,
+    };
     let mut component = generated.component(zone, &unit)?;
     let directory = component.directory(lab);
     let mut known = words(zone, &directory.to_string_lossy());

@@ -32,8 +32,10 @@ pub struct Unit<'a> {
     pub name: &'a str,
     /// Its directory below `/etc/cairn`, which becomes the component's directory.
     pub configuration: &'a str,
-    /// Its data directory, and the path in the component's directory that replaces it.
-    pub data: (&'a str, &'a str),
+    /// Its data directory on a real host.
+    pub data_on_host: &'a str,
+    /// The path in the component's directory that replaces that directory.
+    pub data_in_lab: &'a str,
     pub component: &'a str,
     pub phase: u8,
 }
@@ -79,7 +81,7 @@ impl<'a> Generated<'a> {
         let home = Home::Zone(zone);
         let host = Path::new("hosts").join(zone.name());
         let directory = component::directory(self.lab, home, unit.component);
-        std::fs::create_dir_all(directory.join(unit.data.1))?;
+        std::fs::create_dir_all(directory.join(unit.data_in_lab))?;
         // These two services name each other's files.
         let [of_patroni, of_gate] = [patroni::NAME, gate::NAME].map(|name| component::directory(self.lab, home, name));
         let shared = [
@@ -93,8 +95,8 @@ impl<'a> Generated<'a> {
             ("/etc/cairn/promotion-gate", &of_gate),
         ];
         let etc = format!("/etc/cairn/{}", unit.configuration);
-        let data = directory.join(unit.data.1);
-        let own = [(&*etc, &*directory), ("/etc/cairn/cairn.toml", &directory.join("cairn.toml")), (unit.data.0, &data)];
+        let data = directory.join(unit.data_in_lab);
+        let own = [(&*etc, &*directory), ("/etc/cairn/cairn.toml", &directory.join("cairn.toml")), (unit.data_on_host, &data)];
         let relocate = |text: String| {
             own.iter()
                 .chain(&shared)
@@ -102,7 +104,9 @@ impl<'a> Generated<'a> {
         };
         let sources = std::fs::read_dir(self.directory.join(&host).join("etc").join(unit.configuration)).into_iter().flatten();
         let mut sources = sources.map(|entry| Ok(entry?.path())).collect::<anyhow::Result<Vec<_>>>()?;
-        sources.extend((unit.name == "cairn").then(|| host.join("etc/cairn.toml")));
+        if unit.name == "cairn" {
+            sources.push(host.join("etc/cairn.toml"));
+        }
         for source in sources {
             let name = source.file_name().context("a file has no name")?.to_string_lossy();
             let path = configure(self.lab, home, unit.component, &name, &relocate(self.read(&source)?))?;

@@ -33,8 +33,14 @@ pub fn connection_string() -> String {
 /// # Errors
 /// If its configuration cannot be written.
 pub fn component(lab: &Name, generated: &Generated<'_>, zone: Zone) -> anyhow::Result<Component> {
-    let unit =
-        Unit { name: "cairn-patroni", configuration: NAME, data: ("/var/lib/cairn-postgresql", ""), component: NAME, phase: 2 };
+    let unit = Unit {
+        name: "cairn-patroni",
+        configuration: NAME,
+        data_on_host: "/var/lib/cairn-postgresql",
+        data_in_lab: "",
+        component: NAME,
+        phase: 2,
+    };
     // Patroni merges all YAML files of its directory, and JSON is valid YAML.
     let own = json!({
         // `install.sh` derives this limit from the disk.

@@ -38,8 +38,10 @@ pub fn components(generated: &Generated<'_>, shape: &Shape, zone: Zone) -> anyho
     for (number, (component, _)) in (1..).zip(volume_servers(shape)) {
         let name = format!("cairn-volume-{number}");
         let data = format!("{}/cairn-volumes", generated::disk(number));
-        let mut server =
-            generated.component(zone, &Unit { name: &name, data: (&data, "data"), component: &component, phase: 2, ..master })?;
+        let mut server = generated.component(
+            zone,
+            &Unit { name: &name, data_on_host: &data, data_in_lab: "data", component: &component, phase: 2, ..master },
+        )?;
         // All volume servers share one disk, so the script that derives the slots from its size is left out.
         let start = server.command.iter().position(|word| Path::new(word).ends_with("weed")).context("the unit runs no weed")?;
         server.command.drain(..start);

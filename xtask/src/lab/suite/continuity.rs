@@ -10,7 +10,7 @@ use anyhow::{Context as _, ensure};
 
 use super::gateways::Fault;
 use super::{Programs, RECOVERY_SECONDS_MAX, ROUND_TRIP_MS, Shape, Suite};
-use crate::history::Report;
+use crate::history::ContinuityReport;
 use crate::lab::component::{self, Home};
 use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::patroni;
@@ -38,7 +38,7 @@ impl Suite<'_, '_> {
         &mut self,
         flood_threads: u32,
         disturbance: impl FnOnce(&mut Self, Zone) -> anyhow::Result<()>,
-    ) -> anyhow::Result<Report> {
+    ) -> anyhow::Result<ContinuityReport> {
         self.disturb_clients(self.continuity_client(flood_threads)?, disturbance)
     }
 
@@ -58,7 +58,7 @@ impl Suite<'_, '_> {
         &mut self,
         mut command: Command,
         disturbance: impl FnOnce(&mut Self, Zone) -> anyhow::Result<()>,
-    ) -> anyhow::Result<Report> {
+    ) -> anyhow::Result<ContinuityReport> {
         self.wait_until_healthy()?;
         let marker = self.scratch(MARKER)?;
         let output = self.scratch("output")?;
@@ -74,13 +74,13 @@ impl Suite<'_, '_> {
         disturbed?;
         // The client reads everything back while a failed datacentre is still offline.
         let report = Self::client_report(client, &output, clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;
-        let mut report: Report = serde_json::from_value(report)?;
+        let mut report: ContinuityReport = serde_json::from_value(report)?;
         ensure!(report.verified > 0, "no write was acknowledged");
         ensure!(report.waits.len() == Zone::ALL.len(), "the client reports the waits {:?}", report.waits);
         let elsewhere = Zone::ALL.iter().zip(&report.waits).filter(|(zone, _)| **zone != primary);
         report.pauses.insert(OLD_OBJECT.to_owned(), elsewhere.map(|(_, wait)| *wait).fold(0.0, f64::max));
         let requests = report.check()?;
-        let Report { pauses, failures, verified, .. } = &report;
+        let ContinuityReport { pauses, failures, verified, .. } = &report;
         let zone = primary.name();
         self.context.say(&format!(
             "       {zone}: slowest requests in seconds {pauses:?}; {} failed; {verified} writes verified; {requests} requests linearizable",
@@ -146,7 +146,7 @@ impl Suite<'_, '_> {
     }
 
     /// The primary's whole datacentre fails.
-    pub fn primary_is_lost(&mut self, fault: Fault) -> anyhow::Result<Report> {
+    pub fn primary_is_lost(&mut self, fault: Fault) -> anyhow::Result<ContinuityReport> {
         self.wait_for_cooldown()?;
         let report = self.disturb(0, |suite, primary| {
             fault.inject(suite.lab()?, primary)?;

@@ -37,10 +37,10 @@ impl Suite<'_, '_> {
 
     /// The number of bucket rows in a schema.
     fn buckets_in(&self, schema: &str) -> anyhow::Result<usize> {
-        let user = (patroni::USER, patroni::USER);
+        let login = database::Login { user: patroni::USER, database: patroni::USER };
         let statement = format!("SELECT count(*) FROM {schema}.buckets");
         let timeout = std::time::Duration::from_secs(STATEMENT_SECONDS_MAX);
-        let count = database::run(self.name()?, Place::Client, Target::Primary, user, &statement, timeout)?;
+        let count = database::run(self.name()?, Place::Client, Target::Primary, login, &statement, timeout)?;
         count.parse().with_context(|| format!("{schema} has {count:?} buckets"))
     }
 

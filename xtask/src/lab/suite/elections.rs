@@ -89,14 +89,8 @@ impl Suite<'_, '_> {
 
     fn superuser_sql(&self, zone: Zone, statement: &str) -> anyhow::Result<String> {
         let timeout = Duration::from_secs(STATEMENT_SECONDS_MAX);
-        database::run(
-            self.name()?,
-            Place::Zone(zone),
-            Target::Member(zone),
-            (patroni::ADMINISTRATOR, patroni::USER),
-            statement,
-            timeout,
-        )
+        let login = database::Login { user: patroni::ADMINISTRATOR, database: patroni::USER };
+        database::run(self.name()?, Place::Zone(zone), Target::Member(zone), login, statement, timeout)
     }
 
     /// Suspends one WAL sender or all of them, as soon as the primary has one. Returns its datacentre, where `heal` resumes them.

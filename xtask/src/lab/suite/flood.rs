@@ -32,7 +32,7 @@ const WAITING: &str = "cairn_catalog_commits_waiting{";
 
 /// The output of `flood.py`.
 #[derive(Debug, Deserialize)]
-struct Report {
+struct FloodReport {
     /// Successful writes per second, with few writers and in the flood.
     peak_rate: f64,
     rate: f64,
@@ -127,10 +127,10 @@ impl Suite<'_, '_> {
         Ok(Flood { client, marker, output })
     }
 
-    fn finish_flood(&mut self, flood: Flood) -> anyhow::Result<Report> {
+    fn finish_flood(&mut self, flood: Flood) -> anyhow::Result<FloodReport> {
         let report = Self::client_report(flood.client, &flood.output, clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;
         self.context.say(&format!("       {report}"))?;
-        let report: Report = serde_json::from_value(report)?;
+        let report: FloodReport = serde_json::from_value(report)?;
         ensure!(report.wrong == 0, "{} keys have lost an acknowledged write or hold a rejected one", report.wrong);
         Ok(report)
     }

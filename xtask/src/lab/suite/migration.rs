@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use super::{RECOVERY_SECONDS_MAX, Suite};
 use crate::e2e::tree;
-use crate::lab::component::{self, Home, State};
+use crate::lab::component::{self, Home, ProcessState};
 use crate::lab::life;
 use crate::lab::plan::{Place, Zone};
 use crate::lab::stack::{self, gateway};
@@ -72,8 +72,8 @@ impl Suite<'_, '_> {
                 std::thread::sleep(Duration::from_secs(5));
             }
             migration = self.administer_at(data, &["migrate", "finish"])?;
-            let problem = migration["problem"].as_str().filter(|_| migration["state"] != "done").unwrap_or_default();
-            ensure!(!problem.contains("another gateway can still write"), "{migration}");
+            let problem = migration["problem"].as_str().unwrap_or_default();
+            ensure!(migration["state"] == "done" || !problem.contains("another gateway can still write"), "{migration}");
             Ok(())
         })?;
         ensure!(migration["state"] == "done", "{migration}");
@@ -146,7 +146,7 @@ impl Suite<'_, '_> {
                 let process = gateway.process_id(lab.name()).context("the gateway runs")?;
                 life::signal(i32::try_from(process)?, Signal::TERM);
                 wait::until("the gateway has ended", SERVICE_SECONDS_MAX, || {
-                    ensure!(gateway.state(lab.name()) == State::Down, "it runs");
+                    ensure!(gateway.state(lab.name()) == ProcessState::Down, "it runs");
                     Ok(())
                 })?;
             }

@@ -25,7 +25,7 @@ impl Suite<'_, '_> {
         for zone in Zone::ALL {
             lab.kill(zone, Some(gateway::NAME))?;
         }
-        let administrator = (patroni::ADMINISTRATOR, "postgres");
+        let administrator = database::Login { user: patroni::ADMINISTRATOR, database: "postgres" };
         for statement in statements {
             // Retry until the killed gateways' connections are gone.
             wait::until("the database has no connections", RECOVERY_SECONDS_MAX, || {

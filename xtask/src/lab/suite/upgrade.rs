@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use super::gateways::wait_for_first_write;
 use super::{Programs, RECOVERY_SECONDS_MAX, ROUND_TRIP_MS, Shape, Suite};
 use crate::e2e::release::upgrade::Release;
-use crate::lab::component::State;
+use crate::lab::component::ProcessState;
 use crate::lab::life;
 use crate::lab::plan::{Zone, ports};
 use crate::lab::stack::{balancer, gateway};
@@ -118,7 +118,7 @@ impl Suite<'_, '_> {
         balancer::drain(lab.name(), zone)?;
         life::signal(i32::try_from(gateway.process_id(lab.name()).context("the gateway is down")?)?, Signal::TERM);
         wait::until("the gateway has stopped", RECOVERY_SECONDS_MAX, || {
-            ensure!(gateway.state(lab.name()) == State::Down, "it is still running");
+            ensure!(gateway.state(lab.name()) == ProcessState::Down, "it is still running");
             Ok(())
         })?;
         lab.heal(zone)?;
