@@ -8,8 +8,8 @@ from collections.abc import Callable
 
 import pytest
 from botocore import UNSIGNED
-from harness import client, http_get, status_of
 from cluster.sharded.store import Store
+from harness import client, http_get, status_of
 
 BODY = os.urandom(200_000)
 
