@@ -20,6 +20,12 @@ pub trait Message: DeserializeOwned + Serialize + JsonSchema + PartialEq + Send 
 
 impl<T: DeserializeOwned + Serialize + JsonSchema + PartialEq + Send + Sync + 'static> Message for T {}
 
+/// Code that needs the types of every endpoint. See [`crate::endpoints::visit`].
+pub trait EndpointVisitor {
+    /// Called once for each endpoint.
+    fn visit<E: Endpoint>(&mut self);
+}
+
 /// A request to one endpoint.
 pub trait Endpoint: Send + Sync + 'static {
     /// Everything about the endpoint but its types.
@@ -307,6 +313,10 @@ macro_rules! endpoints {
             use $crate::*;
 
             pub(crate) const OPERATIONS: &[Operation] = &[$($name::OPERATION),+];
+
+            pub(crate) fn visit(visitor: &mut impl EndpointVisitor) {
+                $(visitor.visit::<$name>();)+
+            }
 
             $(
                 $(#[doc = $summary])+

@@ -55,7 +55,9 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use self::endpoint::{BODY_BYTES_MAX, Endpoint, Inputs, Lock, Message, Method, Needs, Operation, Outage, Selector};
+pub use self::endpoint::{
+    BODY_BYTES_MAX, Endpoint, EndpointVisitor, Inputs, Lock, Message, Method, Needs, Operation, Outage, Selector,
+};
 pub use self::gate::{PromotionGate, PromotionGateState};
 pub use self::parameters::*;
 pub use self::revision::{IF_REVISION_HEADER, REVISION_HEADER, Revision, Setting};
@@ -72,6 +74,11 @@ macro_rules! resources {
 
             /// The endpoints of each module.
             pub const OPERATIONS: &[&[crate::Operation]] = &[$(crate::$module::endpoints::OPERATIONS),+];
+
+            /// Passes the type of each endpoint to the visitor.
+            pub fn visit(visitor: &mut impl crate::EndpointVisitor) {
+                $(crate::$module::endpoints::visit(visitor);)+
+            }
         }
     };
 }

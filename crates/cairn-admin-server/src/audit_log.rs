@@ -301,7 +301,7 @@ mod tests {
     /// A new request field must be added to `logged_inputs!`, or listed here if it is secret.
     #[test]
     fn every_input_of_a_mutation_has_a_log_field() {
-        let document = Value::from(crate::openapi::document());
+        let document = Value::from(crate::openapi_document());
         let mut inputs = Vec::new();
         for methods in document["paths"].as_object().unwrap().values() {
             for operation in ["post", "delete"].iter().filter_map(|method| methods.get(method)) {

@@ -6,6 +6,7 @@ use cairn_admin_api::tokens::tenant_of;
 use cairn_store::directory::{Actor, Reach};
 
 use crate::authority::Authority;
+use crate::network::ClientCertificate;
 
 /// An authenticated caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +23,7 @@ pub enum Credential {
     /// The name of the token.
     Token(String),
     /// A client certificate.
-    Certificate(crate::network::ClientCertificate),
+    Certificate(ClientCertificate),
     /// A person whom the console has signed in with single sign-on.
     Person { id: String, authority: Authority },
 }
@@ -94,4 +95,15 @@ impl Credential {
             Self::Person { authority, .. } => authority.clone(),
         }
     }
+}
+
+/// How the administrator who requests a link has authenticated.
+#[derive(Debug, Clone)]
+pub enum LinkHolder {
+    /// Through the admin socket, with this user ID.
+    Local(u32),
+    /// With the token of this name.
+    Token(String),
+    /// With a client certificate.
+    Certificate(ClientCertificate),
 }

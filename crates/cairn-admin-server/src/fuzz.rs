@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use cairn_admin_api::tokens::{self, TOKEN_LENGTH_MAX, Token};
-use cairn_admin_api::{Endpoint, Inputs, KeyFilter, LIST_LIMIT_MAX, Message, encode};
+use cairn_admin_api::{Endpoint, EndpointVisitor, Inputs, KeyFilter, LIST_LIMIT_MAX, Message, encode, endpoints};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
 use serde_json::{Map, Value};
@@ -40,17 +40,21 @@ pub fn request(data: &[u8]) {
 
 /// A round trip for each type of query and of body that an endpoint takes.
 #[derive(Default)]
-pub(crate) struct RoundTrips {
+struct RoundTrips {
     queries: BTreeMap<TypeId, fn(&Query)>,
     bodies: BTreeMap<TypeId, fn(&str)>,
 }
 
 type Query = Map<String, Value>;
 
-static ROUND_TRIPS: LazyLock<RoundTrips> = LazyLock::new(|| crate::handlers::routes().round_trips);
+static ROUND_TRIPS: LazyLock<RoundTrips> = LazyLock::new(|| {
+    let mut round_trips = RoundTrips::default();
+    endpoints::visit(&mut round_trips);
+    round_trips
+});
 
-impl RoundTrips {
-    pub(crate) fn add<E: Endpoint>(&mut self) {
+impl EndpointVisitor for RoundTrips {
+    fn visit<E: Endpoint>(&mut self) {
         self.queries.insert(TypeId::of::<E::Query>(), query_round_trip::<E>);
         self.bodies.insert(TypeId::of::<E::Body>(), body_round_trip::<E::Body>);
     }

@@ -11,17 +11,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_admin_api::Readiness;
+use cairn_admin_api::{Readiness, ZonePhase};
 use cairn_jobs::{spawn_essential, spawn_essential_thread};
+use cairn_types::ZoneIndex;
 use http::{Method, StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::Admin;
 use super::connections::{self, HttpResponse};
-use super::handlers::{space, zones};
+use super::{Admin, Database, space};
 
 const CONNECTIONS_MAX: usize = 64;
 /// How often the threads that serve requests show that they run, and after how long without that both checks fail.
@@ -43,7 +43,7 @@ impl Admin {
         if self.is_creating_buckets.load(Ordering::Relaxed) {
             return Err("the gateway is creating the buckets of its manifests".to_owned());
         }
-        if database.is_ready() { Ok(()) } else { Err(zones::why_not_ready(self, database)) }
+        if database.is_ready() { Ok(()) } else { Err(why_not_ready(self, database)) }
     }
 
     /// The result of `/readyz`.
@@ -114,6 +114,39 @@ fn respond(admin: &Admin, stalled_for: Duration, method: &Method, path: &str) ->
     }
     let Readiness { ready, message } = admin.ready_check();
     connections::text(if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, message + "\n")
+}
+
+/// Explains why the store does not accept writes. `/readyz` serves this without authentication, so it must not contain paths.
+pub fn why_not_ready(admin: &Admin, database: &Database) -> String {
+    let status = database.store.status();
+    let takes = |index: &ZoneIndex| {
+        let health = &status.zones[index.get()];
+        health.incarnation.is_some() && health.writes_pass && database.backend.is_online(*index)
+    };
+    let taking = ZoneIndex::ALL.iter().filter(|index| takes(index)).count();
+    if taking >= 2 {
+        return database.catalog.outage_cause().unwrap_or("the store has no writer session yet").to_owned();
+    }
+    let mut reasons = Vec::new();
+    for (index, (name, _)) in ZoneIndex::ALL.into_iter().zip(&admin.zone_locations) {
+        let health = &status.zones[index.get()];
+        let reason = match database.backend.phase(index) {
+            _ if database.backend.is_read_only(index) => "read-only",
+            ZonePhase::Opening => "opening",
+            ZonePhase::Voting if health.incarnation.is_none() && database.backend.opening(index).is_some() => "opening",
+            ZonePhase::CatchingUp { .. } => "catching up",
+            ZonePhase::Rebuilding { .. } => "rebuilding",
+            ZonePhase::Away { .. } | ZonePhase::Unreachable { .. } => "offline",
+            ZonePhase::Refused { .. } => "rejected",
+            ZonePhase::Unproven { .. } => "unverified",
+            ZonePhase::Voting | ZonePhase::Serving if health.incarnation.is_none() => "unable to open its chunk store",
+            ZonePhase::Voting | ZonePhase::Serving if !health.writes_pass && health.is_full => "full",
+            ZonePhase::Voting | ZonePhase::Serving if !health.writes_pass => "slow or failing",
+            ZonePhase::Voting | ZonePhase::Serving => continue,
+        };
+        reasons.push(format!("{name} is {reason}"));
+    }
+    format!("{taking} of 3 zones can be written and 2 are needed ({})", reasons.join(", "))
 }
 
 #[cfg(test)]

@@ -3,8 +3,9 @@
 //! The API is served on a Unix socket and, if configured, over TLS (K2). The listeners start as soon as the data directory is
 //! locked, before the store is open, so that a slow or stuck start can be inspected.
 //!
-//! `cairn-admin-api` declares the endpoints, `handlers/` implements them, and `router.rs` connects them to HTTP. The binary
-//! supplies the running store as a [`Database`], and implements the traits in `backend.rs`.
+//! `cairn-admin-api` declares the endpoints, `handlers/` implements them, and `router.rs` connects them to HTTP. What several
+//! handlers need is below them, in `lookup.rs`, `views.rs` and `bucket_update.rs`. The binary supplies the running store as a
+//! [`Database`], and implements the traits in `backend.rs`.
 
 // The event macro in `audit_log.rs` recurses once for each field.
 #![recursion_limit = "256"]
@@ -13,6 +14,8 @@ mod admission;
 mod audit_log;
 mod authority;
 mod backend;
+mod backups;
+mod bucket_update;
 mod caller;
 pub mod connections;
 pub mod console;
@@ -23,16 +26,22 @@ mod handlers;
 mod health;
 mod listeners;
 mod locks;
+mod lookup;
+mod migration;
 pub mod network;
-pub mod openapi;
+mod openapi;
 mod outage;
 mod precondition;
 mod probes;
 mod request;
+mod root_keys;
 mod router;
+mod routes;
 mod socket;
+mod space;
 mod standing;
 mod trace;
+mod views;
 mod write_timeout;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -45,22 +54,24 @@ use cairn_disk::Random;
 use cairn_store::Store;
 use cairn_store::api::{ObjectOwnership, ObjectStore};
 use cairn_store::directory::Directory;
+pub use cairn_store::directory::TenantNames;
 use cairn_types::ZoneName;
 use futures::future::BoxFuture;
 
 pub use self::admission::Turn;
 pub use self::authority::Authority;
 pub use self::backend::{Backend, Destination, DestinationEngines, KeyVault, LoadDestination, Mode};
+pub use self::backups::{Backups, backup_contents, backup_objects};
 pub use self::endpoints::{Endpoints, PublicUrl};
 pub use self::error::{ApiError, ApiResult};
-pub use self::handlers::backup::{Backups, backup_contents, backup_objects};
-pub use self::handlers::directory::TenantNames;
+
 pub use self::handlers::gate::{all as promotion_gates, view as gate_view};
 pub use self::handlers::keys::existing as existing_credentials;
-use self::handlers::migration;
+
 pub use self::handlers::zones::status as zone_status;
 pub use self::listeners::Listeners;
 pub use self::probes::Probes;
+pub use self::router::{openapi_document, openapi_text};
 
 /// Handles to one open catalog database and the store on it.
 pub struct Database {
@@ -125,7 +136,7 @@ impl Database {
 /// Issues the console's sign-in links.
 pub trait LinkIssuer: Send + Sync {
     /// Issues a link that ends with its holder's credential. `tenant` confines the link of a store administrator.
-    fn issue(&self, holder: console::LinkHolder, tenant: Option<String>) -> BoxFuture<'_, Result<ConsoleLink, String>>;
+    fn issue(&self, holder: caller::LinkHolder, tenant: Option<String>) -> BoxFuture<'_, Result<ConsoleLink, String>>;
 }
 
 /// Describes what would keep the store from surviving the loss of a zone. It gets the numbers of the unavailable databases.
@@ -161,7 +172,7 @@ pub struct Admin {
     /// The tokens of the network listener.
     tokens: OnceLock<network::TokenSource>,
     weak_points: OnceLock<WeakPointCheck>,
-    root_key: OnceLock<handlers::root_keys::Configured>,
+    root_key: OnceLock<root_keys::Configured>,
     tracer: OnceLock<Arc<trace::Tracer>>,
     log_check: OnceLock<fn() -> Option<String>>,
     /// What the gateway's manifests declare, and it has not created.

@@ -11,14 +11,13 @@ use aide::openapi::{
 };
 use aide::operation::{ParamLocation, parameters_from_schema};
 use aide::transform::TransformOperation;
-use cairn_admin_api::{Endpoint, Failure, FailureCode, IF_REVISION_HEADER, Needs, Operation, REVISION_HEADER, endpoints};
+use cairn_admin_api::{Endpoint, Failure, FailureCode, IF_REVISION_HEADER, Needs, Operation, REVISION_HEADER};
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, json_schema};
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
 use crate::error::ApiError;
-use crate::router::{API, Routes};
 
 const DESCRIPTION: &str = "Manages a Cairn store: zones, tenants, accounts, access keys and buckets. Over the network, the API \
     requires TLS and a token or a client certificate. On the gateway's machine it is also served on the Unix socket \
@@ -38,20 +37,6 @@ const COMMON_FAILURES: &[FailureCode] = &[
     FailureCode::Unavailable,
     FailureCode::OutcomeUnknown,
 ];
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(async |_, endpoints::GetOpenapi()| Ok(document()))
-}
-
-/// The document, with its keys sorted.
-pub fn document() -> Map<String, Value> {
-    serde_json::to_value(&API.1).and_then(serde_json::from_value).expect("an OpenAPI document is a JSON object")
-}
-
-/// The document as the contents of a file.
-pub fn text() -> String {
-    format!("{:#}\n", Value::from(document()))
-}
 
 /// Returns the document without paths and schemas, and prepares aide's thread-local generator for the routes that follow.
 pub(crate) fn begin() -> OpenApi {

@@ -9,15 +9,15 @@ use std::time::Duration;
 use aide::axum::ApiRouter;
 use aide::axum::routing::{delete_with, get_with, post_with};
 use aide::openapi::OpenApi;
-use aide::transform::TransformOperation;
 use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use cairn_admin_api::{Endpoint, FailureCode, Inputs, Method, Operation, REVISION_HEADER, Revision, Setting};
+use cairn_admin_api::{FailureCode, Method, Operation, endpoints};
 use futures::future::BoxFuture;
 use http::header::{ALLOW, SERVER};
-use http::{HeaderValue, Request, StatusCode, Uri};
+use http::{HeaderValue, Request, Uri};
+use serde_json::{Map, Value};
 use tokio::sync::MutexGuard;
 use tower_service::Service;
 use tracing::Instrument as _;
@@ -26,8 +26,9 @@ use crate::audit_log::Entry;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::outage::{self, Scope};
-use crate::request::{self, Authorized, RequestContext};
-use crate::{Admin, Database, connections, fuzz, handlers, locks, openapi};
+use crate::request;
+use crate::routes::{Done, Prepare, Prepared, Route, Routes};
+use crate::{Admin, Database, handlers, locks, openapi};
 
 /// The deadline for a response. A mutation that exceeds it continues, and its outcome is logged.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,9 +36,20 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The router and its OpenAPI document.
 pub static API: LazyLock<(Router, OpenApi)> = LazyLock::new(|| {
     let mut document = openapi::begin();
-    let router = handlers::routes().router().finish_api(&mut document);
+    let routes = handlers::routes().on(async |_, endpoints::GetOpenapi()| Ok(openapi_document()));
+    let router = api_router(routes).finish_api(&mut document);
     (router.fallback(unknown_path).method_not_allowed_fallback(async || ApiError::method_not_allowed()), document)
 });
+
+/// The OpenAPI document, with its keys sorted.
+pub fn openapi_document() -> Map<String, Value> {
+    serde_json::to_value(&API.1).and_then(serde_json::from_value).expect("an OpenAPI document is a JSON object")
+}
+
+/// The OpenAPI document as the contents of a file.
+pub fn openapi_text() -> String {
+    format!("{:#}\n", Value::from(openapi_document()))
+}
 
 async fn unknown_path(uri: Uri) -> ApiError {
     let message = match uri.path().split('/').nth(1) {
@@ -79,92 +91,25 @@ async fn route(mut request: Request<Body>) -> ApiResult<Response> {
     Ok(response)
 }
 
-/// The endpoints that have a handler.
-#[derive(Default)]
-pub struct Routes {
-    endpoints: Vec<(Operation, Arc<Prepare>, Describe)>,
-    pub round_trips: fuzz::RoundTrips,
-}
-
-/// A validated request: its inputs, and the work that produces its response. The work starts when it is first polled.
-type Prepared = (Inputs, BoxFuture<'static, ApiResult<Done>>);
-
-/// A successful response, and what the audit log records of it.
-struct Done {
-    response: Response,
-    access_key_id: Option<serde_json::Value>,
-}
-
-impl Routes {
-    /// Adds the handler of the endpoint whose request it takes.
-    pub fn on<E: Endpoint, Work>(self, handler: impl Fn(RequestContext, E) -> Work + Send + Sync + Copy + 'static) -> Self
-    where
-        Work: Future<Output = ApiResult<E::Response>> + Send + 'static,
-    {
-        self.add(handler, |_| None)
-    }
-
-    /// Like [`Self::on`], for the read of a setting. The response has its revision.
-    pub fn on_read<E: Endpoint<Response: Setting>, Work>(
-        self,
-        handler: impl Fn(RequestContext, E) -> Work + Send + Sync + Copy + 'static,
-    ) -> Self
-    where
-        Work: Future<Output = ApiResult<E::Response>> + Send + 'static,
-    {
-        self.add(handler, |setting| Some(setting.revision()))
-    }
-
-    fn add<E: Endpoint, Work>(
-        mut self,
-        handler: impl Fn(RequestContext, E) -> Work + Send + Sync + Copy + 'static,
-        revision_of: fn(&E::Response) -> Option<Revision>,
-    ) -> Self
-    where
-        Work: Future<Output = ApiResult<E::Response>> + Send + 'static,
-    {
-        let prepare = move |context, authorized: Authorized| -> ApiResult<Prepared> {
-            let request: E = authorized.parse()?;
-            let inputs = request.inputs();
-            let work = async move {
-                let body = handler(context, request).await?;
-                // Only the response has the ID of a generated key.
-                let logged = E::OPERATION.action.and_then(|_| serde_json::to_value(&body).ok());
-                let access_key_id = logged.and_then(|body| body.get("accessKeyId").cloned());
-                let mut response = connections::json(StatusCode::OK, &body);
-                if let Some(revision) = revision_of(&body).and_then(|revision| revision.as_str().parse().ok()) {
-                    response.headers_mut().insert(REVISION_HEADER, revision);
-                }
-                Ok(Done { response, access_key_id })
-            };
-            Ok((inputs, Box::pin(work)))
+fn api_router(routes: Routes) -> ApiRouter {
+    let mut router = ApiRouter::new();
+    for Route { operation, prepare, describe } in routes.all {
+        let handler = async move |request: Request<Body>| serve(operation, &*prepare, request).await.into_response();
+        let route = match operation.method {
+            Method::Get => get_with(handler, describe),
+            Method::Post => post_with(handler, describe),
+            Method::Delete => delete_with(handler, describe),
         };
-        self.round_trips.add::<E>();
-        self.endpoints.push((E::OPERATION, Arc::new(prepare), openapi::describe::<E>));
-        self
+        router = router.api_route(operation.path, route);
     }
-
-    fn router(self) -> ApiRouter {
-        self.endpoints.into_iter().fold(ApiRouter::new(), |router, (operation, prepare, describe)| {
-            let handler = async move |request: Request<Body>| serve(operation, &*prepare, request).await.into_response();
-            let route = match operation.method {
-                Method::Get => get_with(handler, describe),
-                Method::Post => post_with(handler, describe),
-                Method::Delete => delete_with(handler, describe),
-            };
-            router.api_route(operation.path, route)
-        })
-    }
+    router
 }
-
-type Describe = fn(TransformOperation) -> TransformOperation;
-type Prepare = dyn Fn(RequestContext, Authorized) -> ApiResult<Prepared> + Send + Sync;
 
 async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) -> ApiResult<Response> {
     let (context, authorized, turn) = request::authorize(request, &operation).await?;
     let admin = context.admin.clone();
     let caller = context.caller.clone();
-    let (inputs, work) = turn.run(Box::pin(async move { prepare(context, authorized) })).await?;
+    let Prepared { inputs, work } = turn.run(Box::pin(async move { prepare(context, authorized) })).await?;
     if operation.is_socket_only && !matches!(caller, Caller::Local { .. }) {
         let message = "this operation uses files on the gateway's machine: run it there, through the admin socket";
         return Err(ApiError::new(FailureCode::Forbidden, message));

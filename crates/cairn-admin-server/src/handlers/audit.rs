@@ -6,14 +6,15 @@ use cairn_jobs::RunEnd;
 use cairn_maintenance::audit::{
     AuditOptions, AuditReport, AuditStep, AuditedBucket, ContentFindings, DAMAGED_LISTED_MAX, JOB_NAME, Problem, ZoneFindings,
 };
+use cairn_store::directory::{TenantNames, find_tenant};
 use cairn_store::jobs::JobState;
 use cairn_types::TenantId;
 use futures::future::try_join_all;
 
-use super::buckets::find_with_settings;
-use super::directory::{TenantNames, find_tenant, iso8601, wall_time};
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::lookup::{find_with_settings, wall_time};
+use crate::routes::Routes;
+use crate::views::iso8601;
 use crate::{Admin, Database, outage};
 use cairn_admin_api::{self as api, AuditState, FailureCode, NewAudit, endpoints};
 

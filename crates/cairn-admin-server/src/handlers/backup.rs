@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_admin_api::{
@@ -11,19 +11,15 @@ use cairn_admin_api::{
 use cairn_catalog::CatalogError;
 use cairn_disk::Environment;
 use cairn_jobs::RunEnd;
-use cairn_maintenance::backup::{BackupRun, Manifest, NamedObject};
+use cairn_maintenance::backup::BackupRun;
 use cairn_store::secrets::MasterKey;
-use parking_lot::Mutex;
 
-use super::directory::iso8601;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::routes::Routes;
 use crate::{Admin, Mode};
 
 const HOLD_DEFAULT: Duration = Duration::from_hours(6);
 const HOLD_MAX: Duration = Duration::from_hours(7 * 24);
-/// How long a request or a shutdown waits for a run to stop.
-const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
@@ -36,76 +32,6 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             context.admin.backups.stop().await.ok_or_else(|| ApiError::not_found("no backup is running"))
         })
         .on(async |context, endpoints::ExportMasterKeys(_)| export(&context.admin).await)
-}
-
-/// The backups of a gateway.
-#[derive(Default)]
-pub struct Backups {
-    /// The gateway's data directory.
-    pub(crate) data: OnceLock<PathBuf>,
-    /// The running or most recent backup, and its directory.
-    latest: Mutex<Option<(Arc<BackupRun>, String)>>,
-}
-
-impl Backups {
-    /// The running or most recent backup since the gateway started.
-    pub fn latest(&self) -> Option<api::Backup> {
-        let (run, directory) = self.latest.lock().clone()?;
-        let end = run.control.end();
-        let progress = run.progress();
-        let (state, problem) = match end {
-            None => (BackupState::Running, None),
-            Some(RunEnd::Done) if progress.lacking.is_empty() => (BackupState::Done, None),
-            Some(RunEnd::Done) => (BackupState::Partial, None),
-            Some(RunEnd::Stopped) => (BackupState::Failed, Some("it was stopped".to_owned())),
-            Some(RunEnd::Failed(problem)) => (BackupState::Failed, Some(problem)),
-        };
-        Some(api::Backup {
-            id: format!("{:016x}", run.id()),
-            state,
-            directory,
-            contents: progress.manifest.as_ref().map(backup_contents),
-            blobs_copied: progress.blobs_copied,
-            bytes_copied: progress.bytes_copied,
-            bytes_reused: progress.bytes_reused,
-            lacking: backup_objects(progress.lacking),
-            preserved: backup_objects(progress.preserved),
-            problem,
-        })
-    }
-
-    /// Stops the running backup, and waits a limited time for it. Returns `None` if none is running.
-    pub(crate) async fn stop(&self) -> Option<api::Backup> {
-        let (run, _) = self.latest.lock().clone().filter(|(run, _)| run.control.end().is_none())?;
-        run.control.stop();
-        run.control.wait(STOP_TIMEOUT).await;
-        self.latest()
-    }
-}
-
-/// Describes a backup.
-pub fn backup_contents(manifest: &Manifest) -> api::BackupContents {
-    api::BackupContents {
-        store: manifest.store.to_string(),
-        taken: iso8601(manifest.taken_ms),
-        rows: manifest.rows,
-        blobs: manifest.blobs,
-        blob_bytes: manifest.blob_bytes,
-        master_keys: manifest.master_keys.clone(),
-        lacking_objects: manifest.lacking_objects,
-    }
-}
-
-/// The API's form of a backup's objects.
-pub fn backup_objects(objects: Vec<NamedObject>) -> Vec<api::BackupObject> {
-    let object = |NamedObject { tenant, bucket, key, version_id, upload_id }| api::BackupObject {
-        tenant,
-        bucket,
-        key,
-        version_id,
-        upload_id,
-    };
-    objects.into_iter().map(object).collect()
 }
 
 fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {
@@ -135,7 +61,7 @@ fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {
     let mut run = BackupRun::new(environment.clone(), log.store(), path.clone());
     run.takes_over = request.take_over;
     let run = Arc::new(run);
-    *admin.backups.latest.lock() = Some((run.clone(), request.directory));
+    admin.backups.set_latest(run.clone(), request.directory);
     let store = database.store.clone();
     let log = log.clone();
     let backup = run.clone();

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 
 use cairn_admin_api::{FailureCode, PlannedSettings, SettingsCheck, endpoints};
 use cairn_store::api::{Bucket, BucketConfig, ObjectOwnership, Quota, StoreError, Versioning};
+use cairn_store::directory::find_tenant;
 use cairn_types::records::{ImportRecord, ReplicationRecord};
 use cairn_types::{AccountId, BucketId, BucketName, TenantId};
 
-use super::buckets::{find_with_settings, parse_new_name};
-use super::directory::find_tenant;
 use super::{bucket_config, bucket_policy, limits};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
+use crate::lookup::{find_with_settings, parse_new_name};
 use crate::request::RequestContext;
-use crate::router::Routes;
+use crate::routes::Routes;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::CheckBucketSettings(name, query, body)| {

@@ -1,18 +1,18 @@
 //! The bucket configuration that S3 has XML documents for. The S3 API's own code parses and writes them.
 
-use cairn_admin_api::{BucketConfigDocument, FailureCode, Revision, Setting as _, endpoints};
-use cairn_s3::error::S3Error;
+use cairn_admin_api::{BucketConfigDocument, FailureCode, Setting as _, endpoints};
 use cairn_s3::operation::{ConfigDocument, with_logging_target};
-use cairn_store::api::{Bucket, BucketConfig, BucketConfigChange, BucketSetting, ObjectOwnership, update_bucket};
+use cairn_store::api::{Bucket, BucketConfig, BucketConfigChange, BucketSetting, ObjectOwnership};
+use cairn_store::directory::find_tenant;
 use cairn_types::records::{LifecycleRecord, LoggingRecord, OwnershipRecord};
 
 use super::bucket_policy;
-use super::buckets::find_with_settings;
-use super::directory::find_tenant;
+use crate::bucket_update::{rejected, update};
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
+use crate::lookup::find_with_settings;
 use crate::request::RequestContext;
-use crate::router::Routes;
+use crate::routes::Routes;
 use crate::{Database, outage};
 
 /// The kind `lifecycle` without its minimum size of transitions, which S3 has in a header and not in the document.
@@ -132,33 +132,6 @@ async fn set(
     Ok(BucketConfigDocument { document: text(kind, &bucket)?, warnings: kind.warnings(&bucket.config) })
 }
 
-/// Stores the settings that `derive` returns for the current bucket, if the request's precondition accepts the `revision` of
-/// that bucket. Returns `bucket` with the new configuration.
-pub(super) async fn update<Read, Derived>(
-    context: &RequestContext,
-    mut bucket: Bucket,
-    revision: impl Fn(Bucket) -> Read + Copy + Send + Sync,
-    derive: impl Fn(Bucket) -> Derived + Copy + Send + Sync,
-) -> ApiResult<Bucket>
-where
-    Read: Future<Output = ApiResult<Revision>> + Send,
-    Derived: Future<Output = ApiResult<Vec<BucketSetting>>> + Send,
-{
-    let checked = |current: Bucket| async move {
-        // An unconditional request can replace a configuration that is unreadable.
-        if context.precondition.is_set() {
-            context.precondition.check(&revision(current.clone()).await?)?;
-        }
-        derive(current).await
-    };
-    for setting in update_bucket(&context.author, &*context.database()?.objects, bucket.id, checked).await? {
-        if let BucketSetting::Config(change) = setting {
-            bucket.config.apply(change);
-        }
-    }
-    Ok(bucket)
-}
-
 /// Validates a document, and returns the change that stores it. Without a document, the change is a deletion.
 pub(super) async fn change_to(
     database: &Database,
@@ -197,13 +170,4 @@ fn text(kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<Option<String>> {
 
 fn unreadable(kind: &ConfigDocument) -> ApiError {
     ApiError::new(FailureCode::Internal, format!("the stored {} configuration is unreadable; set it again", kind.name))
-}
-
-pub(super) fn rejected(kind: &str, error: &S3Error) -> ApiError {
-    invalid(kind, error.message())
-}
-
-pub(super) fn invalid(kind: &str, cause: &str) -> ApiError {
-    let end = if cause.ends_with(['.', '?']) { "" } else { "." };
-    ApiError::invalid(format!("the {kind} configuration is invalid: {cause}{end} Nothing was changed."))
 }

@@ -7,14 +7,14 @@ use cairn_admin_api::{BucketConfigDocument, Setting as _};
 use cairn_policy::{Policy, exported_policy, parse_json};
 use cairn_store::administration::Tenant;
 use cairn_store::api::{Bucket, BucketConfigChange, BucketSetting, StoreError};
+use cairn_store::directory::find_tenant;
 use cairn_types::records::PolicyRecord;
 
-use super::buckets::find_with_settings;
-use super::directory::find_tenant;
 use super::public_access::check_not_blocked;
-use crate::Database;
 use crate::error::ApiResult;
+use crate::lookup::find_with_settings;
 use crate::request::RequestContext;
+use crate::{Database, bucket_update};
 
 const POLICY: &str = "policy";
 /// The kind `policy` for an edit that has not named the principals again, so they keep their meaning (A7).
@@ -45,7 +45,7 @@ pub(super) fn parse(bucket: &Bucket, document: &str) -> ApiResult<Parsed> {
     let text = exported_policy(document).trim_start_matches('\u{feff}').trim().to_owned();
     match Policy::parse_bucket_policy(&text, bucket.name.as_str()) {
         Ok(policy) => Ok(Parsed { policy, text }),
-        Err(error) => Err(super::bucket_config::invalid(POLICY, &error.to_string())),
+        Err(error) => Err(bucket_update::invalid(POLICY, &error.to_string())),
     }
 }
 
@@ -83,7 +83,7 @@ pub(super) async fn set(
     let derive = |current: Bucket| async move {
         Ok(vec![BucketSetting::Config(change_to(database, tenant, &current, kind, document).await?)])
     };
-    let bucket = super::bucket_config::update(context, bucket, revision, derive).await?;
+    let bucket = bucket_update::update(context, bucket, revision, derive).await?;
     // The change is committed, so a failed read must not report it as failed.
     let warnings = database.policy_warnings(&bucket).await.unwrap_or_default();
     Ok(BucketConfigDocument { warnings, ..view(&bucket)? })

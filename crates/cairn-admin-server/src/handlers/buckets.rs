@@ -9,20 +9,23 @@ use cairn_store::administration as administered;
 use cairn_store::api::{
     self as stored, Author, BucketSetting, CreateBucket, ListBuckets, ObjectOwnership, StoreError, Tags, update_bucket,
 };
-pub use cairn_store::directory::find_bucket;
+use cairn_store::directory::{TenantNames, default_account, find_account, find_bucket, find_tenant, has_format_4};
+use cairn_types::BucketId;
 use cairn_types::records::{
     LegalHold, LoggingRecord, MetadataQuotaRecord, OwnershipRecord, PublicAccessBlock, UsageRecord, VersionRow, WebsiteRecord,
 };
-use cairn_types::{BucketId, BucketName};
 
-use super::directory::{TenantNames, default_account, find_account, find_tenant, has_format_4, iso8601, wall_time};
 use crate::error::{ApiError, ApiResult};
+use crate::lookup::{
+    by_database, check_names_are_known, find_for_removal, find_with_settings, parse_key_position, parse_new_name, wall_time,
+};
 use crate::request::RequestContext;
-use crate::router::Routes;
+use crate::routes::Routes;
+use crate::views::{iso8601, problem_of, rate_limit, usage_view};
 use crate::{Database, outage};
 use cairn_admin_api::{
     Bucket, BucketFilter, BucketRemoval, BucketSearch, DefaultRetention, Empty, FailureCode, List, Locks, NewBucket, ObjectLock,
-    Quota, Retained, RetentionMode, Revision, SetVersioning, Usage, Versioning, endpoints,
+    Quota, Retained, RetentionMode, Revision, SetVersioning, Versioning, endpoints,
 };
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -45,23 +48,6 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::DeleteBucket(name, query)| {
             delete(&context.author, context.database()?, &name, &query).await
         })
-}
-
-/// Finds a bucket with its settings, which [`find_bucket`] lacks for a bucket in an additional database.
-pub async fn find_with_settings(database: &Database, tenant: &administered::Tenant, name: &str) -> ApiResult<stored::Bucket> {
-    let entry = find_bucket(&database.store, tenant, name).await?;
-    if entry.id.database() == 0 {
-        return Ok(entry);
-    }
-    Ok(stored::Bucket { owner_name: entry.owner_name, ..database.objects.current_bucket(entry.id).await? })
-}
-
-/// Parses the name for a new or restored bucket.
-pub fn parse_new_name(name: &str) -> ApiResult<BucketName> {
-    if stored::alias_bucket_id(name).is_some() {
-        return Err(ApiError::invalid("the name has the form of a bucket alias, which is reserved; choose another"));
-    }
-    name.parse().map_err(|error: cairn_types::object::InvalidBucketName| ApiError::invalid(error.to_string()))
 }
 
 pub async fn list(database: &Database, BucketSearch { tenant, prefix, after, limit }: BucketSearch) -> ApiResult<List<Bucket>> {
@@ -100,20 +86,6 @@ async fn log_warnings(database: &Database, bucket: &stored::Bucket) -> Vec<Strin
     outage::read(database, target, warnings).await.ok().flatten().unwrap_or_else(|| {
         vec![format!("The server access logs wait, because catalog database {target}, which has their target, is unavailable.")]
     })
-}
-
-/// Fails if no bucket may be created now.
-pub async fn check_names_are_known(database: &Database) -> ApiResult<()> {
-    // A restored catalog may lack a bucket whose objects still exist. A new bucket with that name would hide them permanently.
-    // An embedded catalog is copied together with its objects.
-    let catalog = &database.catalog;
-    if catalog.is_shared() && catalog.generations().await.map_err(administered::AdministrationError::from)?.has_unreviewed_loss()
-    {
-        let message = "buckets cannot be created until the restored catalog is reviewed; see `cairn admin catalog status`. \
-            Nothing was changed.";
-        return Err(ApiError::new(FailureCode::Unavailable, message));
-    }
-    Ok(())
 }
 
 /// The bucket has `config` from its first commit.
@@ -231,7 +203,7 @@ async fn locks(database: &Database, name: &str, filter: BucketFilter) -> ApiResu
     if bucket.lock.is_none() {
         return Ok(List::new(Vec::new(), None));
     }
-    let after = filter.after.as_deref().map(super::changes::position).transpose()?;
+    let after = filter.after.as_deref().map(parse_key_position).transpose()?;
     let request = ScanVersions { bucket: bucket.id, prefix: String::new(), after, limit: filter.limit.0 };
     let page = database.stores.get(bucket.id.database())?.scan_versions(request).await?;
     let mut found = Locks::default();
@@ -250,19 +222,6 @@ async fn locks(database: &Database, name: &str, filter: BucketFilter) -> ApiResu
     }
     let next = page.entries.last().filter(|_| page.is_truncated).map(|(key, row)| format!("{key}:{}", row.position()));
     Ok(List::new(vec![found], next))
-}
-
-/// Finds the bucket to delete. If the request has a creation time, a newer bucket with the same name does not match.
-pub async fn find_for_removal(database: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<stored::Bucket> {
-    let BucketRemoval { tenant, created } = removal;
-    // In an additional database, the name's record has neither the bucket's creation time nor its settings.
-    let found = find_with_settings(database, &find_tenant(&database.store, tenant.as_deref()).await?, name).await?;
-    match created {
-        Some(created) if *created != iso8601(found.created_ms) => Err(ApiError::not_found(format!(
-            "the bucket {name} that was created at {created} no longer exists; another bucket now has its name"
-        ))),
-        _ => Ok(found),
-    }
 }
 
 pub async fn delete(author: &Author, database: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<Empty> {
@@ -333,13 +292,6 @@ pub async fn views(database: &Database, names: &TenantNames, entries: Vec<stored
     Ok(items)
 }
 
-/// Groups buckets by the number of their database.
-pub fn by_database(ids: impl Iterator<Item = BucketId>) -> BTreeMap<usize, Vec<BucketId>> {
-    let mut groups = BTreeMap::<_, Vec<_>>::new();
-    ids.for_each(|id| groups.entry(id.database()).or_default().push(id));
-    groups
-}
-
 fn describe(
     database: &Database,
     names: &TenantNames,
@@ -364,7 +316,7 @@ fn describe(
         },
         object_lock: lock_of(found),
         quota: quota_of(found),
-        rate: found.config.get().ok().flatten().copied().map(super::limits::view),
+        rate: found.config.get().ok().flatten().copied().map(rate_limit),
         // An unreadable record denies the requests that depend on it (A1).
         public: access.is_public() == Ok(true),
         objects_can_be_public: access.acls_enabled() == Ok(true) && !access.block.ignore_public_acls,
@@ -375,24 +327,6 @@ fn describe(
         urls: alias.as_ref().map(|alias| database.endpoints.urls(alias, has_website)).unwrap_or_default(),
         alias,
         problem,
-    }
-}
-
-/// The `problem` of an item that could not be read.
-pub fn problem_of(error: &StoreError) -> String {
-    if let StoreError::Unavailable(cause) = error { cause.clone() } else { error.to_string() }
-}
-
-pub fn usage_view(usage: &UsageRecord) -> Usage {
-    Usage {
-        objects: usage.objects,
-        object_bytes: usage.object_bytes,
-        noncurrent_versions: usage.noncurrent_versions,
-        noncurrent_bytes: usage.noncurrent_bytes,
-        delete_markers: usage.delete_markers,
-        uploads: usage.uploads,
-        part_bytes: usage.part_bytes,
-        total_bytes: usage.total_bytes(),
     }
 }
 

@@ -9,13 +9,14 @@ use cairn_admin_api::{
 use cairn_catalog::SetAsideChange;
 use cairn_remote::{QueueStatus, Resolution, Selection};
 use cairn_store::api::{Author, Bucket, StoreError};
+use cairn_store::directory::{TenantNames, find_tenant, selected_tenant};
+use cairn_types::WallTime;
 use cairn_types::records::{Purpose, QueueRecord};
-use cairn_types::{ObjectKey, WallTime};
 
-use super::buckets::find_with_settings;
-use super::directory::{TenantNames, find_tenant, iso8601, selected_tenant, wall_time};
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::lookup::{find_with_settings, object_key, parse_key_position, wall_time};
+use crate::routes::Routes;
+use crate::views::iso8601;
 use crate::{Database, outage};
 
 /// A cause can have the address of a remote, which belongs to the store.
@@ -86,19 +87,9 @@ async fn find(database: &Database, tenant: Option<&str>, name: &str) -> ApiResul
     find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await
 }
 
-fn object_key(text: &str) -> ApiResult<ObjectKey> {
-    text.parse().map_err(|error| ApiError::invalid(format!("the key is invalid: {error}")))
-}
-
-/// Parses a position that consists of two parts.
-pub(super) fn position<A: std::str::FromStr, B: std::str::FromStr>(text: &str) -> ApiResult<(A, B)> {
-    let parsed = text.rsplit_once(':').and_then(|(first, second)| Some((first.parse().ok()?, second.parse().ok()?)));
-    parsed.ok_or_else(|| ApiError::invalid("`after` must be the `next` value of the previous response"))
-}
-
 async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> ApiResult<List<Queue>> {
     let only = selected_tenant(&first.store, filter.tenant.as_deref()).await?.map(|tenant| tenant.id);
-    let after = filter.after.as_deref().map(position).transpose()?.unwrap_or_default();
+    let after = filter.after.as_deref().map(parse_key_position).transpose()?.unwrap_or_default();
     let mut found = Vec::new();
     let mut next = Some(after);
     let mut unavailable = Vec::new();
@@ -151,7 +142,7 @@ async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> 
 }
 
 async fn failures(database: &Database, bucket: &Bucket, after: Option<&str>) -> ApiResult<List<ReplicationFailure>> {
-    let page = database.imports.remotes().failures(bucket, after.map(position).transpose()?).await?;
+    let page = database.imports.remotes().failures(bucket, after.map(parse_key_position).transpose()?).await?;
     let next = page.entries.last().filter(|_| page.is_truncated).map(|((key, sequence), _)| format!("{key}:{sequence}"));
     let items = page.entries.into_iter().filter_map(|((key, _), failure)| {
         failure.map(|(id, cause)| ReplicationFailure { key: key.to_string(), version_id: id.to_string(), cause })
@@ -179,8 +170,8 @@ async fn rejected(
     bucket: &str,
     after: Option<&str>,
 ) -> ApiResult<List<RejectedChange>> {
-    let (change, queue): (String, u64) = after.map(position).transpose()?.unwrap_or_default();
-    let after = (!change.is_empty()).then(|| position(&change)).transpose()?;
+    let (change, queue): (String, u64) = after.map(parse_key_position).transpose()?.unwrap_or_default();
+    let after = (!change.is_empty()).then(|| parse_key_position(&change)).transpose()?;
     let tenant = find_tenant(&database.store, tenant).await?.id;
     let Some(page) = database.imports.remotes().set_aside((tenant, bucket), (queue, after)).await? else {
         return Ok(List::new(Vec::new(), None));

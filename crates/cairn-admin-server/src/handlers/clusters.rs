@@ -13,7 +13,7 @@ use cairn_types::{Incarnation, ZoneIndex};
 
 use super::{gate, impact};
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::routes::Routes;
 use crate::{Admin, Database, Mode};
 use cairn_admin_api::{
     self as api, CatalogStatus, FailureCode, GiveUpVolumes, LostVolumes, ReplaceZone, RestoredCatalog, ReviewedCatalog,

@@ -1,15 +1,15 @@
 //! Tenants and accounts.
 
 use cairn_catalog::SearchTenants;
-use cairn_store::Store;
 use cairn_store::administration as administered;
 use cairn_store::api::Page;
-pub use cairn_store::directory::{TenantNames, default_account, find_account, find_tenant, has_format_4, selected_tenant};
+use cairn_store::directory::{TenantNames, find_tenant, selected_tenant};
 use cairn_types::{AccountId, TenantId};
 
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::routes::Routes;
+use crate::views::{iso8601, list_of, tenant_limits, tenant_state, termination};
 use cairn_admin_api::{Account, Empty, List, NewTenant, Tenant, TenantFilter, TenantSearch, endpoints};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -40,22 +40,6 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
 }
 
-/// The gateway's wall clock.
-pub fn wall_time() -> cairn_types::WallTime {
-    cairn_types::WallTime(cairn_disk::Environment::real().clock.wall().as_millis() as u64)
-}
-
-/// Formats milliseconds since the Unix epoch as ISO 8601.
-pub fn iso8601(milliseconds: u64) -> String {
-    cairn_s3::text::date::iso8601_string(milliseconds)
-}
-
-/// Converts a page of the store to a page of the API.
-pub fn list<T, U>(page: Page<T>, position: impl Fn(&T) -> String, view: impl FnMut(T) -> U) -> List<U> {
-    let next = if page.is_truncated { page.entries.last().map(position) } else { None };
-    List::new(page.entries.into_iter().map(view).collect(), next)
-}
-
 #[allow(clippy::disallowed_types, reason = "the directory has read the record")]
 fn tenant(found: administered::Tenant, limits: Option<&cairn_types::records::TenantLimitsRecord>) -> Tenant {
     Tenant {
@@ -63,8 +47,8 @@ fn tenant(found: administered::Tenant, limits: Option<&cairn_types::records::Ten
         uid: found.uid,
         created: iso8601(found.created_ms),
         buckets_max: found.buckets_max,
-        state: super::limits::state(limits.and_then(|limits| limits.suspension)),
-        termination: limits.and_then(|limits| limits.termination).map(super::limits::termination),
+        state: tenant_state(limits.and_then(|limits| limits.suspension)),
+        termination: limits.and_then(|limits| limits.termination).map(termination),
         limits: None,
     }
 }
@@ -94,22 +78,10 @@ async fn list_tenants(database: &Database, search: TenantSearch) -> ApiResult<Li
     let (limits, sizes) = tokio::try_join!(database.directory.limits_of(&ids), database.metering.tenant_sizes(sized))?;
     let view = |found: administered::Tenant| {
         let own = limits.get(&found.id).copied().unwrap_or_default();
-        let limits = sizes.get(&found.id).map(|size| super::limits::describe(&found, &own, *size));
+        let limits = sizes.get(&found.id).map(|size| tenant_limits(&found, &own, *size));
         Tenant { limits, ..tenant(found, Some(&own)) }
     };
-    Ok(list(page, |last| if is_by_name { last.name.to_string() } else { last.id.0.to_string() }, view))
-}
-
-/// Replaces each `#ID` by the name of that tenant, unless it was deleted.
-pub async fn name_tenants(store: &Store, tenants: Vec<&mut String>) -> ApiResult<()> {
-    let ids: Vec<_> = tenants.iter().filter_map(|tenant| TenantNames::parse_unknown(tenant)).collect();
-    let names = TenantNames::read(store, ids).await?;
-    for tenant in tenants {
-        if let Some(id) = TenantNames::parse_unknown(tenant) {
-            *tenant = names.known(id);
-        }
-    }
-    Ok(())
+    Ok(list_of(page, |last| if is_by_name { last.name.to_string() } else { last.id.0.to_string() }, view))
 }
 
 fn account(found: administered::Account, tenant: String) -> Account {

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use cairn_admin_api::{Domain, Empty, FailureCode, List, NewDomain, endpoints};
 use cairn_s3::http::target::custom_domain_name;
 use cairn_store::api::{Author, SettingCondition, StoreError, StoreSettings as _, alias_bucket_id};
+use cairn_store::directory::{TenantNames, find_tenant};
 use cairn_types::records::DomainRecord;
 
-use super::buckets::find_with_settings;
-use super::directory::find_tenant;
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::lookup::{by_database, find_with_settings};
+use crate::routes::Routes;
+use crate::views::problem_of;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
@@ -75,7 +76,7 @@ async fn view(database: &Database, domain: String, record: DomainRecord) -> ApiR
 }
 
 async fn views(database: &Database, all: Vec<(String, DomainRecord)>) -> ApiResult<Vec<Domain>> {
-    let groups = super::buckets::by_database(all.iter().filter_map(|(_, record)| alias_bucket_id(&record.alias)));
+    let groups = by_database(all.iter().filter_map(|(_, record)| alias_bucket_id(&record.alias)));
     let mut buckets = BTreeMap::new();
     let mut problems = BTreeMap::new();
     for (number, ids) in groups {
@@ -88,14 +89,14 @@ async fn views(database: &Database, all: Vec<(String, DomainRecord)>) -> ApiResu
             Err(error) if number == 0 => return Err(error.into()),
             // An unavailable additional database affects only its own buckets.
             Err(error) => {
-                problems.insert(number, super::buckets::problem_of(&error));
+                problems.insert(number, problem_of(&error));
                 continue;
             }
         };
         let found = found.filter(|found| found.record.trashed.is_none()).map(cairn_store::api::Bucket::from);
         buckets.extend(found.map(|bucket| (bucket.alias(), bucket)));
     }
-    let names = crate::TenantNames::read(&database.store, buckets.values().map(|bucket| bucket.tenant)).await?;
+    let names = TenantNames::read(&database.store, buckets.values().map(|bucket| bucket.tenant)).await?;
     let view = |(domain, DomainRecord { alias, is_website })| {
         let found = buckets.get(&alias);
         let tenant = found.and_then(|bucket| names.get(bucket.tenant)).map(str::to_owned);

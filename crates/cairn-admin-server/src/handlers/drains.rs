@@ -13,7 +13,7 @@ use cairn_zone::seaweedfs::{DrainPlan, SeaweedZone};
 use super::clusters::{find, refused};
 use super::impact;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::routes::Routes;
 use crate::{Admin, Database};
 
 pub(crate) fn routes(routes: Routes) -> Routes {

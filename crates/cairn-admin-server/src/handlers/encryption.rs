@@ -7,12 +7,14 @@ use cairn_engines::clustered::record_master_key;
 use cairn_engines::master_key::WRAPPED_SINCE;
 use cairn_store::administration::Tenant;
 use cairn_store::api::{Author, StoreSettings};
+use cairn_store::directory::find_tenant;
 use cairn_store::encryption::{NamedKey, StoreEncryptionRecord};
 
-use super::directory::{find_tenant, iso8601, list, wall_time};
 use super::vault;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::lookup::wall_time;
+use crate::routes::Routes;
+use crate::views::{iso8601, list_of};
 use crate::{Admin, Database};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -35,7 +37,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             let query = &query;
             let tenant = find_tenant(store, query.tenant.as_deref()).await?;
             let page = store.list_named_keys(tenant.id, query.after.as_deref(), query.limit.0).await?;
-            Ok(list(page, |key| key.name.clone(), |key| kms_key(key, &tenant)))
+            Ok(list_of(page, |key| key.name.clone(), |key| kms_key(key, &tenant)))
         })
         .on(async |context, endpoints::CreateKmsKey(body)| {
             let store = &context.database()?.store;

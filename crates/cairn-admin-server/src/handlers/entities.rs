@@ -7,13 +7,15 @@ use cairn_policy::{Policy, PolicyKind, exported_policy};
 use cairn_store::Store;
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::Author;
+use cairn_store::directory::{default_account, find_tenant};
 use cairn_store::entities::{Edit, Entities, Entity, Refusal};
 use cairn_types::records::{EntityKind, EntityRecord};
 
-use super::directory::{default_account, find_tenant, iso8601, wall_time};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::lookup::wall_time;
+use crate::routes::Routes;
+use crate::views::iso8601;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes

@@ -5,13 +5,13 @@
 
 use cairn_admin_api::FailureCode;
 use cairn_store::administration::{AccessKeyInfo, Tenant};
-use cairn_store::directory::{Actor, GRANTS_MAX, KeyFilter, KeyRequest, NamedScope, Reach};
+use cairn_store::directory::{
+    Actor, GRANTS_MAX, KeyFilter, KeyRequest, NamedScope, Reach, find_account, find_bucket, find_tenant,
+};
 use cairn_types::Now;
 use cairn_types::records::{Grant, GrantScope, KeyScopeRecord};
 
 use super::bucket_policy;
-use super::buckets::find_bucket;
-use super::directory::{find_account, find_tenant};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
 

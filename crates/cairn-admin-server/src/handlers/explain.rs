@@ -8,13 +8,14 @@ use cairn_s3::Client;
 use cairn_s3::error::{S3Error, code};
 use cairn_s3::operation::{Cause, Explanation, Question};
 use cairn_store::api::{AccessKey, GrantScope};
+use cairn_store::directory::find_tenant;
 use cairn_types::records::EntityKind;
 use cairn_types::{BucketName, ObjectKey, TenantId, VersionId, WallTime};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use super::directory::{find_tenant, wall_time};
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::lookup::wall_time;
+use crate::routes::Routes;
 use crate::{Admin, Database};
 
 pub(crate) fn routes(routes: Routes) -> Routes {

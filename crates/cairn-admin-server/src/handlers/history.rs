@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use cairn_admin_api::{BucketHistory, HistoryCoverage, HistoryFilter, HistoryGap, HistoryItem, endpoints};
-use cairn_store::directory::bucket_by_name;
+use cairn_store::directory::{bucket_by_name, find_tenant};
 use cairn_store::history::{Change, Detail, Gap, HistoryQuery, STORE_ADMINISTRATOR, Selection};
 use cairn_types::WallTime;
 use cairn_types::records::{Caller, DroppedRecord, Effect};
 
-use super::directory::{find_tenant, iso8601, wall_time};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::lookup::wall_time;
+use crate::routes::Routes;
+use crate::views::iso8601;
 
 /// What earlier releases have recorded for some changes of a policy.
 const POLICY_NAMES: [&str; 2] =

@@ -13,13 +13,13 @@ use cairn_admin_api::{FailureCode, IdentityImport, IdentitySource, NewIdentityIm
 use cairn_policy::foreign::{self, ForeignExport};
 use cairn_store::administration::{AccessKeyInfo, Credentials, Tenant};
 use cairn_store::api::Author;
+use cairn_store::directory::{find_tenant, has_format_4};
 use cairn_store::entities::Entity;
 use cairn_types::records::EntityKind;
 
-use super::directory::{find_tenant, has_format_4};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::routes::Routes;
 
 /// What precedes the name of the source in a key's creator.
 const CREATOR: &str = "import ";

@@ -9,7 +9,7 @@ use cairn_types::records::ZoneSet;
 use cairn_zone::Zone as _;
 
 use crate::error::{ApiError, ApiResult};
-use crate::{Admin, Database, Mode};
+use crate::{Admin, Database, Mode, views};
 
 /// How long a request waits for the probes, and then for a count. The count continues without it.
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
@@ -33,7 +33,7 @@ async fn count(zone: ZoneIndex, losses: &[Loss<'_>]) -> ApiResult<Option<Figures
     let counts: Vec<_> =
         losses.iter().map(|(database, volumes)| database.store.figures_without(zone, volumes.as_deref())).collect();
     let Ok(counts) = tokio::time::timeout(WAIT_MAX, futures::future::try_join_all(counts)).await else { return Ok(None) };
-    Ok(Some(counts?.into_iter().fold(Figures::default(), |sum, figures| sum + super::losses::figures(figures))))
+    Ok(Some(counts?.into_iter().fold(Figures::default(), |sum, figures| sum + views::figures(figures))))
 }
 
 /// The error of a request whose scan continues in the background. Every client takes it for a failure, and may repeat it.

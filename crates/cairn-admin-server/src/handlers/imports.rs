@@ -3,13 +3,13 @@
 use cairn_admin_api::{FailureCode, Import, NewImport, PlanPage, endpoints};
 use cairn_remote::{Destination, RemoteError, StartOptions};
 use cairn_store::api::{Author, StoreError};
+use cairn_store::directory::{default_account, find_tenant};
 use cairn_types::BucketId;
 
-use super::buckets::{check_names_are_known, parse_new_name};
-use super::directory::{default_account, find_tenant};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::lookup::{check_names_are_known, parse_new_name};
+use crate::routes::Routes;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes

@@ -7,7 +7,8 @@ use cairn_store::api::{Author, StoreResult};
 use cairn_store::jobs::{self, ListedJob};
 
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::routes::Routes;
+use crate::views::problem_of;
 use crate::{Admin, Database};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -34,7 +35,7 @@ async fn list_one(store: &cairn_store::Store) -> (Vec<ListedJob>, Option<String>
         Ok(listed) => (listed, store.outage()),
         Err(error) => {
             let own = store.jobs().statuses().into_iter().map(|status| ListedJob { status, holder: None, is_standby: false });
-            (own.collect(), Some(super::buckets::problem_of(&error)))
+            (own.collect(), Some(problem_of(&error)))
         }
     }
 }

@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use cairn_store::administration::{AccessKeyInfo, Credentials};
 use cairn_store::api::Author;
-use cairn_store::directory::{self, KeyName, KeyRequest, NamedGrant, NamedScope, Rotation};
+use cairn_store::directory::{self, KeyName, KeyRequest, NamedGrant, NamedScope, Rotation, TenantNames};
 use cairn_types::records::{self, KeyDetails, KeyScopeRecord};
 use cairn_types::{BucketId, Now};
 
-use super::directory::{TenantNames, iso8601};
 use crate::Database;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::lookup::now;
+use crate::routes::Routes;
+use crate::views::{iso8601, shown_access, stored_access};
 use cairn_admin_api::{
-    self as api, Access, CreatedKey, Empty, Grant, Key, KeyFilter, KeyOwner, KeyScope, List, NewKey, Scope, Secret, endpoints,
+    self as api, CreatedKey, Empty, Grant, Key, KeyFilter, KeyOwner, KeyScope, List, NewKey, Scope, Secret, endpoints,
 };
 
 /// Caches tenant and bucket names by ID for the duration of a request.
@@ -219,31 +220,9 @@ pub(super) fn stored_scope(KeyScope { prefix, no_delete, allow_delete, policy }:
     KeyScopeRecord { prefix, no_delete, deletable_prefix: allow_delete, policy }
 }
 
-/// Reads both clocks.
-pub(super) async fn now(database: &Database) -> ApiResult<Now> {
-    Ok(database.directory.now().await?)
-}
-
 fn deadline(now: Now, text: &str) -> ApiResult<Now> {
     let lifetime = cairn_config::value::lifetime(text, Duration::from_millis(now.wall.0));
     Ok(now.deadline(lifetime.map_err(|error| ApiError::invalid(format!("invalid expiry {text:?}: {error}")))?))
-}
-
-/// Converts an access level to the form that the store has.
-pub fn stored_access(access: Access) -> records::Access {
-    match access {
-        Access::Read => records::Access::Read,
-        Access::Write => records::Access::Write,
-        Access::Administer => records::Access::Administer,
-    }
-}
-
-pub(super) fn shown_access(access: records::Access) -> Access {
-    match access {
-        records::Access::Read => Access::Read,
-        records::Access::Write => Access::Write,
-        records::Access::Administer => Access::Administer,
-    }
 }
 
 /// Validates the credentials of a request.

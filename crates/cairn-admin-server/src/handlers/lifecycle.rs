@@ -6,6 +6,8 @@ use std::time::Duration;
 use cairn_admin_api::{
     ExpireNow, FailureCode, LifecycleCounts, LifecyclePass, LifecyclePreview, LifecycleStatus, List, PreviewLifecycle, endpoints,
 };
+use cairn_store::directory::{TenantNames, find_bucket, find_tenant};
+use cairn_types::codec::Record;
 
 use cairn_s3::operation::imported_lifecycle;
 use cairn_s3::text::base64;
@@ -13,16 +15,15 @@ use cairn_s3::xml::documents;
 use cairn_s3::xml::import::Imported;
 use cairn_store::api::{Author, StoreError};
 use cairn_types::BucketId;
-use cairn_types::codec::Record;
 use cairn_types::records::{
     self, ImportRecord, LifecycleCursor, LifecycleFilter, LifecycleRecord, LifecycleRule, NoncurrentSchedule, ReplicationRecord,
 };
 
-use super::bucket_config::rejected;
-use super::buckets::{find_bucket, find_with_settings};
-use super::directory::{TenantNames, find_tenant, iso8601, wall_time};
+use crate::bucket_update::rejected;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::lookup::{find_with_settings, wall_time};
+use crate::routes::Routes;
+use crate::views::iso8601;
 use crate::{Database, outage};
 
 /// How long one request scans before it responds.

@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::{self as api, NewTermination, RateLimit, Setting as _, TenantLimits, TenantState, endpoints};
+use cairn_admin_api::{NewTermination, RateLimit, Setting as _, TenantLimits, TenantState, endpoints};
 use cairn_store::administration::Tenant;
 use cairn_store::api::{Bucket, BucketConfigChange, BucketSetting, StoreError, update_bucket};
-use cairn_store::directory::TerminationOrder;
-use cairn_types::records::{RateLimitRecord, Size, Suspension, Termination};
+use cairn_store::directory::{TerminationOrder, find_tenant};
+use cairn_types::records::{RateLimitRecord, Suspension};
 
-use super::buckets::find_with_settings;
-use super::directory::{find_tenant, iso8601};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
+use crate::lookup::find_with_settings;
 use crate::request::RequestContext;
-use crate::router::Routes;
+use crate::routes::Routes;
+use crate::views::{rate_limit, tenant_limits};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
@@ -26,7 +26,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             let (database, tenant) = find(&context, &name).await?;
             database
                 .directory
-                .limit_rate(&context.author, &tenant, rate, |old| context.precondition.holds(&view(old).revision()))
+                .limit_rate(&context.author, &tenant, rate, |old| context.precondition.holds(&rate_limit(old).revision()))
                 .await?;
             of_tenant(database, &tenant).await
         })
@@ -55,7 +55,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             let database = context.database()?;
             let tenant = find_tenant(&database.store, query.tenant.as_deref()).await?;
             let bucket = find_with_settings(database, &tenant, &name).await?;
-            Ok(view(bucket.config.get::<RateLimitRecord>().map_err(StoreError::from)?.copied().unwrap_or_default()))
+            Ok(rate_limit(bucket.config.get::<RateLimitRecord>().map_err(StoreError::from)?.copied().unwrap_or_default()))
         })
         .on(async |context, endpoints::SetBucketLimits(name, query, body)| {
             set_for_bucket(&context, query.tenant.as_deref(), &name, body).await
@@ -75,10 +75,6 @@ fn record(RateLimit { requests_per_second: requests, bytes_per_second: bytes }: 
     Ok(RateLimitRecord { requests, bytes })
 }
 
-pub(super) fn view(RateLimitRecord { requests, bytes }: RateLimitRecord) -> RateLimit {
-    RateLimit { requests_per_second: requests, bytes_per_second: bytes }
-}
-
 async fn of_tenant(database: &Database, tenant: &Tenant) -> ApiResult<TenantLimits> {
     let limits = database.directory.limits(tenant.id).await?;
     let size = database.metering.tenant_size(tenant.id).await?;
@@ -89,35 +85,7 @@ async fn of_tenant(database: &Database, tenant: &Tenant) -> ApiResult<TenantLimi
     {
         unavailable_databases.clear();
     }
-    Ok(TenantLimits { unavailable_databases, ..describe(tenant, &limits, size) })
-}
-
-#[allow(clippy::disallowed_types, reason = "the directory has read the record")]
-pub(super) fn describe(tenant: &Tenant, limits: &cairn_types::records::TenantLimitsRecord, size: Size) -> TenantLimits {
-    TenantLimits {
-        tenant: tenant.name.to_string(),
-        rate: view(limits.rate),
-        buckets_max: tenant.buckets_max,
-        bytes_max: limits.size,
-        used_bytes: size.data,
-        metadata_bytes: size.metadata,
-        retention_days_max: limits.retention_days_max,
-        termination: limits.termination.map(termination),
-        state: state(limits.suspension),
-        unavailable_databases: Vec::new(),
-    }
-}
-
-pub(super) fn termination(Termination { due, lifts_locks, has_begun, .. }: Termination) -> api::Termination {
-    api::Termination { due: iso8601(due.wall.0), lifts_locks, has_begun }
-}
-
-pub(super) fn state(suspension: Option<Suspension>) -> TenantState {
-    match suspension {
-        None => TenantState::Active,
-        Some(Suspension::ReadOnly) => TenantState::ReadOnly,
-        Some(Suspension::Full) => TenantState::Suspended,
-    }
+    Ok(TenantLimits { unavailable_databases, ..tenant_limits(tenant, &limits, size) })
 }
 
 fn suspension(state: TenantState) -> Option<Suspension> {
@@ -152,7 +120,7 @@ async fn set_for_bucket(context: &RequestContext, tenant: Option<&str>, name: &s
     let change = &change_to(request)?;
     let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
     let derive = |current: Bucket| async move {
-        let before = view(current.config.get().ok().flatten().copied().unwrap_or_default());
+        let before = rate_limit(current.config.get().ok().flatten().copied().unwrap_or_default());
         context.precondition.check(&before.revision()).map(|()| vec![BucketSetting::Config(change.clone())])
     };
     update_bucket(&context.author, &*database.objects, bucket.id, derive).await?;

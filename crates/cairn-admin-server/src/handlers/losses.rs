@@ -10,7 +10,8 @@ use tokio::time::Instant;
 
 use super::impact;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::routes::Routes;
+use crate::views::{amount, figures};
 use crate::{Admin, Database, outage};
 
 /// A request for a page of lost objects scans for about this long.
@@ -25,16 +26,6 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
         .on(async |context, endpoints::ListLosses(query)| list(context.database()?, query.after.as_deref(), query.limit.0).await)
         .on(async |context, endpoints::AcceptLosses(body)| accept(&context.admin, context.database()?, body).await)
-}
-
-fn amount(Amount { chunks, bytes }: Amount) -> api::Amount {
-    api::Amount { chunks, bytes }
-}
-
-/// The API's form of the figures.
-pub fn figures(Figures { unreadable, at_risk, degraded, accepted }: Figures) -> api::Figures {
-    let [unreadable, at_risk, degraded, accepted] = [unreadable, at_risk, degraded, accepted].map(amount);
-    api::Figures { unreadable, at_risk, degraded, accepted }
 }
 
 /// What is unknown must not hide a known risk (B16).

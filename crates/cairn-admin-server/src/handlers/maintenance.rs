@@ -8,7 +8,7 @@ use cairn_catalog::postgres::Quorum;
 use cairn_store::api::StoreResult;
 
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::routes::Routes;
 use crate::{Admin, Mode};
 
 /// The deadline for the servers of one catalog database.

@@ -7,16 +7,17 @@ use cairn_admin_api::{
 };
 use cairn_admin_api::{DeclaredBucket, InTenant};
 use cairn_store::api::{Bucket, BucketConfigChange, BucketSetting, StoreError, update_bucket};
+use cairn_store::directory::find_tenant;
 use cairn_types::BucketName;
 use cairn_types::records::{AclRecord, AppliedFieldsRecord, Grantee, TenantName};
 
-use super::buckets::{self, find_with_settings};
-use super::directory::find_tenant;
+use super::buckets;
 use super::keys::{self, Names};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
+use crate::lookup::find_with_settings;
 use crate::request::RequestContext;
-use crate::router::Routes;
+use crate::routes::Routes;
 
 const ENTRIES_MAX: usize = 32;
 const FIELD_BYTES_MAX: usize = 64;

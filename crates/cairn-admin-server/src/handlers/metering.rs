@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use cairn_admin_api::{BucketUsage, FailureCode, UsageFilter, UsageHistory, UsagePeriod, UsageStep, endpoints};
+use cairn_store::directory::{TenantNames, find_tenant};
 use cairn_store::metering::{BucketHistory, HistoryQuery, PeriodUsage, Step};
 use cairn_types::records::{Hour, Resolution, StorageClass, Traffic};
 use cairn_types::{BucketId, TenantId, WallTime};
 
-use super::directory::{TenantNames, find_tenant, iso8601, wall_time};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::lookup::wall_time;
+use crate::routes::Routes;
+use crate::views::iso8601;
 
 /// A range is complete this long after its end, because gateways save their counts every few seconds.
 const SETTLING: Duration = Duration::from_mins(1);

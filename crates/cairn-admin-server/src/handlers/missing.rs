@@ -13,7 +13,7 @@ use self::findings::Findings;
 use super::clusters::{self, OUTAGE_MIN, find, refused};
 use super::impact;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::routes::Routes;
 use crate::{Admin, Database};
 
 pub(crate) fn routes(routes: Routes) -> Routes {

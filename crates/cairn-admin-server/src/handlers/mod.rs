@@ -8,6 +8,7 @@ mod bucket_policy;
 pub mod buckets;
 pub mod changes;
 pub mod clusters;
+mod console;
 pub mod directory;
 pub mod domains;
 pub mod drains;
@@ -37,9 +38,9 @@ mod promotion;
 pub mod public_access;
 pub mod remotes;
 pub mod roles;
-pub mod root_keys;
-pub mod space;
+
 pub mod storage_classes;
+mod trace;
 pub mod trash;
 pub mod upgrade;
 pub mod usage;
@@ -47,7 +48,7 @@ pub mod vault;
 pub mod warnings;
 pub mod zones;
 
-use crate::router::Routes;
+use crate::routes::Routes;
 
 /// The handlers of all endpoints.
 pub fn routes() -> Routes {
@@ -91,9 +92,8 @@ pub fn routes() -> Routes {
         usage::routes,
         warnings::routes,
         zones::routes,
-        crate::console::routes,
-        crate::openapi::routes,
-        crate::trace::routes,
+        console::routes,
+        trace::routes,
     ];
     modules.into_iter().fold(Routes::default(), |routes, add| add(routes))
 }

@@ -1,13 +1,13 @@
 //! Lists and removes the people who use single sign-on (ADR 55).
 
 use cairn_admin_api::{self as api, List, RemovedPerson, TenantFilter, endpoints};
-use cairn_store::directory::Person;
+use cairn_store::directory::{Person, TenantNames};
 
-use super::directory::{TenantNames, iso8601};
-use super::keys::{Names, shown_access};
+use super::keys::Names;
 use crate::Database;
 use crate::error::ApiResult;
-use crate::router::Routes;
+use crate::routes::Routes;
+use crate::views::{iso8601, shown_access};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::ListPeople(query)| list(context.database()?, query).await).on(

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use cairn_admin_api::{List, PrefixFilter, PrefixUsage, endpoints};
+use cairn_store::directory::{find_bucket, find_tenant};
 use cairn_types::ObjectKey;
 use cairn_types::records::VersionRow;
 
-use super::buckets::find_bucket;
-use super::directory::find_tenant;
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::routes::Routes;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::GetPrefixUsage(name, query)| list(context.database()?, &name, query).await)

@@ -6,7 +6,8 @@ use cairn_store::api::Author;
 use super::buckets;
 use crate::Database;
 use crate::error::ApiResult;
-use crate::router::Routes;
+use crate::lookup::find_for_removal;
+use crate::routes::Routes;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::MakeBucketPrivate(name, query, _)| {
@@ -15,6 +16,6 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 pub async fn make_private(author: &Author, database: &Database, name: &str, which: &BucketRemoval) -> ApiResult<Bucket> {
-    database.directory.make_private(author, buckets::find_for_removal(database, name, which).await?.id).await?;
+    database.directory.make_private(author, find_for_removal(database, name, which).await?.id).await?;
     buckets::get(database, which.tenant.as_deref(), name).await
 }

@@ -6,7 +6,7 @@ use cairn_catalog::postgres::promote::{Assessment, Server, Step};
 
 use crate::Admin;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::routes::Routes;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::PromoteServer(body)| promote(&context.admin, body).await)

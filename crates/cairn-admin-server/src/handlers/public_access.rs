@@ -6,15 +6,15 @@ use cairn_store::api::{
     self as stored, Author, Bucket, BucketConfigChange, BucketSetting, SettingCondition, StoreError, StoreSettings as _,
     update_bucket,
 };
+use cairn_store::directory::{find_bucket, find_tenant};
 use cairn_types::records::{PublicBlockRecord, PublicPrefixesRecord};
 use cairn_types::{ObjectKey, TenantId};
 
-use super::buckets::{find_bucket, find_with_settings};
-use super::directory::find_tenant;
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
+use crate::lookup::find_with_settings;
 use crate::request::RequestContext;
-use crate::router::Routes;
+use crate::routes::Routes;
 
 /// Every anonymous request searches the list.
 const PREFIXES_MAX: usize = 100;

@@ -5,13 +5,13 @@ use cairn_admin_api::{
 };
 use cairn_remote::{Added, Definition, VIRTUAL_HOST};
 use cairn_store::api::{Author, retry_on_conflict};
+use cairn_store::directory::{TenantNames, find_tenant};
 use cairn_types::records::{self, RemoteRecord, RemoteService};
 use cairn_types::{BucketName, TenantId};
 
-use super::directory::{TenantNames, find_tenant};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::routes::Routes;
 
 const DEFAULT_REGION: &str = "us-east-1";
 const BACKLOG_DEFAULT: u64 = 1_000_000;

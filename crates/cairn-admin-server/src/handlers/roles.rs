@@ -8,7 +8,7 @@ use cairn_types::records::RoleRecord;
 
 use super::keys::{self, Names};
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::routes::Routes;
 use crate::{Admin, Database};
 
 pub(crate) fn routes(routes: Routes) -> Routes {

@@ -8,7 +8,7 @@ use cairn_store::storage_classes::DISKS_NEEDED;
 use cairn_types::records::{Layout, StorageClass, StorageClassRecord};
 
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::routes::Routes;
 use crate::{Admin, Database, outage};
 
 /// The deadline for the catalog to return the last scan's report.

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 
 use cairn_store::administration::{AdministrationError, TrashedBucket as Found};
 use cairn_store::api::{Author, LockRefusal, StoreError};
-use cairn_store::directory::{DeletedBy, trash_id};
+use cairn_store::directory::{DeletedBy, TenantNames, trash_id};
 use cairn_types::TenantId;
 use cairn_types::records::UsageRecord;
 
-use super::buckets::{self, find_for_removal};
-use super::directory::{TenantNames, iso8601};
+use super::buckets;
 use crate::Database;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::lookup::{find_for_removal, parse_new_name};
+use crate::routes::Routes;
+use crate::views::iso8601;
 use cairn_admin_api::{BucketRemoval, Empty, FailureCode, List, TenantFilter, TrashedBucket, endpoints};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -24,7 +25,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::ListTrash(query)| list(context.database()?, query, &context.caller).await)
         .on(async |context, endpoints::RestoreBucket(id, query, body)| {
             let database = context.database()?;
-            let name = body.name.as_deref().map(buckets::parse_new_name).transpose()?;
+            let name = body.name.as_deref().map(parse_new_name).transpose()?;
             let restored = database
                 .directory
                 .restore_bucket(&context.author, &id, query.tenant.as_deref(), name, &context.caller.actor())

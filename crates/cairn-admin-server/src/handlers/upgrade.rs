@@ -5,7 +5,7 @@ use cairn_types::StoreFormat;
 use futures::future::join_all;
 
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::routes::Routes;
 use crate::{Database, outage};
 
 pub(crate) fn routes(routes: Routes) -> Routes {

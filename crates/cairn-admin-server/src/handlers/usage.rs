@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use cairn_admin_api::{Bucket, BucketSearch, List, Quota, TenantFilter, UsageSummary, endpoints};
 use cairn_catalog::UsedBucket;
+use cairn_store::directory::TenantNames;
 use cairn_types::BucketId;
 
 use super::buckets;
-use super::directory::TenantNames;
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::lookup::name_tenants;
+use crate::routes::Routes;
+use crate::views::usage_view;
 
 /// It is below the deadline of `cairn status`, so that an offline database does not hide the others.
 const ADDITIONAL_TIMEOUT: Duration = Duration::from_secs(6);
@@ -59,12 +61,12 @@ async fn summary(database: &Database) -> ApiResult<UsageSummary> {
     for UsedBucket { record, usage, .. } in all {
         let quota = Quota { objects: record.quota.objects, bytes: record.quota.bytes };
         match record.trashed {
-            None => summary.add(&TenantNames::unknown(record.tenant), record.name.as_str(), buckets::usage_view(&usage), quota),
+            None => summary.add(&TenantNames::unknown(record.tenant), record.name.as_str(), usage_view(&usage), quota),
             Some(trashed) if trashed.is_over => {}
             Some(_) => summary.trash_bytes += usage.total_bytes(),
         }
     }
     let tenants = summary.largest.iter_mut().chain(&mut summary.nearly_full).map(|bucket| &mut bucket.tenant).collect();
-    super::directory::name_tenants(&database.store, tenants).await?;
+    name_tenants(&database.store, tenants).await?;
     Ok(summary)
 }

@@ -8,7 +8,7 @@ use cairn_store::metering::QuotaUse;
 
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
-use crate::router::Routes;
+use crate::routes::Routes;
 
 /// It is below the deadline of `cairn status`, so that a slow check does not hide the others.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(6);

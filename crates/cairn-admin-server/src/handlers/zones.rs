@@ -12,10 +12,12 @@ use cairn_types::records::ZoneSet;
 use cairn_zone::Zone as _;
 use cairn_zone::disk_health::Operation;
 
-use super::{losses, space};
+use super::losses;
 use crate::error::ApiResult;
-use crate::router::Routes;
-use crate::{Admin, Database};
+use crate::health::why_not_ready;
+use crate::lookup::now;
+use crate::routes::Routes;
+use crate::{Admin, Database, space};
 use cairn_admin_api::{self as api, DataState, ZonePhase, endpoints};
 
 /// The deadline for a zone to report its usage.
@@ -270,7 +272,7 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, w
 
 /// How many seconds catalog time is behind the wall clock (T1).
 async fn catalog_time_lag(database: &Database, wait: Duration) -> Option<i64> {
-    let now = tokio::time::timeout(wait, super::keys::now(database)).await.ok()?.ok()?;
+    let now = tokio::time::timeout(wait, now(database)).await.ok()?.ok()?;
     Some(now.lag().as_secs().cast_signed() - now.lead().as_secs().cast_signed())
 }
 
@@ -340,37 +342,4 @@ fn repair(store: &Store, backlog: Option<Backlog>, chunks_without_copy: u64, wro
         bytes_per_second: None,
         limit_bytes_per_second: None,
     }
-}
-
-/// Explains why the store does not accept writes. `/readyz` serves this without authentication, so it must not contain paths.
-pub fn why_not_ready(admin: &Admin, database: &Database) -> String {
-    let status = database.store.status();
-    let takes = |index: &ZoneIndex| {
-        let health = &status.zones[index.get()];
-        health.incarnation.is_some() && health.writes_pass && database.backend.is_online(*index)
-    };
-    let taking = ZoneIndex::ALL.iter().filter(|index| takes(index)).count();
-    if taking >= 2 {
-        return database.catalog.outage_cause().unwrap_or("the store has no writer session yet").to_owned();
-    }
-    let mut reasons = Vec::new();
-    for (index, (name, _)) in ZoneIndex::ALL.into_iter().zip(&admin.zone_locations) {
-        let health = &status.zones[index.get()];
-        let reason = match database.backend.phase(index) {
-            _ if database.backend.is_read_only(index) => "read-only",
-            ZonePhase::Opening => "opening",
-            ZonePhase::Voting if health.incarnation.is_none() && database.backend.opening(index).is_some() => "opening",
-            ZonePhase::CatchingUp { .. } => "catching up",
-            ZonePhase::Rebuilding { .. } => "rebuilding",
-            ZonePhase::Away { .. } | ZonePhase::Unreachable { .. } => "offline",
-            ZonePhase::Refused { .. } => "rejected",
-            ZonePhase::Unproven { .. } => "unverified",
-            ZonePhase::Voting | ZonePhase::Serving if health.incarnation.is_none() => "unable to open its chunk store",
-            ZonePhase::Voting | ZonePhase::Serving if !health.writes_pass && health.is_full => "full",
-            ZonePhase::Voting | ZonePhase::Serving if !health.writes_pass => "slow or failing",
-            ZonePhase::Voting | ZonePhase::Serving => continue,
-        };
-        reasons.push(format!("{name} is {reason}"));
-    }
-    format!("{taking} of 3 zones can be written and 2 are needed ({})", reasons.join(", "))
 }

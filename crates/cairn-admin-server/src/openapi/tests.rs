@@ -1,6 +1,9 @@
 use std::collections::BTreeSet;
 
+use serde_json::Value;
+
 use super::*;
+use crate::router::{API, openapi_document as document, openapi_text as text};
 
 const GOLDEN: &str = include_str!("../../../../docs/reference/openapi.json");
 

@@ -1,4 +1,4 @@
-use cairn_admin_api::{Failure, endpoints};
+use cairn_admin_api::{Endpoint as _, Failure};
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 

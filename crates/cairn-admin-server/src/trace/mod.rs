@@ -16,26 +16,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cairn_admin_api::{TracePage, TraceQuery, endpoints};
 use cairn_catalog::{Catalog, CatalogResult};
 use cairn_disk::Random;
 use cairn_jobs::{Job, Registration, Round};
-use cairn_store::Store;
-use cairn_store::api::alias_bucket_id;
-use cairn_store::directory::selected_tenant;
 use cairn_store::requests::{Outline, RequestRecord, View};
-use cairn_types::TenantId;
 use parking_lot::RwLock;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use self::feed::Feed;
-use self::filter::Filter;
+pub(crate) use self::filter::Filter;
 pub(crate) use self::reader::fuzz;
 use self::relay::Relay;
 use crate::Admin;
-use crate::error::{ApiError, ApiResult};
-use crate::request::RequestContext;
-use crate::router::Routes;
 
 /// How often a gateway looks for traces, and reports to them.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -48,7 +40,7 @@ const RELAYED_ROOM: usize = 512 << 10;
 /// The most of that for a tenant administrator's trace, because the catalog's WAL and its backups grow by it.
 const RELAYED_ROOM_OF_TENANT: usize = 32 << 10;
 /// How long a query waits for what it can do without.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 const TRACES_MAX: usize = 16;
 /// Tenant administrators leave some traces to store administrators, and to each other.
@@ -196,44 +188,4 @@ impl Admin {
         database.store.config().views.subscribe(&tracer);
         database.store.jobs().start(Registration::new("trace", INTERVAL, move |_| TraceJob(Arc::clone(&tracer))).cancellable());
     }
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(async |context, endpoints::TraceRequests(query)| trace(&context, query).await)
-}
-
-async fn trace(context: &RequestContext, query: TraceQuery) -> ApiResult<TracePage> {
-    let store = &context.database()?.store;
-    let tracer = context.admin.tracer.get().ok_or_else(|| ApiError::unavailable("the S3 service is not running"))?;
-    let tenant = selected_tenant(store, query.tenant.as_deref()).await?.map(|tenant| tenant.id);
-    let cursor = query.cursor.clone();
-    let is_last = query.last;
-    let bucket = query.bucket.clone();
-    let filter = Filter::new(query, tenant, context.caller.is_confined())?;
-    let mut page = tracer.read(filter, cursor.as_deref(), is_last).await?;
-    name_tenants(store, &mut page).await;
-    // It is no error, because a client may be asking for a bucket that does not exist.
-    if let Some(name) = bucket.filter(|name| cursor.is_none() && alias_bucket_id(name).is_none())
-        && let Ok(Ok(None)) =
-            timeout(LOOKUP_TIMEOUT, context.database()?.objects.bucket(tenant.unwrap_or(TenantId::DEFAULT), &name)).await
-    {
-        let whose = if tenant.is_some() { "The tenant" } else { "The default tenant" };
-        page.warnings.push(format!("{whose} has no bucket {name}. If the trace stays empty, check the name."));
-    }
-    if cursor.is_none()
-        && let Ok(Ok(status)) = timeout(LOOKUP_TIMEOUT, store.format_status()).await
-        && status.fence.has_older_gateways
-    {
-        page.warnings.push("Some gateways run an older release, so their requests are missing.".to_owned());
-    }
-    Ok(page)
-}
-
-/// Replaces each `#ID` by the tenant's name, as far as the catalog responds.
-async fn name_tenants(store: &Store, page: &mut TracePage) {
-    let of_requests = page.requests.iter_mut();
-    let of_totals = page.totals.iter_mut();
-    let tenants: Vec<&mut String> =
-        of_requests.filter_map(|it| it.tenant.as_mut()).chain(of_totals.filter_map(|it| it.tenant.as_mut())).collect();
-    let _ = timeout(LOOKUP_TIMEOUT, crate::handlers::directory::name_tenants(store, tenants)).await;
 }

@@ -1,10 +1,10 @@
 //! Several gateways on one catalog, in simulated time.
 
-use cairn_admin_api::{FailureCode, TraceTotalKind};
+use cairn_admin_api::{FailureCode, TracePage, TraceQuery, TraceTotalKind};
 use cairn_catalog::{InMemoryCatalog, Limits};
 use cairn_disk::Environment;
 use cairn_store::requests::Exchange;
-use cairn_types::StoreFormat;
+use cairn_types::{StoreFormat, TenantId};
 
 use super::*;
 

@@ -15,7 +15,7 @@ use cairn_admin_client::commands::{entity, person, status, trace, trash, usage_p
 use cairn_admin_client::endpoint::{Endpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult};
-use cairn_admin_server::openapi;
+use cairn_admin_server::{openapi_document, openapi_text};
 use cairn_types::ZoneName;
 use clap::{Args, Subcommand};
 
@@ -320,7 +320,7 @@ fn only_local(command: &str) -> Failure {
 
 async fn dispatch(options: AdminOptions, output: Output) -> ClientResult<ExitCode> {
     if matches!(options.command, AdminCommand::Openapi) {
-        return output.verbatim(&openapi::document(), openapi::text).map(|()| ExitCode::SUCCESS);
+        return output.verbatim(&openapi_document(), openapi_text).map(|()| ExitCode::SUCCESS);
     }
     let client = client(&options.common)?;
     let AdminOptions { common: CommonOptions { data, admin_endpoint, .. }, command, file_zones, .. } = options;

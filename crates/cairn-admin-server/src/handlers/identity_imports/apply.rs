@@ -7,7 +7,7 @@ use cairn_admin_api::IdentityOutcome::{Conflict, Created, Removed, Updated};
 use cairn_policy::foreign::ForeignEntity;
 use cairn_store::administration::{AdministrationError, NewAccessKey};
 use cairn_store::api::Author;
-use cairn_store::directory::{Actor, KeyName, Reach};
+use cairn_store::directory::{Actor, KeyName, Reach, default_account};
 use cairn_store::entities::{Edit, Entities, Refusal};
 use cairn_types::AUDIT_LOG;
 use cairn_types::records::{EntityId, EntityKind, EntityRecord, KeyDetails, KeyOrigin, KeyOwner};
@@ -16,8 +16,7 @@ use super::entity_plan::{EntityPlan, EntityPlans, inline_policies};
 use super::key_plan::KeyPlan;
 use super::{CREATOR, EntityName, Import, entity_name};
 use crate::error::ApiResult;
-use crate::handlers::directory::{default_account, wall_time};
-use crate::handlers::keys::now;
+use crate::lookup::{now, wall_time};
 
 impl Import<'_> {
     fn entities(&self) -> Entities<'_> {

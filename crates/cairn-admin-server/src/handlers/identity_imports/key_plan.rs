@@ -11,7 +11,8 @@ use cairn_types::records::{Access, EntityKind, Grant, GrantScope, KeyScopeRecord
 use super::entity_plan::EntityPlans;
 use super::{Import, entity_name, source_of};
 use crate::error::ApiResult;
-use crate::handlers::directory::{iso8601, wall_time};
+use crate::lookup::wall_time;
+use crate::views::iso8601;
 
 /// The key policy of a key without a user narrows this grant. Grants on buckets would not do: the buckets may not exist yet.
 const GRANT: Grant = Grant { scope: GrantScope::Tenant, access: Access::Administer };

@@ -6,8 +6,8 @@ use cairn_admin_api::RootKeys;
 use cairn_store::administration::Credentials;
 use tokio::sync::OnceCell;
 
-use crate::Admin;
 use crate::error::ApiResult;
+use crate::{Admin, lookup};
 
 /// The root key of this gateway's configuration.
 pub struct Configured {
@@ -27,7 +27,7 @@ impl Admin {
         let database = self.database()?;
         let Some(Configured { own, earlier }) = self.root_key.get() else { return Ok(RootKeys::default()) };
         let earlier = earlier.get_or_try_init(|| database.store.configured_root_keys(own)).await?;
-        let now = super::keys::now(database).await?;
+        let now = lookup::now(database).await?;
         let is_valid = database.store.is_root_key(own).await? && database.store.root_key_works(&own.access_key_id, now).await?;
         let mut replaced = Vec::new();
         for id in earlier.iter().filter(|id| !is_valid || **id != own.access_key_id) {

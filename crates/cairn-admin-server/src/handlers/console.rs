@@ -1,0 +1,32 @@
+//! Issues the console's sign-in links (K4).
+
+use std::sync::Weak;
+
+use cairn_admin_api::{FailureCode, endpoints};
+use cairn_store::directory::find_tenant;
+
+use crate::caller::{Caller, Credential, LinkHolder};
+use crate::error::ApiError;
+use crate::routes::Routes;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(async |context, endpoints::CreateConsoleLink(scope, _)| {
+        let issuer = context.admin.console.get().and_then(Weak::upgrade).ok_or_else(|| {
+            ApiError::not_found("this gateway does not serve the console; start it with --console-listen and a free port")
+        })?;
+        // A confined caller's request always names their own tenant, and their link stays bound to their token.
+        let tenant = match scope.tenant.filter(|_| !context.caller.is_confined()) {
+            Some(name) => Some(find_tenant(&context.database()?.store, Some(&name)).await?.name.to_string()),
+            None => None,
+        };
+        let holder = match context.caller {
+            Caller::Local { uid, .. } => LinkHolder::Local(uid),
+            Caller::Network { credential: Credential::Certificate(shown), .. } => LinkHolder::Certificate(shown),
+            Caller::Network { credential: Credential::Token(name), .. } => LinkHolder::Token(name),
+            Caller::Network { credential: Credential::Person { .. }, .. } => {
+                return Err(ApiError::new(FailureCode::Forbidden, "a link would outlast a session of single sign-on"));
+            }
+        };
+        issuer.issue(holder, tenant).await.map_err(ApiError::unavailable)
+    })
+}
