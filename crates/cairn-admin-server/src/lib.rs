@@ -21,6 +21,7 @@ pub mod connections;
 pub mod console;
 mod endpoints;
 mod error;
+mod following;
 pub mod fuzz;
 mod handlers;
 mod health;

@@ -13,6 +13,7 @@ use cairn_zone::seaweedfs::{DrainPlan, SeaweedZone};
 use super::clusters::{find, refused};
 use super::impact;
 use crate::error::{ApiError, ApiResult};
+use crate::following::change_followed;
 use crate::routes::Routes;
 use crate::{Admin, Database};
 
@@ -35,9 +36,10 @@ pub async fn drain(author: &Author, admin: &Arc<Admin>, name: &str, request: Dra
     let mut response = DrainedServer { dry_run: request.dry_run, ..DrainedServer::default() };
     if request.cancel {
         let was_draining = cancel(admin, name, server, request.dry_run).await?;
-        return was_draining
-            .then_some(response)
-            .ok_or_else(|| ApiError::not_found(format!("{server} is not being drained in zone {name}")));
+        if !was_draining {
+            return Err(ApiError::not_found(format!("{server} is not being drained in zone {name}")));
+        }
+        return Ok(response);
     }
     // The plan needs the volumes of every database.
     first.stores.check_available()?;
@@ -83,16 +85,16 @@ async fn follow(admin: &Admin, first: &Database, name: &str) {
 /// Returns whether the server was being drained.
 async fn cancel(admin: &Admin, name: &str, server: &str, is_dry_run: bool) -> ApiResult<bool> {
     let first = admin.database()?;
-    // A copy that was never compared would undo the cancellation.
-    follow(admin, first, name).await;
-    let cluster = cluster(admin, first, name)?;
     if is_dry_run {
-        return Ok(cluster.drains().iter().any(|drain| drain.server == server));
+        follow(admin, first, name).await;
+        return Ok(cluster(admin, first, name)?.drains().iter().any(|drain| drain.server == server));
     }
-    first.store.accept_shared_disks(server, false).await?;
-    let was_draining = cluster.cancel_drain(server).await.map_err(failed)?;
-    follow(admin, first, name).await;
-    Ok(was_draining)
+    let cancel = async {
+        let cluster = cluster(admin, first, name)?;
+        first.store.accept_shared_disks(server, false).await?;
+        cluster.cancel_drain(server).await.map_err(failed)
+    };
+    change_followed(|| follow(admin, first, name), cancel).await
 }
 
 /// The data whose shards would end up on fewer disks. `None` if counting it takes too long.

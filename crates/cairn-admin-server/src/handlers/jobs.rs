@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use cairn_admin_api::{Job, JobChange, JobRate, JobRateChange, JobRateUnit, JobState, List, NewJobRate, endpoints};
 use cairn_store::api::{Author, StoreResult};
 use cairn_store::jobs::{self, ListedJob};
+use futures::TryFutureExt as _;
 
 use crate::error::{ApiError, ApiResult};
+use crate::following::change_followed;
 use crate::routes::Routes;
 use crate::views::problem_of;
 use crate::{Admin, Database};
@@ -83,15 +85,6 @@ fn normalized(name: &str) -> String {
     name.trim().to_ascii_lowercase().replace('_', "-")
 }
 
-/// Changes a setting in the first database, which the others follow (B19). They follow before the change too, because a copy that
-/// was never compared would undo it.
-async fn change_setting(first: &Database, change: impl Future<Output = StoreResult<bool>>) -> ApiResult<bool> {
-    first.stores.follow().await;
-    let changed = change.await?;
-    first.stores.follow().await;
-    Ok(changed)
-}
-
 async fn set_paused(author: &Author, first: &Database, name: &str, paused: bool) -> ApiResult<JobChange> {
     let name = normalized(name);
     let statuses = first.store.jobs().statuses();
@@ -104,7 +97,8 @@ async fn set_paused(author: &Author, first: &Database, name: &str, paused: bool)
             ApiError::not_found(format!("there is no job {name:?}; {choices}"))
         });
     }
-    let changed = change_setting(first, first.store.jobs().set_paused(author, &name, paused)).await?;
+    let change = first.store.jobs().set_paused(author, &name, paused).err_into();
+    let changed = change_followed(|| first.stores.follow(), change).await?;
     Ok(JobChange { name, paused, changed })
 }
 
@@ -124,7 +118,8 @@ async fn set_rate(author: &Author, first: &Database, name: &str, new: NewJobRate
             return Err(ApiError::invalid(format!("the job {name} takes 1 to 1,000,000 actions per second; use {command}")));
         }
     };
-    let changed = change_setting(first, first.store.jobs().set_rate(author, &name, assigned)).await?;
+    let change = first.store.jobs().set_rate(author, &name, assigned).err_into();
+    let changed = change_followed(|| first.stores.follow(), change).await?;
     Ok(JobRateChange { name, rate: JobRate { assigned, ..current }, changed })
 }
 
