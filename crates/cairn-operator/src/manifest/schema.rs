@@ -56,32 +56,38 @@ fn strings(list: &Value) -> impl Iterator<Item = &str> + Clone {
     list.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
-/// The messages of a schema's CEL rules.
-fn rules(schema: &Value) -> impl Iterator<Item = &str> {
-    schema["x-kubernetes-validations"].as_array().into_iter().flatten().filter_map(|rule| rule["message"].as_str())
+/// A CEL rule of the CRD.
+struct CelRule<'a> {
+    expression: &'a str,
+    message: &'a str,
 }
 
-/// Evaluates the CEL rule with this message. A test checks that the CRD has no other.
-fn holds(message: &str, value: &Value) -> Option<bool> {
+fn rules(schema: &Value) -> impl Iterator<Item = CelRule<'_>> {
+    let all = schema["x-kubernetes-validations"].as_array().into_iter().flatten();
+    all.filter_map(|rule| Some(CelRule { expression: rule["rule"].as_str()?, message: rule["message"].as_str()? }))
+}
+
+/// Evaluates a CEL rule, which the start of its expression identifies. A test checks that the CRD has no other.
+fn holds(expression: &str, value: &Value) -> Option<bool> {
     let has = |field| value.get(field).is_some();
     let text = value.as_str().unwrap_or_default();
     let is_suspended = value["versioning"] == false;
     let has_users = value["users"].as_object().is_some_and(|users| !users.is_empty());
     let actions = ["expireDays", "noncurrentExpireDays", "abortUploadDays", "transition", "noncurrentTransition"];
     let results = [
-        ("locking requires versioning", value["locking"] != true || !is_suspended),
+        ("!has(self.locking) || !self.locking || !has(self.versioning)", value["locking"] != true || !is_suspended),
         // The comparison with the store checks this one.
-        ("locking cannot be changed", true),
-        ("retention requires versioning", !has("retention") || !is_suspended),
-        ("locking has a fixed retention", !has("retention") || value["locking"] != true),
-        ("replication requires versioning", !has("replication") || !is_suspended),
-        ("defaultUser: false requires", value["defaultUser"] != false || has_users),
-        ("expected a quantity", quantity::parse(text).is_ok()),
-        ("a prefix is the literal start", !text.starts_with('/') && !text.contains('*')),
-        ("a rule needs", actions.into_iter().any(has)),
-        ("keepNoncurrentVersions requires", !has("keepNoncurrentVersions") || has("noncurrentExpireDays")),
+        ("(has(oldSelf.locking)", true),
+        ("!has(self.retention) || !has(self.versioning)", !has("retention") || !is_suspended),
+        ("!has(self.retention) || !has(self.locking)", !has("retention") || value["locking"] != true),
+        ("!has(self.replication) || !has(self.versioning)", !has("replication") || !is_suspended),
+        ("!has(self.defaultUser)", value["defaultUser"] != false || has_users),
+        ("isQuantity(self)", quantity::parse(text).is_ok()),
+        ("!self.startsWith('/')", !text.starts_with('/') && !text.contains('*')),
+        ("has(self.expireDays)", actions.into_iter().any(has)),
+        ("!has(self.keepNoncurrentVersions)", !has("keepNoncurrentVersions") || has("noncurrentExpireDays")),
     ];
-    results.into_iter().find(|(start, _)| message.starts_with(start)).map(|(_, holds)| holds)
+    results.into_iter().find(|(start, _)| expression.starts_with(start)).map(|(_, holds)| holds)
 }
 
 /// The message for a key that is not one of `known`.
@@ -146,8 +152,8 @@ impl Walk<'_> {
         }
         // After a misspelt field, a rule would report a second fault with the same cause.
         if self.faults.len() == before {
-            for message in rules(schema).filter(|message| holds(message, value) != Some(true)) {
-                self.fault(message);
+            for rule in rules(schema).filter(|rule| holds(rule.expression, value) != Some(true)) {
+                self.fault(rule.message);
             }
         }
     }
@@ -225,7 +231,7 @@ mod tests {
             }
             assert!(part["pattern"].as_str().is_none_or(|pattern| schema.patterns.contains_key(pattern)), "{part}");
             assert_eq!(rules(part).count(), part["x-kubernetes-validations"].as_array().map_or(0, Vec::len));
-            assert!(rules(part).all(|message| holds(message, &Value::Null).is_some()), "{part}");
+            assert!(rules(part).all(|rule| holds(rule.expression, &Value::Null).is_some()), "{part}");
         }
     }
 }

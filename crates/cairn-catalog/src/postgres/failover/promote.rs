@@ -24,7 +24,7 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(20);
 
 /// The error of a witness that cannot promote a server.
 pub const UNSUPPORTED: &str = "Cairn cannot promote a server under this cluster manager; see docs/operations/failover.md";
-/// The refusal of a request that an earlier one has fulfilled.
+/// The refusal of a request that an earlier one has fulfilled. Gateways read it from the witness, so it must never change.
 const FULFILLED: &str = "an earlier override has already approved this server";
 
 /// What the witness knows of the servers.

@@ -17,7 +17,7 @@ use crate::postgres::promote::now;
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How often the policy is tested. A record needs two tests in a row, so that every API server knows the policy by then.
 const POLICY_INTERVAL: Duration = Duration::from_secs(10);
-/// The message of the chart's policy.
+/// The message of the chart's policy. Kubernetes identifies a denial by nothing else, so it must never change.
 const DENIAL: &str = "the promotion gate has not approved this instance";
 
 /// What one replica remembers between two rounds.
