@@ -142,11 +142,27 @@ pub enum FailureCode {
     Other,
 }
 
+/// A narrower cause, for the errors on which a client acts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum FailureReason {
+    /// With `Unavailable`: the request's scan continues in the background. Repeat the request to get its result.
+    StillCounting,
+    /// With `NotFound`: the bucket is not in the trash.
+    NotInTrash,
+    /// A reason from a newer gateway.
+    #[serde(other)]
+    #[schemars(skip)]
+    Other,
+}
+
 /// The body of every error response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Failure {
     /// The cause, for programs.
     pub code: FailureCode,
+    /// A narrower cause. Most errors have none, and later releases may add more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<FailureReason>,
     /// What happened and what to do, for people.
     pub message: String,
 }
@@ -154,7 +170,13 @@ pub struct Failure {
 impl Failure {
     /// Creates an error.
     pub fn new(code: FailureCode, message: impl fmt::Display) -> Self {
-        Self { code, message: message.to_string() }
+        Self { code, reason: None, message: message.to_string() }
+    }
+
+    /// Adds the narrower cause.
+    #[must_use]
+    pub fn with_reason(self, reason: FailureReason) -> Self {
+        Self { reason: Some(reason), ..self }
     }
 
     /// Creates an error with the code `Invalid`.
@@ -241,6 +263,16 @@ impl fmt::Debug for Secret {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_reason_of_a_failure_is_optional_and_may_be_unknown() {
+        let plain = Failure::new(FailureCode::Unavailable, "x");
+        assert_eq!(serde_json::to_string(&plain).unwrap(), r#"{"code":"Unavailable","message":"x"}"#);
+        let counting = serde_json::to_string(&plain.with_reason(FailureReason::StillCounting)).unwrap();
+        assert_eq!(counting, r#"{"code":"Unavailable","reason":"StillCounting","message":"x"}"#);
+        let newer: Failure = serde_json::from_str(&counting.replace("StillCounting", "Later")).unwrap();
+        assert_eq!(newer.reason, Some(FailureReason::Other));
+    }
 
     #[test]
     fn a_list_remembers_what_any_of_its_pages_lacks() {

@@ -17,10 +17,12 @@ crate::endpoint::endpoints! {
     GetWeakPoints -> WeakPoints, outage: Partial = get("/v1/weak-points");
 }
 
-/// The notice of an embedded zone in whose catalog corruption was found. Released clients compare it, so it never changes.
+/// The notice of an embedded zone in whose catalog corruption was found. Clients of 0.6.0 compare it, and gateways of
+/// 0.6.0 send nothing else, so it must stay. Newer clients read `hasCorruptCatalog`.
 pub const CORRUPT_CATALOG_NOTICE: &str = "its copy of the catalog is corrupt";
 
-/// The start of the message of `Unavailable` while a request's scan continues. Clients compare it, so it never changes.
+/// The start of the message of `Unavailable` while a request's scan continues. Clients of 0.6.0 compare it, so it
+/// must stay. Newer clients read [`crate::FailureReason::StillCounting`].
 pub const STILL_COUNTING: &str = "the gateway is still counting";
 
 /// Some chunks of object data.

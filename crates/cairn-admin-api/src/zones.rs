@@ -174,6 +174,9 @@ pub struct Zone {
     /// The zone's other problems, such as a missing SeaweedFS volume or master key share. One sentence each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notices: Vec<String>,
+    /// Whether corruption was found in an embedded zone's copy of the catalog.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_corrupt_catalog: bool,
     /// Whether the gateway sends writes to the zone.
     pub takes_writes: bool,
     /// Whether the gateway sends reads to the zone.

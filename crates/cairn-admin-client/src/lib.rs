@@ -4,6 +4,7 @@ pub mod arguments;
 pub mod commands;
 pub mod endpoint;
 pub mod fuzz;
+mod older_gateways;
 pub mod output;
 mod progress;
 mod render;
@@ -121,7 +122,7 @@ impl Client {
             return serde_json::from_slice(&body).map_err(|error| is_other(&error));
         }
         match serde_json::from_slice(&body) {
-            Ok(failure) => Err(with_version(failure, &head.headers)),
+            Ok(failure) => Err(with_version(older_gateways::with_reason(failure), &head.headers)),
             Err(error) => Err(is_other(&error)),
         }
     }

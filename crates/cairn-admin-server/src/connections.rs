@@ -202,6 +202,6 @@ pub fn response(status: StatusCode, content_type: &'static str, body: Bytes) -> 
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> HttpResponse {
-        json(self.status(), &Failure { code: self.code, message: self.message })
+        json(self.status(), &Failure { code: self.code, reason: self.reason, message: self.message })
     }
 }

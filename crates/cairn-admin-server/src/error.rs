@@ -6,7 +6,7 @@ use cairn_store::entities::Refusal;
 use cairn_types::records::Suspension;
 use http::StatusCode;
 
-use cairn_admin_api::FailureCode;
+use cairn_admin_api::{FailureCode, FailureReason};
 
 /// A failed request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -14,6 +14,8 @@ use cairn_admin_api::FailureCode;
 pub struct ApiError {
     /// The cause, for programs.
     pub code: FailureCode,
+    /// A narrower cause, if a client acts on it.
+    pub reason: Option<FailureReason>,
     /// What happened and what to do, for people.
     pub message: String,
 }
@@ -23,7 +25,11 @@ pub type ApiResult<T> = Result<T, ApiError>;
 
 impl ApiError {
     pub(super) fn new(code: FailureCode, message: impl Into<String>) -> Self {
-        Self { code, message: message.into() }
+        Self { code, reason: None, message: message.into() }
+    }
+
+    pub(super) fn with_reason(self, reason: FailureReason) -> Self {
+        Self { reason: Some(reason), ..self }
     }
 
     pub(super) fn invalid(message: impl Into<String>) -> Self {
@@ -66,13 +72,10 @@ impl ApiError {
 impl From<AdministrationError> for ApiError {
     fn from(error: AdministrationError) -> Self {
         match error {
-            AdministrationError::NotFound(what) => Self::not_found(format!("there is no such {what}")),
-            AdministrationError::Exists(what) => Self::new(FailureCode::Exists, format!("the {what} already exists")),
-            AdministrationError::InUse(what) => Self::new(FailureCode::InUse, format!("the {what} is still in use")),
-            AdministrationError::Invalid(why) => Self::invalid(why),
             AdministrationError::Refused(refusal, why) => {
                 let code = match refusal {
                     Refusal::Missing => FailureCode::NotFound,
+                    Refusal::NotInTrash => return Self::not_found(why).with_reason(FailureReason::NotInTrash),
                     Refusal::Exists => FailureCode::Exists,
                     Refusal::InUse | Refusal::Limit | Refusal::Concurrent => FailureCode::InUse,
                     Refusal::MalformedPolicy | Refusal::Invalid => FailureCode::Invalid,
@@ -87,7 +90,7 @@ impl From<AdministrationError> for ApiError {
             AdministrationError::NoSuchEntity { kind, name } => {
                 Self::not_found(format!("there is no {kind} {name:?}. Check the tenant, and see `cairn admin {kind} list`."))
             }
-            AdministrationError::DisabledByAdministrator => Self::new(FailureCode::Forbidden, error.to_string()),
+
             AdministrationError::Secret(error) => Self::new(FailureCode::Internal, error.to_string()),
             AdministrationError::Store(error) => error.into(),
         }
@@ -128,5 +131,20 @@ impl From<StoreError> for ApiError {
             StoreError::BucketState(why) => Self::invalid(format!("{why}. Nothing was changed.")),
             other => Self::new(FailureCode::Internal, other.to_string()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_has_its_code_and_reason_in_any_wording() {
+        let classify = |refusal: Refusal| {
+            let error = ApiError::from(refusal.because("reworded"));
+            (error.code, error.reason)
+        };
+        assert_eq!(classify(Refusal::NotInTrash), (FailureCode::NotFound, Some(FailureReason::NotInTrash)));
+        assert_eq!(classify(Refusal::Missing), (FailureCode::NotFound, None));
     }
 }

@@ -37,9 +37,14 @@ export function escaped(text) {
 export const residence = { isNeeded: false };
 
 export class RequestError extends Error {
-  /** @param {string} message @param {number} status 0 if there was no response. */
-  constructor(message, status) {
-    super(message);
+  /**
+   * @param {string} reason @param {number} status 0 if there was no response.
+   * @param {boolean} [isOutcomeUnknown] Whether a change may have taken effect.
+   */
+  constructor(reason, status, isOutcomeUnknown = false) {
+    super(isOutcomeUnknown ? `${reason} Check whether the change took effect.` : reason);
+    /** The message for a request that changes nothing. */
+    this.reason = reason;
     this.status = status;
   }
 }
@@ -104,7 +109,7 @@ export function post(url, body, { signal, progress, page = document.body.dataset
       const { status, response } = request;
       const cause = status ? `A proxy responded with status ${status}.` : "The gateway did not respond.";
       if (status === 200 && response) resolve(response);
-      else reject(new RequestError(response?.error ?? `${cause} Check whether the change took effect.`, status));
+      else reject(new RequestError(response?.error ?? cause, status, !response?.error));
     };
     signal?.addEventListener("abort", abort);
     request.send(body);

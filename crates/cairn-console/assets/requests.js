@@ -1,6 +1,6 @@
 // Runs the trace of the page "Live requests". The gateway paces its responses, so each query follows the last at once.
 
-import { fieldsOf, find, messageOf, notify, onPage, post } from "./page.js";
+import { RequestError, fieldsOf, find, messageOf, notify, onPage, post } from "./page.js";
 
 /** A forgotten tab must not keep one of the store's few traces. */
 const MINUTES_MAX = 15;
@@ -60,7 +60,7 @@ class Trace {
       }
     } catch (error) {
       if (!signal.aborted) {
-        notify(messageOf(error).replace(" Check whether the change took effect.", ""), "bad", this.notices);
+        notify(error instanceof RequestError ? error.reason : messageOf(error), "bad", this.notices);
         this.pause();
       }
     }

@@ -55,12 +55,30 @@ impl Reply {
 #[derive(Debug)]
 pub struct Problem {
     pub status: StatusCode,
+    pub reason: Option<ProblemReason>,
     pub message: String,
+}
+
+/// The causes on which the console acts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ProblemReason {
+    QuotaExceeded,
+    BucketNotEmpty,
+}
+
+impl ProblemReason {
+    pub fn of_s3_code(name: &str) -> Option<Self> {
+        match name {
+            "QuotaExceeded" => Some(Self::QuotaExceeded),
+            "BucketNotEmpty" => Some(Self::BucketNotEmpty),
+            _ => None,
+        }
+    }
 }
 
 impl Problem {
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, message: message.into() }
+        Self { status, reason: None, message: message.into() }
     }
 
     pub fn invalid(message: impl Into<String>) -> Self {
@@ -116,7 +134,8 @@ impl From<cairn_store::administration::AdministrationError> for Problem {
 
 impl From<S3Error> for Problem {
     fn from(error: S3Error) -> Self {
-        Self::new(error.code().status, error.message())
+        let code = error.code();
+        Self { reason: ProblemReason::of_s3_code(code.name), ..Self::new(code.status, error.message()) }
     }
 }
 

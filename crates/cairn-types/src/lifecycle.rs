@@ -6,6 +6,7 @@ mod overrides;
 
 use std::time::Duration;
 
+pub use self::overrides::{ExpiryTarget, LifecycleOverride};
 use crate::records::{
     LifecycleFilter, LifecycleProgress, LifecycleRecord, LifecycleRule, NoncurrentSchedule, Schedule, StorageClass, VersionRow,
 };

@@ -82,7 +82,7 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
         BucketCommand::Set { bucket, settings } => {
             let changes = settings.read()?;
             changes.validate(client, &bucket, false).await?;
-            changes.apply(client, &bucket, Steps::default()).await?;
+            changes.apply(client, &bucket, &mut Steps::default()).await?;
             bucket_show::run(client, output, &bucket).await
         }
         BucketCommand::Access(command) => bucket_access::run(client, output, command).await,

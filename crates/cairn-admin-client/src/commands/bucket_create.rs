@@ -70,13 +70,14 @@ async fn finish(
     changes: &Changes,
     existing: Existing,
 ) -> ClientResult<()> {
-    if let Err(failure) = changes.apply(client, bucket, Steps(vec!["the new bucket".to_owned()])).await {
+    let mut steps = Steps::after("the new bucket");
+    if let Err(failure) = changes.apply(client, bucket, &mut steps).await {
         // The gateway deletes only an empty bucket, and no later one of the same name.
         let removal = endpoints::DeleteBucket(made.name, BucketRemoval { created: Some(made.created), ..bucket.removal() });
         if existing.is_ignored || client.call(removal).await.is_err() {
             return Err(failure);
         }
-        let cause = failure.message.split(Steps::TOOK_EFFECT).next().unwrap_or_default();
+        let cause = steps.failed.unwrap_or(failure.message);
         return Err(Failure::new(failure.code, format!("{cause}\nThe new bucket was deleted again.")));
     }
     let made = client.call(bucket.request(endpoints::GetBucket)).await?;
@@ -123,7 +124,9 @@ async fn reuse(client: &Client, output: Output, bucket: &BucketArguments, owner:
         }
     }
     let documents = missing_documents(client, bucket, changes, &mut found).await?;
-    Changes { quota, rates, versioning, lock, documents, notify: Vec::new() }.apply(client, bucket, Steps::default()).await?;
+    Changes { quota, rates, versioning, lock, documents, notify: Vec::new() }
+        .apply(client, bucket, &mut Steps::default())
+        .await?;
     let current = client.call(bucket.request(endpoints::GetBucket)).await?;
     output.warnings(&current.warnings);
     found.warn(output, &format!("bucket set {}", bucket.words()));

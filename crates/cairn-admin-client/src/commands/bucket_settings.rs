@@ -186,7 +186,7 @@ impl Changes {
         Ok(())
     }
 
-    pub(super) async fn apply(&self, client: &Client, bucket: &BucketArguments, mut steps: Steps) -> ClientResult<()> {
+    pub(super) async fn apply(&self, client: &Client, bucket: &BucketArguments, steps: &mut Steps) -> ClientResult<()> {
         let current = client.call(bucket.request(endpoints::GetBucket)).await?;
         if let Some(problem) = current.problem {
             return Err(Failure::new(FailureCode::Unavailable, format!("the bucket's settings cannot be read: {problem}")));

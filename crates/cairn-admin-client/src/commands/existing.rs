@@ -25,7 +25,7 @@ impl Existing {
     pub(super) fn accept<T>(self, outcome: ClientResult<T>) -> ClientResult<Option<T>> {
         match outcome {
             Err(failure) if failure.code == FailureCode::Exists && self.is_ignored => Ok(None),
-            Err(Failure { code: code @ FailureCode::Exists, message }) => {
+            Err(Failure { code: code @ FailureCode::Exists, message, .. }) => {
                 Err(Failure::new(code, format!("{}. In a script, add --ignore-existing.", message.trim_end_matches('.'))))
             }
             outcome => outcome.map(Some),

@@ -1,6 +1,6 @@
 //! `cairn admin loss`.
 
-use cairn_admin_api::{AcceptLosses, LossState, LostObject, Page, STILL_COUNTING, endpoints};
+use cairn_admin_api::{AcceptLosses, FailureReason, LossState, LostObject, Page, endpoints};
 use clap::Subcommand;
 
 use crate::arguments::Confirmation;
@@ -40,7 +40,7 @@ pub async fn run(client: &Client, output: Output, command: LossCommand) -> Clien
     let result = loop {
         // The gateway waits before it responds, so this loop needs no delay.
         match client.call(endpoints::AcceptLosses(AcceptLosses { confirm: confirmation.apply })).await {
-            Err(failure) if failure.message.starts_with(STILL_COUNTING) => {
+            Err(failure) if failure.reason == Some(FailureReason::StillCounting) => {
                 if let Some(notice) = notice.take() {
                     output.remark(notice);
                 }
@@ -82,4 +82,47 @@ fn objects(items: &[LostObject]) -> String {
     table
         + "\nIf `zone status` lists retired or diverged directories, Cairn may still recover these objects. Before you delete any,\n\
            wait until the job recovery is idle, and read each object that has SSE-C once with its key.\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+    use std::os::unix::net::UnixListener;
+
+    use cairn_admin_api::socket::SOCKET_NAME;
+    use cairn_admin_api::{Failure, FailureCode};
+    use clap::FromArgMatches as _;
+
+    use super::*;
+
+    /// Responds to one request with each failure.
+    fn serve(listener: &UnixListener, failures: &[Failure]) {
+        for failure in failures {
+            let mut stream = BufReader::new(listener.accept().unwrap().0);
+            let mut length = 0;
+            for line in stream.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()) {
+                if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length: ") {
+                    length = value.parse().unwrap();
+                }
+            }
+            stream.read_exact(&mut vec![0; length]).unwrap();
+            let body = serde_json::to_string(failure).unwrap();
+            let response =
+                format!("HTTP/1.1 503 Unavailable\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+            stream.get_mut().write_all(response.as_bytes()).unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn the_command_waits_for_a_count_in_any_wording() {
+        let data = tempfile::tempdir().unwrap();
+        let listener = UnixListener::bind(data.path().join(SOCKET_NAME)).unwrap();
+        let last = Failure::new(FailureCode::Unavailable, "the job is paused");
+        let failures =
+            [Failure::new(FailureCode::Unavailable, "reworded").with_reason(FailureReason::StillCounting), last.clone()];
+        std::thread::spawn(move || serve(&listener, &failures));
+        let matches = LossCommand::augment_subcommands(clap::Command::new("loss")).get_matches_from(["loss", "accept"]);
+        let command = LossCommand::from_arg_matches(&matches).unwrap();
+        assert_eq!(run(&Client::of_data(data.path()), Output::Text, command).await, Err(last));
+    }
 }

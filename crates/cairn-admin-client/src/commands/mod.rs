@@ -138,24 +138,29 @@ fn named<T>(resource: &str, name: Option<String>, mut items: Vec<T>, name_of: fn
 
 /// The parts of a change that have succeeded, for a command that sends several requests.
 #[derive(Default)]
-struct Steps(Vec<String>);
+struct Steps {
+    done: Vec<String>,
+    /// The part that has failed after others, with its error.
+    failed: Option<String>,
+}
 
 impl Steps {
-    /// Precedes the list of those parts in an error.
-    const TOOK_EFFECT: &str = "\nOnly these parts took effect: ";
+    fn after(part: &str) -> Self {
+        Self { done: vec![part.to_owned()], failed: None }
+    }
 
     /// Records a part. If it has failed, the error names the earlier ones.
     fn record<T>(&mut self, part: &str, outcome: ClientResult<T>) -> ClientResult<()> {
-        match outcome {
-            Ok(_) => {
-                self.0.push(part.to_owned());
-                Ok(())
-            }
-            Err(failure) if self.0.is_empty() => Err(failure),
-            Err(Failure { code, message }) => {
-                let cause = message.replace(" Nothing was changed.", "");
-                Err(Failure::new(code, format!("{part}: {cause}{}{}.", Self::TOOK_EFFECT, self.0.join(", "))))
-            }
+        let Err(failure) = outcome else {
+            self.done.push(part.to_owned());
+            return Ok(());
+        };
+        if self.done.is_empty() {
+            return Err(failure);
         }
+        let cause = format!("{part}: {}", failure.message.replace(" Nothing was changed.", ""));
+        let message = format!("{cause}\nOnly these parts took effect: {}.", self.done.join(", "));
+        self.failed = Some(cause);
+        Err(Failure { message, ..failure })
     }
 }

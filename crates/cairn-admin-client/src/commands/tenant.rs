@@ -197,7 +197,7 @@ pub async fn run(client: &Client, output: Output, command: TenantCommand) -> Cli
             let Some(mut made) = existing.accept(client.call(endpoints::CreateTenant(request.clone())).await)? else {
                 return reuse(client, output, request, limits).await;
             };
-            limits.apply(client, &made.name, Steps(vec!["the new tenant".to_owned()])).await?;
+            limits.apply(client, &made.name, Steps::after("the new tenant")).await?;
             made.buckets_max = OrNone::or_keep(limits.buckets, made.buckets_max);
             output.result(&made, || format!("Created the tenant {}.\n", made.name))
         }

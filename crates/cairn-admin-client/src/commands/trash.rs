@@ -1,6 +1,8 @@
 //! `cairn admin trash`.
 
-use cairn_admin_api::{Empty, Failure, FailureCode, RestoreBucket, TenantFilter, TrashOwner, TrashedBucket, endpoints};
+use cairn_admin_api::{
+    Empty, Failure, FailureCode, FailureReason, RestoreBucket, TenantFilter, TrashOwner, TrashedBucket, endpoints,
+};
 use clap::{Args, Subcommand};
 
 use crate::arguments::{Confirmation, NOT_APPLIED};
@@ -70,7 +72,7 @@ impl TrashedArguments {
             return Err(Failure::invalid(format!("several buckets in the trash have that name; use an ID:\n{}", all.trim_end())));
         }
         let message = format!("there is no bucket {:?} in the trash; see `cairn admin trash list`", self.name);
-        matching.pop().ok_or_else(|| Failure::new(FailureCode::NotFound, message))
+        matching.pop().ok_or_else(|| Failure::new(FailureCode::NotFound, message).with_reason(FailureReason::NotInTrash))
     }
 
     /// The bucket's ID. The gateway decides about one that it does not list, such as that of an interrupted restore.
@@ -128,7 +130,7 @@ pub async fn run(client: &Client, output: Output, command: TrashCommand) -> Clie
 }
 
 fn with_tip_for_objects(mut failure: Failure) -> Failure {
-    if failure.code == FailureCode::NotFound && failure.message.starts_with("there is no bucket") {
+    if failure.reason == Some(FailureReason::NotInTrash) {
         failure.message += ". The trash holds only whole buckets. For a deleted object, see `cairn admin bucket rewind --help`.";
     }
     failure
@@ -163,4 +165,16 @@ fn table(items: &[TrashedBucket]) -> String {
             row([&item.name, &tenant, &number(item.objects), &bytes(item.total_bytes), &deleted, &expires, &item.id])
         },
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tip_follows_the_reason_and_not_the_wording() {
+        let has_tip = |failure| with_tip_for_objects(failure).message.contains("bucket rewind");
+        assert!(has_tip(Failure::new(FailureCode::NotFound, "reworded").with_reason(FailureReason::NotInTrash)));
+        assert!(!has_tip(Failure::new(FailureCode::NotFound, "there is no bucket")));
+    }
 }

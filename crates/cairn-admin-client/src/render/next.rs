@@ -2,7 +2,9 @@
 
 use std::fmt::Write;
 
-use cairn_admin_api::{CORRUPT_CATALOG_NOTICE, DataState, StoreStatus, Zone, ZoneOpening, ZonePhase};
+use cairn_admin_api::{DataState, StoreStatus, Zone, ZoneOpening, ZonePhase};
+
+use crate::older_gateways;
 
 /// Advice for each unhealthy zone, and a warning against touching the others. Empty if the store is healthy.
 pub fn steps(status: &StoreStatus) -> String {
@@ -132,7 +134,7 @@ pub fn step_with(zone: &Zone, status: &StoreStatus, shown: &str) -> Option<Strin
         ZonePhase::Voting | ZonePhase::Serving if is_needed && zone.rebuild.is_some() => {
             "is being rebuilt from the other zones. The rebuild cannot finish while data is unreadable.".to_owned()
         }
-        ZonePhase::Voting if zone.notices.iter().any(|notice| notice == CORRUPT_CATALOG_NOTICE) => {
+        ZonePhase::Voting if older_gateways::has_corrupt_catalog(zone) => {
             "has a corrupt catalog. Cairn replaces it while both other zones are online and its disk has space for a second copy.\n\
              If all three are corrupt, delete or accept what `cairn admin loss list` names."
                 .to_owned()
@@ -163,6 +165,13 @@ mod tests {
         let text = steps(&status(vec![serving, waiting]));
         assert!(text.contains("geneva is opening: 12 of 900 segments checked. It already serves"), "{text}");
         assert!(text.contains("gland is opening: 12 of 900 segments checked. It serves no"), "{text}");
+    }
+
+    #[test]
+    fn a_corrupt_catalog_is_recognized_in_any_wording() {
+        let zone = Zone { has_corrupt_catalog: true, notices: vec!["reworded".to_owned()], ..voting("geneva", 1, 1) };
+        let advice = step(&zone, &status(vec![zone.clone()])).unwrap();
+        assert!(advice.contains("has a corrupt catalog"), "{advice}");
     }
 
     #[test]

@@ -13,6 +13,7 @@ pub fn voting(name: &str, count: u64, bytes: u64) -> Zone {
         is_read_only: false,
         opening: None,
         notices: Vec::new(),
+        has_corrupt_catalog: false,
         takes_writes: true,
         takes_reads: true,
         is_full: false,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::{Amount, FailureCode, Figures, STILL_COUNTING};
+use cairn_admin_api::{Amount, FailureCode, FailureReason, Figures, STILL_COUNTING};
 use cairn_catalog::ListIncomplete;
 use cairn_types::ZoneIndex;
 use cairn_types::records::ZoneSet;
@@ -38,17 +38,17 @@ async fn count(zone: ZoneIndex, losses: &[Loss<'_>]) -> ApiResult<Option<Figures
 
 /// The error of a request whose scan continues in the background. Every client takes it for a failure, and may repeat it.
 pub fn still_counting(first: &Database, subject: &str) -> ApiError {
-    ApiError::unavailable(if first.store.replicator().are_previews_paused() {
-        format!(
+    if first.store.replicator().are_previews_paused() {
+        return ApiError::unavailable(format!(
             "the job previews is paused, so the gateway cannot finish counting {subject}. Nothing was changed. Run \
              `cairn admin job resume previews`, and repeat the command"
-        )
-    } else {
-        format!(
-            "{STILL_COUNTING} {subject}. Nothing was changed. Repeat the command in a few minutes. `cairn admin job list` shows \
-             the progress of the job previews"
-        )
-    })
+        ));
+    }
+    let message = format!(
+        "{STILL_COUNTING} {subject}. Nothing was changed. Repeat the command in a few minutes. `cairn admin job list` shows the \
+         progress of the job previews"
+    );
+    ApiError::unavailable(message).with_reason(FailureReason::StillCounting)
 }
 
 /// Whether the other two zones hold all their copies, so that nothing depends on this one.

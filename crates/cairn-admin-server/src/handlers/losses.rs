@@ -57,10 +57,14 @@ pub fn verdict(verdict: &Verdict) -> api::Verdict {
     api::Verdict { state, figures: verdict.figures.map(figures), found, age_seconds: verdict.age.as_secs(), catalog, master_key }
 }
 
+pub fn has_corrupt_catalog(verdict: &Verdict, zone: ZoneIndex) -> bool {
+    verdict.metadata.is_some_and(|metadata| metadata.catalogs[zone.get()] == CopyState::Unverified)
+}
+
 /// What the verdict knows of a zone's catalog and key shares, if they are not intact.
 pub fn zone_notices(verdict: &Verdict, zone: ZoneIndex) -> Vec<String> {
     let Some(metadata) = verdict.metadata else { return Vec::new() };
-    let catalog = (metadata.catalogs[zone.get()] == CopyState::Unverified).then_some(api::CORRUPT_CATALOG_NOTICE);
+    let catalog = has_corrupt_catalog(verdict, zone).then_some(api::CORRUPT_CATALOG_NOTICE);
     let shares = match metadata.key_shares[zone.get()] {
         CopyState::Missing => Some("it lacks its share of a master key"),
         CopyState::Unverified => Some("it is unknown whether it has its shares of the master keys"),

@@ -221,6 +221,7 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, w
             chunks_reason,
             kept_aside: database.backend.slots[index.get()].kept_aside(),
             notices: database.backend.notices(index),
+            has_corrupt_catalog: false,
             takes_writes: is_open && health.writes_pass && !is_unwritable && !full.contains(index),
             takes_reads: (is_open || is_read_only) && health.reads_pass,
             is_full: is_open && (health.is_full || full.contains(index)),
@@ -244,6 +245,7 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, w
     let fullest = largest_size(&zones);
     for (index, zone) in ZoneIndex::ALL.into_iter().zip(&mut zones) {
         zone.notices.extend(losses::zone_notices(&verdict, index));
+        zone.has_corrupt_catalog = losses::has_corrupt_catalog(&verdict, index);
         // A zone that is as large as the others lacks only stragglers.
         let is_smaller = zone.chunks.is_none_or(|chunks| chunks.bytes < fullest - fullest / 100);
         let lacks_data = |backlog: Backlog| backlog.scanning.contains(index) || (is_smaller && backlog.refilling.contains(index));

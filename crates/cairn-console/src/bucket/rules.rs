@@ -9,6 +9,9 @@ use cairn_s3::xml::documents;
 use cairn_s3::xml::import::Imported;
 use cairn_s3::xml::schema::Schema;
 use cairn_s3_wire::xml::Element;
+use cairn_store::api::BucketConfig;
+use cairn_types::lifecycle::{ExpiryTarget, LifecycleOverride};
+use cairn_types::records::LifecycleRecord;
 use futures::TryFutureExt as _;
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -92,9 +95,10 @@ impl Rules {
             }
             _ => None,
         };
-        let mut warnings = self.warnings(&document).unwrap_or_default();
+        let Findings { mut overrides, mut warnings } = self.findings(&document).unwrap_or_default();
         let rules: Vec<_> =
-            document.children.iter().enumerate().filter_map(|(at, rule)| shown(at, rule, &mut warnings)).collect();
+            document.children.iter().enumerate().filter_map(|(at, rule)| shown(at, rule, &mut overrides)).collect();
+        warnings.extend(overrides.into_iter().map(|found| found.message));
         // The field `edit` opens the form of the rule with that index.
         let edited = page.visit.fields.count("edit")?.map(|index| index as usize).filter(|_| lacks.is_none());
         let edited = edited.and_then(|index| shown(index, document.children.get(index)?, &mut Vec::new()));
@@ -107,10 +111,15 @@ impl Rules {
         })
     }
 
-    fn warnings(&self, document: &Element) -> Option<Vec<String>> {
+    fn findings(&self, document: &Element) -> Option<Findings> {
         let kind = cairn_s3::operation::ConfigDocument::ALL.iter().find(|kind| kind.name == self.setting.subresource)?;
         let imported = Imported::read(&self.schema, &document.to_indented()).ok()?;
-        Some(kind.warnings_of((kind.parse)(&imported).ok()?))
+        let mut config = BucketConfig::default();
+        config.apply((kind.parse)(&imported).ok()?);
+        Some(match config.get::<LifecycleRecord>() {
+            Ok(Some(lifecycle)) => Findings { overrides: lifecycle.overrides(), warnings: Vec::new() },
+            _ => Findings { overrides: Vec::new(), warnings: kind.warnings(&config) },
+        })
     }
 
     pub async fn change(&self, page: &BucketPage<'_>, action: &str) -> Outcome {
@@ -163,19 +172,25 @@ struct Edited {
     minimum_size: Option<String>,
 }
 
-/// The values of a rule's row. It takes the warnings that are about this lifecycle rule.
-fn shown(index: usize, rule: &Element, warnings: &mut Vec<String>) -> Option<impl Values + use<>> {
+/// What a configuration's text suggests, but does not do.
+#[derive(Default)]
+struct Findings {
+    /// Each is shown in the row of its lifecycle rule.
+    overrides: Vec<LifecycleOverride>,
+    warnings: Vec<String>,
+}
+
+/// The values of a rule's row. It removes the overrides of this lifecycle rule from `all`.
+fn shown(index: usize, rule: &Element, all: &mut Vec<LifecycleOverride>) -> Option<impl Values + use<>> {
     let Value::Object(members) = xml::to_value(rule) else { return None };
-    let subject = format!("The lifecycle rule {:?} ", rule.child("ID").map_or("", |id| id.text.as_str()));
-    let overrides: Vec<_> = warnings.extract_if(.., |warning| warning.starts_with(&subject)).collect();
-    let never_expires = |data: &str| {
-        let effect = format!(": its {data} expire ");
-        overrides.iter().any(|warning| warning.contains(&effect) && warning.contains(", so its own expiry "))
-    };
+    let id = rule.child("ID").map_or("", |id| id.text.as_str());
+    let own: Vec<_> = all.extract_if(.., |found| found.rule_id.as_deref() == Some(id)).collect();
+    let is_futile = |target| own.iter().any(|found| found.futile_expiry == Some(target));
     let futile = values! {
-        objects: never_expires("objects"), versions: never_expires("noncurrent versions"),
-        uploads: never_expires("incomplete uploads"),
+        objects: is_futile(ExpiryTarget::Objects), versions: is_futile(ExpiryTarget::NoncurrentVersions),
+        uploads: is_futile(ExpiryTarget::Uploads),
     };
+    let overrides: Vec<_> = own.into_iter().map(|found| found.message).collect();
     Some(values! { index, overrides, futile, ..members })
 }
 

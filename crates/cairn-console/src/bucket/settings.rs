@@ -5,7 +5,6 @@ use cairn_s3::operation::kms_key_name;
 use cairn_s3_wire::xml::{leaf, node};
 use cairn_store::api::StoreError;
 use cairn_store::encryption::{EncryptionMode, NewKey, WrappingKey};
-use http::Method;
 
 use super::BucketPage;
 use super::backend::{self, Change, ENCRYPTION, LOGGING, OBJECT_LOCK, VERSIONING};
@@ -51,7 +50,7 @@ pub async fn change(page: &BucketPage<'_>, action: &str) -> Outcome {
             Ok(Reply::done("Object Lock saved."))
         }
         "logging" => set_logging(page).await.map(|()| Reply::done("Access logs saved.")),
-        "delete" => page.own_key()?.request(Method::DELETE).bytes().await.map(|_| Reply::done_at("/", "Bucket deleted.")),
+        "delete" => page.own_key()?.delete().await.map(|()| Reply::done_at("/", "Bucket deleted.")),
         _ => Err(Problem::no_page()),
     }
 }

@@ -208,7 +208,7 @@ impl SingleSignOn {
             )
         };
         let misconfigured = |error: String| match unconfirmed(error) {
-            Problem { status: StatusCode::FORBIDDEN, message } => Problem::unavailable(message),
+            Problem { status: StatusCode::FORBIDDEN, message, .. } => Problem::unavailable(message),
             problem => problem,
         };
         let token = self.provider.exchange(format!("{}{CALLBACK}", visit.console.settings.url), &attempt, code).await;

@@ -67,7 +67,7 @@ pub async fn create(bucket: &InBucket<'_>) -> Outcome {
     if bucket.fields.has("versioning") {
         let document = node("VersioningConfiguration", [leaf("Status", "Enabled")]);
         bucket.request(Method::PUT).subresource("versioning").document(&document).bytes().await.map_err(
-            |Problem { status, message }| {
+            |Problem { status, message, .. }| {
                 Problem::new(status, format!("The bucket was created, but versioning is off. {message}"))
             },
         )?;

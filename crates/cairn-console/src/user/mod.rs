@@ -25,12 +25,12 @@ use cairn_s3::operation::AsOf;
 use cairn_s3_wire::client::Request;
 use cairn_s3_wire::sigv4;
 use cairn_s3_wire::xml::Element;
-use cairn_store::api::{AccessKey, Bucket, PublicAccessBlock, StoreSettings as _, Versioning};
+use cairn_store::api::{AccessKey, Bucket, PublicAccessBlock, StoreSettings as _, Versioning, too_many_uploads};
 use cairn_types::{BucketName, records};
 use http::{HeaderMap, Method};
 
 use self::s3::S3Request;
-use crate::reply::{Outcome, Problem, Reply, optional};
+use crate::reply::{Outcome, Problem, ProblemReason, Reply, optional};
 use crate::revision;
 use crate::visit::{Fields, Visit};
 
@@ -241,6 +241,19 @@ impl InBucket<'_> {
     async fn offers_after_yield(&self, action: Action, key: &str) -> bool {
         tokio::task::yield_now().await;
         self.offers(action, key)
+    }
+
+    /// Deletes the bucket. No listing of objects shows the incomplete uploads that can prevent that, so the error names them.
+    pub async fn delete(&self) -> Outcome<()> {
+        let Err(problem) = self.request(Method::DELETE).bytes().await else { return Ok(()) };
+        if problem.reason == Some(ProblemReason::BucketNotEmpty)
+            && let Some(found) = &self.found
+            && too_many_uploads(&*self.user.visit.database()?.objects, found.id).await.is_some()
+        {
+            let message = "The bucket has too many incomplete uploads. Empty it first, in its settings.".to_owned();
+            return Err(Problem { message, ..problem });
+        }
+        Err(problem)
     }
 
     /// Returns the bucket if the key may perform an action on all of it.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_s3::Rewinding;
 use cairn_s3::body::Inbound;
+use cairn_s3::error::code::ACCESS_DENIED;
 use cairn_s3::http::response::S3Response;
 use cairn_s3_wire::client::{ErrorResponse, InvalidRequest, Request, Signer};
 use cairn_s3_wire::text::percent;
@@ -13,7 +14,7 @@ use http::StatusCode;
 use http_body_util::BodyExt;
 
 use super::User;
-use crate::reply::{Outcome, Problem};
+use crate::reply::{Outcome, Problem, ProblemReason};
 
 /// A single label cannot be a bucket's host name or a custom domain, so requests are path-style.
 const HOST: &str = "console";
@@ -151,11 +152,10 @@ impl From<InvalidRequest> for Problem {
 /// Adds the next step where AWS's message has none.
 impl From<ErrorResponse> for Problem {
     fn from(ErrorResponse { status, code, message, .. }: ErrorResponse) -> Self {
+        let names_no_cause = message.is_empty() || message == ACCESS_DENIED.message;
         let message = match (&*code, &*message, status) {
-            (_, "" | "Access Denied", StatusCode::FORBIDDEN) => "Access denied: your key is not allowed to do this.",
-            ("BucketNotEmpty", cause, _) if cause.contains("multipart uploads") => {
-                "The bucket has too many incomplete uploads. Empty it first, in its settings."
-            }
+            (_, _, StatusCode::FORBIDDEN) if names_no_cause => "Access denied: your key is not allowed to do this.",
+
             ("BucketNotEmpty", ..) => "The bucket is not empty. Empty it first, in its settings.",
             ("BucketAlreadyOwnedByYou" | "BucketAlreadyExists", ..) => "A bucket with this name exists. Choose another name.",
             ("PreconditionFailed", ..) => "This name exists already. Nothing was replaced.",
@@ -166,6 +166,6 @@ impl From<ErrorResponse> for Problem {
             (_, "", _) => "The store could not complete the request. Try again in a moment.",
             (_, message, _) => message,
         };
-        Self::new(status, message)
+        Self { reason: ProblemReason::of_s3_code(&code), ..Self::new(status, message) }
     }
 }

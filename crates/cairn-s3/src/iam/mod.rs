@@ -38,20 +38,17 @@ impl From<AdministrationError> for S3Error {
     fn from(error: AdministrationError) -> Self {
         let code = match error {
             AdministrationError::Store(error) => return error.into(),
-            AdministrationError::Refused(Refusal::Missing, _)
-            | AdministrationError::NotFound(_)
+            AdministrationError::Refused(Refusal::Missing | Refusal::NotInTrash, _)
             | AdministrationError::NoSuchEntity { .. } => &code::NO_SUCH_ENTITY,
-            AdministrationError::Refused(Refusal::Exists, _) | AdministrationError::Exists(_) => &code::ENTITY_ALREADY_EXISTS,
-            AdministrationError::Refused(Refusal::InUse, _) | AdministrationError::InUse(_) => &code::DELETE_CONFLICT,
+            AdministrationError::Refused(Refusal::Exists, _) => &code::ENTITY_ALREADY_EXISTS,
+            AdministrationError::Refused(Refusal::InUse, _) => &code::DELETE_CONFLICT,
             AdministrationError::Refused(Refusal::Limit | Refusal::TooManyBuckets, _) => &code::LIMIT_EXCEEDED,
             AdministrationError::Refused(Refusal::MalformedPolicy, _) => &code::MALFORMED_POLICY_DOCUMENT,
-            AdministrationError::Refused(Refusal::Invalid, _) | AdministrationError::Invalid(_) => &code::VALIDATION_ERROR,
+            AdministrationError::Refused(Refusal::Invalid, _) => &code::VALIDATION_ERROR,
             AdministrationError::Refused(Refusal::TooFast, _) => &code::THROTTLING,
             AdministrationError::Refused(Refusal::Concurrent, _) => &code::CONCURRENT_MODIFICATION,
             AdministrationError::Refused(Refusal::Unavailable | Refusal::OutcomeUnknown, _) => &code::SERVICE_UNAVAILABLE,
-            AdministrationError::Refused(Refusal::Forbidden, _) | AdministrationError::DisabledByAdministrator => {
-                &code::ACCESS_DENIED
-            }
+            AdministrationError::Refused(Refusal::Forbidden, _) => &code::ACCESS_DENIED,
             AdministrationError::Secret(_) => return Self::new(&code::INTERNAL_ERROR).detail(error.to_string()),
         };
         Self::with_message(code, error.to_string())

@@ -17,6 +17,7 @@ use super::key_cache::OpenKey;
 use super::{DataKey, EncryptionMode, KEY_LENGTH, KeyRefusal, KeyService, ObjectEncryptionRecord, WrappedKey};
 use crate::administration::{AdministrationError, AdministrationResult};
 use crate::api::{Author, Page, SettingCondition, StoreError, StoreResult, StoreSettings};
+use crate::entities::Refusal;
 use crate::secrets::{KeyRing, SecretError};
 use crate::store::Store;
 
@@ -110,7 +111,7 @@ impl Store {
         name: &str,
         change: impl Fn(Option<T>) -> AdministrationResult<T>,
     ) -> AdministrationResult<T> {
-        self.update_setting(author, name, |old| change(old).map(Some)).await?.ok_or(AdministrationError::NotFound("key"))
+        self.update_setting(author, name, |old| change(old).map(Some)).await?.ok_or_else(|| AdministrationError::missing("key"))
     }
 
     /// Generates a version. The caller holds `changing_secrets` until it is committed, so that its master key is not destroyed.
@@ -182,7 +183,7 @@ impl Store {
         Ok(key)
     }
 
-    /// Creates a named key. Errors: [`AdministrationError::Invalid`], [`AdministrationError::Exists`].
+    /// Creates a named key. Errors: [`Refusal::Invalid`], [`Refusal::Exists`].
     pub async fn create_named_key(
         &self,
         author: &Author,
@@ -192,19 +193,19 @@ impl Store {
     ) -> AdministrationResult<NamedKey> {
         if !is_key_name(name) {
             let rule = "a key's name must have 1 to 128 characters of A-Z, a-z, 0-9, '-', '_' and '.'";
-            return Err(AdministrationError::Invalid(rule.to_owned()));
+            return Err(Refusal::Invalid.because(rule));
         }
         let _guard = self.changing_secrets.lock().await;
         let setting = setting_name(tenant, name);
         let record = KeyRecord { enabled: true, versions: vec![self.new_version(&setting, now).await?] };
         match self.put_setting(author, &setting, &record, SettingCondition::Absent).await {
-            Err(StoreError::PreconditionFailed) => Err(AdministrationError::Exists("KMS key")),
+            Err(StoreError::PreconditionFailed) => Err(AdministrationError::exists("KMS key")),
             result => Ok(result.map(|()| NamedKey::new(name, &record))?),
         }
     }
 
-    /// Adds a version, which wraps the data keys of new objects. Errors: [`AdministrationError::NotFound`],
-    /// [`AdministrationError::Invalid`] at [`KEY_VERSIONS_MAX`].
+    /// Adds a version, which wraps the data keys of new objects. Errors: [`Refusal::Missing`],
+    /// [`Refusal::Invalid`] at [`KEY_VERSIONS_MAX`].
     pub async fn rotate_named_key(
         &self,
         author: &Author,
@@ -217,7 +218,7 @@ impl Store {
         self.change_named_key(author, tenant, name, |record| {
             if record.versions.len() >= KEY_VERSIONS_MAX {
                 let full = format!("the key has {KEY_VERSIONS_MAX} versions, which is the limit; create another key");
-                return Err(AdministrationError::Invalid(full));
+                return Err(Refusal::Invalid.because(full));
             }
             record.versions.push(version.clone());
             Ok(())
@@ -225,7 +226,7 @@ impl Store {
         .await
     }
 
-    /// Enables or disables a named key on all gateways within a second (R3). Errors: [`AdministrationError::NotFound`].
+    /// Enables or disables a named key on all gateways within a second (R3). Errors: [`Refusal::Missing`].
     pub async fn enable_named_key(
         &self,
         author: &Author,
@@ -248,10 +249,10 @@ impl Store {
         change: impl Fn(&mut KeyRecord) -> AdministrationResult<()>,
     ) -> AdministrationResult<NamedKey> {
         if !is_key_name(name) {
-            return Err(AdministrationError::NotFound("KMS key"));
+            return Err(AdministrationError::missing("KMS key"));
         }
         let change = |found: Option<KeyRecord>| {
-            let mut record = found.ok_or(AdministrationError::NotFound("KMS key"))?;
+            let mut record = found.ok_or_else(|| AdministrationError::missing("KMS key"))?;
             change(&mut record).map(|()| record)
         };
         Ok(NamedKey::new(name, &self.update_record(author, &setting_name(tenant, name), change).await?))

@@ -198,12 +198,12 @@ impl Store {
         self.set_keys(KeyRing::clone(&self.settings.key_ring()).with_key(key));
     }
 
-    /// Removes a key from the ring. Errors: [`AdministrationError::InUse`] if it is current or a record needs it (C5).
+    /// Removes a key from the ring. Errors: `Refusal::InUse` if it is current or a record needs it (C5).
     pub async fn forget_master_key(&self, id: MasterKeyId) -> AdministrationResult<()> {
         let _guard = self.changing_secrets.lock().await;
         let ring = self.sealing_ring().await?;
         if ring.current().id() == id || self.count_master_key_uses().await?.contains_key(&id) {
-            return Err(AdministrationError::InUse("master key"));
+            return Err(AdministrationError::in_use("master key"));
         }
         self.set_keys(KeyRing::clone(&ring).without_key(id));
         Ok(())
@@ -239,7 +239,7 @@ impl Store {
     async fn rewrap_key(&self, author: &Author, name: &str, ring: &KeyRing) -> AdministrationResult<()> {
         let added = if name == STORE_KEY { Some(self.new_store_key_version().await?) } else { None };
         let change = |found: Option<KeyRecord>| {
-            let before = found.ok_or(AdministrationError::NotFound("KMS key"))?;
+            let before = found.ok_or_else(|| AdministrationError::missing("KMS key"))?;
             let mut after = rewrap(name, &before, &before.versions, ring, ring, &*self.core.random)?;
             if after != before && after.versions.len() < KEY_VERSIONS_MAX {
                 after.versions.extend(added.clone());

@@ -19,6 +19,7 @@ use zeroize::Zeroizing;
 
 pub use cairn_catalog::KeysOf;
 
+use super::entities::Refusal;
 use super::local_changes::Subject;
 pub use super::temporary::{ROLE_ID_PREFIX, role_id};
 use crate::api::{Author, Bucket, SecretAccessKey, StoreError, StoreResult, retry_on_conflict};
@@ -38,10 +39,10 @@ const ROOT_GRANT: Grant = Grant { scope: GrantScope::Store, access: Access::Admi
 /// Why an administrative operation failed. Except after [`StoreError::OutcomeUnknown`], nothing has changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AdministrationError {
-    /// The tenant, account, access key or bucket does not exist.
-    #[error("no such {0}")]
-    NotFound(&'static str),
-    /// The user, group or policy does not exist. The message is that of the IAM API.
+    /// A rule refuses the request. Callers decide on the [`Refusal`]. The text has the cause and the next step.
+    #[error("{1}")]
+    Refused(Refusal, String),
+    /// The user, group or policy does not exist. Each API has its own message for that, and this is the IAM API's.
     #[error("The {kind} with name {name} cannot be found.")]
     NoSuchEntity {
         /// What the request has asked for.
@@ -49,21 +50,6 @@ pub enum AdministrationError {
         /// The name in the request.
         name: String,
     },
-    /// The tenant, account or access key already exists.
-    #[error("the {0} already exists")]
-    Exists(&'static str),
-    /// The tenant or account still owns something.
-    #[error("the {0} is in use")]
-    InUse(&'static str),
-    /// The request is invalid.
-    #[error("{0}")]
-    Invalid(String),
-    /// A rule refuses the request. The text has the cause and the next step.
-    #[error("{1}")]
-    Refused(super::entities::Refusal, String),
-    /// The owner of a key has tried to enable it (A6).
-    #[error("An administrator has disabled this key, so only an administrator can enable it.")]
-    DisabledByAdministrator,
     /// A secret could not be encrypted or decrypted.
     #[error(transparent)]
     Secret(#[from] SecretError),
@@ -72,17 +58,39 @@ pub enum AdministrationError {
     Store(#[from] StoreError),
 }
 
+impl AdministrationError {
+    /// [`Refusal::Missing`] for a noun such as `account`.
+    #[must_use]
+    pub fn missing(what: &str) -> Self {
+        Refusal::Missing.because(format!("there is no such {what}"))
+    }
+
+    /// [`Refusal::Exists`] for such a noun.
+    #[must_use]
+    pub fn exists(what: &str) -> Self {
+        Refusal::Exists.because(format!("the {what} already exists"))
+    }
+
+    /// [`Refusal::InUse`] for such a noun.
+    #[must_use]
+    pub fn in_use(what: &str) -> Self {
+        Refusal::InUse.because(format!("the {what} is still in use"))
+    }
+}
+
 /// The result of an administrative operation.
 pub type AdministrationResult<T> = Result<T, AdministrationError>;
 
 impl From<CatalogError> for AdministrationError {
     fn from(error: CatalogError) -> Self {
         match error {
-            CatalogError::NotFound(what) => Self::NotFound(what),
-            CatalogError::NoSuchBucket => Self::NotFound("bucket"),
-            CatalogError::Exists(what) => Self::Exists(what),
-            CatalogError::InUse(what) => Self::InUse(what),
-            CatalogError::Refused(why) => Self::Invalid(why),
+            // Only a restore and a purge report a bucket in this way.
+            CatalogError::NotFound("bucket") => Refusal::NotInTrash.because("there is no such bucket"),
+            CatalogError::NotFound(what) => Self::missing(what),
+            CatalogError::NoSuchBucket => Self::missing("bucket"),
+            CatalogError::Exists(what) => Self::exists(what),
+            CatalogError::InUse(what) => Self::in_use(what),
+            CatalogError::Refused(why) => Refusal::Invalid.because(why),
             other => Self::Store(store_error(other)),
         }
     }
@@ -249,14 +257,14 @@ impl Credentials {
         Self { access_key_id: format!("{prefix}{}", text_of(random, UPPER, 15)), secret: SecretAccessKey::new(&secret) }
     }
 
-    /// Validates imported credentials. Errors: [`AdministrationError::Invalid`].
+    /// Validates imported credentials. Errors: [`Refusal::Invalid`].
     pub fn existing(access_key_id: &str, secret: &str) -> AdministrationResult<Self> {
         if !(1..=128).contains(&access_key_id.len()) || !access_key_id.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(AdministrationError::Invalid("an access key id must have 1 to 128 visible ASCII characters".to_owned()));
+            return Err(Refusal::Invalid.because("an access key id must have 1 to 128 visible ASCII characters"));
         }
         if !(SECRET_LENGTH_MIN..=SECRET_LENGTH_MAX).contains(&secret.chars().count()) {
             let bounds = format!("a secret access key must have {SECRET_LENGTH_MIN} to {SECRET_LENGTH_MAX} characters");
-            return Err(AdministrationError::Invalid(bounds));
+            return Err(Refusal::Invalid.because(bounds));
         }
         Ok(Self { access_key_id: access_key_id.to_owned(), secret: SecretAccessKey::new(secret) })
     }
@@ -361,7 +369,7 @@ impl Store {
 
     // -- tenants ----------------------------------------------------------------------------------------------------------------
 
-    /// Creates a tenant. A store's first tenant is its default. Errors: [`AdministrationError::Exists`].
+    /// Creates a tenant. A store's first tenant is its default. Errors: [`Refusal::Exists`].
     pub(crate) async fn create_tenant(
         &self,
         author: &Author,
@@ -372,7 +380,7 @@ impl Store {
         self.administer(author, |catalog| catalog.create_tenant(request.clone())).await.map(tenant)
     }
 
-    /// Binds a tenant, with everything it owns, to another external identity. Errors: [`AdministrationError::NotFound`].
+    /// Binds a tenant, with everything it owns, to another external identity. Errors: [`Refusal::Missing`].
     pub(super) async fn adopt_tenant(
         &self,
         author: &Author,
@@ -383,7 +391,7 @@ impl Store {
         self.administer(author, |catalog| catalog.adopt_tenant(request.clone())).await.map(tenant)
     }
 
-    /// Sets a tenant's bucket limit. Existing buckets stay. Errors: [`AdministrationError::NotFound`].
+    /// Sets a tenant's bucket limit. Existing buckets stay. Errors: [`Refusal::Missing`].
     pub(super) async fn limit_tenant(
         &self,
         author: &Author,
@@ -394,8 +402,8 @@ impl Store {
         self.administer(author, |catalog| catalog.limit_tenant(request.clone())).await.map(tenant)
     }
 
-    /// Deletes a tenant that has no accounts and no buckets. Errors: [`AdministrationError::NotFound`],
-    /// [`AdministrationError::InUse`].
+    /// Deletes a tenant that has no accounts and no buckets. Errors: [`Refusal::Missing`],
+    /// [`Refusal::InUse`].
     pub(crate) async fn delete_tenant(&self, author: &Author, tenant: TenantId) -> AdministrationResult<()> {
         self.administer(author, |catalog| catalog.delete_tenant(tenant)).await
     }
@@ -420,12 +428,12 @@ impl Store {
 
     // -- accounts ---------------------------------------------------------------------------------------------------------------
 
-    /// Creates an account with a random id. Errors: [`AdministrationError::NotFound`] (the tenant),
-    /// [`AdministrationError::Invalid`] (the name is the number of another account of the tenant).
+    /// Creates an account with a random id. Errors: [`Refusal::Missing`] (the tenant),
+    /// [`Refusal::Invalid`] (the name is the number of another account of the tenant).
     pub(crate) async fn create_account(&self, author: &Author, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
         let others = self.accounts_where(Some(tenant), |_| true).await?;
         if others.iter().any(|other| AccountNumber::parse(name) == Some(other.id.number())) {
-            return Err(AdministrationError::Invalid(format!("{name} is the number of another account; choose another name")));
+            return Err(Refusal::Invalid.because(format!("{name} is the number of another account; choose another name")));
         }
         let mut id = AccountId([0; 32]);
         self.core.random.fill(&mut id.0);
@@ -476,13 +484,13 @@ impl Store {
         }
         let request = catalog::CreateAccount { id, tenant: tenant.id, name: name.to_owned() };
         match self.administer(Author::SETUP, |catalog| catalog.create_account(request.clone())).await {
-            Err(AdministrationError::Exists(what)) => self.account(id).await?.ok_or(AdministrationError::Exists(what)),
+            Err(exists @ AdministrationError::Refused(Refusal::Exists, _)) => self.account(id).await?.ok_or(exists),
             outcome => outcome.map(account),
         }
     }
 
-    /// Deletes an account that has no keys and no buckets. Errors: [`AdministrationError::NotFound`],
-    /// [`AdministrationError::InUse`].
+    /// Deletes an account that has no keys and no buckets. Errors: [`Refusal::Missing`],
+    /// [`Refusal::InUse`].
     pub(crate) async fn delete_account(&self, author: &Author, account: AccountId) -> AdministrationResult<()> {
         self.administer(author, |catalog| catalog.delete_account(account)).await
     }
@@ -509,8 +517,8 @@ impl Store {
 
     // -- access keys ------------------------------------------------------------------------------------------------------------
 
-    /// Creates a key from existing credentials. Errors: [`AdministrationError::NotFound`] (the account),
-    /// [`AdministrationError::Exists`].
+    /// Creates a key from existing credentials. Errors: [`Refusal::Missing`] (the account),
+    /// [`Refusal::Exists`].
     pub(crate) async fn import_access_key(
         &self,
         author: &Author,
@@ -528,7 +536,7 @@ impl Store {
         credentials: &Credentials,
     ) -> AdministrationResult<AccessKeyInfo> {
         let NewAccessKey { account, grants, expires, description, mut details } = key;
-        if let Some(policy) = key_scope(&details.scope).map_err(AdministrationError::Invalid)?.policy {
+        if let Some(policy) = key_scope(&details.scope).map_err(|why| Refusal::Invalid.because(why))?.policy {
             let kind = policy.stored_kind();
             if kind.since > KeyDetails::KIND.since && self.format_status().await?.format < kind.since {
                 return Err(StoreError::UpgradeRequired(kind).into());
@@ -548,7 +556,7 @@ impl Store {
         Ok(self.sealing_ring().await?.seal(secret.expose(), access_key_id, &*self.core.random)?)
     }
 
-    /// Changes a key's permissions, state or expiry. Errors: [`AdministrationError::NotFound`].
+    /// Changes a key's permissions, state or expiry. Errors: [`Refusal::Missing`].
     #[cfg(feature = "test-support")]
     pub(crate) async fn update_access_key(
         &self,
@@ -567,7 +575,7 @@ impl Store {
         derive: impl Fn(&AccessKeyInfo) -> AdministrationResult<AccessKeyChange>,
     ) -> AdministrationResult<AccessKeyInfo> {
         retry_on_conflict(|| async {
-            let found = self.stored_key(id).await?.ok_or(AdministrationError::NotFound("access key"))?;
+            let found = self.stored_key(id).await?.ok_or_else(|| AdministrationError::missing("access key"))?;
             let unchanged = catalog::UpdateAccessKey::derived_from(&found);
             let AccessKeyChange { grants, enabled, expires, expires_wall } = derive(&access_key(found))?;
             let request = catalog::UpdateAccessKey { grants, enabled, expires, expires_wall, ..unchanged };
@@ -579,7 +587,7 @@ impl Store {
         .await
     }
 
-    /// Enables or disables a key. Errors: [`AdministrationError::NotFound`], [`AdministrationError::DisabledByAdministrator`].
+    /// Enables or disables a key. Errors: [`Refusal::Missing`], [`Refusal::Forbidden`].
     pub(super) async fn set_key_state(
         &self,
         author: &Author,
@@ -589,12 +597,15 @@ impl Store {
     ) -> AdministrationResult<AccessKeyInfo> {
         let request = catalog::UpdateAccessKey { enabled: Some(enabled), is_by_owner, ..catalog::UpdateAccessKey::of(id) };
         match self.change_key(author, &request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await {
-            Err(AdministrationError::Store(StoreError::PreconditionFailed)) => Err(AdministrationError::DisabledByAdministrator),
+            Err(AdministrationError::Store(StoreError::PreconditionFailed)) => {
+                // The owner of the key has tried to enable it (A6).
+                Err(Refusal::Forbidden.because("An administrator has disabled this key, so only an administrator can enable it."))
+            }
             outcome => outcome.map(access_key),
         }
     }
 
-    /// Revokes a key on all gateways within a second (R3). Errors: [`AdministrationError::NotFound`].
+    /// Revokes a key on all gateways within a second (R3). Errors: [`Refusal::Missing`].
     pub(crate) async fn revoke_access_key(&self, author: &Author, access_key_id: &str) -> AdministrationResult<()> {
         let name = catalog::AccessKeyName { access_key_id: access_key_id.to_owned() };
         self.change_key(author, access_key_id, |catalog| catalog.delete_access_key(name.clone())).await
@@ -625,7 +636,7 @@ impl Store {
     // -- initialization ---------------------------------------------------------------------------------------------------------
 
     /// Ensures that the default tenant exists with an account of this name, and that these credentials are a root key. It is
-    /// idempotent, and a different secret replaces the old one. Errors: [`AdministrationError::Invalid`] if the id belongs to a
+    /// idempotent, and a different secret replaces the old one. Errors: [`Refusal::Invalid`] if the id belongs to a
     /// key that is not a root key.
     pub async fn ensure_root(
         &self,
@@ -636,7 +647,7 @@ impl Store {
         let _guard = self.changing_secrets.lock().await;
         if self.tenant(TenantId::DEFAULT).await?.is_none() {
             match self.create_tenant(Author::SETUP, tenant.clone(), None).await {
-                Ok(_) | Err(AdministrationError::Exists(_)) => {}
+                Ok(_) | Err(AdministrationError::Refused(Refusal::Exists, _)) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -650,9 +661,7 @@ impl Store {
             return Ok(owner);
         };
         if !found.record.grants.contains(&ROOT_GRANT) {
-            return Err(AdministrationError::Invalid(
-                "the root key's id belongs to an existing key that is not a root key".to_owned(),
-            ));
+            return Err(Refusal::Invalid.because("the root key's id belongs to an existing key that is not a root key"));
         }
         let same = match self.settings.key_ring().open(&found.record.sealed_secret, &found.access_key_id) {
             Ok(secret) => secret.as_slice() == credentials.secret.expose(),
@@ -721,7 +730,7 @@ impl Store {
     }
 
     /// Moves a bucket to the trash with its contents. A store before format 5 does not record the period. Errors:
-    /// [`AdministrationError::NotFound`], and [`StoreError::ObjectLock`] while a version may be locked.
+    /// [`Refusal::Missing`], and [`StoreError::ObjectLock`] while a version may be locked.
     pub(crate) async fn trash_bucket_for(
         &self,
         author: &Author,
@@ -731,10 +740,10 @@ impl Store {
         let recording = self.record_change(author, bucket, Detail::Trashed).await?;
         let found = self.administer(author, |catalog| catalog.trash_bucket(catalog::TrashBucket { bucket, period })).await;
         recording.end(&found);
-        trashed(found?, period).ok_or(AdministrationError::NotFound("bucket"))
+        trashed(found?, period).ok_or_else(|| AdministrationError::missing("bucket"))
     }
 
-    /// Restores a bucket from the trash, under its former name or a new one. Errors: [`AdministrationError::NotFound`],
+    /// Restores a bucket from the trash, under its former name or a new one. Errors: [`Refusal::NotInTrash`],
     /// [`StoreError::BucketExists`].
     pub(crate) async fn restore_bucket(
         &self,
@@ -756,7 +765,7 @@ impl Store {
             .and_then(|found| trashed(found, self.config().trash.keep_for)))
     }
 
-    /// Ends a bucket's time in the trash, so that its contents are deleted. Errors: [`AdministrationError::NotFound`].
+    /// Ends a bucket's time in the trash, so that its contents are deleted. Errors: [`Refusal::NotInTrash`].
     pub(crate) async fn expire_trashed_bucket(&self, author: &Author, bucket: BucketId) -> AdministrationResult<()> {
         self.administer(author, |catalog| catalog.mark_bucket_for_purge(bucket)).await
     }

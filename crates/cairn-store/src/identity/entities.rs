@@ -18,6 +18,8 @@ const PAGE: u32 = 1000;
 pub enum Refusal {
     /// Something that the request names does not exist.
     Missing,
+    /// The bucket to restore or purge is not in the trash.
+    NotInTrash,
     /// The name is taken.
     Exists,
     /// Something else must be deleted or detached first.
@@ -239,7 +241,7 @@ impl Entities<'_> {
             let ids: std::collections::BTreeSet<_> = all.iter().flat_map(|entity| entity.record.linked(kind)).collect();
             all.extend(self.by_ids(ids.into_iter().collect()).await?);
         }
-        let account = self.store.account(all[0].record.account).await?.ok_or(AdministrationError::NotFound("account"))?;
+        let account = self.store.account(all[0].record.account).await?.ok_or_else(|| AdministrationError::missing("account"))?;
         let user = self.store.settings.policies.user(&all)?;
         let tenant_name = self.tenant_name().await?.into();
         Ok(AccessKey { tenant_name, user, ..AccessKey::new("", "", self.tenant, account.id, &account.name, Vec::new()) })

@@ -6,6 +6,7 @@ use cairn_catalog::{self as catalog, Pages};
 
 use super::administration::{AccessKeyInfo, AdministrationError, AdministrationResult, KeysOf, Resealed};
 use crate::api::{Author, StoreError, retry_on_conflict};
+use crate::entities::Refusal;
 use crate::secrets::{KeyRing, MasterKeyId};
 use crate::store::Store;
 
@@ -52,7 +53,7 @@ impl Store {
         let request = catalog::UpdateAccessKey { sealed_secret, ..catalog::UpdateAccessKey::derived_from(&found) };
         match self.change_key(Author::SETUP, &request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await {
             // Revoked meanwhile.
-            Ok(_) | Err(AdministrationError::NotFound(_)) => Ok(Some(ControlFlow::Continue(()))),
+            Ok(_) | Err(AdministrationError::Refused(Refusal::Missing, _)) => Ok(Some(ControlFlow::Continue(()))),
             Err(AdministrationError::Store(StoreError::PreconditionFailed)) => Ok(None),
             Err(error) => Err(error),
         }

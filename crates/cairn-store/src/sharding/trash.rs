@@ -93,7 +93,7 @@ impl Databases {
     }
 
     /// Restores a bucket under its former name or a new one. Its tenant and owner become those in `trashed`. Errors:
-    /// [`AdministrationError::NotFound`], [`StoreError::BucketExists`].
+    /// [`Refusal::NotInTrash`], [`StoreError::BucketExists`].
     pub(crate) async fn restore_bucket(
         &self,
         author: &Author,
@@ -146,7 +146,7 @@ impl Databases {
         Ok(self.restore_name(author, body.id).await?.map(drop))
     }
 
-    /// Ends a bucket's time in the trash, so that its contents are deleted. Errors: [`AdministrationError::NotFound`], and
+    /// Ends a bucket's time in the trash, so that its contents are deleted. Errors: [`Refusal::NotInTrash`], and
     /// [`StoreError::ObjectLock`] for a bucket without a name whose versions may be locked.
     pub(crate) async fn purge_bucket(&self, author: &Author, trashed: &TrashedBucket) -> AdministrationResult<()> {
         let store = self.get(trashed.id.database())?;

@@ -11,6 +11,7 @@ use cairn_store::StoreConfig;
 use cairn_store::administration::{AccessKeyChange, AdministrationError, Credentials, NewAccessKey, Resealed};
 use cairn_store::api::{Author, ListBuckets, ObjectStore, StoreError};
 use cairn_store::api::{SettingCondition, StoreSettings};
+use cairn_store::entities::Refusal;
 use cairn_store::secrets::{KeyRing, MasterKey, SecretError};
 use cairn_store::test_support::Unchecked as _;
 use cairn_testkit::catalog_conformance::upgrade::{Motto, put_motto};
@@ -41,7 +42,7 @@ async fn keys_have_their_grants_until_they_are_revoked() {
     assert_eq!((key.grants[0].scope, key.grants[0].access), (GrantScope::Bucket(world.bucket.id), Access::Write));
     assert!(store.access_key("another").await.unwrap().is_none());
     let again = store.import_access_key(Author::TEST, key_of(&world), &made).await.unwrap_err();
-    assert_eq!(again, AdministrationError::Exists("access key"));
+    assert_eq!(again, AdministrationError::exists("access key"));
 
     let off = AccessKeyChange { enabled: Some(false), ..AccessKeyChange::default() };
     store.update_access_key(Author::TEST, &made.access_key_id, off).await.unwrap();
@@ -52,7 +53,7 @@ async fn keys_have_their_grants_until_they_are_revoked() {
     store.revoke_access_key(Author::TEST, &made.access_key_id).await.unwrap();
     assert!(store.access_key(&made.access_key_id).await.unwrap().is_none());
     let again = store.revoke_access_key(Author::TEST, &made.access_key_id).await.unwrap_err();
-    assert_eq!(again, AdministrationError::NotFound("access key"));
+    assert_eq!(again, AdministrationError::missing("access key"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -156,7 +157,10 @@ async fn the_root_key_matches_the_configured_one() {
 
     let made = world.store.create_access_key(Author::TEST, key_of(&world)).await.unwrap();
     let taken = Credentials::existing(&made.access_key_id, "another secret").unwrap();
-    assert!(matches!(world.store.ensure_root(&name, "root", &taken).await, Err(AdministrationError::Invalid(_))));
+    assert!(matches!(
+        world.store.ensure_root(&name, "root", &taken).await,
+        Err(AdministrationError::Refused(Refusal::Invalid, _))
+    ));
     assert!(Credentials::existing("", "another secret").is_err());
     assert!(Credentials::existing("a b", "another secret").is_err());
     assert!(Credentials::existing("root", "short").is_err());
@@ -204,10 +208,10 @@ async fn tenants_and_accounts_are_administered() {
     let tenant = store.create_tenant(Author::TEST, "team-a".parse().unwrap(), Some("uid".to_owned())).await.unwrap();
     assert_ne!(tenant.id, TenantId::DEFAULT);
     let again = store.create_tenant(Author::TEST, "team-a".parse().unwrap(), None).await.unwrap_err();
-    assert_eq!(again, AdministrationError::Exists("tenant"));
+    assert_eq!(again, AdministrationError::exists("tenant"));
     assert_eq!(store.tenant_by_name("team-a").await.unwrap().unwrap(), tenant);
     let account = store.create_account(Author::TEST, tenant.id, "alice").await.unwrap();
-    assert_eq!(store.delete_tenant(Author::TEST, tenant.id).await.unwrap_err(), AdministrationError::InUse("tenant"));
+    assert_eq!(store.delete_tenant(Author::TEST, tenant.id).await.unwrap_err(), AdministrationError::in_use("tenant"));
     let key = NewAccessKey {
         account: account.id,
         grants: Vec::new(),
@@ -219,7 +223,7 @@ async fn tenants_and_accounts_are_administered() {
     assert_eq!(store.access_key(&made.access_key_id).await.unwrap().unwrap().tenant, tenant.id);
     let listed = store.list_access_keys(Some(account.id).into(), None, 10).await.unwrap();
     assert_eq!(listed.entries.len(), 1);
-    assert_eq!(store.delete_account(Author::TEST, account.id).await.unwrap_err(), AdministrationError::InUse("account"));
+    assert_eq!(store.delete_account(Author::TEST, account.id).await.unwrap_err(), AdministrationError::in_use("account"));
     store.revoke_access_key(Author::TEST, &made.access_key_id).await.unwrap();
     store.delete_account(Author::TEST, account.id).await.unwrap();
     store.delete_tenant(Author::TEST, tenant.id).await.unwrap();

@@ -11,6 +11,7 @@ use cairn_catalog::state::Command;
 use cairn_catalog::{BucketSetting, ConfigureBucket, Limits};
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::{Author, ChangeVersion, CreateBucket, ObjectStore, PutObject, StoreError};
+use cairn_store::entities::Refusal;
 use cairn_store::test_support::Unchecked as _;
 use cairn_types::records::{
     BucketConfigChange, LockConfiguration, LockRefusal, Retention, RetentionMode, TrashPeriodRecord, VersionChange,
@@ -74,7 +75,7 @@ async fn a_bucket_is_restorable_only_until_it_expires() {
     pass(&world, 7 * DAY).await;
     assert!(!exists(&world, bucket).await, "the bucket has expired");
     let late = world.store.restore_bucket(Author::TEST, bucket, None).await.unwrap_err();
-    assert_eq!(late, AdministrationError::NotFound("bucket"));
+    assert_eq!(late, Refusal::NotInTrash.because("there is no such bucket"));
     world.settled(HOUR).await;
     assert!(world.stored(0).await.is_empty(), "its objects are still stored");
 }
@@ -102,7 +103,7 @@ async fn a_locked_version_keeps_its_bucket_in_the_trash_after_expiry() {
     assert_eq!(world.store.usage(refused).await.unwrap().objects, 2);
     assert_eq!(world.store.usage(caught).await.unwrap().objects, 1, "only the locked version stays");
     let late = world.store.restore_bucket(Author::TEST, caught, None).await.unwrap_err();
-    assert_eq!(late, AdministrationError::NotFound("bucket"));
+    assert_eq!(late, Refusal::NotInTrash.because("there is no such bucket"));
     pass(&world, 23 * DAY).await;
     assert!(!exists(&world, caught).await, "the retention has ended");
     assert!(exists(&world, refused).await, "the bucket was never deleted");

@@ -126,10 +126,38 @@ impl Due {
     }
 }
 
+/// What an expiry deletes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExpiryTarget {
+    /// Current versions.
+    Objects,
+    /// Noncurrent versions.
+    NoncurrentVersions,
+    /// Incomplete multipart uploads.
+    Uploads,
+}
+
+/// A warning about an action that an earlier expiry of another rule overrides.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LifecycleOverride {
+    /// The overridden rule. `None` for the warning that there are more.
+    pub rule_id: Option<String>,
+    /// Set if the action is an expiry that never has an effect.
+    pub futile_expiry: Option<ExpiryTarget>,
+    /// The warning.
+    pub message: String,
+}
+
 impl LifecycleRecord {
-    /// A sentence for each action that an earlier expiry of another rule overrides, up to a limit.
+    /// The messages of [`Self::overrides`].
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
+        self.overrides().into_iter().map(|found| found.message).collect()
+    }
+
+    /// The actions that an earlier expiry of another rule overrides, up to a limit.
+    #[must_use]
+    pub fn overrides(&self) -> Vec<LifecycleOverride> {
         let mut numbers = BTreeMap::new();
         let enabled = self.rules.iter().filter(|rule| rule.is_enabled);
         let filters: Vec<_> = enabled.map(|rule| Filter::new(rule, &mut numbers)).collect();
@@ -149,7 +177,8 @@ impl LifecycleRecord {
             warnings.extend(transitions.find_map(|due| overridden(rule, due, true, &rivals)));
             if warnings.len() > WARNINGS_MAX {
                 warnings.truncate(WARNINGS_MAX);
-                warnings.push(format!("More lifecycle rules are overridden. Correct these {WARNINGS_MAX} to see the others."));
+                let message = format!("More lifecycle rules are overridden. Correct these {WARNINGS_MAX} to see the others.");
+                warnings.push(LifecycleOverride { rule_id: None, futile_expiry: None, message });
                 break;
             }
         }
@@ -157,17 +186,17 @@ impl LifecycleRecord {
     }
 }
 
-fn overridden(rule: &LifecycleRule, due: Due, is_transition: bool, rivals: &[Rival<'_>]) -> Option<String> {
+fn overridden(rule: &LifecycleRule, due: Due, is_transition: bool, rivals: &[Rival<'_>]) -> Option<LifecycleOverride> {
     let is_total = |other: &Rival<'_>, deletion| other.covers && !due.can_precede(deletion);
     let deletions = rivals.iter().filter_map(|other| Some((other, due.deletion_in(other.rule)?)));
     // A transition promises no lifetime, so it is reported only if it never happens.
     let (other, deletion) = deletions
         .filter(|&(other, deletion)| if is_transition { is_total(other, deletion) } else { deletion.can_precede(due) })
         .min_by_key(|&(other, deletion)| (!is_total(other, deletion), deletion.days()))?;
-    let data = match due {
-        Due::Current(_) => "objects",
-        Due::Noncurrent(_) => "noncurrent versions",
-        Due::Upload(_) => "incomplete uploads",
+    let (target, data) = match due {
+        Due::Current(_) => (ExpiryTarget::Objects, "objects"),
+        Due::Noncurrent(_) => (ExpiryTarget::NoncurrentVersions, "noncurrent versions"),
+        Due::Upload(_) => (ExpiryTarget::Uploads, "incomplete uploads"),
     };
     let action = if is_transition { "transition" } else { "expiry" };
     let effect = if is_total(other, deletion) {
@@ -175,7 +204,12 @@ fn overridden(rule: &LifecycleRule, due: Due, is_transition: bool, rivals: &[Riv
     } else {
         format!("{data} that match both rules expire {}, even before its own expiry {}", deletion.when(), due.when())
     };
-    Some(format!("The lifecycle rule {} is overridden by the rule {}: {effect}.", name(rule), name(other.rule)))
+    let is_futile_expiry = !is_transition && is_total(other, deletion);
+    Some(LifecycleOverride {
+        rule_id: Some(rule.id.clone()),
+        futile_expiry: is_futile_expiry.then_some(target),
+        message: format!("The lifecycle rule {} is overridden by the rule {}: {effect}.", name(rule), name(other.rule)),
+    })
 }
 
 /// Clients generate IDs that say nothing, so the prefix is named too.
@@ -199,6 +233,14 @@ mod tests {
 
     fn warnings(rules: impl Into<Vec<LifecycleRule>>) -> String {
         LifecycleRecord { rules: rules.into(), minimum_size_varies: false }.warnings().join("\n")
+    }
+
+    #[test]
+    fn an_override_names_its_rule_and_its_futile_expiry() {
+        let found = LifecycleRecord { rules: [rule("a/", 365), rule("", 30)].into(), minimum_size_varies: false }.overrides();
+        assert_eq!(found.len(), 1);
+        assert_eq!(found[0].rule_id.as_deref(), Some("365d"));
+        assert_eq!(found[0].futile_expiry, Some(ExpiryTarget::Objects));
     }
 
     #[test]

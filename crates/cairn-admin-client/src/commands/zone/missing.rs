@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use cairn_admin_api::{Failure, FailureCode, MissingReplacement, ReplaceMissing, STILL_COUNTING, VolumeServerState, endpoints};
+use cairn_admin_api::{Failure, FailureCode, FailureReason, MissingReplacement, ReplaceMissing, VolumeServerState, endpoints};
 use tokio::time::Instant;
 
 use super::{impact, wait};
@@ -32,7 +32,7 @@ pub async fn run(
         let response = client.call(endpoints::ReplaceMissing(name.to_owned(), request.clone())).await;
         let step = match &response {
             Ok(result) if request.confirm && !result.done => format!("Waiting. {}", printable(&result.waits_for.join(" "))),
-            Err(failure) if failure.message.starts_with(STILL_COUNTING) => "Counting the affected data.".to_owned(),
+            Err(failure) if failure.reason == Some(FailureReason::StillCounting) => "Counting the affected data.".to_owned(),
             _ => break response?,
         };
         let limit = timeout.or(response.is_ok().then_some(SERVERS_WAIT_MAX));

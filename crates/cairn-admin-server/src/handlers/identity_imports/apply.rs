@@ -165,8 +165,12 @@ impl Import<'_> {
         let description = format!("Imported from {}: {user}", self.product);
         let new = NewAccessKey { account, grants: wanted.grants(), expires, description, details };
         match self.database.directory.import_key(author, new, &wanted.credentials).await {
-            Err(AdministrationError::Exists(_)) => plan.conclude(Conflict, "A key with this ID exists since the import started."),
-            Err(AdministrationError::Invalid(why)) => plan.conclude(Conflict, format!("Cairn cannot store it: {why}.")),
+            Err(AdministrationError::Refused(Refusal::Exists, _)) => {
+                plan.conclude(Conflict, "A key with this ID exists since the import started.")
+            }
+            Err(AdministrationError::Refused(Refusal::Invalid, why)) => {
+                plan.conclude(Conflict, format!("Cairn cannot store it: {why}."))
+            }
             outcome => {
                 let tenant = self.tenant.name.as_str();
                 let user = outcome?.user;

@@ -5,14 +5,13 @@ use std::collections::HashMap;
 use cairn_admin_api::encode;
 use cairn_s3_wire::client::{self, ErrorResponse};
 use cairn_s3_wire::xml::{Element, leaf, node};
-use cairn_store::api::StoreError;
 use cairn_store::metering::REFUSAL_AGE_MAX;
 use futures::{StreamExt as _, stream};
 use http::{HeaderMap, Method, StatusCode};
 
 use super::Task;
 use super::occupants::{self, Occupant};
-use crate::reply::{Outcome, Problem};
+use crate::reply::{Outcome, Problem, ProblemReason};
 use crate::user::InBucket;
 use crate::user::listing::Entry;
 use crate::user::s3::{self, S3Request};
@@ -87,26 +86,28 @@ pub async fn apply(bucket: &InBucket<'_>, destination: &InBucket<'_>, tasks: &[T
 
 /// Repeats the moves that a quota has refused, one at a time, because each needs its room only until its original is deleted.
 async fn repeat_refused_moves(bucket: &InBucket<'_>, destination: &InBucket<'_>, tasks: &[Task], outcomes: &mut [Outcome<()>]) {
-    let refusal = Problem::from(StoreError::QuotaExceeded).message;
-    let is_refused = |outcome: &Outcome<()>| outcome.as_ref().is_err_and(|problem| problem.message == refusal);
     let mut too_large = u64::MAX;
     let mut has_waited = false;
     for (task, outcome) in tasks.iter().zip(outcomes) {
         let size = task.entry.size.unwrap_or(0);
-        if !matches!(task.change, Change::Move(_)) || !is_refused(outcome) || size >= too_large {
+        if !matches!(task.change, Change::Move(_)) || !exceeds_quota(outcome) || size >= too_large {
             continue;
         }
         *outcome = apply_one(bucket, destination, task).await;
-        if is_refused(outcome) && !has_waited {
+        if exceeds_quota(outcome) && !has_waited {
             // The gateway does not know yet that the last original is gone.
             tokio::time::sleep(REFUSAL_AGE_MAX).await;
             *outcome = apply_one(bucket, destination, task).await;
         }
-        has_waited = is_refused(outcome);
+        has_waited = exceeds_quota(outcome);
         if has_waited {
             too_large = size;
         }
     }
+}
+
+fn exceeds_quota(outcome: &Outcome<()>) -> bool {
+    outcome.as_ref().is_err_and(|problem| problem.reason == Some(ProblemReason::QuotaExceeded))
 }
 
 fn subject(error: &Element) -> (&str, Option<&str>) {
@@ -208,5 +209,24 @@ async fn rewind(bucket: &InBucket<'_>, Entry { key, version, .. }: &Entry, newes
     match request.rewinding(newest).bytes().await {
         Err(problem) if problem.status == StatusCode::PRECONDITION_FAILED => Err(written_meanwhile()),
         outcome => outcome.map(drop),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_store::api::StoreError;
+
+    use super::*;
+
+    #[test]
+    fn an_exceeded_quota_is_recognized_by_its_code() {
+        let refused = |code: &str, message: &str| {
+            let error = node("Error", [leaf("Code", code), leaf("Message", message)]);
+            exceeds_quota(&Err(ErrorResponse::of_element(StatusCode::FORBIDDEN, &error).into()))
+        };
+        let own = Problem::from(StoreError::QuotaExceeded);
+        assert!(refused("QuotaExceeded", "reworded"));
+        assert!(!refused("AccessDenied", &own.message));
+        assert!(exceeds_quota(&Err(own)));
     }
 }

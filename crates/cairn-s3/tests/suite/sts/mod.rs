@@ -10,6 +10,7 @@ use cairn_catalog::prelude::*;
 use cairn_disk::{Clock as _, Environment};
 use cairn_store::administration::{AccessKeyChange, AdministrationError, Credentials};
 use cairn_store::api::{Author, StoreError};
+use cairn_store::entities::Refusal;
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::test_support::Unchecked as _;
 use cairn_testkit::s3_client::S3Request;
@@ -285,7 +286,7 @@ async fn a_new_account_never_gets_a_number_that_is_in_use() {
         assert_ne!(own.id.number(), derived.number());
         assert_eq!(world.store.ensure_own_account(&tenant, "own").await.unwrap(), own);
         let created = world.store.create_account(Author::TEST, tenant.id, &own.id.number().to_string()).await;
-        assert!(matches!(created, Err(AdministrationError::Invalid(_))), "{created:?}");
+        assert!(matches!(created, Err(AdministrationError::Refused(Refusal::Invalid, _))), "{created:?}");
         world.store.delete_account(Author::TEST, own.id).await.unwrap();
         world.store.delete_account(Author::TEST, id).await.unwrap();
     }

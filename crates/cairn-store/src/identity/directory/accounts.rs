@@ -97,7 +97,7 @@ impl Directory {
         let parsed = match (AccountId::parse(id), AccountNumber::parse(id)) {
             (Some(id), _) => id,
             (_, Some(number)) => match &self.store.accounts_where(None, |account| account.id.number() == number).await?[..] {
-                [] => return Err(AdministrationError::NotFound("account")),
+                [] => return Err(AdministrationError::missing("account")),
                 [found] => found.id,
                 _ => return Err(Refusal::Invalid.because(format!("several accounts have the number {id}; use the ID of one"))),
             },
@@ -114,10 +114,13 @@ impl Directory {
             }
             _ => false,
         };
-        let outcome =
-            if owns_trash { Err(AdministrationError::InUse("account")) } else { self.store.delete_account(author, parsed).await };
+        let outcome = if owns_trash {
+            Err(AdministrationError::in_use("account"))
+        } else {
+            self.store.delete_account(author, parsed).await
+        };
         match outcome {
-            Err(AdministrationError::InUse(_)) => {
+            Err(AdministrationError::Refused(Refusal::InUse, _)) => {
                 Err(Refusal::InUse.because("the account has keys, buckets or users; delete those first. Nothing was changed."))
             }
             outcome => outcome,

@@ -68,8 +68,7 @@ impl Directory {
 fn changed_nothing(error: &AdministrationError) -> bool {
     !matches!(
         error,
-        AdministrationError::Exists(_)
-            | AdministrationError::Store(StoreError::OutcomeUnknown(_))
+        AdministrationError::Store(StoreError::OutcomeUnknown(_))
             | AdministrationError::Refused(Refusal::OutcomeUnknown | Refusal::Exists, _)
     )
 }

@@ -233,7 +233,7 @@ impl Directory {
             self.find_key(name, actor).await?;
         }
         match self.store.revoke_access_key(author, name.id).await {
-            Err(AdministrationError::NotFound(_)) => Err(no_such_key(name.id)),
+            Err(AdministrationError::Refused(Refusal::Missing, _)) => Err(no_such_key(name.id)),
             outcome => outcome,
         }
     }
@@ -241,7 +241,7 @@ impl Directory {
     /// Revokes a key that may be gone already.
     pub async fn ensure_revoked(&self, author: &Author, id: &str) -> AdministrationResult<()> {
         match self.store.revoke_access_key(author, id).await {
-            Err(AdministrationError::NotFound(_)) => Ok(()),
+            Err(AdministrationError::Refused(Refusal::Missing, _)) => Ok(()),
             outcome => outcome,
         }
     }
@@ -250,7 +250,7 @@ impl Directory {
     pub async fn delete_role(&self, author: &Author, tenant: Option<&str>, name: &str) -> AdministrationResult<()> {
         let tenant = find_tenant(&self.store, tenant).await?.name;
         match self.store.revoke_access_key(author, &role_id(tenant.as_str(), name)).await {
-            Err(AdministrationError::NotFound(_)) => Err(Refusal::Missing
+            Err(AdministrationError::Refused(Refusal::Missing, _)) => Err(Refusal::Missing
                 .because(format!("there is no role {name:?} in the tenant {tenant}; see `cairn admin role list`"))),
             outcome => outcome,
         }
@@ -283,7 +283,7 @@ impl Directory {
         let is_same = |key: &AccessKeyInfo| key.account == found.account && key.created_ms == found.created_ms;
         match self.store.derive_access_key(author, id, |key| if is_same(key) { derive(key) } else { Err(no_such_key(id)) }).await
         {
-            Err(AdministrationError::NotFound(_)) => Err(no_such_key(id)),
+            Err(AdministrationError::Refused(Refusal::Missing, _)) => Err(no_such_key(id)),
             outcome => outcome,
         }
     }

@@ -168,7 +168,7 @@ impl Directory {
             Credentials { access_key_id: role_id(tenant.name.as_str(), &name), ..Credentials::generate(&*store.core.random) };
         let new = NewAccessKey { account, grants, expires: None, description, details };
         let key = self.grant(author, new, &credentials).await.map_err(|error| match error {
-            AdministrationError::Exists(_) => Refusal::Exists
+            AdministrationError::Refused(Refusal::Exists, _) => Refusal::Exists
                 .because(format!("the role {name} already exists; to change it, delete it first. Nothing was changed.")),
             other => other,
         })?;
@@ -214,7 +214,7 @@ impl Directory {
         key
     }
 
-    /// Adds a key of another product, whose permissions an import has translated. Errors: [`AdministrationError::Exists`].
+    /// Adds a key of another product, whose permissions an import has translated. Errors: [`Refusal::Exists`].
     pub async fn import_key(
         &self,
         author: &Author,

@@ -147,7 +147,7 @@ impl Directory {
         let (account, origin) = match person.account {
             None => (store.ensure_own_account(tenant, id).await?.id, KeyOrigin::default()),
             Some(account) => match store.create_account_with_id(author, account, tenant.id, id).await {
-                Ok(_) | Err(AdministrationError::Exists(_)) => {
+                Ok(_) | Err(AdministrationError::Refused(Refusal::Exists, _)) => {
                     let creator = Some(id.to_owned());
                     let owner = Some(KeyOwner::Person(id.to_owned()));
                     (account, KeyOrigin { creator, owner, ..KeyOrigin::default() })
@@ -166,7 +166,7 @@ impl Directory {
                 tracing::info!(target: AUDIT_LOG, person = id, action, tenant, access_key_id = id, ?access, "administration: done");
                 Ok(())
             }
-            Err(AdministrationError::Exists(_)) => Ok(()),
+            Err(AdministrationError::Refused(Refusal::Exists, _)) => Ok(()),
             Err(error) => Err(error),
         }
     }

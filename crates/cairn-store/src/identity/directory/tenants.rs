@@ -125,7 +125,9 @@ impl Directory {
         let parsed = name.parse::<TenantName>().map_err(|error| Refusal::Invalid.because(error.to_string()))?;
         check_line("a tenant's uid", uid.as_deref().unwrap_or_default(), UID_LENGTH_MAX)?;
         match self.store.create_tenant(author, parsed, uid).await {
-            Err(AdministrationError::Exists(_)) => Err(Refusal::Exists.because(format!("the tenant {name:?} already exists"))),
+            Err(AdministrationError::Refused(Refusal::Exists, _)) => {
+                Err(Refusal::Exists.because(format!("the tenant {name:?} already exists")))
+            }
             outcome => outcome,
         }
     }
@@ -185,7 +187,7 @@ impl Directory {
             store.delete_tenant(author, found.id).await
         };
         match deletion.await {
-            Err(AdministrationError::InUse(_)) => {
+            Err(AdministrationError::Refused(Refusal::InUse, _)) => {
                 Err(in_use("has a bucket that is being purged, or has just got a bucket or a key; try again later"))
             }
             Err(error) => Err(error),

@@ -37,7 +37,7 @@ pub fn trash_id(id: BucketId) -> String {
 }
 
 fn unknown(id: &str) -> AdministrationError {
-    Refusal::Missing.because(format!("there is no bucket {id:?} in the trash; use an ID from `cairn admin trash list`"))
+    Refusal::NotInTrash.because(format!("there is no bucket {id:?} in the trash; use an ID from `cairn admin trash list`"))
 }
 
 impl CommitError for AdministrationError {
@@ -135,7 +135,7 @@ impl Directory {
         let outcome = self.databases.purge_bucket(author, &found).await;
         recording.end(&outcome);
         match outcome {
-            Err(AdministrationError::NotFound(_)) => Err(unknown(id)),
+            Err(AdministrationError::Refused(Refusal::NotInTrash | Refusal::Missing, _)) => Err(unknown(id)),
             outcome => outcome,
         }
     }
@@ -187,8 +187,8 @@ impl Directory {
         // No request reaches a bucket in the trash, so it is private before it is reachable again (A3).
         self.make_private(&author.as_step(), bucket).await?;
         let restored = self.commit_restore(author, &trashed, name).await.map_err(|error| match error {
-            AdministrationError::NotFound("bucket") => unknown(id),
-            AdministrationError::NotFound(_) => {
+            AdministrationError::Refused(Refusal::NotInTrash, _) => unknown(id),
+            AdministrationError::Refused(Refusal::Missing, _) => {
                 Refusal::Missing.because("the bucket cannot be restored, because its tenant was deleted")
             }
             AdministrationError::Store(StoreError::BucketExists { .. }) => {

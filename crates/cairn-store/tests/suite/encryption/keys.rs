@@ -37,7 +37,7 @@ async fn a_named_key_keeps_its_versions_and_can_be_disabled_on_every_gateway() {
     store.create_named_key(Author::TEST, TenantId::DEFAULT, "app", WallTime(1)).await.unwrap();
     assert_eq!(
         store.create_named_key(Author::TEST, TenantId::DEFAULT, "app", WallTime(1)).await,
-        Err(AdministrationError::Exists("KMS key"))
+        Err(AdministrationError::exists("KMS key"))
     );
     assert_eq!(world.new_key(kms(TenantId(5), "app")).await.unwrap_err(), missing, "another tenant");
 
@@ -122,7 +122,7 @@ async fn every_gateway_encrypts_with_the_master_key_that_the_catalog_names() {
     prepared.set_keys(KeyRing::with_former(old, vec![new.clone()]));
     world.store.rotate_master_key(Author::TEST, new.id()).await.unwrap();
     prepared.create_named_key(Author::TEST, TenantId::DEFAULT, "late", WallTime(1)).await.unwrap();
-    assert_eq!(prepared.forget_master_key(new.id()).await, Err(AdministrationError::InUse("master key")));
+    assert_eq!(prepared.forget_master_key(new.id()).await, Err(AdministrationError::in_use("master key")));
     assert!(unprepared.create_named_key(Author::TEST, TenantId::DEFAULT, "lost", WallTime(1)).await.is_err());
     assert_eq!(world.store.master_keys().await.unwrap().in_use.into_keys().collect::<Vec<_>>(), [new.id()]);
 }
