@@ -83,7 +83,11 @@ impl PromotionGate {
     pub fn findings(&self, database: Option<usize>) -> Vec<String> {
         let is_notable = matches!(self.state, PromotionGateState::Unprotected | PromotionGateState::Unknown);
         let prefix = database.map(|number| format!("Catalog database {number}. ")).unwrap_or_default();
-        self.wait(database).into_iter().chain(is_notable.then(|| self.summary())).map(|text| format!("{prefix}{text}")).collect()
+        let mut findings = Vec::from_iter(self.wait(database));
+        if is_notable {
+            findings.push(self.summary());
+        }
+        findings.into_iter().map(|text| format!("{prefix}{text}")).collect()
     }
 }
 

@@ -94,7 +94,7 @@ impl StoreStatus {
     /// What needs an administrator's attention at the promotion gates.
     #[must_use]
     pub fn gate_findings(&self) -> Vec<String> {
-        let number = |number| Some(number).filter(|_| self.promotion_gates.len() > 1);
+        let number = |number| if self.promotion_gates.len() > 1 { Some(number) } else { None };
         self.promotion_gates.iter().enumerate().flat_map(|(index, gate)| gate.findings(number(index))).collect()
     }
 
