@@ -142,7 +142,9 @@ impl Admission {
         };
         let waiting = async {
             let permit = lane.queues[queue as usize].clone().acquire_owned().await.ok()?;
-            if let Some(limit) = limit.filter(|_| !queue.is_for_revocations()) {
+            if let Some(limit) = limit
+                && !queue.is_for_revocations()
+            {
                 lane.pace(limit).await;
             }
             Some(permit)
@@ -216,7 +218,10 @@ impl Turn {
     pub async fn run<T>(&self, mut work: BoxFuture<'_, T>) -> T {
         // Tests and the fuzz target have a runtime with one thread.
         let can_hand_over = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
-        let Some(threads) = self.threads.as_ref().filter(|_| can_hand_over) else { return work.await };
+        let threads = match &self.threads {
+            Some(threads) if can_hand_over => threads,
+            _ => return work.await,
+        };
         let mut acquiring = None;
         std::future::poll_fn(|context| {
             let _thread = ready!(acquiring.get_or_insert_with(|| Box::pin(threads.acquire())).as_mut().poll(context));

@@ -12,7 +12,7 @@ use crate::ApiError;
 use crate::caller::{Caller, Credential};
 
 /// A mutation that is about to run.
-pub struct Entry {
+pub struct AuditEntry {
     caller: Caller,
     operation: String,
     action: &'static str,
@@ -51,13 +51,13 @@ pub fn log_refusal(caller: &Caller, operation: &str, error: &ApiError) {
     tracing::warn!(target: AUDIT_LOG, from, token, person, operation, error = error.message.as_str(), "administration: forbidden");
 }
 
-/// Declares the log field of each input, given as a JSON pointer into [`Entry::inputs`].
+/// Declares the log field of each input, given as a JSON pointer into [`AuditEntry::inputs`].
 macro_rules! logged_inputs {
     ($($field:ident = $pointer:literal),* $(,)?) => {
         #[cfg(test)]
         const POINTERS: &[&str] = &[$($pointer),*];
 
-        impl Entry {
+        impl AuditEntry {
             fn emit(&self, error: Option<&ApiError>) {
                 let Self { caller, operation, action, inputs } = self;
                 let CallerFields { uid, pid, from, token, certificate, person } = CallerFields::of(caller);
@@ -205,7 +205,7 @@ logged_inputs! {
     read_only = "/readOnly",
 }
 
-impl Entry {
+impl AuditEntry {
     /// Captures the caller and the inputs of a request.
     pub fn new(operation: &Operation, action: &'static str, caller: Caller, Inputs { path, query, body }: Inputs) -> Self {
         let collection = operation.path.split('/').nth(2).unwrap_or_default();

@@ -258,10 +258,16 @@ impl Backend {
         states[zone.get()].zone().is_some_and(|zone| zone.has_unverified_volumes())
     }
 
-    /// A zone's missing and its quarantined SeaweedFS volumes.
-    pub fn unhealthy_volumes(&self, zone: ZoneIndex) -> (Vec<u32>, Vec<u32>) {
-        let Mode::Clusters { states, .. } = &self.form else { return Default::default() };
-        (Vec::from_iter(states[zone.get()].missing()), Vec::from_iter(states[zone.get()].quarantined()))
+    /// A zone's missing SeaweedFS volumes.
+    pub fn missing_volumes(&self, zone: ZoneIndex) -> Vec<u32> {
+        let Mode::Clusters { states, .. } = &self.form else { return Vec::new() };
+        Vec::from_iter(states[zone.get()].missing())
+    }
+
+    /// A zone's quarantined SeaweedFS volumes.
+    pub fn quarantined_volumes(&self, zone: ZoneIndex) -> Vec<u32> {
+        let Mode::Clusters { states, .. } = &self.form else { return Vec::new() };
+        Vec::from_iter(states[zone.get()].quarantined())
     }
 
     /// Problems with a zone's SeaweedFS volumes, one sentence each.

@@ -85,7 +85,7 @@ impl Endpoints {
         BucketUrls {
             path: Some(format!("{}{alias}/", self.url.with_host(&self.url.host))),
             host: under(&self.domains),
-            website: under(&self.website_domains).filter(|_| has_website),
+            website: if has_website { under(&self.website_domains) } else { None },
         }
     }
 

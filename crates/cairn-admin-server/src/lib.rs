@@ -123,8 +123,11 @@ impl Database {
     pub async fn policy_warnings(&self, bucket: &cairn_store::api::Bucket) -> ApiResult<Vec<String>> {
         let mut warnings = self.store.entities_of(bucket.tenant).principal_warnings(&bucket.config).await?;
         let facts = cairn_s3::auth::authorizer::bucket_facts(bucket, cairn_store::api::PublicAccessBlock::NONE);
-        let policy = facts.policy().ok().flatten().filter(|_| self.endpoints.sees_only_proxies);
-        warnings.extend(policy.and_then(cairn_policy::Policy::source_ip_warning));
+        if self.endpoints.sees_only_proxies
+            && let Ok(Some(policy)) = facts.policy()
+        {
+            warnings.extend(policy.source_ip_warning());
+        }
         Ok(warnings)
     }
 

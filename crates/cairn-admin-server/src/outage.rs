@@ -1,6 +1,6 @@
 //! Keeps the outage of an additional catalog database from affecting more of the admin API than it must (ADR 16).
 //!
-//! The router uses a request's [`Scope`] to refuse it, as its endpoint's [`Outage`] declares. The handler of a partial report
+//! The router uses a request's [`OutageScope`] to refuse it, as its endpoint's [`Outage`] declares. The handler of a partial report
 //! reads each database through [`read`] or [`read_each`]. Neither waits for a failover.
 
 use std::time::Duration;
@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The additional databases that a request cannot do without.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Scope {
+pub enum OutageScope {
     None,
     All,
     Database(usize),
@@ -30,7 +30,7 @@ pub enum Scope {
     },
 }
 
-impl Scope {
+impl OutageScope {
     pub fn of(operation: &Operation, Inputs { path, query, body }: &Inputs) -> Self {
         match operation.outage {
             Outage::Unaffected | Outage::Partial => return Self::None,
@@ -44,7 +44,7 @@ impl Scope {
         }
         let text = |value: Option<&Value>| value.and_then(Value::as_str).map(str::to_owned);
         let input = |name: &str| text(query.get(name)).or_else(|| text(body.get(name)));
-        let in_path = text(path.get("name")).filter(|_| operation.path.starts_with("/v1/buckets/"));
+        let in_path = if operation.path.starts_with("/v1/buckets/") { text(path.get("name")) } else { None };
         let name = in_path.or_else(|| input("bucket")).or_else(|| input("name"));
         name.map_or(Self::None, |name| Self::Bucket { tenant: input("tenant"), name })
     }
@@ -165,7 +165,7 @@ pub async fn read_each<T>(
 impl Database {
     /// Runs a read that concerns one bucket. Unlike an S3 request, it does not wait for an additional database to return.
     pub async fn read_bucket<T>(&self, tenant: &str, name: &str, work: impl Future<Output = StoreResult<T>>) -> StoreResult<T> {
-        let scope = Scope::Bucket { tenant: Some(tenant.to_owned()), name: name.to_owned() };
+        let scope = OutageScope::Bucket { tenant: Some(tenant.to_owned()), name: name.to_owned() };
         scope.unless_unavailable(self, work).await.map_err(StoreError::Unavailable)?
     }
 }
@@ -176,23 +176,23 @@ mod tests {
 
     use super::*;
 
-    fn scope<E: Endpoint>(request: &E) -> Scope {
-        Scope::of(&E::OPERATION, &request.inputs())
+    fn scope<E: Endpoint>(request: &E) -> OutageScope {
+        OutageScope::of(&E::OPERATION, &request.inputs())
     }
 
     #[test]
     fn a_request_needs_the_database_of_the_bucket_that_it_names() {
         let tenant = || Some("acme".to_owned());
         let name = || "photos".to_owned();
-        let photos = Scope::Bucket { tenant: tenant(), name: name() };
+        let photos = OutageScope::Bucket { tenant: tenant(), name: name() };
         assert_eq!(scope(&endpoints::GetBucketAcl(name(), InTenant { tenant: tenant() })), photos);
         assert_eq!(scope(&endpoints::CreateBucket(NewBucket { name: name(), tenant: tenant(), account: None })), photos);
         assert_eq!(scope(&endpoints::GetPublicAccessBlock(BlockLevel { tenant: tenant(), bucket: Some(name()) })), photos);
-        assert_eq!(scope(&endpoints::GetPublicAccessBlock(BlockLevel { tenant: tenant(), bucket: None })), Scope::None);
-        let last = Scope::Database(BucketId(u64::MAX).database());
+        assert_eq!(scope(&endpoints::GetPublicAccessBlock(BlockLevel { tenant: tenant(), bucket: None })), OutageScope::None);
+        let last = OutageScope::Database(BucketId(u64::MAX).database());
         assert_eq!(scope(&endpoints::SwitchImport(u64::MAX.to_string())), last);
         assert_eq!(scope(&endpoints::PurgeTrashedBucket(format!("trash-{}", u64::MAX), Empty {})), last);
-        assert_eq!(scope(&endpoints::GetZones()), Scope::None);
-        assert_eq!(scope(&endpoints::StopAudit()), Scope::All);
+        assert_eq!(scope(&endpoints::GetZones()), OutageScope::None);
+        assert_eq!(scope(&endpoints::StopAudit()), OutageScope::All);
     }
 }

@@ -73,8 +73,15 @@ impl Authorized {
     }
 }
 
+/// A request that may run now.
+pub struct Admitted {
+    pub context: RequestContext,
+    pub authorized: Authorized,
+    pub turn: Turn,
+}
+
 /// Checks the caller's authority (K4), and waits for their turn. No other function gives access to a request's inputs.
-pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<(RequestContext, Authorized, Turn)> {
+pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<Admitted> {
     let (mut parts, body) = request.into_parts();
     // No handler runs unless a listener has attached an authenticated caller (K2).
     let (Some(admin), Some(caller)) = (parts.extensions.remove::<Arc<Admin>>(), parts.extensions.remove::<Caller>()) else {
@@ -118,7 +125,7 @@ pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<(Re
         ApiResult::Ok(Authorized::new(operation, &inputs.path, inputs.query, inputs.body.to_string().into()))
     };
     let authorized = turn.run(Box::pin(confining)).await.inspect_err(log)?;
-    Ok((RequestContext::new(admin, caller, operation, precondition)?, authorized, turn))
+    Ok(Admitted { context: RequestContext::new(admin, caller, operation, precondition)?, authorized, turn })
 }
 
 fn parse_body<T: DeserializeOwned>(text: &str) -> ApiResult<T> {

@@ -22,11 +22,11 @@ use tokio::sync::MutexGuard;
 use tower_service::Service;
 use tracing::Instrument as _;
 
-use crate::audit_log::Entry;
+use crate::audit_log::AuditEntry;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
-use crate::outage::{self, Scope};
-use crate::request;
+use crate::outage::{self, OutageScope};
+use crate::request::{self, Admitted};
 use crate::routes::{Done, Prepare, Prepared, Route, Routes};
 use crate::{Admin, Database, handlers, locks, openapi};
 
@@ -106,7 +106,7 @@ fn api_router(routes: Routes) -> ApiRouter {
 }
 
 async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) -> ApiResult<Response> {
-    let (context, authorized, turn) = request::authorize(request, &operation).await?;
+    let Admitted { context, authorized, turn } = request::authorize(request, &operation).await?;
     let admin = context.admin.clone();
     let caller = context.caller.clone();
     let Prepared { inputs, work } = turn.run(Box::pin(async move { prepare(context, authorized) })).await?;
@@ -114,7 +114,7 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
         let message = "this operation uses files on the gateway's machine: run it there, through the admin socket";
         return Err(ApiError::new(FailureCode::Forbidden, message));
     }
-    let scope = Scope::of(&operation, &inputs);
+    let scope = OutageScope::of(&operation, &inputs);
     let Some(action) = operation.action else {
         let reading = async move {
             // Freeing a large body takes time too.
@@ -127,7 +127,7 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
     let mutation = async move {
         let changing = async {
             let locks = locks::needed(&operation, &caller);
-            let entry = Entry::new(&operation, action, caller, inputs);
+            let entry = AuditEntry::new(&operation, action, caller, inputs);
             let mut guards = if operation.needs_store { admin.locks.take(admin.database()?, locks).await } else { Vec::new() };
             let outcome = match admin.database() {
                 Ok(first) => change(first, &scope, &mut guards, work).await,
@@ -150,13 +150,13 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
 /// Runs a mutation, unless it needs a catalog database that is unavailable.
 async fn change(
     first: &Database,
-    scope: &Scope,
+    scope: &OutageScope,
     guards: &mut Vec<MutexGuard<'_, ()>>,
     mut work: BoxFuture<'static, ApiResult<Done>>,
 ) -> ApiResult<Done> {
     scope.check_change(first).await?;
-    let finished = if *scope == Scope::All { None } else { scope.unless_unavailable(first, &mut work).await.ok() };
-    if finished.is_none() && *scope != Scope::All {
+    let finished = if *scope == OutageScope::All { None } else { scope.unless_unavailable(first, &mut work).await.ok() };
+    if finished.is_none() && *scope != OutageScope::All {
         // The change of one bucket now waits for its database, and must not delay the others. Its commits detect conflicts, as
         // they must between gateways.
         guards.clear();

@@ -124,9 +124,12 @@ async fn set(
         let change = change_to(database, kind, &current, document).await?;
         let change = if sets_only_rules { with_minimum_size_of(&current, change) } else { change };
         // Without that record, the S3 API reports this setting, which must not claim that ACLs are enabled.
-        let ownership = (change == BucketConfigChange::delete::<OwnershipRecord>())
-            .then_some(BucketSetting::ObjectOwnership(ObjectOwnership::BucketOwnerEnforced));
-        Ok([BucketSetting::Config(change)].into_iter().chain(ownership).collect())
+        let deletes_ownership = change == BucketConfigChange::delete::<OwnershipRecord>();
+        let mut settings = vec![BucketSetting::Config(change)];
+        if deletes_ownership {
+            settings.push(BucketSetting::ObjectOwnership(ObjectOwnership::BucketOwnerEnforced));
+        }
+        Ok(settings)
     };
     let bucket = update(context, bucket, revision, derive).await?;
     Ok(BucketConfigDocument { document: text(kind, &bucket)?, warnings: kind.warnings(&bucket.config) })

@@ -21,7 +21,7 @@ use crate::lookup::{
 };
 use crate::request::RequestContext;
 use crate::routes::Routes;
-use crate::views::{iso8601, problem_of, rate_limit, usage_view};
+use crate::views::{iso8601, next_position, problem_of, rate_limit, usage_view};
 use crate::{Database, outage};
 use cairn_admin_api::{
     Bucket, BucketFilter, BucketRemoval, BucketSearch, DefaultRetention, Empty, FailureCode, List, Locks, NewBucket, ObjectLock,
@@ -112,10 +112,11 @@ pub async fn create(
         object_ownership: ObjectOwnership::default(),
         lock: None,
     };
-    let ownership =
-        Some(database.default_object_ownership).filter(|ownership| *ownership != ObjectOwnership::BucketOwnerEnforced);
+    let ownership = database.default_object_ownership;
     let mut config = request.config.clone();
-    config.extend(ownership.map(|ownership| stored::BucketConfigChange::put(&OwnershipRecord { ownership })));
+    if ownership != ObjectOwnership::BucketOwnerEnforced {
+        config.push(stored::BucketConfigChange::put(&OwnershipRecord { ownership }));
+    }
     let made = match database.objects.create_bucket(author, CreateBucket { config, ..request.clone() }).await {
         // As in the S3 API, ACLs stay disabled until the upgrade is finalized.
         Err(StoreError::UpgradeRequired(_)) => database.objects.create_bucket(author, request).await,
@@ -220,7 +221,7 @@ async fn locks(database: &Database, name: &str, filter: BucketFilter) -> ApiResu
             of_mode.add(Retained { versions: 1, until: Some(iso8601(retention.until.0)) });
         }
     }
-    let next = page.entries.last().filter(|_| page.is_truncated).map(|(key, row)| format!("{key}:{}", row.position()));
+    let next = next_position(&page, |(key, row)| format!("{key}:{}", row.position()));
     Ok(List::new(vec![found], next))
 }
 

@@ -16,7 +16,7 @@ use cairn_types::records::{Purpose, QueueRecord};
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::{find_with_settings, object_key, parse_key_position, wall_time};
 use crate::routes::Routes;
-use crate::views::iso8601;
+use crate::views::{iso8601, next_position};
 use crate::{Database, outage};
 
 /// A cause can have the address of a remote, which belongs to the store.
@@ -67,10 +67,10 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             rejected(context.database()?, query.tenant.as_deref(), &name, query.after.as_deref()).await
         })
         .on(async |context, endpoints::RetryEvents(name, query, body)| {
-            resolve(context.database()?, (&query, &name), body, Resolution::Retry).await
+            resolve(context.database()?, &query, &name, body, Resolution::Retry).await
         })
         .on(async |context, endpoints::DiscardEvents(name, query, body)| {
-            resolve(context.database()?, (&query, &name), body, Resolution::Discard).await
+            resolve(context.database()?, &query, &name, body, Resolution::Discard).await
         })
         .on(async |context, endpoints::ListReplicationFailures(name, query)| {
             let database = context.database()?;
@@ -116,6 +116,8 @@ async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> 
         let checks = &record.state.checks;
         let replicates = record.purpose == Purpose::Replication;
         let (markers, events) = if replicates { (checks.set_aside, 0) } else { (0, checks.set_aside) };
+        let rejected =
+            if hides_causes { Vec::new() } else { rejected.into_iter().map(|change| rejected_view(&record, change)).collect() };
         items.push(Queue {
             tenant: tenants.known(record.tenant),
             bucket: record.bucket_name.to_string(),
@@ -128,14 +130,14 @@ async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> 
             comparing: state.needs_comparison(),
             error: state.error.clone().map(|cause| if hides_causes { HIDDEN_CAUSE.to_owned() } else { cause }),
             set_aside: checks.set_aside,
-            rejected: rejected.into_iter().filter(|_| !hides_causes).map(|change| rejected_view(&record, change)).collect(),
+            rejected,
             in_trash: is_in_trash,
-            destination: destination.filter(|_| !hides_causes),
+            destination: if hides_causes { None } else { destination },
             prefixes,
             verify_every_seconds: checks.verify_every,
             verified,
             // The sequence numbers show the activity of other tenants.
-            position: Some(position).filter(|_| !hides_causes),
+            position: if hides_causes { None } else { Some(position) },
         });
     }
     Ok(List::new(items, next.map(|(database, queue)| format!("{database}:{queue}"))).without(unavailable))
@@ -143,7 +145,7 @@ async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> 
 
 async fn failures(database: &Database, bucket: &Bucket, after: Option<&str>) -> ApiResult<List<ReplicationFailure>> {
     let page = database.imports.remotes().failures(bucket, after.map(parse_key_position).transpose()?).await?;
-    let next = page.entries.last().filter(|_| page.is_truncated).map(|((key, sequence), _)| format!("{key}:{sequence}"));
+    let next = next_position(&page, |((key, sequence), _)| format!("{key}:{sequence}"));
     let items = page.entries.into_iter().filter_map(|((key, _), failure)| {
         failure.map(|(id, cause)| ReplicationFailure { key: key.to_string(), version_id: id.to_string(), cause })
     });
@@ -171,7 +173,7 @@ async fn rejected(
     after: Option<&str>,
 ) -> ApiResult<List<RejectedChange>> {
     let (change, queue): (String, u64) = after.map(parse_key_position).transpose()?.unwrap_or_default();
-    let after = (!change.is_empty()).then(|| parse_key_position(&change)).transpose()?;
+    let after = if change.is_empty() { None } else { Some(parse_key_position(&change)?) };
     let tenant = find_tenant(&database.store, tenant).await?.id;
     let Some(page) = database.imports.remotes().set_aside((tenant, bucket), (queue, after)).await? else {
         return Ok(List::new(Vec::new(), None));
@@ -183,7 +185,8 @@ async fn rejected(
 
 async fn resolve(
     database: &Database,
-    (query, bucket): (&InTenant, &str),
+    query: &InTenant,
+    bucket: &str,
     EventSelection { key, remote }: EventSelection,
     resolution: Resolution,
 ) -> ApiResult<ResolvedEvents> {

@@ -62,9 +62,9 @@ pub(super) async fn unreachable_buckets(first: &Database) -> ApiResult<Vec<api::
     let tenants = TenantNames::read(&first.store, tenants).await?;
     let view = |UnreachableBucket { id, tenant, name, cause }| api::UnreachableBucket {
         name,
-        tenant: tenants.get(tenant).filter(|_| !matches!(cause, Unreachable::NoTenant)).map(str::to_owned),
+        tenant: if matches!(cause, Unreachable::NoTenant) { None } else { tenants.get(tenant).map(str::to_owned) },
         database: id.database(),
-        trash_id: (!matches!(cause, Unreachable::NoContents)).then(|| trash_id(id)),
+        trash_id: if matches!(cause, Unreachable::NoContents) { None } else { Some(trash_id(id)) },
         cause: cause.to_string(),
     };
     Ok(buckets.into_iter().map(view).collect())
@@ -165,11 +165,11 @@ pub(super) fn database_number(last: usize, number: Option<usize>) -> ApiResult<u
         None if last > 0 => Err(ApiError::invalid(format!(
             "the store has several catalog databases; choose one from 0 to {last} with --database"
         ))),
-        number => {
-            let number = number.unwrap_or_default();
-            let none = || ApiError::invalid(format!("the store has no catalog database {number}; the last one is {last}"));
-            (number <= last).then_some(number).ok_or_else(none)
+        None => Ok(0),
+        Some(number) if number > last => {
+            Err(ApiError::invalid(format!("the store has no catalog database {number}; the last one is {last}")))
         }
+        Some(number) => Ok(number),
     }
 }
 
@@ -241,9 +241,10 @@ pub(super) const OUTAGE_MIN: Duration = Duration::from_secs(60);
 
 /// Finds a zone and its cluster by name.
 pub(super) fn find<'a>(admin: &Admin, database: &'a Database, name: &str) -> ApiResult<(ZoneIndex, &'a ClusterState)> {
-    let zone =
-        ZoneIndex::ALL.into_iter().zip(&admin.zone_locations).find_map(|(zone, (own, _))| (own.as_str() == name).then_some(zone));
-    let zone = zone.ok_or_else(|| ApiError::not_found(format!("there is no zone {name:?}")))?;
+    let mut zones = ZoneIndex::ALL.into_iter().zip(&admin.zone_locations);
+    let Some((zone, _)) = zones.find(|(_, (own, _))| own.as_str() == name) else {
+        return Err(ApiError::not_found(format!("there is no zone {name:?}")));
+    };
     match &database.backend.form {
         Mode::Clusters { states, .. } => Ok((zone, &*states[zone.get()])),
         Mode::Directories(_) => Err(ApiError::invalid(
@@ -278,20 +279,16 @@ pub async fn replace(admin: &Admin, first: &Database, name: &str, request: Repla
     }
     let behind = first.databases().zip(incarnations).filter(|(_, incarnation)| *incarnation == before);
     let losses: Vec<impact::Loss<'_>> = behind.map(|(database, _)| (database, None)).collect();
-    for is_refreshed in [false, true] {
-        for (database, _) in &losses {
-            check_outage(admin, database, name).await?;
-        }
-        if !is_refreshed {
-            impact::refresh(first).await?;
-        }
-    }
+    check_outages(admin, &losses, name).await?;
+    impact::refresh(first).await?;
+    check_outages(admin, &losses, name).await?;
     let impact = check_replacement(admin, zone, &losses, request.accept_data_loss).await?;
-    for (database, _) in losses.iter().filter(|_| request.confirm) {
-        // The zone may have returned during the count.
-        check_outage(admin, database, name).await?;
+    if !request.confirm {
+        return Ok(response(impact));
     }
-    for (database, _) in losses.iter().filter(|_| request.confirm) {
+    // The zone may have returned during the count.
+    check_outages(admin, &losses, name).await?;
+    for (database, _) in &losses {
         // Without figures, the commit itself checks that the other zones are complete.
         let spares_last_copies = impact.is_none() && !request.accept_data_loss;
         let retire = RetireIncarnation { zone, incarnation: Incarnation(next), spares_last_copies };
@@ -311,7 +308,10 @@ pub(super) async fn check_replacement(
         check_reviewed(database).await?;
     }
     let impact = impact::check(admin, zone, losses, accept_data_loss).await?;
-    for other in ZoneIndex::ALL.into_iter().filter(|other| *other != zone && !accept_data_loss) {
+    if accept_data_loss {
+        return Ok(impact);
+    }
+    for other in ZoneIndex::ALL.into_iter().filter(|other| *other != zone) {
         // The figures cannot know what a quarantined volume has lost. With two zones offline, this gateway may be cut off.
         let is_doubtful = |(database, _): &impact::Loss<'_>| {
             database.backend.phase(other) != ZonePhase::Serving || database.backend.has_unverified_volumes(other)
@@ -325,6 +325,13 @@ pub(super) async fn check_replacement(
         }
     }
     Ok(impact)
+}
+
+async fn check_outages(admin: &Admin, losses: &[impact::Loss<'_>], name: &str) -> ApiResult<()> {
+    for (database, _) in losses {
+        check_outage(admin, database, name).await?;
+    }
+    Ok(())
 }
 
 /// Checks that the zone has been unavailable for long enough, and that the catalog can be trusted.
@@ -369,7 +376,9 @@ pub async fn decommission(admin: &Admin, first: &Database, name: &str, request: 
         let missing = state.missing();
         let (own_volumes, others) = volumes.into_iter().partition::<BTreeSet<u32>, _>(|volume| missing.contains(volume));
         volumes = others;
-        by_database.extend((!own_volumes.is_empty()).then_some((database, state, own_volumes)));
+        if !own_volumes.is_empty() {
+            by_database.push((database, state, own_volumes));
+        }
     }
     if let Some(volume) = volumes.first() {
         return refused(&format!("volume {volume} is not missing; `cairn admin zone status` lists the missing volumes"));
@@ -377,8 +386,11 @@ pub async fn decommission(admin: &Admin, first: &Database, name: &str, request: 
     let losses: Vec<_> =
         by_database.iter().map(|(database, _, volumes)| (*database, Some(volumes.iter().copied().collect()))).collect();
     let impact = impact::check(admin, zone, &losses, request.accept_data_loss).await?;
+    if request.dry_run {
+        return Ok(LostVolumes { dry_run: true, impact });
+    }
     let mut done = Vec::new();
-    for (_, state, volumes) in by_database.into_iter().filter(|_| !request.dry_run) {
+    for (_, state, volumes) in by_database {
         match state.decommission(&volumes).await {
             Ok(()) => done.extend(volumes.iter().map(u32::to_string)),
             Err(why) if done.is_empty() => return refused(&why),
@@ -390,5 +402,5 @@ pub async fn decommission(admin: &Admin, first: &Database, name: &str, request: 
             }
         }
     }
-    Ok(LostVolumes { dry_run: request.dry_run, impact })
+    Ok(LostVolumes { dry_run: false, impact })
 }

@@ -15,9 +15,11 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             ApiError::not_found("this gateway does not serve the console; start it with --console-listen and a free port")
         })?;
         // A confined caller's request always names their own tenant, and their link stays bound to their token.
-        let tenant = match scope.tenant.filter(|_| !context.caller.is_confined()) {
-            Some(name) => Some(find_tenant(&context.database()?.store, Some(&name)).await?.name.to_string()),
-            None => None,
+        let tenant = match scope.tenant {
+            Some(name) if !context.caller.is_confined() => {
+                Some(find_tenant(&context.database()?.store, Some(&name)).await?.name.to_string())
+            }
+            _ => None,
         };
         let holder = match context.caller {
             Caller::Local { uid, .. } => LinkHolder::Local(uid),

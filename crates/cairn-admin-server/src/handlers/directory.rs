@@ -65,7 +65,7 @@ async fn list_tenants(database: &Database, search: TenantSearch) -> ApiResult<Li
     let is_by_name = prefix.is_some();
     let page = if let Some(only) = selected_tenant(&database.store, only.as_deref()).await? {
         let matches = only.name.as_str().starts_with(&prefix.unwrap_or_default());
-        Page { entries: matches.then_some(only).into_iter().collect(), is_truncated: false }
+        Page { entries: if matches { vec![only] } else { Vec::new() }, is_truncated: false }
     } else if let Some(prefix) = prefix {
         database.directory.search_tenants(SearchTenants { prefix, after, limit: limit.0 }).await?
     } else {

@@ -64,7 +64,8 @@ pub async fn remove(author: &Author, database: &Database, domain: &str) -> ApiRe
 
 fn parse_name(text: &str) -> ApiResult<String> {
     // A domain is served on every port, so a port here would be a restriction that is not enforced.
-    custom_domain_name(text.trim()).filter(|_| !text.contains(':')).ok_or_else(|| {
+    let name = if text.contains(':') { None } else { custom_domain_name(text.trim()) };
+    name.ok_or_else(|| {
         ApiError::invalid(format!(
             "expected a host name such as cdn.example.org, in ASCII and without a scheme, port or wildcard; got {text:?}"
         ))

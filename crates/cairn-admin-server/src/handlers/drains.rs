@@ -53,7 +53,7 @@ pub async fn drain(author: &Author, admin: &Arc<Admin>, name: &str, request: Dra
     let others = super::zones::status(admin).await?.zones.into_iter().filter(|other| other.name != name);
     response.unhealthy_zones = others.filter(|other| !other.is_healthy()).map(|other| other.name).collect();
     let is_new = !plans[0].1.is_running;
-    if let Some(objections) = objections(name, &request, &response).filter(|_| is_new) {
+    if is_new && let Some(objections) = objections(name, &request, &response) {
         return refused(&objections);
     }
     let is_accepted = request.accept_shared_disks && plans.iter().any(|(_, plan)| plan.servers_left < DISKS_NEEDED);
@@ -105,12 +105,15 @@ async fn crowded(zone: ZoneIndex, plans: &[(&Database, DrainPlan)]) -> ApiResult
             let amount = database.store.crowded_without(zone, &plan.volumes, plan.servers_left).await?;
             sum = sum + Amount { chunks: amount.chunks, bytes: amount.bytes };
         }
-        Ok(sum)
+        ApiResult::Ok(sum)
     };
     let has_shards = plans.iter().any(|(database, _)| super::storage_classes::may_have_shards(database));
-    // Without a known shard the drain may start, because it moves none to a shared disk without consent.
-    let unknown = |_| Ok((!has_shards).then(Amount::default));
-    tokio::time::timeout(impact::WAIT_MAX / 2, count).await.map_or_else(unknown, |sum: ApiResult<Amount>| sum.map(Some))
+    match tokio::time::timeout(impact::WAIT_MAX / 2, count).await {
+        Ok(sum) => sum.map(Some),
+        Err(_) if has_shards => Ok(None),
+        // Without a known shard the drain may start, because it moves none to a shared disk without consent.
+        Err(_) => Ok(Some(Amount::default())),
+    }
 }
 
 /// The risks that the request has not accepted.

@@ -177,7 +177,8 @@ async fn destroy(admin: &Admin, id: &str) -> ApiResult<EncryptionStatus> {
         let message = format!("master key {id} is still in use. Run `cairn admin master-key rotate` first. Nothing was changed.");
         return Err(ApiError::new(FailureCode::InUse, message));
     }
-    let Some(shares) = database.backend.key_shares.as_ref().filter(|_| !database.backend.file_keys.contains(id)) else {
+    let is_in_file = database.backend.file_keys.contains(id);
+    let (Some(shares), false) = (&database.backend.key_shares, is_in_file) else {
         return Err(ApiError::invalid(format!(
             "master key {id} is unused, but Cairn does not change the master key file. Remove the key's line on every gateway once \
              you no longer need the backups from before the rotation. If the key also has shares, restart and destroy it \

@@ -15,7 +15,7 @@ use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::wall_time;
 use crate::routes::Routes;
-use crate::views::iso8601;
+use crate::views::{iso8601, next_position};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
@@ -93,11 +93,7 @@ async fn views(entities: Entities<'_>, found: Vec<Entity>, with_texts: bool) -> 
         let documents = record.documents.into_iter().map(|document| api::PolicyDocument {
             name: document.name,
             in_effect: document.is_in_effect,
-            warnings: Some(&document.text)
-                .filter(|_| with_texts)
-                .and_then(|text| Policy::parse(text, PolicyKind::Identity).ok())
-                .map(|policy| policy.statement_warnings())
-                .unwrap_or_default(),
+            warnings: if with_texts { statement_warnings(&document.text) } else { Vec::new() },
             text: with_texts.then_some(document.text),
         });
         api::Entity {
@@ -117,6 +113,10 @@ async fn views(entities: Entities<'_>, found: Vec<Entity>, with_texts: bool) -> 
     Ok(found.into_iter().map(view).collect())
 }
 
+fn statement_warnings(text: &str) -> Vec<String> {
+    Policy::parse(text, PolicyKind::Identity).map(|policy| policy.statement_warnings()).unwrap_or_default()
+}
+
 async fn detailed(database: &Database, entities: Entities<'_>, found: Entity) -> ApiResult<api::Entity> {
     let mut used_by = Vec::new();
     if found.record.kind == EntityKind::User {
@@ -126,9 +126,11 @@ async fn detailed(database: &Database, entities: Entities<'_>, found: Entity) ->
         used_by.extend(entities.all(kind, Some(found.id)).await?.iter().map(|holder| format!("{kind} {}", holder.record.name)));
     }
     let mut view = views(entities, vec![found], true).await?.pop().unwrap_or_default();
-    for document in view.documents.iter_mut().filter(|_| database.endpoints.sees_only_proxies) {
-        let policy = document.text.as_ref().and_then(|text| Policy::parse(text, PolicyKind::Identity).ok());
-        document.warnings.extend(policy.and_then(|policy| policy.source_ip_warning()));
+    if database.endpoints.sees_only_proxies {
+        for document in &mut view.documents {
+            let policy = document.text.as_ref().and_then(|text| Policy::parse(text, PolicyKind::Identity).ok());
+            document.warnings.extend(policy.and_then(|policy| policy.source_ip_warning()));
+        }
     }
     Ok(api::Entity { used_by, ..view })
 }
@@ -138,7 +140,7 @@ async fn list(store: &Store, kind: EntityKind, filter: BucketFilter) -> ApiResul
     let entities = of_tenant(store, filter.tenant.as_deref()).await?;
     let mut found = if kind == EntityKind::Policy && filter.after.is_none() { entities.built_in().await? } else { Vec::new() };
     let page = entities.list(kind, None, filter.after, filter.limit.0).await?;
-    let next = page.entries.last().filter(|_| page.is_truncated).map(|last| last.record.name.clone());
+    let next = next_position(&page, |last| last.record.name.clone());
     found.extend(page.entries);
     Ok(List::new(views(entities, found, false).await?, next))
 }

@@ -51,7 +51,7 @@ fn conflict(id: &str, difference: &str) -> ApiError {
 
 /// Considers only the keys that the actor may list (K4). After a rotation, the newest key is the one in use.
 async fn find(database: &Database, tenant: &Tenant, request: &KeyRequest, actor: &Actor) -> ApiResult<Option<AccessKeyInfo>> {
-    let account = request.account.clone().filter(|_| actor.reach == Reach::OwnKeys);
+    let account = if actor.reach == Reach::OwnKeys { request.account.clone() } else { None };
     let filter = KeyFilter { tenant: Some(tenant.name.to_string()), account, ..KeyFilter::default() };
     let is_meant = |key: &AccessKeyInfo| match &request.credentials {
         Some(given) => key.access_key_id == given.access_key_id,

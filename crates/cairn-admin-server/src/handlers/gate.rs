@@ -20,9 +20,12 @@ pub(super) async fn open_database(admin: &Admin) -> ApiResult<&Database> {
         return Ok(first);
     }
     let gates = all(admin).await;
-    let blocked = gates.iter().enumerate().filter(|(_, gate)| gate.blocked.is_some());
-    let waits = blocked.filter_map(|(number, gate)| gate.wait(Some(number).filter(|_| gates.len() > 1)));
-    Err(ApiError::unavailable(std::iter::once(admin.starting()).chain(waits).collect::<Vec<_>>().join("\n")))
+    let mut lines = vec![admin.starting()];
+    for (number, gate) in gates.iter().enumerate().filter(|(_, gate)| gate.blocked.is_some()) {
+        let number = if gates.len() > 1 { Some(number) } else { None };
+        lines.extend(gate.wait(number));
+    }
+    Err(ApiError::unavailable(lines.join("\n")))
 }
 
 /// The gate of one database, as of a few seconds ago. `None` in embedded mode.

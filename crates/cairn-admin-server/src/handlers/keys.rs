@@ -21,12 +21,12 @@ use cairn_admin_api::{
 
 /// Caches tenant and bucket names by ID for the duration of a request.
 #[derive(Default)]
-pub(super) struct Names {
+pub(super) struct KeyNames {
     tenants: TenantNames,
     buckets: BTreeMap<BucketId, Option<String>>,
 }
 
-impl Names {
+impl KeyNames {
     /// Has all names of a new key, so that no read can fail after the commit and lose the only copy of its secret.
     pub(super) fn of_new(created: &directory::CreatedKey) -> Self {
         let buckets = created.buckets.iter().map(|(id, name)| (*id, Some(name.clone()))).collect();
@@ -107,7 +107,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             let lifetime = Duration::from_secs(body.seconds);
             let key =
                 database.directory.expire_key(&context.author, name(&id, &query), lifetime, &context.caller.actor()).await?;
-            Names::default().key(database, key).await
+            KeyNames::default().key(database, key).await
         })
         .on(async |context, endpoints::RotateKey(id, query, body)| {
             Box::pin(rotate(&context.author, context.database()?, name(&id, &query), body, &context.caller)).await
@@ -116,7 +116,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             let database = context.database()?;
             let grants = named_grants(body.grants)?;
             let key = database.directory.narrow_key(&context.author, name(&id, &query), &grants, &context.caller.actor()).await?;
-            Names::default().key(database, key).await
+            KeyNames::default().key(database, key).await
         })
         .on(async |context, endpoints::SetKeyState(id, query, body)| {
             let database = context.database()?;
@@ -126,7 +126,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 .directory
                 .set_key_state(&context.author, name(&id, &query), body.enabled, &context.caller.actor())
                 .await?;
-            Names::default().key(database, key).await
+            KeyNames::default().key(database, key).await
         })
         .on(async |context, endpoints::RevokeKey(id, query)| {
             context.directory()?.revoke_key(&context.author, name(&id, &query), &context.caller.actor()).await?;
@@ -142,7 +142,7 @@ async fn list(database: &Database, filter: KeyFilter, caller: &Caller) -> ApiRes
     let KeyFilter { tenant, account, user, bucket, description, after, limit } = filter;
     let filter = directory::KeyFilter { tenant, account, user, bucket, description };
     let page = database.directory.list_keys(&filter, after, limit.0, &caller.actor()).await?;
-    Ok(List::new(Names::default().keys(database, page.keys).await?, page.next))
+    Ok(List::new(KeyNames::default().keys(database, page.keys).await?, page.next))
 }
 
 /// Converts a request to the form that the directory takes.
@@ -172,7 +172,7 @@ async fn create(author: &Author, database: &Database, request: NewKey, caller: &
     }
     let created = database.directory.create_key(author, request, &caller.actor()).await?;
     let secret_access_key = is_new.then(|| secret_of(&created));
-    Ok(CreatedKey { key: Names::of_new(&created).key(database, created.key).await?, secret_access_key })
+    Ok(CreatedKey { key: KeyNames::of_new(&created).key(database, created.key).await?, secret_access_key })
 }
 
 async fn rotate(
@@ -186,7 +186,7 @@ async fn rotate(
     let expires = request.expires.map(|text| deadline(now, &text)).transpose()?;
     let rotation = Rotation { overlap: Duration::from_secs(request.overlap_seconds), expires };
     let (created, replaced) = database.directory.rotate_key(author, name, rotation, &caller.actor()).await?;
-    let mut names = Names::of_new(&created);
+    let mut names = KeyNames::of_new(&created);
     // The other buckets of the old key were deleted.
     for grant in &replaced.grants {
         if let records::GrantScope::Bucket(id) = grant.scope {

@@ -58,7 +58,8 @@ pub async fn list(first: &Database, after: Option<&str>, limit: u32) -> ApiResul
             continue;
         };
         left = left.saturating_sub(status.buckets.len() as u32);
-        let next = status.buckets.last().filter(|_| status.is_truncated || left == 0).map(|(last, _)| last.id.0.to_string());
+        let has_more = status.is_truncated || left == 0;
+        let next = if has_more { status.buckets.last().map(|(last, _)| last.id.0.to_string()) } else { None };
         let tenants = TenantNames::read(&first.store, status.buckets.iter().map(|(bucket, _)| bucket.record.tenant)).await?;
         for (bucket, lag) in status.buckets.into_iter().filter(|(bucket, _)| bucket.record.trashed.is_none()) {
             items.push(LifecycleStatus {

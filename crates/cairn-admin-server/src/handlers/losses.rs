@@ -109,7 +109,7 @@ pub(crate) fn position(number: usize, Cursor { stage, after }: &Cursor) -> Strin
 pub(crate) fn parse_position(text: &str) -> Option<(usize, Cursor)> {
     let [number, table, after] = text.split('.').collect::<Vec<_>>()[..] else { return None };
     let (stage, _) = STAGES.into_iter().find(|(_, name)| *name == table)?;
-    let after = Some(hex::decode(after).ok()?.into()).filter(|_| !after.is_empty());
+    let after = if after.is_empty() { None } else { Some(hex::decode(after).ok()?.into()) };
     Some((number.parse().ok()?, Cursor { stage, after }))
 }
 
@@ -133,7 +133,7 @@ async fn list(first_database: &Database, after: Option<&str>, limit: u32) -> Api
 /// A page of lost objects while it is being filled.
 struct LossPage {
     items: Vec<LostObject>,
-    names: BTreeMap<BucketId, BucketNames>,
+    names: BTreeMap<BucketId, Option<BucketNames>>,
     limit: usize,
     deadline: Instant,
 }
@@ -146,7 +146,10 @@ impl LossPage {
         let losses = replicator.losses().await.map_err(unavailable)?;
         // Older figures may be out of date.
         let has_none = |figures: Figures| figures.unreadable.chunks + figures.accepted.chunks == 0 && verdict.age.is_zero();
-        let mut next = Some(cursor).filter(|_| !verdict.figures.is_some_and(has_none));
+        if verdict.figures.is_some_and(has_none) {
+            return Ok(None);
+        }
+        let mut next = Some(cursor);
         while let Some(from) = next {
             let room = self.limit - self.items.len();
             let versions;
@@ -166,13 +169,17 @@ impl LossPage {
     }
 }
 
-/// A bucket's tenant, name and ID in the trash. `None` if it was deleted meanwhile.
-type BucketNames = Option<(String, String, Option<String>)>;
+#[derive(Clone)]
+struct BucketNames {
+    tenant: String,
+    bucket: String,
+    trash_id: Option<String>,
+}
 
 async fn lost_object(
     database: &Database,
     found: &UnreadableVersion,
-    names: &mut BTreeMap<BucketId, BucketNames>,
+    names: &mut BTreeMap<BucketId, Option<BucketNames>>,
 ) -> ApiResult<Option<LostObject>> {
     if let Entry::Vacant(entry) = names.entry(found.bucket) {
         entry.insert(bucket_names(database, found.bucket).await?);
@@ -188,11 +195,12 @@ async fn lost_object(
     };
     let key = found.key.clone();
     let bytes = found.length;
-    let object = |(tenant, bucket, trash_id)| LostObject { tenant, bucket, trash_id, key, version_id, upload_id, bytes, state };
-    Ok(names[&found.bucket].clone().map(object))
+    let Some(BucketNames { tenant, bucket, trash_id }) = names[&found.bucket].clone() else { return Ok(None) };
+    Ok(Some(LostObject { tenant, bucket, trash_id, key, version_id, upload_id, bytes, state }))
 }
 
-async fn bucket_names(database: &Database, bucket: BucketId) -> ApiResult<BucketNames> {
+/// `None` if the bucket was deleted meanwhile.
+async fn bucket_names(database: &Database, bucket: BucketId) -> ApiResult<Option<BucketNames>> {
     let holder = database.databases().nth(bucket.database()).unwrap_or(database);
     let Some(record) = holder.catalog.bucket(bucket).await.map_err(unavailable)?.map(|found| found.record) else {
         return Ok(None);
@@ -202,7 +210,7 @@ async fn bucket_names(database: &Database, bucket: BucketId) -> ApiResult<Bucket
         None => (record.tenant, record.name, None),
     };
     let tenant = database.directory.tenant(tenant).await?.map_or_else(|| tenant.0.to_string(), |found| found.name.to_string());
-    Ok(Some((tenant, name.to_string(), trash_id)))
+    Ok(Some(BucketNames { tenant, bucket: name.to_string(), trash_id }))
 }
 
 async fn accept(admin: &Admin, first: &Database, AcceptLosses { confirm }: AcceptLosses) -> ApiResult<AcceptedLosses> {

@@ -12,7 +12,7 @@ use cairn_types::BucketName;
 use cairn_types::records::{AclRecord, AppliedFieldsRecord, Grantee, TenantName};
 
 use super::buckets;
-use super::keys::{self, Names};
+use super::keys::{self, KeyNames};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::find_with_settings;
@@ -121,7 +121,7 @@ async fn set_entry(context: &RequestContext, tenant: Option<&str>, name: &str, r
 async fn check_key(database: &Database, credentials: &Credentials) -> ApiResult<DeclaredKey> {
     let found = database.directory.declared_key(&keys::existing(credentials)?).await?;
     let key = match found.key {
-        Some(key) => Some(Names::default().key(database, key).await?),
+        Some(key) => Some(KeyNames::default().key(database, key).await?),
         None => None,
     };
     Ok(DeclaredKey { key, has_secret: found.has_secret, was_declared: found.was_declared, was_adopted: found.was_adopted })

@@ -12,7 +12,7 @@ use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::wall_time;
 use crate::routes::Routes;
-use crate::views::iso8601;
+use crate::views::{iso8601, next_position};
 
 /// A range is complete this long after its end, because gateways save their counts every few seconds.
 const SETTLING: Duration = Duration::from_mins(1);
@@ -42,8 +42,7 @@ async fn history(database: &Database, filter: UsageFilter) -> ApiResult<UsageHis
     };
     let query = HistoryQuery { tenant, ..parse(&filter, now)? };
     let page = database.metering.history(&query).await?;
-    let last = page.entries.last().filter(|_| page.is_truncated);
-    let next = last.map(|((tenant, bucket), _)| format!("{}-{}", tenant.0, bucket.0));
+    let next = next_position(&page, |((tenant, bucket), _)| format!("{}-{}", tenant.0, bucket.0));
     let is_selected = |(_, found): &(_, BucketHistory)| {
         let is_of_tenant = tenant.is_some() || filter.tenant.as_ref().is_none_or(|name| *name == found.tenant);
         is_of_tenant && filter.bucket.as_ref().is_none_or(|name| *name == found.bucket) && !found.periods.is_empty()

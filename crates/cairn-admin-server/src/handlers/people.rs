@@ -3,7 +3,7 @@
 use cairn_admin_api::{self as api, List, RemovedPerson, TenantFilter, endpoints};
 use cairn_store::directory::{Person, TenantNames};
 
-use super::keys::Names;
+use super::keys::KeyNames;
 use crate::Database;
 use crate::error::ApiResult;
 use crate::routes::Routes;
@@ -13,7 +13,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::ListPeople(query)| list(context.database()?, query).await).on(
         async |context, endpoints::RemovePerson(id, query)| {
             let database = context.database()?;
-            let mut names = Names::default();
+            let mut names = KeyNames::default();
             let removed =
                 database.directory.remove_person(&context.author, &id, query.tenant.as_deref(), &context.caller.actor()).await?;
             Ok(RemovedPerson {

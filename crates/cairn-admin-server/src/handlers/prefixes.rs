@@ -10,6 +10,7 @@ use cairn_types::records::VersionRow;
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
+use crate::views::next_position;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::GetPrefixUsage(name, query)| list(context.database()?, &name, query).await)
@@ -50,5 +51,5 @@ async fn list(database: &Database, name: &str, filter: PrefixFilter) -> ApiResul
         sums.entry(prefix).or_default().add(&of_key.usage);
     }
     let items = sums.into_iter().map(|(prefix, sum)| PrefixUsage { prefix: prefix.to_owned(), ..sum }).collect();
-    Ok(List::new(items, page.entries.last().filter(|_| page.is_truncated).map(|(key, _)| key.as_str().to_owned())))
+    Ok(List::new(items, next_position(&page, |(key, _)| key.as_str().to_owned())))
 }

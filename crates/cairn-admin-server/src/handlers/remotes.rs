@@ -12,6 +12,7 @@ use cairn_types::{BucketName, TenantId};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
+use crate::views::next_position;
 
 const DEFAULT_REGION: &str = "us-east-1";
 const BACKLOG_DEFAULT: u64 = 1_000_000;
@@ -24,7 +25,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::ListRemotes(query)| {
             let database = context.database()?;
             let page = database.imports.remotes().list(query.after, query.limit.0).await?;
-            let next = page.entries.last().filter(|_| page.is_truncated).map(|(name, _)| name.clone());
+            let next = next_position(&page, |(name, _)| name.clone());
             let mut items = Vec::new();
             for (name, record) in page.entries {
                 items.push(view(database, name, record).await?);
@@ -221,13 +222,13 @@ fn broker_list(text: &str) -> String {
 
 fn check_batch(events: u32) -> ApiResult<u32> {
     let invalid = || ApiError::invalid(format!("a request can have 1 to {EVENTS_PER_REQUEST_MAX} events"));
-    (1..=EVENTS_PER_REQUEST_MAX).contains(&events).then_some(events).ok_or_else(invalid)
+    if (1..=EVENTS_PER_REQUEST_MAX).contains(&events) { Ok(events) } else { Err(invalid()) }
 }
 
 fn check_backlog(limit: u64) -> ApiResult<u64> {
     let (least, most) = BACKLOG_RANGE.into_inner();
     let invalid = || ApiError::invalid(format!("the backlog limit must be {least} to {most} changes"));
-    BACKLOG_RANGE.contains(&limit).then_some(limit).ok_or_else(invalid)
+    if BACKLOG_RANGE.contains(&limit) { Ok(limit) } else { Err(invalid()) }
 }
 
 fn too_many_grants() -> ApiError {

@@ -6,7 +6,7 @@ use cairn_store::api::Author;
 use cairn_store::directory::{KeyFilter, KeyRequest};
 use cairn_types::records::RoleRecord;
 
-use super::keys::{self, Names};
+use super::keys::{self, KeyNames};
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
 use crate::{Admin, Database};
@@ -20,7 +20,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
 }
 
-async fn view(database: &Database, names: &mut Names, found: AccessKeyInfo) -> ApiResult<Option<Role>> {
+async fn view(database: &Database, names: &mut KeyNames, found: AccessKeyInfo) -> ApiResult<Option<Role>> {
     let Some(RoleRecord { name, issuer, subjects, claims }) = found.details.role.clone() else { return Ok(None) };
     let Key { access_key_id: id, tenant, account, account_id, grants, scope, description, created, last_used, .. } =
         names.key(database, found).await?;
@@ -48,7 +48,7 @@ async fn list(database: &Database, filter: RoleFilter) -> ApiResult<List<Role>> 
     let RoleFilter { tenant, bucket, description, after, limit } = filter;
     let filter = KeyFilter { tenant, bucket, description, ..KeyFilter::default() };
     let page = database.directory.list_roles(&filter, after.as_deref(), limit.0).await?;
-    let mut names = Names::default();
+    let mut names = KeyNames::default();
     let mut items = Vec::new();
     names.read(database, &page.keys).await?;
     for found in page.keys {
@@ -67,7 +67,7 @@ async fn create(author: &Author, admin: &Admin, request: NewRole, caller: &crate
     let description = description.unwrap_or_default();
     let request = KeyRequest { tenant, account, grants, scope, description, ..KeyRequest::default() };
     let created = database.directory.create_role(author, role, request, &caller.actor()).await?;
-    let role = view(database, &mut Names::of_new(&created), created.key).await?;
+    let role = view(database, &mut KeyNames::of_new(&created), created.key).await?;
     role.ok_or_else(|| ApiError::new(FailureCode::Internal, "the new key is not a role"))
 }
 

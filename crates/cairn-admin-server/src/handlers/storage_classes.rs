@@ -28,8 +28,8 @@ async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {
     let reads: Vec<_> = first.databases().map(|database| database.store.class_report()).collect();
     let (reports, unavailable) = outage::read_each(first, reads).await?;
     // A sum without one database would look complete.
-    let reports: Option<Vec<_>> = reports.into_iter().map(|(_, report)| report).collect();
-    let reports = reports.filter(|_| unavailable.is_empty());
+    let reports: Option<Vec<_>> =
+        if unavailable.is_empty() { reports.into_iter().map(|(_, report)| report).collect() } else { None };
     let view = |(index, class): (usize, StorageClass)| {
         let usage = reports.as_ref().map(|reports| {
             reports.iter().fold(api::ClassUsage { current: true, ..api::ClassUsage::default() }, |sum, (report, age)| {
@@ -48,7 +48,8 @@ async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {
         });
         let StorageClassRecord { layout, accepts_shared_disks } = layouts.get(class);
         let layout = if layout == Layout::ErasureCoded { ClassLayout::ErasureCoded } else { ClassLayout::Replicated };
-        let conversion_waiting = waiting.clone().filter(|_| usage.is_none_or(|usage| !usage.current || usage.waiting_bytes > 0));
+        let is_converted = usage.is_some_and(|usage| usage.current && usage.waiting_bytes == 0);
+        let conversion_waiting = if is_converted { None } else { waiting.clone() };
         api::StorageClass { name: class.name().to_owned(), layout, accepts_shared_disks, usage, conversion_waiting }
     };
     Ok(List::new(StorageClass::ALL.into_iter().enumerate().map(view).collect(), None).without(unavailable))

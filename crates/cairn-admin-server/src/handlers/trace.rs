@@ -11,7 +11,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::lookup;
 use crate::request::RequestContext;
 use crate::routes::Routes;
-use crate::trace::{Filter, LOOKUP_TIMEOUT};
+use crate::trace::{LOOKUP_TIMEOUT, TraceFilter};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::TraceRequests(query)| trace(&context, query).await)
@@ -24,7 +24,7 @@ async fn trace(context: &RequestContext, query: TraceQuery) -> ApiResult<TracePa
     let cursor = query.cursor.clone();
     let is_last = query.last;
     let bucket = query.bucket.clone();
-    let filter = Filter::new(query, tenant, context.caller.is_confined())?;
+    let filter = TraceFilter::new(query, tenant, context.caller.is_confined())?;
     let mut page = tracer.read(filter, cursor.as_deref(), is_last).await?;
     name_tenants(store, &mut page).await;
     // It is no error, because a client may be asking for a bucket that does not exist.

@@ -14,7 +14,7 @@ use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::{find_for_removal, parse_new_name};
 use crate::routes::Routes;
-use crate::views::iso8601;
+use crate::views::{iso8601, next_position};
 use cairn_admin_api::{BucketRemoval, Empty, FailureCode, List, TenantFilter, TrashedBucket, endpoints};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -45,7 +45,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 async fn list(database: &Database, filter: TenantFilter, caller: &Caller) -> ApiResult<List<TrashedBucket>> {
     let unavailable = database.stores.unavailable();
     let page = database.directory.list_trash(filter.tenant.as_deref(), filter.after, filter.limit.0, &caller.actor()).await?;
-    let next = page.entries.last().filter(|_| page.is_truncated).map(|last| trash_id(last.id));
+    let next = next_position(&page, |last| trash_id(last.id));
     Ok(List::new(views(database, page.entries).await?, next).without(unavailable).without(database.stores.unavailable()))
 }
 

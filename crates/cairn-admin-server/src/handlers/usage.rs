@@ -13,7 +13,7 @@ use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::lookup::name_tenants;
 use crate::routes::Routes;
-use crate::views::usage_view;
+use crate::views::{next_position, usage_view};
 
 /// It is below the deadline of `cairn status`, so that an offline database does not hide the others.
 const ADDITIONAL_TIMEOUT: Duration = Duration::from_secs(6);
@@ -31,7 +31,7 @@ async fn list(database: &Database, TenantFilter { tenant, after, limit }: Tenant
     let invalid = |_| ApiError::invalid("`after` must be the `next` value of a page of buckets");
     let after = after.map(|text| text.parse().map(BucketId).map_err(invalid)).transpose()?;
     let page = database.store.scan_buckets(after, limit.0).await?;
-    let next = page.entries.last().filter(|_| page.is_truncated).map(|last| last.id.0.to_string());
+    let next = next_position(&page, |last| last.id.0.to_string());
     let ids: Vec<_> = page.entries.iter().map(|bucket| bucket.id).collect();
     let names = TenantNames::read(&database.store, page.entries.iter().map(|bucket| bucket.record.tenant));
     let (names, found) = tokio::join!(names, database.store.buckets_by_id(&ids));

@@ -42,7 +42,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
     let first = super::gate::open_database(admin).await?;
     // A gateway stays ready while it waits for a failover, but a hold does not end by itself (P12).
-    let hold = first.catalog.outage_cause().filter(|_| !first.backend.divergence().holders.is_empty());
+    let hold = if first.backend.divergence().holders.is_empty() { None } else { first.catalog.outage_cause() };
     let reason = hold.map(str::to_owned).or_else(|| admin.readiness().err());
     let others: Vec<_> = first.additional.iter().map(|additional| status_of_additional(admin, additional)).collect();
     let (mut status, others) =
@@ -74,7 +74,7 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
         let bytes_left: u64 = status.zones.iter().filter_map(|zone| Some(total_bytes - zone.chunks?.bytes)).sum();
         // The sizes do not show the work if one is unknown, or if all zones lack equally much.
         let is_known = bytes_left > 0 && status.zones.iter().all(|zone| zone.chunks.is_some());
-        let known = is_known.then_some(bytes_left).or_else(|| recently_degraded_bytes(&status));
+        let known = if is_known { Some(bytes_left) } else { recently_degraded_bytes(&status) };
         status.repair.bytes_left = Some(known.unwrap_or(bytes_left));
         status.repair.seconds_left = known.zip(status.repair.bytes_per_second).map(|(left, rate)| left.div_ceil(rate));
     }
@@ -210,7 +210,7 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, w
         if free_bytes.is_some_and(|free| free == 0 || (health.is_full && free < FREE_BYTES_MIN)) {
             full = full.with(index);
         }
-        let (missing_volumes, quarantined_volumes) = database.backend.unhealthy_volumes(index);
+
         let is_read_only = database.backend.is_read_only(index);
         zones.push(api::Zone {
             name: name.to_string(),
@@ -229,8 +229,8 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, w
             opening: database.backend.opening(index),
             rebuild: None,
             drains: database.backend.drains(index),
-            missing_volumes,
-            quarantined_volumes,
+            missing_volumes: database.backend.missing_volumes(index),
+            quarantined_volumes: database.backend.quarantined_volumes(index),
             slow_disks: slow_disks(database, index, path),
         });
     }
@@ -254,8 +254,11 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, w
     let repair = repair(&database.store, backlog, verdict.unreadable_chunks(), wrong_versions);
     let gate = super::gate::of(database);
     let is_blocked = gate.as_ref().is_some_and(|gate| gate.blocked.is_some());
-    let reason = reason.or_else(|| is_blocked.then(|| "the catalog has no primary, so writes wait and then fail".to_owned()));
-    let reason = reason.or_else(|| space::shortage(admin, database, full));
+    let reason = match reason {
+        Some(reason) => Some(reason),
+        None if is_blocked => Some("the catalog has no primary, so writes wait and then fail".to_owned()),
+        None => space::shortage(admin, database, full),
+    };
     let store = database.backend.store().to_string();
     api::StoreStatus {
         store,

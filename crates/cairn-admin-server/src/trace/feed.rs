@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::filter::{Filter, bucket_of, milliseconds};
+use super::filter::{TraceFilter, bucket_of, milliseconds};
 
 /// The most batches of a feed that wait for their reader, in memory and in the catalog.
 pub(super) const BATCHES_MAX: usize = 12;
@@ -38,7 +38,7 @@ pub(super) struct Batch {
 }
 
 pub(super) struct Feed {
-    pub filter: Filter,
+    pub filter: TraceFilter,
     pub source: u64,
     gateway: String,
     started: Instant,
@@ -85,7 +85,7 @@ pub(super) struct Lease {
 
 impl Feed {
     /// Creates a feed whose first batch has `room` bytes.
-    pub fn new(filter: Filter, source: u64, gateway: &str, room: usize) -> Self {
+    pub fn new(filter: TraceFilter, source: u64, gateway: &str, room: usize) -> Self {
         Self {
             gateway: if filter.is_confined { format!("gateway-{:06x}", source >> 40) } else { gateway.to_owned() },
             filter,

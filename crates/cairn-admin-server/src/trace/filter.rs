@@ -20,7 +20,7 @@ const CHOICES_MAX: usize = 32;
 /// A validated query. Gateways share it as JSON.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[allow(clippy::struct_excessive_bools, reason = "gateways of older releases read these fields")]
-pub(crate) struct Filter {
+pub(crate) struct TraceFilter {
     pub tenant: Option<u64>,
     /// Whether the reader administers only that tenant.
     pub is_confined: bool,
@@ -38,7 +38,7 @@ pub(crate) struct Filter {
     pub is_sample: bool,
 }
 
-impl Filter {
+impl TraceFilter {
     /// Validates a query whose tenant has been looked up.
     pub fn new(query: TraceQuery, tenant: Option<TenantId>, is_confined: bool) -> ApiResult<Self> {
         let is_sample = query.summary && query.last && query.cursor.is_none() && !is_confined;
@@ -149,7 +149,7 @@ impl Filter {
         let [admission_ms, rate_limit_ms, catalog_ms, zones_ms, client_ms] =
             Wait::ALL.map(|wait| milliseconds(exchange.waits.of(wait)));
         let failure = exchange.failure.as_ref();
-        let headers = exchange.headers.iter().filter(|_| self.has_headers);
+        let headers: &[_] = if self.has_headers { &exchange.headers } else { &[] };
         TracedExchange {
             request_id: exchange.request_id.clone(),
             method: exchange.method.clone(),
@@ -164,7 +164,7 @@ impl Filter {
             limit: exchange.waits.limit.map(|limit| TracedLimit { name: limit.name().to_owned(), per_second: limit.per_second }),
             user_agent: exchange.user_agent.clone(),
             target: self.has_headers.then(|| exchange.target.clone()),
-            headers: headers.map(|(name, value)| format!("{name}: {value}")).collect(),
+            headers: headers.iter().map(|(name, value)| format!("{name}: {value}")).collect(),
         }
     }
 }

@@ -24,7 +24,7 @@ use parking_lot::RwLock;
 use tokio::time::Instant;
 
 use self::feed::Feed;
-pub(crate) use self::filter::Filter;
+pub(crate) use self::filter::TraceFilter;
 pub(crate) use self::reader::fuzz;
 use self::relay::Relay;
 use crate::Admin;
@@ -58,7 +58,7 @@ pub(crate) struct Tracer {
     is_watched: AtomicBool,
 }
 
-fn has_room<'a>(running: impl Iterator<Item = &'a Filter> + Clone, new: &Filter) -> bool {
+fn has_room<'a>(running: impl Iterator<Item = &'a TraceFilter> + Clone, new: &TraceFilter) -> bool {
     let confined = running.clone().filter(|filter| filter.is_confined);
     let of_tenant = confined.clone().filter(|filter| filter.tenant == new.tenant).count();
     running.count() < TRACES_MAX && (!new.is_confined || (confined.count() < OF_TENANTS_MAX && of_tenant < OF_A_TENANT_MAX))
@@ -89,7 +89,7 @@ impl Tracer {
     }
 
     /// Returns a trace's feed, or creates it unless there are too many.
-    fn feed(&self, id: &str, filter: &Filter, room: usize) -> Option<Arc<Feed>> {
+    fn feed(&self, id: &str, filter: &TraceFilter, room: usize) -> Option<Arc<Feed>> {
         let mut feeds = self.feeds.write();
         if !feeds.contains_key(id) && has_room(feeds.values().map(|feed| &feed.filter), filter) {
             feeds.insert(id.to_owned(), Arc::new(Feed::new(filter.clone(), self.random.next_u64(), &self.gateway, room)));

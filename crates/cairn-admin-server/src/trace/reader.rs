@@ -9,7 +9,7 @@ use cairn_catalog::CatalogResult;
 use sha2::{Digest as _, Sha256};
 
 use super::feed::{BATCHES_MAX, Batch};
-use super::filter::Filter;
+use super::filter::TraceFilter;
 use super::relay::Relay;
 use super::{INTERVAL, OF_A_TENANT_MAX, TRACES_MAX, Tracer};
 use crate::error::{ApiError, ApiResult};
@@ -47,7 +47,7 @@ impl Cursor {
     }
 
     /// The filter is a part of the ID, so no cursor leads to the trace of another tenant or of a store administrator.
-    fn trace_id(&self, filter: &Filter) -> String {
+    fn trace_id(&self, filter: &TraceFilter) -> String {
         let digest = Sha256::digest(serde_json::to_vec(&(self.nonce, filter)).unwrap_or_default());
         hex::encode(digest)
     }
@@ -92,7 +92,7 @@ fn too_many() -> ApiError {
 
 impl Tracer {
     /// Starts or continues a trace, and ends it if `is_last`.
-    pub async fn read(&self, filter: Filter, cursor: Option<&str>, is_last: bool) -> ApiResult<TracePage> {
+    pub async fn read(&self, filter: TraceFilter, cursor: Option<&str>, is_last: bool) -> ApiResult<TracePage> {
         let is_first = cursor.is_none();
         let mut cursor = match cursor {
             Some(text) => Cursor::parse(text)?,
@@ -107,7 +107,8 @@ impl Tracer {
         let _turn = feed.turn.lock().await;
         feed.mark_queried();
         let relay = self.relay();
-        if let Some(relay) = relay.as_ref().filter(|_| is_first)
+        if is_first
+            && let Some(relay) = &relay
             && relay.renew(&id, &filter, &[]).await == Ok(false)
         {
             self.retain(|other, _| other != id);
@@ -147,7 +148,13 @@ impl Tracer {
 }
 
 /// Adds the batches in the catalog, deletes those that the reader has confirmed, and renews the trace.
-async fn fetch(relay: &Relay<'_>, id: &str, filter: &Filter, cursor: &Cursor, batches: &mut Vec<Batch>) -> CatalogResult<()> {
+async fn fetch(
+    relay: &Relay<'_>,
+    id: &str,
+    filter: &TraceFilter,
+    cursor: &Cursor,
+    batches: &mut Vec<Batch>,
+) -> CatalogResult<()> {
     let found = relay.batches(id).await?;
     let newest: BTreeMap<u64, u64> = found.iter().map(|batch| (batch.source, batch.number)).collect();
     // A reader that never advances its cursor must not fill the catalog.
@@ -167,8 +174,8 @@ pub(crate) fn fuzz(text: &str) {
     if let Ok(cursor) = Cursor::parse(text) {
         assert!(Cursor::parse(&cursor.text()).is_ok_and(|again| again.nonce == cursor.nonce && again.read == cursor.read));
     }
-    if let Some(filter) = serde_json::from_str(text).ok().and_then(|query| Filter::new(query, None, false).ok()) {
-        let again = serde_json::to_string(&filter).and_then(|shared| serde_json::from_str::<Filter>(&shared));
+    if let Some(filter) = serde_json::from_str(text).ok().and_then(|query| TraceFilter::new(query, None, false).ok()) {
+        let again = serde_json::to_string(&filter).and_then(|shared| serde_json::from_str::<TraceFilter>(&shared));
         assert!(again.is_ok_and(|again| format!("{again:?}") == format!("{filter:?}")), "a filter changed in a round trip");
     }
 }

@@ -12,7 +12,7 @@ use cairn_catalog::{Catalog, CatalogError, CatalogResult};
 use serde::{Deserialize, Serialize};
 
 use super::feed::Batch;
-use super::filter::Filter;
+use super::filter::TraceFilter;
 
 const NOTE: Note<Traces> = TRACES.json();
 /// Traces matter most while the catalog is in trouble, so a reader does not wait long for it.
@@ -25,7 +25,7 @@ pub(super) type Traces = BTreeMap<String, Listed>;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Listed {
-    pub filter: Filter,
+    pub filter: TraceFilter,
     /// Each query changes it. A count needs no agreement between the gateways' clocks.
     pub renewals: u64,
 }
@@ -57,7 +57,7 @@ impl<'a> Relay<'a> {
     }
 
     /// Lists or renews a trace, and deletes these batches of it. Returns `false` if there is no room for another trace.
-    pub async fn renew(&self, trace: &str, filter: &Filter, spent: &[Batch]) -> CatalogResult<bool> {
+    pub async fn renew(&self, trace: &str, filter: &TraceFilter, spent: &[Batch]) -> CatalogResult<bool> {
         let deletions = spent.iter().map(|batch| (entry_key(trace, batch), None)).collect();
         let change = |traces: Option<Traces>| {
             let mut traces = traces.unwrap_or_default();

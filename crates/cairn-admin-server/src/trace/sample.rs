@@ -13,7 +13,10 @@ pub(super) const SPAN_MIN: Duration = Duration::from_millis(250);
 pub(super) fn extrapolate(batches: &mut [Batch]) -> Option<u64> {
     batches.sort_by_key(|batch| batch.elapsed);
     let spans: BTreeMap<_, _> = batches.iter().map(|batch| (batch.source, batch.elapsed)).collect();
-    let longest = batches.last().filter(|_| spans.values().all(|span| *span >= SPAN_MIN))?.elapsed;
+    if spans.values().any(|span| *span < SPAN_MIN) {
+        return None;
+    }
+    let longest = batches.last()?.elapsed;
     let longest_ms = longest.as_millis() as u64;
     for batch in batches {
         let span = spans[&batch.source];

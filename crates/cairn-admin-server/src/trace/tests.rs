@@ -31,7 +31,7 @@ impl Cluster {
         Self { catalog, gateways }
     }
 
-    async fn read(&self, gateway: usize, filter: &Filter, cursor: Option<&str>) -> TracePage {
+    async fn read(&self, gateway: usize, filter: &TraceFilter, cursor: Option<&str>) -> TracePage {
         self.gateways[gateway].read(filter.clone(), cursor, false).await.unwrap()
     }
 
@@ -54,8 +54,8 @@ impl Cluster {
     }
 }
 
-fn of_tenant(tenant: u64) -> Filter {
-    Filter::new(TraceQuery::default(), Some(TenantId(tenant)), true).unwrap()
+fn of_tenant(tenant: u64) -> TraceFilter {
+    TraceFilter::new(TraceQuery::default(), Some(TenantId(tenant)), true).unwrap()
 }
 
 fn keys(page: &TracePage) -> impl Iterator<Item = String> {
@@ -65,13 +65,14 @@ fn keys(page: &TracePage) -> impl Iterator<Item = String> {
 #[tokio::test(start_paused = true)]
 async fn each_request_arrives_once_whichever_gateways_are_queried_and_whichever_responses_are_lost() {
     let cluster = Cluster::start().await;
-    let filter = Filter::default();
+    let filter = TraceFilter::default();
     let mut page = cluster.read(0, &filter, None).await;
     assert_eq!(page.gateways, ["a", "b", "c"]);
     let mut sent = Vec::new();
     let mut seen = Vec::new();
     for step in 0..60 {
-        for gateway in (0..3).filter(|_| step < 50) {
+        let serving = if step < 50 { 3 } else { 0 };
+        for gateway in 0..serving {
             sent.push(format!("{step:02} {gateway}"));
             cluster.serve(gateway, 1, &format!("{step:02} {gateway}"));
         }
@@ -101,7 +102,7 @@ async fn a_cursor_does_not_lead_to_the_trace_of_another_tenant() {
 #[tokio::test(start_paused = true)]
 async fn a_trace_without_a_reader_ends_and_leaves_nothing() {
     let cluster = Cluster::start().await;
-    let filter = Filter::default();
+    let filter = TraceFilter::default();
     let cursor = cluster.read(0, &filter, None).await.cursor;
     for _ in 0..100 {
         cluster.read(0, &filter, Some(&cursor)).await;
@@ -117,7 +118,8 @@ async fn a_trace_without_a_reader_ends_and_leaves_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_flood_is_counted_where_it_cannot_be_shown() {
     let cluster = Cluster::start().await;
-    let filters = [false, true].map(|summary| Filter::new(TraceQuery { summary, ..TraceQuery::default() }, None, false).unwrap());
+    let filters =
+        [false, true].map(|summary| TraceFilter::new(TraceQuery { summary, ..TraceQuery::default() }, None, false).unwrap());
     let cursors = [cluster.read(0, &filters[0], None).await.cursor, cluster.read(0, &filters[1], None).await.cursor];
     (0..6000).for_each(|number| cluster.serve(1, 1, &if number % 2 == 0 { "hot".to_owned() } else { number.to_string() }));
     tokio::time::sleep(INTERVAL).await;
@@ -132,7 +134,7 @@ async fn a_flood_is_counted_where_it_cannot_be_shown() {
 async fn tenants_cannot_use_up_the_traces_of_others() {
     let cluster = Cluster::start().await;
     let start = async |number: usize, filter| cluster.gateways[number % 3].read(filter, None, false).await.map(drop);
-    let filters = (0..20).map(|number| of_tenant(number / 5)).chain([Filter::default()]);
+    let filters = (0..20).map(|number| of_tenant(number / 5)).chain([TraceFilter::default()]);
     let outcomes = futures::future::join_all(filters.enumerate().map(|(number, filter)| start(number, filter))).await;
     let started: Vec<usize> = outcomes.chunks(5).map(|five| five.iter().flatten().count()).collect();
     assert_eq!(started, [4, 4, 4, 0, 1]);
@@ -153,7 +155,7 @@ fn the_note_is_stable() {
 #[tokio::test(start_paused = true)]
 async fn a_sample_has_the_rate_of_all_gateways_whenever_their_rounds_start() {
     let cluster = Cluster::start().await;
-    let filter = Filter::new(TraceQuery { summary: true, last: true, ..TraceQuery::default() }, None, false).unwrap();
+    let filter = TraceFilter::new(TraceQuery { summary: true, last: true, ..TraceQuery::default() }, None, false).unwrap();
     for delay_ms in [1, 300, 700, 990] {
         tokio::time::sleep(Duration::from_millis(delay_ms)).await;
         let traffic = async {

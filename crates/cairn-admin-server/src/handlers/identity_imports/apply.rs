@@ -34,10 +34,10 @@ impl Import<'_> {
             self.entities().edit(author, *kind, name, &[Edit::Enable(false)], wall_time()).await?;
         }
         for (name, EntityPlan { report, wanted }) in entities.iter() {
-            let Some(wanted) = wanted.as_ref().filter(|_| matches!(report.outcome, Created | Updated) || paused.contains(name))
-            else {
+            let Some(wanted) = wanted else { continue };
+            if !matches!(report.outcome, Created | Updated) && !paused.contains(name) {
                 continue;
-            };
+            }
             // The keys are sorted by user. One that gets this user is out of service only meanwhile.
             let start = keys.partition_point(|plan| plan.report.user < wanted.name);
             let count =
@@ -98,8 +98,10 @@ impl Import<'_> {
         for (kind, name) in &wanted.links {
             links.push((*kind, entities.find(*kind, name).await?.id));
         }
-        let versions: Vec<_> =
-            wanted.documents.iter().filter(|_| *kind == EntityKind::Policy).map(|(_, text)| Edit::Update(text.clone())).collect();
+        let mut versions = Vec::new();
+        if *kind == EntityKind::Policy {
+            versions.extend(wanted.documents.iter().map(|(_, text)| Edit::Update(text.clone())));
+        }
         let documents = if *kind == EntityKind::Policy { Vec::new() } else { inline_policies(wanted, now) };
         let updated = |old| EntityRecord {
             name: name.clone(),

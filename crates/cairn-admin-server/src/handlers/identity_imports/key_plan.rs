@@ -59,9 +59,9 @@ impl WantedKey {
 
 /// The key with its user, or else with a key policy of its own. The error says why there is none.
 fn wanted(identity: &ForeignIdentity, has_user: bool) -> Result<WantedKey, String> {
-    let (user, policy, expires, enabled) = match identity.of_user.as_ref().filter(|_| has_user) {
-        Some(key) => (Some(identity.user.clone()), key.policy.clone(), key.expires, key.enabled),
-        None => identity.key.clone().map(|key| (None, Some(key.policy), key.expires, true))?,
+    let (user, policy, expires, enabled) = match &identity.of_user {
+        Some(key) if has_user => (Some(identity.user.clone()), key.policy.clone(), key.expires, key.enabled),
+        _ => identity.key.clone().map(|key| (None, Some(key.policy), key.expires, true))?,
     };
     let id = identity.access_key_id.as_deref().unwrap_or_default();
     if id.contains(['/', ',']) {
