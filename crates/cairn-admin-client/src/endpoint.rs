@@ -27,8 +27,17 @@ pub struct EndpointFiles {
     pub token_file: Option<PathBuf>,
     /// CA certificates (PEM) to use instead of the system's.
     pub ca_cert: Option<PathBuf>,
-    /// The client certificate and its private key (PEM).
-    pub certificate: Option<(PathBuf, PathBuf)>,
+    /// The client certificate.
+    pub certificate: Option<CertificateFiles>,
+}
+
+/// The PEM files of a client certificate.
+#[derive(Debug, Clone)]
+pub struct CertificateFiles {
+    /// The certificate, followed by its issuers.
+    pub chain: PathBuf,
+    /// Its private key.
+    pub key: PathBuf,
 }
 
 /// A gateway's address, and the credentials to use with it.
@@ -73,7 +82,7 @@ impl Endpoint {
                  --client-key."
             )));
         }
-        let certificate = files.certificate.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
+        let certificate = files.certificate.as_ref().map(|files| (files.chain.as_path(), files.key.as_path()));
         let config = tls::client_config(files.ca_cert.as_deref(), certificate);
         let mut config = config.map_err(|error| {
             let option = match error.role {

@@ -158,7 +158,7 @@ fn with_version(mut failure: Failure, headers: &HeaderMap) -> Failure {
         failure.code,
         FailureCode::UnknownPath | FailureCode::MethodNotAllowed | FailureCode::Invalid | FailureCode::Other
     );
-    if let Some(version) = other_version(headers).filter(|_| may_be_the_cause) {
+    if may_be_the_cause && let Some(version) = other_version(headers) {
         let version = format!(" (The gateway is version {version}, and this command is version {OWN_VERSION}.)");
         failure.message.push_str(&version);
     }

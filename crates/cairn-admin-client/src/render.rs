@@ -282,7 +282,9 @@ pub fn catalog_time_notice(status: &StoreStatus) -> Option<String> {
 }
 
 fn zone(zone: &Zone) -> Vec<String> {
-    if let Some(opening) = zone.opening.filter(|_| zone.phase.is_online()) {
+    if zone.phase.is_online()
+        && let Some(opening) = zone.opening
+    {
         return vec![zone.name.clone(), "opening".to_owned(), format!("{} ({})", next::progress(opening), zone.path)];
     }
     let (state, message) = match &zone.phase {

@@ -78,8 +78,10 @@ pub async fn run(client: &Client, output: Output, command: BackupCommand) -> Cli
     if let Some(problem) = problem {
         return Err(Failure::new(FailureCode::Other, format!("The backup failed: {problem}.")));
     }
-    let lacking =
-        contents.as_ref().filter(|_| backup.state == BackupState::Partial).map_or(0, |contents| contents.lacking_objects);
+    let lacking = match &contents {
+        Some(contents) if backup.state == BackupState::Partial => contents.lacking_objects,
+        _ => 0,
+    };
     output.result(&backup, || match contents {
         Some(contents) if backup.state != BackupState::Running => {
             let outcome = if lacking == 0 { "complete" } else { "PARTIAL" };

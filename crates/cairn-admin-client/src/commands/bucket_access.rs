@@ -128,7 +128,10 @@ pub(super) async fn run(client: &Client, output: Output, command: BucketAccessCo
     match command {
         BucketAccessCommand::Publish { bucket, prefixes, all } => {
             let extended = |mut public: PublicPrefixes| {
-                public.prefixes.extend(prefixes.iter().cloned().chain(all.then(String::new)));
+                public.prefixes.extend(prefixes.iter().cloned());
+                if all {
+                    public.prefixes.push(String::new());
+                }
                 Ok(bucket.change(endpoints::SetPublicPrefixes, public))
             };
             let public = client.update(bucket.request(endpoints::GetPublicPrefixes), extended).await?;

@@ -133,7 +133,7 @@ impl BucketSettings {
         if self.lock.turns_on() && self.versioning == Some(false) {
             return Err(Failure::invalid("Object Lock needs versioning, so leave out --versioning off"));
         }
-        let versioning = self.versioning.or(self.lock.turns_on().then_some(true));
+        let versioning = if self.lock.turns_on() { self.versioning.or(Some(true)) } else { self.versioning };
         Ok(Changes { quota: self.quota, rates: self.rates, versioning, lock: self.lock, documents, notify: self.notify })
     }
 }

@@ -28,7 +28,7 @@ pub enum Format {
 }
 
 #[derive(Serialize)]
-struct Report<'a> {
+struct BucketReport<'a> {
     #[serde(flatten)]
     bucket: &'a Bucket,
     settings: Settings,
@@ -60,7 +60,7 @@ pub async fn run(client: &Client, output: Output, arguments: &BucketArguments) -
             output.remark(&format!("The bucket {} is over its quota, so it rejects uploads.", bucket.name));
         }
     }
-    output.result(&Report { bucket: &bucket, settings }, || {
+    output.result(&BucketReport { bucket: &bucket, settings }, || {
         let text = format!("{}\n{}", render::buckets(std::slice::from_ref(&bucket)), facts.text());
         bucket.warnings.iter().fold(text, |text, warning| format!("{text}Warning: {}\n", render::printable(warning)))
     })

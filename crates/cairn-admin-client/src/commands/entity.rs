@@ -510,7 +510,9 @@ async fn reuse(
         }
     }
     let in_effect = entity.documents.iter().find(|version| version.in_effect).and_then(|version| version.text.as_deref());
-    if let Some(file) = creation.file.filter(|_| !has_policy(document.as_deref(), in_effect)) {
+    if let Some(file) = creation.file
+        && !has_policy(document.as_deref(), in_effect)
+    {
         if entity.built_in {
             return Err(found.conflict("is built in", "Choose another name."));
         }

@@ -13,7 +13,7 @@ use clap::{Args, Subcommand};
 use futures::{StreamExt as _, stream};
 use tokio::time::Instant;
 
-use self::report::{Planned, Report};
+use self::report::{ImportReport, Planned};
 use super::existing::{Existing, Found};
 use super::import_users::{self, ImportUsers};
 use crate::arguments::{OrNone, Timeout, or_none};
@@ -246,7 +246,9 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
             let mut kept = Vec::new();
             for bucket in selection.buckets(client).await? {
                 let earlier = running.iter().find(|import| import.bucket == bucket && import.phase != ImportPhase::Cancelled);
-                if let Some(import) = earlier.filter(|_| existing.is_ignored) {
+                if existing.is_ignored
+                    && let Some(import) = earlier
+                {
                     let mut found = Found::new("import of", &bucket);
                     found.limit("--bandwidth", bandwidth, import.bytes_per_second, cairn_config::value::format_size);
                     found.warn(output, &format!("import start {}/{bucket}", import.remote));
@@ -313,10 +315,10 @@ async fn partial_status(client: &Client, output: Output, known: List<Import>, al
     #[serde(rename_all = "camelCase")]
     struct Partial<'a> {
         #[serde(flatten)]
-        report: &'a Report,
+        report: &'a ImportReport,
         unavailable_databases: &'a [usize],
     }
-    let report = Report { source_can_be_turned_off: false, ..read_report(client, known.items.clone(), all_keys).await? };
+    let report = ImportReport { source_can_be_turned_off: false, ..read_report(client, known.items.clone(), all_keys).await? };
     let partial = Partial { report: &report, unavailable_databases: &known.unavailable_databases };
     output.result(&partial, || crate::render::known(&known, |_| report.text()))
 }
@@ -425,17 +427,17 @@ async fn wait(client: &Client, output: Output, selection: &Selection, timeout: O
     };
     drop(progress);
     let refusals = tenant::refusals(client, &imports).await;
-    let mut report = Report { refusals, ..read_report(client, imports, false).await? };
+    let mut report = ImportReport { refusals, ..read_report(client, imports, false).await? };
     findings::cover_remotes(client, selection, &mut report).await;
     output.result(&report, || report.text())?;
     report.problem().map_or(Ok(()), |problem| Err(Failure::new(FailureCode::InUse, problem)))
 }
 
-async fn read_report(client: &Client, imports: Vec<Import>, all_keys: bool) -> ClientResult<Report> {
+async fn read_report(client: &Client, imports: Vec<Import>, all_keys: bool) -> ClientResult<ImportReport> {
     let mut items = Vec::new();
     for import in imports {
         items.push(findings::read_keys(client, import, all_keys).await?);
     }
     let source_can_be_turned_off = !items.is_empty() && items.iter().all(|item| item.import.source_can_be_turned_off);
-    Ok(Report { items, source_can_be_turned_off, remotes: Vec::new(), refusals: Vec::new() })
+    Ok(ImportReport { items, source_can_be_turned_off, remotes: Vec::new(), refusals: Vec::new() })
 }

@@ -332,7 +332,7 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
             let is_replaced = key.is_some()
                 && client.call(endpoints::GetRootKeys()).await.is_ok_and(|found| found.replaced.contains(&access_key_id));
             let done = client.call(endpoints::RevokeKey(access_key_id.clone(), owner)).await?;
-            if let Some(key) = key.filter(|_| !is_replaced) {
+            if !is_replaced && let Some(key) = key {
                 warn_if_registered_at_start(output, key);
             }
             output.result(&done, || format!("Revoked the key {access_key_id}.\n"))
@@ -343,7 +343,7 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
 /// Returns the key that the gateway has compared with a request.
 async fn find_existing(client: &Client, NewKey { tenant, description, credentials, .. }: NewKey) -> ClientResult<Key> {
     let id = credentials.map(|given| given.access_key_id.trim().to_owned());
-    let description = description.filter(|_| id.is_none());
+    let description = if id.is_none() { description } else { None };
     let filter = KeyFilter { tenant, description: description.clone(), ..KeyFilter::default() };
     let mut keys = client.list(endpoints::ListKeys(filter)).await?;
     keys.retain(|key| Some(&key.access_key_id) == id.as_ref() || Some(&key.description) == description.as_ref());

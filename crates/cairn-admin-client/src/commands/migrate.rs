@@ -104,7 +104,7 @@ async fn follow(
             (_, MigrationState::Finishing) => format!("Writes are frozen: {rows} compared."),
             _ => format!("Copying: {copied} copied, {rows} compared."),
         };
-        let size = size.filter(|_| migration.state == MigrationState::Copying);
+        let size = if migration.state == MigrationState::Copying { size } else { None };
         display.show(&message, size.and_then(|size| percent(migration.bytes_copied, size.bytes)));
         tokio::time::sleep(POLL_INTERVAL).await;
         migration = client.call(endpoints::GetMigration()).await?;

@@ -97,7 +97,7 @@ impl AddArguments {
         let topic = self.topic.unwrap_or_else(|| name.clone());
         Ok(NewRemote {
             ca: ca.map_err(Failure::invalid)?,
-            credentials: s3.is_some().then(|| read_credentials(self.credentials.as_deref())).transpose()?,
+            credentials: if s3.is_some() { Some(read_credentials(self.credentials.as_deref())?) } else { None },
             kafka: self.kafka.map(|brokers| KafkaTopic { brokers, topic, tls, sasl, username }),
             secret: self.secret_file.as_deref().map(super::read_file).transpose()?.map(Secret),
             virtual_hosted: self.virtual_hosted,

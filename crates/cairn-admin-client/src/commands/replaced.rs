@@ -127,7 +127,9 @@ struct Removals {
 
 impl Removals {
     fn warn(&self, option: &str, named: Option<OrNone<u64>>, before: Option<String>) {
-        if let Some(before) = before.filter(|_| named.is_none()) {
+        if named.is_none()
+            && let Some(before) = before
+        {
             self.output.warning(&format!(
                 "this command has removed the limit {option}, which it did not name. To restore it and keep the others, run: \
                  cairn admin {} {option} {before}",

@@ -15,7 +15,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use self::lock::LockArguments;
-pub use self::report::Report;
+pub use self::report::VerificationReport;
 use self::report::{POLICY_ADVICE, default_retention};
 use self::waiting::{Backlog, Replicated};
 use super::bucket_access::{BucketArguments, BucketSelection, available};
@@ -100,7 +100,7 @@ pub struct DataArguments {
 
 impl DataArguments {
     fn per_million(self) -> Option<u32> {
-        self.sample.or(self.read_data.then_some(MILLION))
+        if self.read_data { self.sample.or(Some(MILLION)) } else { self.sample }
     }
 }
 
@@ -358,7 +358,7 @@ async fn timed_out(target: &Target<'_>) -> Failure {
 struct Waited<'a> {
     #[serde(flatten)]
     queue: &'a Queue,
-    report: Option<&'a Report>,
+    report: Option<&'a VerificationReport>,
 }
 
 /// Without `data`, the replica is not verified.

@@ -52,8 +52,12 @@ pub struct PolicyArguments {
 fn policy(&PolicyArguments { ref bucket, kind, without_delete_markers }: &PolicyArguments) -> Value {
     let objects = format!("arn:aws:s3:::{bucket}/*");
     let mut actions = OBJECT_ACTIONS.to_vec();
-    actions.extend((!without_delete_markers).then_some("s3:DeleteObject"));
-    actions.extend((kind != Kind::Aws).then_some("s3:ReplicateObject"));
+    if !without_delete_markers {
+        actions.push("s3:DeleteObject");
+    }
+    if kind != Kind::Aws {
+        actions.push("s3:ReplicateObject");
+    }
     actions.sort_unstable();
     let mut statements = vec![
         json!({ "Effect": "Allow", "Action": BUCKET_ACTIONS, "Resource": format!("arn:aws:s3:::{bucket}") }),

@@ -28,7 +28,7 @@ const FINDINGS_MAX: usize = 10;
 /// The output of the command. `None` is unknown.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Report {
+struct StatusReport {
     #[serde(flatten)]
     status: StoreStatus,
     /// The store is fully replicated, and nothing is known that would keep it from surviving the loss of a zone.
@@ -103,7 +103,7 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     if let Some(pace) = crate::render::repair_pace(&status.repair) {
         facts.add("Repair", pace);
     }
-    let report = Report {
+    let report = StatusReport {
         safe: status.is_fully_replicated() && status.repair.wrong_versions == 0 && has_weak_points == Some(false),
         usage: facts.fetched("Stored", usage, stored).map(|found| found.usage),
         traffic: facts.fetched("Traffic", traffic, Traffic::text),
@@ -211,7 +211,9 @@ fn stored(summary: &UsageSummary) -> String {
         parts.push(format!("most in {} ({})", attention::name(&bucket.tenant, &bucket.name), bytes(bucket.total_bytes)));
     }
     let trash = summary.trash_bytes;
-    parts.extend((trash > 0).then(|| format!("{} more in the trash", bytes(trash))));
+    if trash > 0 {
+        parts.push(format!("{} more in the trash", bytes(trash)));
+    }
     parts.join("; ")
 }
 
@@ -268,7 +270,9 @@ fn findings(all: &[String]) -> String {
     let mut lines = vec![if all.is_empty() { "Nothing needs attention." } else { "Needs attention:" }.to_owned()];
     let indented = |text: &String| text.lines().map(|line| line.replace(char::is_control, " ")).collect::<Vec<_>>().join("\n  ");
     lines.extend(all.iter().take(FINDINGS_MAX).map(|finding| format!("- {}", indented(finding))));
-    lines.extend((all.len() > FINDINGS_MAX).then(|| format!("--json lists {} more.", all.len() - FINDINGS_MAX)));
+    if all.len() > FINDINGS_MAX {
+        lines.push(format!("--json lists {} more.", all.len() - FINDINGS_MAX));
+    }
     lines.join("\n") + "\n"
 }
 

@@ -41,7 +41,7 @@ fn grace(text: &str) -> Result<Duration, InvalidValue> {
 /// The output of the command.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Report {
+struct TerminationReport {
     tenant: String,
     applied: bool,
     buckets: Vec<Contents>,
@@ -74,7 +74,7 @@ pub async fn run(client: &Client, output: Output, arguments: TerminateArguments)
         let request = NewTermination { grace_seconds: grace.map(|grace| grace.as_secs()), lift_locks, read_only };
         termination = client.call(endpoints::TerminateTenant(tenant.clone(), request)).await?.termination;
     }
-    let report = Report { tenant, applied: arguments.confirmation.apply, buckets, keys: keys as u64, termination };
+    let report = TerminationReport { tenant, applied: arguments.confirmation.apply, buckets, keys: keys as u64, termination };
     output.result(&report, || as_text(&report, &arguments))
 }
 
@@ -105,7 +105,7 @@ async fn contents(client: &Client, tenant: &str) -> ClientResult<Vec<Contents>> 
     Ok(all)
 }
 
-fn as_text(report: &Report, arguments: &TerminateArguments) -> String {
+fn as_text(report: &TerminationReport, arguments: &TerminateArguments) -> String {
     let table = table_of(&report.buckets, "The tenant has no buckets.\n", ["BUCKET", "OBJECTS", "SIZE"], |bucket| {
         let name = if bucket.in_trash { format!("{} (in the trash)", bucket.name) } else { bucket.name.clone() };
         row([&name, &number(bucket.objects), &bytes(bucket.total_bytes)])
@@ -147,7 +147,10 @@ fn as_text(report: &Report, arguments: &TerminateArguments) -> String {
     if report.applied {
         lines.push(format!("The tenant is now {state}."));
     } else {
-        let grace = arguments.grace.or_else(|| report.termination.is_none().then_some(NewTermination::GRACE_DEFAULT));
+        let grace = match arguments.grace {
+            None if report.termination.is_none() => Some(NewTermination::GRACE_DEFAULT),
+            given => given,
+        };
         let when = match grace {
             _ if report.termination.as_ref().is_some_and(|earlier| earlier.has_begun) => String::new(),
             None => String::new(),

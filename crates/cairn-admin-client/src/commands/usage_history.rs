@@ -56,7 +56,7 @@ enum Step {
 
 /// The output of the command.
 #[derive(Serialize)]
-struct Report {
+struct UsageHistoryReport {
     from: String,
     to: String,
     complete: bool,
@@ -104,7 +104,12 @@ pub async fn run(client: &Client, output: Output, tenant: Option<String>, option
     Ok(())
 }
 
-async fn fetch(client: &Client, tenant: Option<String>, options: &HistoryOptions, by: Grouping) -> ClientResult<Report> {
+async fn fetch(
+    client: &Client,
+    tenant: Option<String>,
+    options: &HistoryOptions,
+    by: Grouping,
+) -> ClientResult<UsageHistoryReport> {
     let step = options.step.map(|step| if step == Step::Day { UsageStep::Day } else { UsageStep::Hour });
     let from = options.from.clone().unwrap_or_default();
     let mut filter = UsageFilter { from, to: options.to.clone(), step, tenant, bucket: options.bucket.clone(), after: None };
@@ -114,7 +119,7 @@ async fn fetch(client: &Client, tenant: Option<String>, options: &HistoryOptions
         let page = client.call(endpoints::GetUsage(filter.clone())).await?;
         complete &= page.complete;
         for BucketUsage { tenant, tenant_id, tenant_deleted, bucket, periods } in page.items {
-            let bucket = Some(bucket).filter(|_| by == Grouping::Bucket);
+            let bucket = if by == Grouping::Bucket { Some(bucket) } else { None };
             let sum = sums.entry(Subject { tenant, tenant_id, tenant_deleted, bucket }).or_default();
             for period in periods {
                 sum.entry(period.start.clone()).and_modify(|sum| sum.add(&period)).or_insert(period);
@@ -122,20 +127,20 @@ async fn fetch(client: &Client, tenant: Option<String>, options: &HistoryOptions
         }
         if page.next.is_none() {
             let items = sums.into_iter().map(|(subject, sum)| Item { subject, periods: sum.into_values().collect() });
-            return Ok(Report { from: page.from, to: page.to, complete, items: items.collect() });
+            return Ok(UsageHistoryReport { from: page.from, to: page.to, complete, items: items.collect() });
         }
         filter = UsageFilter { from: page.from, to: Some(page.to), after: page.next, ..filter };
     }
 }
 
-impl Report {
+impl UsageHistoryReport {
     /// Each period, with what it belongs to.
     fn lines(&self) -> impl Iterator<Item = (&Subject, &UsagePeriod)> {
         self.items.iter().flat_map(|item| item.periods.iter().map(|period| (&item.subject, period)))
     }
 }
 
-fn as_csv(report: &Report, by: Grouping) -> String {
+fn as_csv(report: &UsageHistoryReport, by: Grouping) -> String {
     let names = if by == Grouping::Bucket { "tenant,bucket" } else { "tenant" };
     let mut header = vec![format!("{names},start,reads,writes,lists,deletes,bytes_in,bytes_out,byte_hours")];
     header.extend(CLASSES.map(|class| format!("byte_hours_{}", class.to_ascii_lowercase())));
@@ -153,7 +158,7 @@ fn as_csv(report: &Report, by: Grouping) -> String {
     std::iter::once(csv::line(&header)).chain(lines).collect()
 }
 
-fn as_text(report: &Report, by: Grouping, step: Option<Step>) -> String {
+fn as_text(report: &UsageHistoryReport, by: Grouping, step: Option<Step>) -> String {
     let range = format!("from {} to {} UTC", minute(&report.from), minute(&report.to));
     if report.items.is_empty() {
         return format!("Nothing was used {range}.\n");

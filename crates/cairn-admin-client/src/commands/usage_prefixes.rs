@@ -14,7 +14,7 @@ use crate::{Client, ClientResult};
 const ROWS_MAX: usize = 20;
 
 #[derive(Serialize)]
-struct Report {
+struct PrefixReport {
     tenant: String,
     bucket: String,
     /// Of the whole bucket.
@@ -46,17 +46,17 @@ pub async fn run(
         if filter.after.is_none() {
             break;
         }
-        let done = percent(objects, bucket.usage.objects).filter(|_| filter.prefix.is_none());
+        let done = if filter.prefix.is_none() { percent(objects, bucket.usage.objects) } else { None };
         progress.show(&format!("Counted {}.", count(objects, "object", "objects")), done);
     }
     drop(progress);
     let mut prefixes: Vec<_> = sums.into_values().collect();
     prefixes.sort_by_key(|sum| Reverse(sum.object_bytes + sum.noncurrent_bytes));
-    let report = Report { tenant: bucket.tenant, bucket: bucket.name, usage: bucket.usage, prefixes };
+    let report = PrefixReport { tenant: bucket.tenant, bucket: bucket.name, usage: bucket.usage, prefixes };
     output.verbatim(&report, || text(&report, filter.prefix.as_deref().unwrap_or_default()))
 }
 
-fn text(Report { bucket, usage, prefixes, .. }: &Report, parent: &str) -> String {
+fn text(PrefixReport { bucket, usage, prefixes, .. }: &PrefixReport, parent: &str) -> String {
     let (shown, rest) = prefixes.split_at(prefixes.len().min(ROWS_MAX));
     let if_empty = if parent.is_empty() { "No objects.\n" } else { "No key starts with this prefix.\n" };
     let table = table_of(shown, if_empty, ["PREFIX", "OBJECTS", "SIZE", "NONCURRENT"], |sum| {

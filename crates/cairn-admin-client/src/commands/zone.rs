@@ -260,7 +260,9 @@ async fn drain(client: &Client, output: Output, name: &str, request: DrainServer
         for (label, names) in
             [("Classes set to accept shared disks", &drained.accepting_classes), ("Unhealthy zones", &drained.unhealthy_zones)]
         {
-            lines.extend((!names.is_empty()).then(|| format!("{label}: {}", names.join(", "))));
+            if !names.is_empty() {
+                lines.push(format!("{label}: {}", names.join(", ")));
+            }
         }
         lines.join("\n") + "\n"
     })

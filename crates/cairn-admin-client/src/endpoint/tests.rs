@@ -56,7 +56,8 @@ fn bad_credentials_are_reported_before_connecting() {
         "{}",
         fails(&empty_ca, Some(TOKEN))
     );
-    let certificate = EndpointFiles { certificate: Some((empty.clone(), empty)), ..EndpointFiles::default() };
+    let certificate =
+        EndpointFiles { certificate: Some(CertificateFiles { chain: empty.clone(), key: empty }), ..EndpointFiles::default() };
     assert!(fails(&certificate, None).contains("empty.pem cannot be used"));
     let missing = EndpointFiles { token_file: Some(root.path().join("missing")), ..EndpointFiles::default() };
     assert!(fails(&missing, None).contains("--token-file (CAIRN_ADMIN_TOKEN_FILE): "), "{}", fails(&missing, None));

@@ -54,7 +54,9 @@ pub fn step_with(zone: &Zone, status: &StoreStatus, shown: &str) -> Option<Strin
         _ => (" No action is needed.", false),
     };
     let hardware = if zone.phase == ZonePhase::Serving { "volume servers" } else { "disk" };
-    if let Some(opening) = zone.opening.filter(|_| zone.phase.is_online()) {
+    if zone.phase.is_online()
+        && let Some(opening) = zone.opening
+    {
         let service = if zone.chunks.is_some() { "already serves requests" } else { "serves no requests yet" };
         return Some(format!("is opening: {}. It {service}.", progress(opening)));
     }

@@ -12,7 +12,7 @@ use cairn_admin_client::commands::{
     changes, console, domain, import, job, public_access, remote, replication, storage_class, usage_history,
 };
 use cairn_admin_client::commands::{entity, person, status, trace, trash, usage_prefixes};
-use cairn_admin_client::endpoint::{Endpoint, EndpointFiles, TOKEN_VARIABLE};
+use cairn_admin_client::endpoint::{CertificateFiles, Endpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult};
 use cairn_admin_server::{openapi_document, openapi_text};
@@ -299,7 +299,7 @@ fn client(options: &CommonOptions) -> ClientResult<Client> {
     let CommonOptions { admin_endpoint, token_file, ca_cert, client_cert, client_key, .. } = options;
 
     let certificate = match (client_cert.clone(), client_key.clone()) {
-        (Some(certificate), Some(key)) => Some((certificate, key)),
+        (Some(chain), Some(key)) => Some(CertificateFiles { chain, key }),
         (None, None) => None,
         _ => return Err(Failure::invalid("Set both --client-cert and --client-key, or neither. No request was sent.")),
     };

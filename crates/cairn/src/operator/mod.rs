@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_admin_client::Client;
-use cairn_admin_client::endpoint::{Endpoint as AdminEndpoint, EndpointFiles, TOKEN_VARIABLE};
+use cairn_admin_client::endpoint::{CertificateFiles, Endpoint as AdminEndpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_config::value::{choice, duration_in, listen_address};
 use cairn_engines::ServeError;
 use cairn_jobs::{OwnedTask, spawn_essential};
@@ -71,7 +71,11 @@ impl StoreOptions {
         let files = EndpointFiles {
             token_file: self.token_file.clone(),
             ca_cert: self.ca_cert.clone(),
-            certificate: self.client_cert.clone().zip(self.client_key.clone()),
+            certificate: self
+                .client_cert
+                .clone()
+                .zip(self.client_key.clone())
+                .map(|(chain, key)| CertificateFiles { chain, key }),
         };
         let admin = AdminEndpoint::new(&self.admin_endpoint, &files, cairn_config::variable(TOKEN_VARIABLE));
         let admin = Client::of_endpoint(admin.map_err(|failure| ServeError(failure.message))?);

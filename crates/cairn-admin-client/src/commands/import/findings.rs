@@ -7,7 +7,7 @@ use cairn_admin_api::{AcceptFinding, Failure, FailureCode, Import, LeftOutBucket
 use clap::Args;
 
 use super::Selection;
-use super::report::{Coverage, Report, Reported, Severity};
+use super::report::{Coverage, ImportReport, Reported, Severity};
 use crate::output::Output;
 use crate::render::count;
 use crate::{Client, ClientResult};
@@ -49,7 +49,7 @@ pub async fn coverage(client: &Client, selection: &Selection, remote: &str, impo
 }
 
 /// Adds the other buckets of the remotes to a verdict. One on whole remotes depends on them.
-pub async fn cover_remotes(client: &Client, selection: &Selection, report: &mut Report) {
+pub async fn cover_remotes(client: &Client, selection: &Selection, report: &mut ImportReport) {
     let imports: Vec<_> = report.items.iter().map(|item| item.import.clone()).collect();
     for remote in imports.iter().map(|import| &import.remote).collect::<BTreeSet<_>>() {
         let coverage = coverage(client, selection, remote, &imports).await;
@@ -123,14 +123,21 @@ pub async fn check_policies(client: &Client, output: Output) -> ClientResult<()>
             if let Some(problem) = &bucket.problem {
                 return Err(Failure::new(FailureCode::Unavailable, format!("cannot check {}: {problem}", bucket.name)));
             }
-            found.extend(bucket.suggested_policy.is_some().then_some(bucket));
+            if bucket.suggested_policy.is_some() {
+                found.push(bucket);
+            }
         }
     }
     let buckets = count(found.len() as u64, "bucket has", "buckets have");
-    let outcome = found.is_empty().then_some(()).ok_or_else(|| {
+    let outcome = if found.is_empty() {
+        Ok(())
+    } else {
         let advice = "Put the suggested policy, or your own, with PutBucketPolicy. A changed policy is no longer listed";
-        Failure::new(FailureCode::InUse, format!("{buckets} an imported policy that may allow more than on MinIO. {advice}."))
-    });
+        Err(Failure::new(
+            FailureCode::InUse,
+            format!("{buckets} an imported policy that may allow more than on MinIO. {advice}."),
+        ))
+    };
     output.verbatim_list(found, |found| {
         let mut text = if found.is_empty() { "No imported policy needs a review.\n".to_owned() } else { String::new() };
         for bucket in found {

@@ -107,7 +107,10 @@ fn key_line(key: &ImportedKey) -> String {
 pub fn show(progress: &mut Progress, imports: &[Import]) {
     let total = imports.iter().map(|import| import.source_bytes).sum::<Option<u64>>();
     let copied: u64 = imports.iter().map(|import| import.bytes.min(import.source_bytes.unwrap_or(u64::MAX))).sum();
-    let seen = |import: &Import| import.last_pass.filter(|_| import.up_to_date).or(import.pass).unwrap_or_default().versions;
+    let seen = |import: &Import| match import.last_pass {
+        Some(last) if import.up_to_date => last.versions,
+        _ => import.pass.unwrap_or_default().versions,
+    };
     let compared = imports.iter().map(seen).sum();
     let versions = imports.iter().map(|import| import.source_versions).sum::<Option<u64>>();
     let undecided = imports.iter().find(|import| !import.up_to_date && import.problem.is_some());
@@ -176,7 +179,7 @@ impl Reported {
                 "{} copied, but no checksum or ETag verifies the data; {advice}",
                 count(unverified, "key was", "keys were")
             );
-            remarks = (unverified > 0).then_some(summary).into_iter().collect();
+            remarks = if unverified > 0 { vec![summary] } else { Vec::new() };
         }
         if !changing_keys.is_empty() {
             let or_more = if changing_keys.len() >= Import::CHANGING_KEYS_MAX { " or more" } else { "" };
@@ -186,7 +189,9 @@ impl Reported {
                 first_names(&changing_keys.iter().map(|key| format!("{key:?}")).collect::<Vec<_>>())
             ));
         }
-        remarks.extend((*accepted_keys > 0).then(|| format!("{} accepted", count(*accepted_keys, "key was", "keys were"))));
+        if *accepted_keys > 0 {
+            remarks.push(format!("{} accepted", count(*accepted_keys, "key was", "keys were")));
+        }
         lines(bucket, remarks.into_iter().chain(self.keys_of(Severity::Accepted)))
     }
 
@@ -244,7 +249,7 @@ pub struct Coverage {
 impl Coverage {
     /// Why the verdict is not a success.
     pub fn problem(&self) -> Option<String> {
-        self.not_imported().filter(|_| self.is_whole)
+        if self.is_whole { self.not_imported() } else { None }
     }
 
     fn not_imported(&self) -> Option<String> {
@@ -276,7 +281,7 @@ impl Coverage {
 /// The state of some imports.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Report {
+pub struct ImportReport {
     pub items: Vec<Reported>,
     pub source_can_be_turned_off: bool,
     pub remotes: Vec<Coverage>,
@@ -284,7 +289,7 @@ pub struct Report {
     pub refusals: Vec<String>,
 }
 
-impl Report {
+impl ImportReport {
     /// Why the last pass was not a success.
     pub fn problem(&self) -> Option<String> {
         let imports = || self.items.iter().map(|item| &item.import);

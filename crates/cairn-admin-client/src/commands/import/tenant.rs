@@ -64,7 +64,7 @@ pub async fn refusals(client: &Client, imports: &[Import]) -> Vec<String> {
     for tenant in imports.iter().map(|import| &import.tenant).filter(|name| !name.is_empty()).collect::<BTreeSet<_>>() {
         let mut needs = Needs::default();
         for import in imports.iter().filter(|import| import.tenant == *tenant) {
-            let expected = import.source_bytes.filter(|_| import.phase == ImportPhase::Copying).unwrap_or_default();
+            let expected = if import.phase == ImportPhase::Copying { import.source_bytes.unwrap_or_default() } else { 0 };
             needs.bytes = needs.bytes.saturating_add(expected.saturating_sub(import.bytes));
             needs.retentions.extend(import.default_retention_days.map(|days| (import.bucket.as_str(), days)));
         }

@@ -44,7 +44,7 @@ pub(super) async fn run(client: &Client, output: Output, id: &str, overlap: Dura
         _ => "has expired".to_owned(),
     };
     output.remark(&format!("The old key {} {end}.", old.access_key_id));
-    if let Some(time) = rotated.created.key.expires.as_deref().filter(|_| inherits_expiry) {
+    if inherits_expiry && let Some(time) = rotated.created.key.expires.as_deref() {
         let time = minute(time);
         output.warning(&format!("the new key has the old one's expiry, {time} UTC. To change it, rotate it with --expires"));
     }

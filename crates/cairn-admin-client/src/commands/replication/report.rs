@@ -18,7 +18,7 @@ pub(super) const POLICY_ADVICE: &str =
 
 /// The sums of the [`VerifiedPage`]s of a verification.
 #[derive(Debug, Default, Serialize)]
-pub struct Report {
+pub struct VerificationReport {
     /// Later changes were ignored. Absent for a gateway of release 0.4.0, which has neither `checked` nor `locks`.
     pub started: Option<String>,
     /// See [`VerifiedPage::versions`].
@@ -50,7 +50,7 @@ pub(super) fn default_retention(locks: &DestinationLocks) -> Option<String> {
     Some(format!("{}, {}", locks.mode.as_ref()?, count(locks.days?.into(), "day", "days")))
 }
 
-impl Report {
+impl VerificationReport {
     pub(super) fn add(&mut self, page: VerifiedPage) {
         (self.versions, self.uncovered) = (self.versions + page.versions, self.uncovered + page.uncovered);
         (self.started, self.locks) = (page.started, page.locks);
@@ -58,7 +58,9 @@ impl Report {
         self.checked += page.checked;
         for difference in page.differences {
             *self.counts.entry(difference.kind).or_default() += 1;
-            self.differences.extend(Some(difference).filter(|_| self.differences.len() < LISTED_MAX));
+            if self.differences.len() < LISTED_MAX {
+                self.differences.push(difference);
+            }
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_admin_api::{DifferenceKind, Failure, FailureCode, QueuePosition, VerifiedPage, VerifyReplica};
 use tokio::time::Instant;
 
-use super::report::{REPAIRABLE, Report};
+use super::report::{REPAIRABLE, VerificationReport};
 use crate::ClientResult;
 use crate::output::Output;
 use crate::progress::{POLL_INTERVAL, Progress};
@@ -43,8 +43,8 @@ pub struct Backlog {
 }
 
 /// Verifies all pages.
-pub async fn verify(bucket: &impl Replicated, output: Output, mut request: VerifyReplica) -> ClientResult<Report> {
-    let mut report = Report { listed: true, ..Report::default() };
+pub async fn verify(bucket: &impl Replicated, output: Output, mut request: VerifyReplica) -> ClientResult<VerificationReport> {
+    let mut report = VerificationReport { listed: true, ..VerificationReport::default() };
     let mut progress = Progress::new(output);
     let mut attempt = 1;
     loop {
@@ -100,7 +100,11 @@ pub async fn drain(bucket: &impl Replicated, output: Output) -> ClientResult<Opt
 }
 
 /// Waits for the earlier changes, verifies the replica, and repairs it once. `None` if the caller may not verify it.
-pub async fn wait(bucket: &impl Replicated, output: Output, read_per_million: Option<u32>) -> ClientResult<Option<Report>> {
+pub async fn wait(
+    bucket: &impl Replicated,
+    output: Output,
+    read_per_million: Option<u32>,
+) -> ClientResult<Option<VerificationReport>> {
     let start = drain(bucket, output).await?;
     let sequence = start.as_ref().map(|start| start.sequence);
     let mut round = 1;

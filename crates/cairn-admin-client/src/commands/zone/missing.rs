@@ -35,7 +35,7 @@ pub async fn run(
             Err(failure) if failure.reason == Some(FailureReason::StillCounting) => "Counting the affected data.".to_owned(),
             _ => break response?,
         };
-        let limit = timeout.or(response.is_ok().then_some(SERVERS_WAIT_MAX));
+        let limit = if response.is_ok() { timeout.or(Some(SERVERS_WAIT_MAX)) } else { timeout };
         if limit.is_some_and(|limit| started.elapsed() >= limit) {
             break response?;
         }

@@ -63,7 +63,9 @@ fn remaining(status: &StoreStatus) -> (String, Option<u64>) {
             _ => (format!("Waiting for zone {name}; see `cairn admin zone status`."), None),
         };
     }
-    if let Some(reason) = status.placement_wait().filter(|_| status.data_state() == DataState::Healthy) {
+    if status.data_state() == DataState::Healthy
+        && let Some(reason) = status.placement_wait()
+    {
         return (reason.to_owned(), None);
     }
     if status.data_state() == DataState::Unknown {
