@@ -216,7 +216,7 @@ pub fn respond(outcome: Outcome, shared: &minijinja::Value, tenant: Option<&str>
     response.unwrap_or_else(|problem| {
         let status = problem.status;
         let values = problem.describe_to(&shared.get_attr("viewer").unwrap_or_default(), tenant);
-        let page = is_page.then(|| templates::render("error.html", &values.erased(), shared).ok()).flatten();
+        let page = if is_page { templates::render("error.html", &values.erased(), shared).ok() } else { None };
         let mut response = page.map_or_else(|| connections::json(status, &values), html);
         *response.status_mut() = status;
         response

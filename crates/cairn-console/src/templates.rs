@@ -42,9 +42,13 @@ static ENVIRONMENT: LazyLock<Result<Environment<'static>, minijinja::Error>> = L
 fn environment() -> Result<Environment<'static>, minijinja::Error> {
     let mut environment = Environment::new();
     environment.set_auto_escape_callback(|_| AutoEscape::Html);
-    environment.set_formatter(|out, state, value| match value.as_str().filter(|_| !value.is_safe()).map(escape::line) {
-        Some(Cow::Owned(shown)) => minijinja::escape_formatter(out, state, &Value::from(shown)),
-        _ => minijinja::escape_formatter(out, state, value),
+    environment.set_formatter(|out, state, value| {
+        if !value.is_safe()
+            && let Some(Cow::Owned(shown)) = value.as_str().map(escape::line)
+        {
+            return minijinja::escape_formatter(out, state, &Value::from(shown));
+        }
+        minijinja::escape_formatter(out, state, value)
     });
     environment.add_filter("exact", exact);
     environment.add_filter("document", |text: Option<&str>| verbatim(&escape::document(text.unwrap_or_default())));

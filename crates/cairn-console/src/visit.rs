@@ -118,7 +118,10 @@ impl Fields {
         self.parsed(name, |text| {
             // Pages print numbers with thousands separators.
             let is_grouped = text.split(',').skip(1).all(|group| group.len() == 3);
-            text.replace(',', "").parse().ok().filter(|_| is_grouped).ok_or("expected a whole number that is not negative")
+            match text.replace(',', "").parse() {
+                Ok(count) if is_grouped => Ok(count),
+                _ => Err("expected a whole number that is not negative"),
+            }
         })
     }
 }

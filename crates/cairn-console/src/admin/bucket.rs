@@ -66,7 +66,9 @@ impl<'a> ManagedBucket<'a> {
         let mut public = self.administrator.call(endpoints::GetPublicPrefixes(self.name.to_owned(), self.in_tenant())).await?;
         let revision = public.revision();
         public.prefixes.retain(|other| *other != prefix);
-        public.prefixes.extend(is_public.then_some(prefix));
+        if is_public {
+            public.prefixes.push(prefix);
+        }
         self.change(Some(&revision), endpoints::SetPublicPrefixes(self.name.to_owned(), self.in_tenant(), public)).await
     }
 }

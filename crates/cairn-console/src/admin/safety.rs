@@ -36,15 +36,15 @@ enum Verdict {
 
 pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let console = &administrator.visit.console;
-    let catalog = tokio::time::timeout(CATALOG_TIMEOUT, administrator.call(endpoints::GetCatalog()));
-    let weak_points = tokio::time::timeout(CATALOG_TIMEOUT, administrator.call(endpoints::GetWeakPoints()));
-    let upgrade = tokio::time::timeout(CATALOG_TIMEOUT, administrator.call(endpoints::GetUpgrade()));
-    let root_keys = tokio::time::timeout(CATALOG_TIMEOUT, administrator.call(endpoints::GetRootKeys()));
+    let catalog = if_in_time(administrator.call(endpoints::GetCatalog()));
+    let weak_points = if_in_time(administrator.call(endpoints::GetWeakPoints()));
+    let upgrade = if_in_time(administrator.call(endpoints::GetUpgrade()));
+    let root_keys = if_in_time(administrator.call(endpoints::GetRootKeys()));
     let (status, catalog, weak_points, upgrade, root_keys) =
         tokio::join!(administrator.call(endpoints::GetZones()), catalog, weak_points, upgrade, root_keys);
     let status = status?;
-    let catalog = catalog.ok().and_then(Result::ok);
-    let (weak_points, placement) = weak_points.ok().and_then(Result::ok).map(|found| (found.reasons, found.placement)).unzip();
+
+    let (weak_points, placement) = weak_points.map(|found| (found.reasons, found.placement)).unzip();
     let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).cloned().collect();
     let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
     // What all zones report appears once.
@@ -55,21 +55,27 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
         values! { status: zone.clone(), healthy: zone.is_healthy(), advice }
     };
     // Repair cannot finish while a zone is offline or data is unreadable.
-    let backlog = backlog(&status).filter(|_| online == status.zones.len() && status.data_state() != DataState::Unreadable);
+    let can_finish = online == status.zones.len() && status.data_state() != DataState::Unreadable;
+    let backlog = if can_finish { backlog(&status) } else { None };
     Ok(values! {
         verdict: verdict(&status, &databases), zones: status.zones.iter().map(describe).collect::<Vec<_>>(),
         shared_notices, clustered: administrator.visit.database()?.catalog.is_shared(),
         figures: status.verdict.as_ref().map(cairn_admin_client::verdict_sentences),
-        root_keys: root_keys.ok().and_then(Result::ok).as_ref().map(cairn_admin_client::root_key_warnings),
+        root_keys: root_keys.as_ref().map(cairn_admin_client::root_key_warnings),
         gate_findings: status.gate_findings(),
         name_findings: catalog.as_ref().map(CatalogStatus::name_findings).unwrap_or_default(),
         outage: cairn_admin_api::describe_outage(&status.unavailable_databases),
         time_notice: cairn_admin_client::catalog_time_notice(&status),
-        upgrade: upgrade.ok().and_then(Result::ok), version: env!("CARGO_PKG_VERSION"),
+        upgrade, version: env!("CARGO_PKG_VERSION"),
         weak_points, unknown_places: placement.flatten().unwrap_or_default().unknown,
         repairing: status.repair.is_at_work(), counted_max: COUNTED_MAX,
         progress: console.repair.observe(backlog, console.now()), traffic: console.traffic.plots(), store: status, databases,
     })
+}
+
+/// The page does without what the catalog cannot provide now.
+async fn if_in_time<T>(call: impl Future<Output = Outcome<T>>) -> Option<T> {
+    tokio::time::timeout(CATALOG_TIMEOUT, call).await.ok()?.ok()
 }
 
 /// Whether the zone is healthy, or needs only repair to become so.
@@ -120,9 +126,8 @@ struct Backlog {
 fn backlog(status: &StoreStatus) -> Option<Backlog> {
     let repair = &status.repair;
     if !repair.rebuilding && repair.incomplete_blobs < COUNTED_MAX {
-        return repair
-            .is_at_work()
-            .then_some(Backlog { amount: repair.incomplete_blobs + repair.damage_waiting, is_bytes: false });
+        let amount = repair.incomplete_blobs + repair.damage_waiting;
+        return if repair.is_at_work() { Some(Backlog { amount, is_bytes: false }) } else { None };
     }
     let sizes: Vec<u64> = status.zones.iter().map(|zone| Some(zone.chunks?.bytes)).collect::<Option<_>>()?;
     let fullest = sizes.iter().max()?;
@@ -130,29 +135,41 @@ fn backlog(status: &StoreStatus) -> Option<Backlog> {
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
-struct Progress {
+struct RepairProgress {
     done: u64,
     total: u64,
     seconds_left: Option<u64>,
 }
 
-/// The largest backlog of the current repair, when it was seen, and when the page was last viewed.
+/// The current repair, as the page has seen it. Times are in Unix seconds.
+struct ObservedRepair {
+    /// The largest backlog.
+    peak: Backlog,
+    peak_time: u64,
+    last_view: u64,
+}
+
 #[derive(Default)]
-pub struct RepairTracker(Mutex<Option<(Backlog, u64, u64)>>);
+pub struct RepairTracker(Mutex<Option<ObservedRepair>>);
 
 impl RepairTracker {
-    fn observe(&self, backlog: Option<Backlog>, now: u64) -> Option<Progress> {
+    fn observe(&self, backlog: Option<Backlog>, now: u64) -> Option<RepairProgress> {
         let mut state = self.0.lock();
         let earlier = state.take();
         let backlog = backlog?;
-        let continues = |(peak, _, seen): &(Backlog, u64, u64)| {
-            peak.is_bytes == backlog.is_bytes && peak.amount > backlog.amount && now.abs_diff(*seen) < OBSERVATION_GAP_MAX
+        let continues = |earlier: &ObservedRepair| {
+            earlier.peak.is_bytes == backlog.is_bytes
+                && earlier.peak.amount > backlog.amount
+                && now.abs_diff(earlier.last_view) < OBSERVATION_GAP_MAX
         };
-        let (peak, since, _) = earlier.filter(continues).unwrap_or((backlog, now, now));
-        *state = Some((peak, since, now));
+        let (peak, peak_time) = match earlier {
+            Some(earlier) if continues(&earlier) => (earlier.peak, earlier.peak_time),
+            _ => (backlog, now),
+        };
+        *state = Some(ObservedRepair { peak, peak_time, last_view: now });
         let done = peak.amount - backlog.amount;
-        let left = (u128::from(backlog.amount) * u128::from(now.saturating_sub(since).max(1))).checked_div(done.into());
-        Some(Progress { done, total: peak.amount, seconds_left: left.and_then(|left| left.try_into().ok()) })
+        let left = (u128::from(backlog.amount) * u128::from(now.saturating_sub(peak_time).max(1))).checked_div(done.into());
+        Some(RepairProgress { done, total: peak.amount, seconds_left: left.and_then(|left| left.try_into().ok()) })
     }
 }
 
@@ -182,7 +199,7 @@ mod tests {
         let tracker = RepairTracker::default();
         let observe = |amount, is_bytes, now| tracker.observe(Some(Backlog { amount, is_bytes }), now).unwrap();
         assert_eq!(observe(900, true, 0).seconds_left, None);
-        assert_eq!(observe(600, true, 10), Progress { done: 300, total: 900, seconds_left: Some(20) });
+        assert_eq!(observe(600, true, 10), RepairProgress { done: 300, total: 900, seconds_left: Some(20) });
         assert_eq!(observe(500, false, 20).seconds_left, None, "bytes and blobs cannot be compared");
         assert_eq!(observe(700, false, 30).total, 700);
         assert_eq!(tracker.observe(None, 40), None);

@@ -62,7 +62,7 @@ pub async fn export(administrator: &Administrator<'_>) -> Outcome {
         let Some(next) = page.next else { break };
         filter = UsageFilter { from: page.from, to: Some(page.to), after: Some(next), ..filter };
     }
-    let text: String = std::iter::once(header(by_bucket)).chain(sums.iter().map(line)).collect();
+    let text: String = std::iter::once(header(by_bucket)).chain(sums.iter().map(|(subject, used)| line(subject, used))).collect();
     let mut response = reply::with_type("text/csv; charset=utf-8", text);
     reply::set(&mut response, CONTENT_DISPOSITION, &format!("attachment; filename={}", file_name(from, to, is_complete)));
     Ok(Reply::Raw(response))
@@ -76,7 +76,7 @@ fn header(by_bucket: bool) -> String {
     csv::line(&cells)
 }
 
-fn line((subject, used): (&Subject, &UsagePeriod)) -> String {
+fn line(subject: &Subject, used: &UsagePeriod) -> String {
     let names = [&subject.tenant].into_iter().chain(&subject.bucket);
     let mut cells: Vec<_> = names.map(|name| csv::cell(name)).chain([used.start.clone()]).collect();
     cells.extend([used.reads, used.writes, used.lists, used.deletes, used.bytes_in, used.bytes_out].map(|n| n.to_string()));

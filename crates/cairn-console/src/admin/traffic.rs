@@ -24,8 +24,14 @@ const HEIGHT: u64 = 100;
 struct Totals {
     bytes: u64,
     errors: u64,
-    /// The upper bound in microseconds and the number of requests of each latency bucket.
-    latencies: Vec<(u64, u64)>,
+    latencies: Vec<LatencyBucket>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct LatencyBucket {
+    /// The upper bound, in microseconds.
+    bound: u64,
+    requests: u64,
 }
 
 impl Totals {
@@ -38,11 +44,12 @@ impl Totals {
                 totals.errors += operation.outcomes.each().find(|(label, _)| *label == "5xx").map_or(0, |(_, count)| count);
             }
             let times = operation.times.snapshot();
-            totals.latencies.resize(times.counts.len(), (0, 0));
+            totals.latencies.resize(times.counts.len(), LatencyBucket::default());
             // The overflow bucket is plotted at the last bound.
             let bounds = times.bounds.iter().chain(times.bounds.last());
             for ((total, count), bound) in totals.latencies.iter_mut().zip(&times.counts).zip(bounds) {
-                *total = (*bound, total.1 + count);
+                total.bound = *bound;
+                total.requests += count;
             }
         }
         totals
@@ -50,7 +57,8 @@ impl Totals {
 
     /// The value of each of [`PLOTS`] in the interval since `earlier`.
     fn since(&self, earlier: &Self) -> [u64; 4] {
-        let counts = self.latencies.iter().zip(&earlier.latencies).map(|((bound, now), (_, before))| (*bound, now - before));
+        let counts =
+            self.latencies.iter().zip(&earlier.latencies).map(|(now, before)| (now.bound, now.requests - before.requests));
         let requests: u64 = counts.clone().map(|(_, count)| count).sum();
         let mut seen = 0;
         let percentile = counts.filter(|(_, count)| *count > 0).find(|(_, count)| {

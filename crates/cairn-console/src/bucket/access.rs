@@ -104,7 +104,9 @@ fn with_prefix(text: &str, bucket: &str, prefix: &str, is_public: bool) -> Outco
         return Err(Problem::invalid(format!("A prefix with *, ? or $ needs \"Version\": \"{VERSION}\" in the policy.")));
     }
     statements.retain(|other| *other != own);
-    statements.extend(is_public.then_some(own));
+    if is_public {
+        statements.push(own);
+    }
     if statements.is_empty() {
         return Ok(None);
     }

@@ -122,7 +122,10 @@ impl BucketPage<'_> {
 
     /// The action that the session lacks to change a setting.
     pub(super) fn lacks(&self, setting: &Setting) -> Option<&'static str> {
-        self.key_lacks(setting.write).or_else(|| self.key_lacks(setting.read)).filter(|_| !self.admin_changes(setting))
+        if self.admin_changes(setting) {
+            return None;
+        }
+        self.key_lacks(setting.write).or_else(|| self.key_lacks(setting.read))
     }
 
     /// Whether the key reads and writes a setting. The URL's own session comes first, and the other one does what that cannot.
@@ -175,7 +178,7 @@ impl BucketPage<'_> {
     pub(super) async fn form(&self, setting: &'static Setting) -> impl Values + use<> {
         let read = self.stored(setting).await.and_then(|stored| stored.document());
         let document = read.as_ref().ok();
-        let hidden = self.key_lacks(setting.read).filter(|_| read.is_err() && self.admin.is_none());
+        let hidden = if read.is_err() && self.admin.is_none() { self.key_lacks(setting.read) } else { None };
         values! {
             document: document.map(xml::to_value), revision: document.map(|document| revision::of(&document.to_indented())),
             lacks: self.lacks(setting), hidden, problem: read.err().map(|problem| problem.message),

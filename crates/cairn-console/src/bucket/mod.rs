@@ -98,7 +98,10 @@ pub async fn route(
     };
     let own_tenant = user.as_ref().map(|user| user.key.tenant_name.to_string());
     let tenant = tenant.or(own_tenant.as_deref()).unwrap_or_default();
-    let user = user.filter(|_| own_tenant.as_deref() == Some(tenant)).map(|user| User { base: base.clone(), ..user });
+    let user = match user {
+        Some(user) if own_tenant.as_deref() == Some(tenant) => Some(User { base: base.clone(), ..user }),
+        _ => None,
+    };
     let administrator = administrator.filter(|administrator| realm == Realm::Admin || administrator.administers(tenant));
     let mut page = BucketPage { visit, realm, tenant, name, url, key: None, admin: None, temporary: None };
     if let Some(administrator) = &administrator {

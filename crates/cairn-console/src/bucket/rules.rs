@@ -100,7 +100,8 @@ impl Rules {
             document.children.iter().enumerate().filter_map(|(at, rule)| shown(at, rule, &mut overrides)).collect();
         warnings.extend(overrides.into_iter().map(|found| found.message));
         // The field `edit` opens the form of the rule with that index.
-        let edited = page.visit.fields.count("edit")?.map(|index| index as usize).filter(|_| lacks.is_none());
+        let index = page.visit.fields.count("edit")?.map(|index| index as usize);
+        let edited = if lacks.is_none() { index } else { None };
         let edited = edited.and_then(|index| shown(index, document.children.get(index)?, &mut Vec::new()));
         let text = document.to_indented();
         Ok(values! {

@@ -69,7 +69,7 @@ async fn set_logging(page: &BucketPage<'_>) -> Outcome<()> {
 async fn set_encryption(page: &BucketPage<'_>) -> Outcome<()> {
     let fields = &page.visit.fields;
     let stored = page.unchanged(&ENCRYPTION).await?;
-    let kms_key = fields.typed("kms_key").filter(|_| fields.exact("algorithm") == "aws:kms");
+    let kms_key = if fields.exact("algorithm") == "aws:kms" { fields.typed("kms_key") } else { None };
     if let Some(id) = kms_key {
         check_kms_key(page, id).await?;
     }

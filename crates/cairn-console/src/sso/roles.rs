@@ -19,9 +19,17 @@ enum Role {
     InTenant(String, Access),
 }
 
+/// A line, which gives a role to those whose token has a claim with a value.
+#[derive(Debug)]
+struct RoleLine {
+    role: Role,
+    claim: String,
+    value: String,
+}
+
 /// The lines of a roles file.
 #[derive(Debug)]
-pub struct Roles(Vec<(Role, String, String)>);
+pub struct Roles(Vec<RoleLine>);
 
 /// All that the lines give to one person.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -50,8 +58,8 @@ impl Roles {
         // Many providers let their users enter any address.
         let is_trusted = |claim: &str| !matches!(claim, "email" | "/email") || has("email_verified", "true");
         let mut granted = Granted::default();
-        for (role, ..) in self.0.iter().filter(|(_, claim, value)| has(claim, value) && is_trusted(claim)) {
-            match role {
+        for line in self.0.iter().filter(|line| has(&line.claim, &line.value) && is_trusted(&line.claim)) {
+            match &line.role {
                 Role::StoreAdministrator => granted.is_store_administrator = true,
                 Role::InTenant(tenant, access) => match granted.tenants.iter_mut().find(|(name, _)| name == tenant) {
                     Some((_, highest)) => *highest = (*access).max(*highest),
@@ -75,7 +83,7 @@ fn unquote(text: &str) -> Result<&str, String> {
     }
 }
 
-fn parse_line(line: &str) -> Result<(Role, String, String), String> {
+fn parse_line(line: &str) -> Result<RoleLine, String> {
     let (role, rest) = first_word(line)?;
     let (tenant, rest) = first_word(rest)?;
     let (claim, value) = first_word(rest)?;
@@ -95,7 +103,7 @@ fn parse_line(line: &str) -> Result<(Role, String, String), String> {
     if value.is_empty() || value.contains('*') {
         return Err(format!("the value must be exact, without wildcards; got {value:?}"));
     }
-    Ok((role, claim.to_owned(), value.to_owned()))
+    Ok(RoleLine { role, claim: claim.to_owned(), value: value.to_owned() })
 }
 
 #[cfg(test)]

@@ -72,9 +72,11 @@ pub fn link(bucket: &InBucket<'_>, selection: &Selection, entries: u64) -> Outco
         return Err(Problem::invalid(format!("A ZIP can have at most {limit} objects. Select fewer, or use an S3 client.")));
     }
     let mut link = format!("{}/zip?prefix={}", bucket.url(), encode(&selection.base));
-    for item in selection.items.iter().filter(|_| !selection.is_whole) {
-        let field = if item.is_folder { "folder" } else { "object" };
-        let _ = write!(link, "&{field}={}", encode(selection.relative(&item.key)));
+    if !selection.is_whole {
+        for item in &selection.items {
+            let field = if item.is_folder { "folder" } else { "object" };
+            let _ = write!(link, "&{field}={}", encode(selection.relative(&item.key)));
+        }
     }
     if link.len() > LINK_BYTES_MAX {
         return Err(Problem::invalid("The selected names are too long for one download. Select fewer, or their folder."));
@@ -150,7 +152,7 @@ struct Archive {
     writer: ZipWriter<StreamWriter<Pending>>,
     pending: Pending,
     sender: Sender,
-    names: Names,
+    names: ArchiveNames,
     /// The text of [`MISSING`].
     missing: String,
     /// When the session was last checked, if it is an administrator's.
@@ -164,7 +166,7 @@ impl Archive {
             writer: ZipWriter::new_stream(pending.clone()),
             pending,
             sender,
-            names: Names::default(),
+            names: ArchiveNames::default(),
             missing: String::new(),
             session_checked,
         }
@@ -241,7 +243,7 @@ fn options(modified: Option<&str>) -> SimpleFileOptions {
 
 /// Turns keys into distinct paths that stay inside the folder into which the archive is extracted, on any operating system.
 #[derive(Default)]
-struct Names {
+struct ArchiveNames {
     /// The hashes of the paths of files and folders. They ignore case, as many file systems do.
     used: HashSet<u64>,
     hasher: RandomState,
@@ -251,7 +253,7 @@ struct Names {
     bytes: usize,
 }
 
-impl Names {
+impl ArchiveNames {
     fn file(&mut self, key: &str) -> String {
         let (folder, name) = folder::split(key);
         let folder = self.folder(folder);
@@ -312,7 +314,7 @@ mod tests {
 
     #[test]
     fn names_stay_inside_the_archive_and_distinct() {
-        let mut names = Names::default();
+        let mut names = ArchiveNames::default();
         for (key, path) in [
             ("../../etc/passwd", "__/__/etc/passwd"),
             ("/etc/.profile", "_/etc/.profile"),
@@ -334,7 +336,7 @@ mod tests {
 
     #[test]
     fn the_folders_of_a_deep_key_count_towards_the_memory_for_names() {
-        let mut names = Names::default();
+        let mut names = ArchiveNames::default();
         let key = format!("{}f", "a/".repeat(500));
         names.file(&key);
         assert_eq!(names.bytes, key.len() + 501 * size_of::<u64>());

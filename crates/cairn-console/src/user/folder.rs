@@ -35,7 +35,7 @@ pub fn breadcrumbs(folder: &str) -> Vec<impl Values + use<>> {
 pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let fields = bucket.fields;
     // The page's script fetches the results of a search for a part of a name.
-    let part = fields.typed("search").filter(|_| fields.exact("match") == "part");
+    let part = if fields.exact("match") == "part" { fields.typed("search") } else { None };
     let wanted = format!("{}{}", fields.exact("prefix"), if part.is_some() { "" } else { fields.exact("search") });
     if wanted.len() + part.map_or(0, str::len) > ObjectKey::LENGTH_MAX {
         let message = format!("An object's name, including its folders, has at most {} bytes.", ObjectKey::LENGTH_MAX);

@@ -59,7 +59,11 @@ impl Query<'_> {
         let document = S3Request::new(bucket.user, request).parse(self.kind.root()).await?;
         let ListingPage { entries, is_truncated, next_marker, next_id } =
             ListingPage::read(&document).map_err(Problem::internal)?;
-        Ok(Listing { entries, next: next_marker.filter(|_| is_truncated).map(|after| Position { after, version: next_id }) })
+        let next = match next_marker {
+            Some(after) if is_truncated => Some(Position { after, version: next_id }),
+            _ => None,
+        };
+        Ok(Listing { entries, next })
     }
 
     /// Lists from the start, up to `limit` entries.

@@ -180,7 +180,9 @@ impl InBucket<'_> {
     /// The cache may lack what another gateway has just changed, so a change of a setting starts from the catalog (R4).
     pub async fn for_settings(&self) -> Outcome<Self> {
         let mut bucket = self.clone();
-        if let Some(found) = self.found.as_ref().filter(|_| !self.user.visit.is_get()) {
+        if !self.user.visit.is_get()
+            && let Some(found) = &self.found
+        {
             bucket.as_of = Some(AsOf(Arc::new(self.user.visit.database()?.objects.current_bucket(found.id).await?)));
         }
         Ok(bucket)
@@ -225,10 +227,11 @@ impl InBucket<'_> {
             bucket_name: self.name,
             bucket: self.found.as_deref(),
             inherited_block: self.inherited_block,
-            key: Some(key).filter(|_| action.resource_type() == cairn_policy::ResourceType::Object),
+            key: if action.resource_type() == cairn_policy::ResourceType::Object { Some(key) } else { None },
             object: Object::Unknown,
         };
-        decide(&request.in_context(&self.user.conditions(Some(key).filter(|_| action.is_listing()))))
+        let prefix = if action.is_listing() { Some(key) } else { None };
+        decide(&request.in_context(&self.user.conditions(prefix)))
     }
 
     /// Whether a page offers an action. The S3 service decides again when the user performs it.
@@ -258,7 +261,8 @@ impl InBucket<'_> {
 
     /// Returns the bucket if the key may perform an action on all of it.
     pub fn allowed(&self, action: Action) -> Option<&Bucket> {
-        self.found.as_deref().filter(|_| self.decide(Some(&self.user.key), action, "").is_allowed())
+        let found = self.found.as_deref()?;
+        if self.decide(Some(&self.user.key), action, "").is_allowed() { Some(found) } else { None }
     }
 
     /// Refuses a form that was filled from another document than the one that `read` returns now.

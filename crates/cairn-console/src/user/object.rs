@@ -137,6 +137,6 @@ pub async fn share(bucket: &InBucket<'_>) -> Outcome<impl Values> {
 async fn restore(bucket: &InBucket<'_>) -> Outcome {
     let key = bucket.fields.exact("key");
     let version = bucket.fields.required("version")?;
-    bulk::copy((bucket, key, Some(version)), (bucket, key), &Existing::Any).await?;
+    bulk::copy(bulk::CopySource { bucket, key, version: Some(version) }, bucket, key, &Existing::Any).await?;
     Ok(Reply::done_at(&format!("{}/object?key={}", bucket.url(), encode(key)), "Version restored."))
 }

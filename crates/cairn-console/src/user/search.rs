@@ -17,7 +17,7 @@ const NAMES_PER_RUN: u64 = 1_000_000;
 const MATCHES_MAX: usize = 1000;
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
-struct Progress {
+struct SearchProgress {
     #[schemars(skip)]
     cursor: Cursor,
     names: u64,
@@ -30,7 +30,7 @@ pub async fn step(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let typed = fields.typed("search").ok_or_else(|| Problem::invalid("Enter a part of a name."))?;
     let part = Some(typed.trim_matches('*')).filter(|part| !part.is_empty()).unwrap_or(typed).to_lowercase();
     let selection = Selection::of(bucket, if fields.has("versions") { Kind::Versions } else { Kind::Objects })?;
-    let mut progress: Progress = fields.parsed("progress", |text| serde_json::from_str(text))?.unwrap_or_default();
+    let mut progress: SearchProgress = fields.parsed("progress", |text| serde_json::from_str(text))?.unwrap_or_default();
     let runs = progress.names / NAMES_PER_RUN;
     let room = MATCHES_MAX.saturating_sub(progress.matches);
     let mut matches = Vec::new();

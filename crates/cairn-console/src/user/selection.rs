@@ -115,7 +115,10 @@ impl Selection {
                 last.add(row, is_wanted);
             }
         }
-        let Some(last) = histories.last_mut().filter(|_| cursor.position.is_some()) else { return Ok(histories) };
+        if cursor.position.is_none() {
+            return Ok(histories);
+        }
+        let Some(last) = histories.last_mut() else { return Ok(histories) };
         let item = cursor.item;
         while last.wanted.is_none() && cursor.position.as_ref().is_some_and(|position| position.after == last.newest.key) {
             for row in self.page(bucket, cursor, limit).await? {

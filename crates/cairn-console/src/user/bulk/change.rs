@@ -46,6 +46,14 @@ pub enum Change {
     Finish(String),
 }
 
+/// The object or version that a copy reads.
+#[derive(Clone, Copy)]
+pub struct CopySource<'a> {
+    pub bucket: &'a InBucket<'a>,
+    pub key: &'a str,
+    pub version: Option<&'a str>,
+}
+
 /// Which object a copy may replace.
 pub enum Existing {
     None,
@@ -64,7 +72,8 @@ impl Change {
 #[expect(clippy::option_option, reason = "a deletion need not name a version")]
 fn batched(task: &Task) -> Option<Option<&str>> {
     let Change::DeleteVersion(version) = &task.change else { return None };
-    (!task.entry.key.contains(|c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}'))).then_some(version.as_deref())
+    let is_outside_xml = |c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}');
+    if task.entry.key.contains(is_outside_xml) { None } else { Some(version.as_deref()) }
 }
 
 /// Returns the outcome of each task.
@@ -135,18 +144,19 @@ async fn delete_batch(bucket: &InBucket<'_>, tasks: &[Task]) -> Outcome<Element>
 async fn apply_one(bucket: &InBucket<'_>, destination: &InBucket<'_>, task: &Task) -> Outcome<()> {
     let entry = &task.entry;
     match &task.change {
-        Change::DeleteVersion(version) => delete(bucket, &entry.key, (version.as_deref(), None)).await,
+        Change::DeleteVersion(version) => delete(bucket, &entry.key, version.as_deref(), None).await,
         Change::Abort => bucket.object(Method::DELETE, &entry.key)?.query("uploadId", upload_id(entry)?).bytes().await.map(drop),
         Change::Copy(key, existing) => {
-            copy((bucket, &entry.key, entry.version.as_deref()), (destination, key), existing).await.map(drop)
+            let source = CopySource { bucket, key: &entry.key, version: entry.version.as_deref() };
+            copy(source, destination, key, existing).await.map(drop)
         }
         Change::Rewind(newest) => rewind(bucket, entry, *newest).await,
         Change::Move(key) => {
-            let etag = copy((bucket, &entry.key, None), (destination, key), &Existing::None).await?;
+            let etag = copy(CopySource { bucket, key: &entry.key, version: None }, destination, key, &Existing::None).await?;
             delete_original(bucket, &entry.key, &etag).await
         }
         // The plan may be minutes old.
-        Change::Finish(key) => match Box::pin(occupants::compare((bucket, &entry.key), (destination, key))).await {
+        Change::Finish(key) => match Box::pin(occupants::compare(bucket, &entry.key, destination, key)).await {
             Occupant::Copy(etag) => delete_original(bucket, &entry.key, &etag).await,
             _ => Err(written_meanwhile()),
         },
@@ -155,7 +165,7 @@ async fn apply_one(bucket: &InBucket<'_>, destination: &InBucket<'_>, task: &Tas
 }
 
 async fn delete_original(bucket: &InBucket<'_>, key: &str, etag: &str) -> Outcome<()> {
-    let deleted = delete(bucket, key, (None, Some(etag))).await;
+    let deleted = delete(bucket, key, None, Some(etag)).await;
     deleted.map_err(|problem| Problem::new(ONLY_COPIED, format!("The original remains. {}", problem.message)))
 }
 
@@ -164,7 +174,7 @@ fn upload_id(upload: &Entry) -> Outcome<&str> {
     upload.version.as_deref().ok_or_else(|| Problem::internal("a listed upload has no ID"))
 }
 
-async fn delete(bucket: &InBucket<'_>, key: &str, (version, etag): (Option<&str>, Option<&str>)) -> Outcome<()> {
+async fn delete(bucket: &InBucket<'_>, key: &str, version: Option<&str>, etag: Option<&str>) -> Outcome<()> {
     match bucket.object(Method::DELETE, key)?.query("versionId", version).header("if-match", etag).bytes().await {
         Err(problem) if problem.status == StatusCode::PRECONDITION_FAILED => Err(written_meanwhile()),
         outcome => outcome.map(drop),
@@ -172,14 +182,10 @@ async fn delete(bucket: &InBucket<'_>, key: &str, (version, etag): (Option<&str>
 }
 
 /// Copies an object or a version with its metadata, tags, encryption and storage class. Returns the source's ETag.
-pub async fn copy(
-    (bucket, key, version): (&InBucket<'_>, &str, Option<&str>),
-    (destination, new_key): (&InBucket<'_>, &str),
-    existing: &Existing,
-) -> Outcome<String> {
-    let headers = bucket.head(key, version).await?;
+pub async fn copy(source: CopySource<'_>, destination: &InBucket<'_>, new_key: &str, existing: &Existing) -> Outcome<String> {
+    let headers = source.bucket.head(source.key, source.version).await?;
     let etag = client::header(&headers, "etag").ok_or_else(|| Problem::internal("an object has no ETag"))?;
-    let request = copy_request((bucket, key, version), (destination, new_key), &headers)?;
+    let request = copy_request(source, destination, new_key, &headers)?;
     let request = request.header("x-amz-copy-source-if-match", Some(etag));
     let request = match existing {
         Existing::None => request.header("if-none-match", Some("*")),
@@ -190,10 +196,12 @@ pub async fn copy(
 
 /// The request that copies a version with these response headers.
 fn copy_request<'a>(
-    (bucket, key, version): (&InBucket<'_>, &str, Option<&str>),
-    (destination, new_key): (&'a InBucket<'_>, &str),
+    source: CopySource<'_>,
+    destination: &'a InBucket<'_>,
+    new_key: &str,
     headers: &HeaderMap,
 ) -> Outcome<S3Request<'a>> {
+    let CopySource { bucket, key, version } = source;
     let version = version.map(|id| format!("?versionId={}", encode(id))).unwrap_or_default();
     let source = format!("{}/{}{version}", bucket.name, s3::encode_key(key));
     let request = destination.object(Method::PUT, new_key)?.header("x-amz-copy-source", Some(&source));
@@ -204,7 +212,10 @@ async fn rewind(bucket: &InBucket<'_>, Entry { key, version, .. }: &Entry, newes
     let request = match version.as_deref() {
         None => bucket.object(Method::DELETE, key)?,
         // A policy can have conditions on the headers. An object under SSE-C shows none without its key.
-        version => copy_request((bucket, key, version), (bucket, key), &bucket.head(key, version).await.unwrap_or_default())?,
+        version => {
+            let headers = bucket.head(key, version).await.unwrap_or_default();
+            copy_request(CopySource { bucket, key, version }, bucket, key, &headers)?
+        }
     };
     match request.rewinding(newest).bytes().await {
         Err(problem) if problem.status == StatusCode::PRECONDITION_FAILED => Err(written_meanwhile()),

@@ -1,6 +1,6 @@
 //! Operations on a selection of any size (ADR 49). A request does one bounded step, and `assets/bulk.js` sends the next.
 //!
-//! A step lists some entries and plans a [`Task`] for each. A preview only counts the tasks. The [`Progress`] travels in the
+//! A step lists some entries and plans a [`Task`] for each. A preview only counts the tasks. The [`BulkProgress`] travels in the
 //! page, so any gateway can do the next step. It grants nothing, because every task is an S3 request of the user (K4).
 
 mod change;
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use self::change::Change;
-pub use self::change::{Existing, copy};
+pub use self::change::{CopySource, Existing, copy};
 use super::listing::{self, Entry, Kind};
 use super::selection::{Cursor, Item, Selection};
 use super::{InBucket, archive};
@@ -50,7 +50,7 @@ enum Operation {
     Zip,
 }
 
-/// How the page counts a task. With doc comments on the variants, the schema of [`Progress::counts`] would not list its keys.
+/// How the page counts a task. With doc comments on the variants, the schema of [`BulkProgress::counts`] would not list its keys.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 enum Effect {
@@ -95,7 +95,7 @@ impl Task {
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent of each other")]
-struct Progress {
+struct BulkProgress {
     #[schemars(skip)]
     cursor: Cursor,
     /// Whether emptying a bucket has reached its second scan.
@@ -127,7 +127,7 @@ struct Progress {
     space: space::Space,
 }
 
-impl Progress {
+impl BulkProgress {
     fn record(&mut self, name: &str, task: &Task, outcome: Outcome<()>) {
         let effect = match &outcome {
             Ok(()) => task.effect,
@@ -156,7 +156,7 @@ impl Progress {
 struct Step<'a> {
     bucket: &'a InBucket<'a>,
     selection: Selection,
-    progress: Progress,
+    progress: BulkProgress,
     /// `false` for a preview.
     applies: bool,
     /// The number of entries to list.
@@ -203,7 +203,7 @@ pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome<impl Values
     let progress = fields.parsed("progress", |text| serde_json::from_str(text))?;
     let only_prepares = progress.is_none() && fields.has("prepare");
     let mut progress =
-        progress.unwrap_or_else(|| Progress { started: bucket.user.visit.console.now_ms(), ..Progress::default() });
+        progress.unwrap_or_else(|| BulkProgress { started: bucket.user.visit.console.now_ms(), ..BulkProgress::default() });
     progress.was_repeated |= fields.has("repeat");
     let limit = if applies { CHANGES_PER_STEP } else { listing::ENTRIES_MAX };
     let mut step = Step { bucket, selection, progress, applies, limit };

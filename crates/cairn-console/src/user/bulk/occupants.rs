@@ -43,12 +43,12 @@ pub async fn find(source: &InBucket<'_>, destination: &InBucket<'_>, moves: &[(E
     let occupant = async |(entry, key): &(Entry, String)| {
         let covers = |page: &&ListingPage| !page.is_truncated || page.entries.last().is_some_and(|last| last.key >= *key);
         let Some(page) = listing.as_ref().filter(covers) else {
-            return compare((source, &entry.key), (destination, key)).await;
+            return compare(source, &entry.key, destination, key).await;
         };
         match page.entries.binary_search_by(|listed| listed.key.cmp(key)).map(|at| &page.entries[at]) {
             Err(_) => Occupant::None,
             Ok(listed) if entry.etag.is_some() && listed.etag != entry.etag => Occupant::Other,
-            Ok(_) => match compare((source, &entry.key), (destination, key)).await {
+            Ok(_) => match compare(source, &entry.key, destination, key).await {
                 Occupant::Unknown => Occupant::Other,
                 occupant => occupant,
             },
@@ -69,7 +69,7 @@ async fn list(bucket: &InBucket<'_>, first: &str, last: &str) -> Outcome<Listing
 }
 
 /// Reads both objects, and reports a copy only if deleting the source would lose nothing that a move keeps.
-pub async fn compare((source, key): (&InBucket<'_>, &str), (destination, new_key): (&InBucket<'_>, &str)) -> Occupant {
+pub async fn compare(source: &InBucket<'_>, key: &str, destination: &InBucket<'_>, new_key: &str) -> Occupant {
     let theirs = match destination.head(new_key, None).await {
         Ok(headers) => headers,
         Err(problem) if problem.status == StatusCode::NOT_FOUND => return Occupant::None,
@@ -80,7 +80,10 @@ pub async fn compare((source, key): (&InBucket<'_>, &str), (destination, new_key
         Err(_) => return Occupant::Unknown,
     };
     let Ok(own) = source.head(key, None).await else { return Occupant::Other };
-    let Some(etag) = client::header(&own, "etag").filter(|_| has_same_headers(&own, &theirs)) else { return Occupant::Other };
+    let Some(etag) = client::header(&own, "etag") else { return Occupant::Other };
+    if !has_same_headers(&own, &theirs) {
+        return Occupant::Other;
+    }
     // S3 shows only whole seconds, and hides tags from some keys. The strict order keeps two opposite moves from each deleting
     // the other's copy.
     match (stored(source, key).await, stored(destination, new_key).await) {

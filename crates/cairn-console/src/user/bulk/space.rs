@@ -44,7 +44,10 @@ impl Space {
 
     /// Returns the room that is needed, and the quota that lacks it. `source` is the bucket that loses the originals.
     pub async fn check(&self, source: Option<&InBucket<'_>>, destination: &InBucket<'_>) -> Outcome<Option<impl Values + use<>>> {
-        let Some(bucket) = destination.found.as_deref().filter(|_| self.objects > 0) else { return Ok(None) };
+        if self.objects == 0 {
+            return Ok(None);
+        }
+        let Some(bucket) = destination.found.as_deref() else { return Ok(None) };
         let source = source.and_then(|source| source.found.as_deref()).filter(|source| source.tenant == bucket.tenant);
         let is_within_bucket = source.is_some_and(|source| source.id == bucket.id);
         // With versions, a deleted original keeps its room.

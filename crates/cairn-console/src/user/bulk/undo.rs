@@ -29,7 +29,9 @@ pub async fn restore(step: &mut Step<'_>) -> Outcome<Vec<Task>> {
     let histories = step.selection.histories(bucket, &mut step.progress.cursor, step.limit, |row| !row.is_marker()).await?;
     let mut tasks = Vec::new();
     for History { newest, wanted, depth } in histories {
-        tasks.push(match wanted.filter(|_| newest.is_marker() && seconds(&newest) >= since) {
+        let was_deleted = newest.is_marker() && seconds(&newest) >= since;
+        let wanted = if was_deleted { wanted } else { None };
+        tasks.push(match wanted {
             None => Task::none(newest, Effect::Unchanged),
             Some(entry) => {
                 // Unlike a copy, the uncovered version needs no quota and has its ACL. A write can take over the ID `null`.
@@ -50,7 +52,7 @@ pub async fn rewind(step: &mut Step<'_>, only_starts: bool) -> Outcome<Vec<Task>
     let bucket = step.bucket;
     let progress = &mut step.progress;
     let to = time(bucket, "time")?.ok_or_else(|| Problem::invalid("Enter the time to return to."))?;
-    let Some(folder) = step.selection.items.first().filter(|_| step.selection.is_whole) else {
+    let (Some(folder), true) = (step.selection.items.first(), step.selection.is_whole) else {
         return Err(Problem::invalid("A rewind applies to a whole folder. Clear the selection."));
     };
     // The plan reveals what this listing would (K4).
