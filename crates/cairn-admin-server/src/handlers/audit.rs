@@ -103,7 +103,8 @@ pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
     if cause.is_some() || (all.state == AuditState::Done && reports.len() < database.databases().count()) {
         if all.state == AuditState::Done {
             let reason = cause.unwrap_or_else(|| "it did not cover every catalog database. Run it again".to_owned());
-            (all.state, all.reason) = (AuditState::Failed, Some(reason));
+            all.state = AuditState::Failed;
+            all.reason = Some(reason);
         }
         all.whole = false;
         if let Some(bucket) = &mut all.bucket {

@@ -65,7 +65,9 @@ fn edits(change: EntityChange) -> Vec<Edit> {
     let text = |text: String| exported_policy(&text).into_owned();
     // A policy may be given by its ARN.
     let policy = |name: String| name.rsplit('/').next().unwrap_or_default().to_owned();
-    let mut edits: Vec<_> = name.map(Edit::Rename).into_iter().chain(enabled.map(Edit::Enable)).collect();
+    let mut edits = Vec::new();
+    edits.extend(name.map(Edit::Rename));
+    edits.extend(enabled.map(Edit::Enable));
     edits.extend(leave.into_iter().map(|name| Edit::Unlink(EntityKind::Group, name)));
     edits.extend(join.into_iter().map(|name| Edit::Link(EntityKind::Group, name)));
     edits.extend(detach.into_iter().map(|name| Edit::Unlink(EntityKind::Policy, policy(name))));
@@ -74,7 +76,8 @@ fn edits(change: EntityChange) -> Vec<Edit> {
         Some(new) => Edit::PutInline(name, text(new)),
         None => Edit::DeleteDocument(name),
     }));
-    edits.extend(document.map(text).map(Edit::Update).into_iter().chain(default_version.map(Edit::SetDefault)));
+    edits.extend(document.map(text).map(Edit::Update));
+    edits.extend(default_version.map(Edit::SetDefault));
     edits
 }
 

@@ -26,13 +26,12 @@ pub async fn explain(admin: &Admin, query: AccessQuery, is_confined: bool) -> Ap
     let database = admin.database()?;
     let s3 = admin.s3.get().and_then(Weak::upgrade).ok_or_else(|| ApiError::unavailable("the S3 service is not running"))?;
     let action = action(&query)?;
-    query
-        .bucket
-        .as_deref()
-        .filter(|name| !name.is_empty())
-        .map(str::parse::<BucketName>)
-        .transpose()
-        .map_err(|error| ApiError::invalid(error.to_string()))?;
+    let bucket = query.bucket.as_deref().unwrap_or_default();
+    if !bucket.is_empty()
+        && let Err(error) = bucket.parse::<BucketName>()
+    {
+        return Err(ApiError::invalid(error.to_string()));
+    }
     let client = client(&query)?;
     let headers = headers(&query)?;
     let tags = pairs(query.tags.as_deref(), '=', "a tag must have the form NAME=VALUE")?;
@@ -44,7 +43,6 @@ pub async fn explain(admin: &Admin, query: AccessQuery, is_confined: bool) -> Ap
         let error = Some(&code::INVALID_ACCESS_KEY_ID);
         return Ok(view(action, Explanation { is_allowed: false, cause, error, notes: Vec::new(), bucket: None }));
     }
-    let bucket = query.bucket.as_deref().unwrap_or_default();
     let key = query.key.as_deref();
     let version_id = query.version_id.as_deref();
     let question = Question { access_key, action, tenant, is_confined, bucket, key, version_id, client, headers, tags };
@@ -111,8 +109,9 @@ fn headers(query: &AccessQuery) -> ApiResult<HeaderMap> {
     const PROBLEM: &str = "a header must have the form NAME: VALUE";
     let mut headers = HeaderMap::new();
     for (name, value) in pairs(query.headers.as_deref(), ':', PROBLEM)? {
-        let header = HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
-        header.and_then(|(name, value)| headers.try_append(name, value).ok()).ok_or_else(|| ApiError::invalid(PROBLEM))?;
+        let name = HeaderName::try_from(name).map_err(|_| ApiError::invalid(PROBLEM))?;
+        let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|_| ApiError::invalid(PROBLEM))?;
+        headers.try_append(name, value).map_err(|_| ApiError::invalid(PROBLEM))?;
     }
     Ok(headers)
 }

@@ -36,12 +36,15 @@ async fn can_stop(admin: &Arc<Admin>, name: &str) -> ApiResult<StopVerdict> {
             continue;
         };
         match quorums {
-            Ok(Ok(quorums)) => reasons.extend(quorums.iter().filter_map(|quorum| {
-                let Quorum { kind, needed, .. } = quorum;
-                let left = left_without(&sites, &quorum.working);
-                (left < *needed)
-                    .then(|| format!("Only {left} of the {kind} of {catalog_name} would be left, and it needs {needed}."))
-            })),
+            Ok(Ok(quorums)) => {
+                for Quorum { kind, needed, working, .. } in &quorums {
+                    let left = left_without(&sites, working);
+                    if left < *needed {
+                        reasons
+                            .push(format!("Only {left} of the {kind} of {catalog_name} would be left, and it needs {needed}."));
+                    }
+                }
+            }
             Ok(Err(error)) => reasons.push(format!("The servers of {catalog_name} are unknown: {error}.")),
             Err(_) => reasons.push(format!("The servers of {catalog_name} did not respond in time.")),
         }

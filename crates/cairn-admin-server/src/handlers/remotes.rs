@@ -112,7 +112,8 @@ async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiRes
         return Err(ApiError::invalid("only an S3 remote can omit tags"));
     }
     // A request that names no tenant means the default one. That must not give it a remote that belongs to others.
-    if let Some(old) = stored.as_ref().map(|old| &old.record).filter(|old| !(is_s3 && old.grants.is_empty()))
+    if let Some(old) = stored.as_ref().map(|old| &old.record)
+        && !(is_s3 && old.grants.is_empty())
         && !old.grants.iter().any(|grant| grant.tenant.is_none_or(|tenant| tenant == TenantId::DEFAULT))
     {
         allow.retain(|grant| grant.tenant.is_some());

@@ -95,7 +95,8 @@ pub async fn erasure_coding(first: &Database) -> Option<api::ErasureCoding> {
         let (mut layouts, mut report) = database.store.recent_class_report();
         let reading = database.store.if_available(Box::pin(database.store.current_class_report()));
         if let Ok(Ok(Some(current))) = tokio::time::timeout(REPORT_TIMEOUT, reading).await {
-            (layouts, report) = (current.layouts, Some(current.report));
+            layouts = current.layouts;
+            report = Some(current.report);
             sum.age_seconds = sum.age_seconds.max(Some(current.age.as_secs()));
             sum.outdated |= current.is_outdated;
         }

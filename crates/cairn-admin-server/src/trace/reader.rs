@@ -30,13 +30,19 @@ struct Cursor {
 
 impl Cursor {
     fn parse(text: &str) -> ApiResult<Self> {
-        let number = |text| u64::from_str_radix(text, 16).ok();
+        let invalid = || ApiError::invalid("the cursor is not one that a trace has returned");
+        let number = |text: &str| u64::from_str_radix(text, 16).map_err(|_| invalid());
         let mut parts = text.split('.');
-        let nonce = parts.next().and_then(number);
-        let read: Option<BTreeMap<_, _>> =
-            parts.map(|part| part.split_once('-').and_then(|(source, last)| number(source).zip(number(last)))).collect();
-        let cursor = nonce.zip(read.filter(|read| read.len() <= SOURCES_MAX)).map(|(nonce, read)| Self { nonce, read });
-        cursor.ok_or_else(|| ApiError::invalid("the cursor is not one that a trace has returned"))
+        let nonce = number(parts.next().unwrap_or_default())?;
+        let mut read = BTreeMap::new();
+        for part in parts {
+            let (source, last) = part.split_once('-').ok_or_else(invalid)?;
+            read.insert(number(source)?, number(last)?);
+        }
+        if read.len() > SOURCES_MAX {
+            return Err(invalid());
+        }
+        Ok(Self { nonce, read })
     }
 
     fn text(&self) -> String {

@@ -71,23 +71,33 @@ impl Import<'_> {
     fn users_to_pause(&self, plans: &EntityPlans) -> BTreeSet<EntityName> {
         let names: BTreeMap<EntityId, &EntityName> = self.entities.iter().map(|(name, entity)| (entity.id, name)).collect();
         let has = |name: &EntityName, outcome| plans.get(name).is_some_and(|plan| plan.report.outcome == outcome);
+        // The groups and policies of an entity, before and after the import.
         let links_of = |name: &EntityName| {
-            let old = self.entities.get(name).into_iter().flat_map(|entity| &entity.record.links);
-            let new = plans.get(name).into_iter().flat_map(|plan| &plan.wanted).flat_map(|wanted| &wanted.links);
-            old.filter_map(|(_, id)| names.get(id).copied().cloned())
-                .chain(new.map(|(kind, name)| entity_name(*kind, name)))
-                .collect::<Vec<_>>()
+            let mut links: Vec<EntityName> = Vec::new();
+            if let Some(old) = self.entities.get(name) {
+                links.extend(old.record.links.iter().filter_map(|(_, id)| names.get(id).copied().cloned()));
+            }
+            if let Some(EntityPlan { wanted: Some(new), .. }) = plans.get(name) {
+                links.extend(new.links.iter().map(|(kind, name)| entity_name(*kind, name)));
+            }
+            links
         };
         let changes = |user: &EntityName| {
-            let direct = links_of(user);
-            let all: BTreeSet<_> = direct.iter().flat_map(links_of).chain(direct.iter().cloned()).chain([user.clone()]).collect();
-            all.iter().filter(|name| has(name, Updated)).count()
+            let mut involved = BTreeSet::from([user.clone()]);
+            for link in links_of(user) {
+                involved.extend(links_of(&link));
+                involved.insert(link);
+            }
+            involved.iter().filter(|name| has(name, Updated)).count()
         };
-        let users = plans.iter().filter(|(name, _)| name.0 == EntityKind::User && self.entities.contains_key(name));
-        users
-            .filter(|(name, plan)| has(name, Removed) || plan.wanted.is_some() && changes(name) > 1)
-            .map(|(name, _)| name.clone())
-            .collect()
+        let mut paused = BTreeSet::new();
+        for (name, plan) in plans {
+            let is_existing_user = name.0 == EntityKind::User && self.entities.contains_key(name);
+            if is_existing_user && (has(name, Removed) || (plan.wanted.is_some() && changes(name) > 1)) {
+                paused.insert(name.clone());
+            }
+        }
+        paused
     }
 
     async fn write(&self, author: &Author, wanted: &ForeignEntity, is_new: bool) -> ApiResult<()> {

@@ -98,23 +98,29 @@ impl Import<'_> {
 
     /// Why an entity cannot be the same here as at the source.
     fn problem(&self, wanted: &ForeignEntity, existing: Option<&Entity>, plans: &EntityPlans) -> Option<String> {
-        let is_ready =
-            |(kind, name): &&(EntityKind, String)| plans.get(&entity_name(*kind, name)).is_some_and(|plan| plan.wanted.is_some());
-        let unready = wanted.links.iter().find(|link| !is_ready(link));
+        if let Some(problem) = &wanted.problem {
+            return Some(problem.clone());
+        }
         let record = EntityRecord {
             links: wanted.links.iter().map(|(kind, _)| (*kind, EntityId(0))).collect(),
             documents: inline_policies(wanted, WallTime(0)),
             ..EntityRecord::new(wanted.kind, &wanted.name, AccountId([0; 32]), WallTime(0))
         };
-        let namesake = self.keys.get(&wanted.name).filter(|key| wanted.kind == EntityKind::User && !self.may_change(key));
-        let namesake = namesake.filter(|key| existing.is_none_or(|user| key.details.origin.user() != Some(user.id)));
-        (wanted.problem.clone())
-            .or_else(|| check_limits(&record).err().map(|error| error.to_string()))
-            .or_else(|| unready.map(|(kind, name)| format!("Its {kind} {name:?} is not the same here as at the source.")))
-            .or_else(|| {
-                namesake
-                    .map(|_| "A key has this name as its ID. If an earlier import created it, --sync gives it this user.".into())
-            })
+        if let Err(error) = check_limits(&record) {
+            return Some(error.to_string());
+        }
+        for (kind, name) in &wanted.links {
+            let is_ready = plans.get(&entity_name(*kind, name)).is_some_and(|plan| plan.wanted.is_some());
+            if !is_ready {
+                return Some(format!("Its {kind} {name:?} is not the same here as at the source."));
+            }
+        }
+        let namesake = self.keys.get(&wanted.name)?;
+        let is_own_key = existing.is_some_and(|user| namesake.details.origin.user() == Some(user.id));
+        if wanted.kind == EntityKind::User && !self.may_change(namesake) && !is_own_key {
+            return Some("A key has this name as its ID. If an earlier import created it, --sync gives it this user.".into());
+        }
+        None
     }
 }
 

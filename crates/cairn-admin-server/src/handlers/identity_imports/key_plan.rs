@@ -138,10 +138,13 @@ impl Import<'_> {
         let stored = self.keys.get(id);
         let has_secret = self.shared_keys.contains(id);
         // A key that is the same without a user stays so until a sync.
-        let alone =
-            wanted(identity, false).ok().filter(|alone| !self.sync && stored.is_some_and(|key| alone.difference(key).is_none()));
-        plan.report.notes.extend(identity.key.as_ref().err().into_iter().chain(&identity.notes).cloned());
-        let wanted = match alone.map_or_else(|| wanted(identity, user.is_some()), Ok) {
+        let wanted = match (wanted(identity, false), stored) {
+            (Ok(alone), Some(key)) if !self.sync && alone.difference(key).is_none() => Ok(alone),
+            _ => wanted(identity, user.is_some()),
+        };
+        plan.report.notes.extend(identity.key.as_ref().err().cloned());
+        plan.report.notes.extend_from_slice(&identity.notes);
+        let wanted = match wanted {
             Ok(wanted) => wanted,
             Err(reason) => {
                 plan.report.notes.retain(|note| *note != reason);
@@ -162,7 +165,8 @@ impl Import<'_> {
             if self.database.directory.has_key(id).await? {
                 plan.conclude(IdentityOutcome::Conflict, conflict("in another tenant"));
             } else if wanted.enabled {
-                (plan.report.outcome, plan.creates) = (IdentityOutcome::Created, Some(wanted));
+                plan.report.outcome = IdentityOutcome::Created;
+                plan.creates = Some(wanted);
             }
             return Ok(plan);
         };
@@ -177,10 +181,12 @@ impl Import<'_> {
             };
             plan.conclude(IdentityOutcome::Conflict, format!("{cause} {}", self.advice(stored, "revoke it and import again")));
         } else if difference.is_none() {
-            (plan.report.outcome, plan.enables) = (IdentityOutcome::Updated, Some(wanted.enabled));
+            plan.report.outcome = IdentityOutcome::Updated;
+            plan.enables = Some(wanted.enabled);
         } else {
             plan.report.outcome = if wanted.enabled { IdentityOutcome::Updated } else { IdentityOutcome::Removed };
-            (plan.revokes, plan.creates) = (true, Some(wanted).filter(|wanted| wanted.enabled));
+            plan.revokes = true;
+            plan.creates = if wanted.enabled { Some(wanted) } else { None };
         }
         Ok(plan)
     }
