@@ -122,7 +122,10 @@ async fn documents(client: &Client, bucket: &BucketArguments, facts: &mut Facts)
         if kind == "lifecycle" {
             facts.fetched("Lifecycle rules", found.clone(), |text| Rules::of(text.as_deref()).describe());
         }
-        all.extend(found.transpose().map(|text| (kind.to_owned(), text.ok())));
+        // A document that cannot be read is listed without its text.
+        if let Some(text) = found.transpose() {
+            all.insert(kind.to_owned(), text.ok());
+        }
     }
     let kinds = all.iter().map(|(kind, text)| Some(if text.is_some() { kind.clone() } else { format!("{kind} (unknown)") }));
     facts.add("Documents", limits::summary(kinds) + if all.is_empty() { "" } else { "; --document KIND prints one" });

@@ -181,7 +181,10 @@ impl SetArguments {
         let change = RemoteChange {
             credentials: self.credentials.map(|file| read_credentials(file.as_deref())).transpose()?,
             secret: self.secret_file.as_deref().map(super::read_file).transpose()?.map(Secret),
-            ca: ca.map_err(Failure::invalid)?.or(self.system_ca.then(String::new)),
+            ca: match ca.map_err(Failure::invalid)? {
+                None if self.system_ca => Some(String::new()),
+                given => given,
+            },
             allow: grants(self.allow, self.tenant),
             omit_tags: self.omit_tags,
             disallow: grants(self.disallow, self.remove_tenant),

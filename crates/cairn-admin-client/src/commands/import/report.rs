@@ -309,10 +309,13 @@ impl ImportReport {
             .filter(|(keys, _)| *keys > 0)
             .map(|(keys, what)| format!("{} {what}", count(*keys, "key", "keys")))
             .collect();
-        let keys = (!parts.is_empty()).then(|| format!("Not everything is imported: {}.", parts.join(", ")));
-        let buckets = imports().filter_map(|import| Some(format!("{}: {}.", import.bucket, import.problem.as_ref()?)));
-        let all = keys.into_iter().chain(buckets).chain(self.remotes.iter().filter_map(Coverage::problem));
-        all.reduce(|all, problem| format!("{all} {problem}"))
+        let mut problems = Vec::new();
+        if !parts.is_empty() {
+            problems.push(format!("Not everything is imported: {}.", parts.join(", ")));
+        }
+        problems.extend(imports().filter_map(|import| Some(format!("{}: {}.", import.bucket, import.problem.as_ref()?))));
+        problems.extend(self.remotes.iter().filter_map(Coverage::problem));
+        if problems.is_empty() { None } else { Some(problems.join(" ")) }
     }
 
     pub fn text(&self) -> String {

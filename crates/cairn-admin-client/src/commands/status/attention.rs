@@ -41,11 +41,15 @@ pub fn of_zones(status: &StoreStatus) -> Vec<String> {
         findings.extend(next::step_with(zone, status, "in `cairn admin zone status`").map(|step| format!("Zone {name} {step}")));
         findings.extend(zone.notices.iter().map(|notice| format!("Zone {name}: {notice}.")));
         findings.extend(crate::render::slow_disks(zone).map(|slow| format!("Zone {name}: {slow}")));
-        let nearly_full = percent_full(zone).filter(|percent| *percent >= NEARLY_FULL && !zone.is_full);
-        findings
-            .extend(nearly_full.map(|percent| format!("Zone {name} is {percent}% full. Add space, or see `cairn admin usage`.")));
+        if let Some(percent) = percent_full(zone)
+            && percent >= NEARLY_FULL
+            && !zone.is_full
+        {
+            findings.push(format!("Zone {name} is {percent}% full. Add space, or see `cairn admin usage`."));
+        }
     }
-    findings.extend(status.notices.iter().map(|notice| format!("{notice}.")).chain(status.placement_wait().map(str::to_owned)));
+    findings.extend(status.notices.iter().map(|notice| format!("{notice}.")));
+    findings.extend(status.placement_wait().map(str::to_owned));
     if !status.is_fully_replicated() {
         findings.push("Do not take a zone offline until `cairn admin zone wait` succeeds.".to_owned());
     }
