@@ -108,7 +108,14 @@ impl Identity {
 
     /// The sets of pages that the session opens.
     fn realms(&self) -> Vec<Realm> {
-        [self.viewer().map(|_| Realm::Admin), self.key.as_ref().map(|_| Realm::Key)].into_iter().flatten().collect()
+        let mut realms = Vec::new();
+        if self.viewer().is_some() {
+            realms.push(Realm::Admin);
+        }
+        if self.key.is_some() {
+            realms.push(Realm::Key);
+        }
+        realms
     }
 
     /// The values from which a page chooses what to offer. The S3 service and the admin API decide again.

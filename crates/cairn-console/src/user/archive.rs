@@ -100,7 +100,8 @@ pub async fn download(bucket: &InBucket<'_>) -> Outcome {
     let visit = bucket.user.visit;
     // An administrator's temporary key outlives their session, so S3 alone would not stop the download (K4).
     let own_key = sign_in::identify(visit, Realm::Key, false).await?.and_then(|identity| identity.key);
-    let session_checked = own_key.is_none_or(|own| own.access_key_id != key.access_key_id).then(Instant::now);
+    let uses_own_key = own_key.is_some_and(|own| own.access_key_id == key.access_key_id);
+    let session_checked = if uses_own_key { None } else { Some(Instant::now()) };
     let visit = Visit { console: visit.console.clone(), parts: visit.parts.clone(), fields: Fields::default(), ..*visit };
     let (sender, mut receiver) = mpsc::channel(1);
     cairn_jobs::spawn_bounded(async move {

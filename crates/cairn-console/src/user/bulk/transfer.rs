@@ -129,7 +129,8 @@ impl<'a> Destination<'a> {
     pub async fn space(&self, step: &Step<'_>) -> Outcome<Option<impl Values + use<>>> {
         for item in &step.selection.items {
             if self.bucket.offers_after_yield(Action::PutObject, &self.new_key(&item.key)).await {
-                return step.progress.space.check((!self.keeps_source).then_some(step.bucket), &self.bucket).await;
+                let source = if self.keeps_source { None } else { Some(step.bucket) };
+                return step.progress.space.check(source, &self.bucket).await;
             }
         }
         Ok(None)
