@@ -1,7 +1,7 @@
 //! Keeps the outage of an additional catalog database from affecting more of the admin API than it must (ADR 16).
 //!
-//! The router uses a request's [`OutageScope`] to refuse it, as its endpoint's [`Outage`] declares. The handler of a partial report
-//! reads each database through [`read`] or [`read_each`]. Neither waits for a failover.
+//! The router uses a request's [`OutageScope`] to refuse it, as its endpoint's [`Outage`] declares. The handler of a partial
+//! report reads each database through [`read`] or [`read_each`]. Neither waits for a failover.
 
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::Duration;
 
 use cairn_admin_api::{self as api, AcceptLosses, AcceptedLosses, DataState, List, LossState, LostObject, endpoints};
-use cairn_store::losses::{Amount, Condition, CopyState, Cursor, Figures, Holder, Stage, UnreadableVersion, Verdict};
+use cairn_store::losses::{Condition, CopyState, Cursor, Figures, Holder, Stage, UnreadableVersion, Verdict};
 use cairn_types::{BucketId, ZoneIndex};
 use tokio::time::Instant;
 
@@ -227,6 +227,8 @@ async fn accept(admin: &Admin, first: &Database, AcceptLosses { confirm }: Accep
 
 #[cfg(test)]
 mod tests {
+    use cairn_store::losses::Amount;
+
     use super::*;
 
     #[test]

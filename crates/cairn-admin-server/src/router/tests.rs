@@ -61,7 +61,7 @@ fn locks_are_taken_in_one_order_and_scans_leave_the_directory_unlocked() {
 #[tokio::test]
 async fn paths_and_queries_are_decoded_once() {
     let echo = async |_, endpoints::GetTenant(name)| Err(ApiError::not_found(name));
-    let router = Routes::default().on(echo).router().finish_api(&mut OpenApi::default());
+    let router = api_router(Routes::default().on(echo)).finish_api(&mut OpenApi::default());
     for (path, id) in [("/v1/tenants/a%2Fb%252e", "a/b%2e"), ("/v1/%74enants/%C3%A9+", "é+"), ("/v1/tenants/", "")] {
         let mut request = request("GET", &request::normalize_path(path).unwrap(), "");
         request.extensions_mut().insert(Admin::unopened());

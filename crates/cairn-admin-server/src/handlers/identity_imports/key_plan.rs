@@ -143,7 +143,7 @@ impl Import<'_> {
             _ => wanted(identity, user.is_some()),
         };
         plan.report.notes.extend(identity.key.as_ref().err().cloned());
-        plan.report.notes.extend_from_slice(&identity.notes);
+        plan.report.notes.extend(identity.notes.iter().cloned());
         let wanted = match wanted {
             Ok(wanted) => wanted,
             Err(reason) => {
