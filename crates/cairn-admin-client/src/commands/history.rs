@@ -45,7 +45,8 @@ pub(super) async fn run(client: &Client, output: Output, arguments: HistoryArgum
         filter.limit = Limit((limit - all.items.len() as u32).min(LIST_LIMIT_MAX));
         let page = client.call(endpoints::ListBucketHistory(name.clone(), filter.clone())).await?;
         all.items.extend(page.items);
-        (all.next, all.coverage) = (page.next, all.coverage.or(page.coverage));
+        all.next = page.next;
+        all.coverage = all.coverage.or(page.coverage);
         if all.next.is_none() || all.items.len() >= limit as usize {
             break;
         }

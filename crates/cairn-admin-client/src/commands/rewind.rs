@@ -50,7 +50,8 @@ pub(super) async fn run(client: &Client, output: Output, arguments: RewindArgume
         if apply && total.to.is_empty() && !step.finished {
             output.remark(&format!("If this is interrupted, resume it with: {} --resume", command(&step.to)));
         }
-        (request.to, request.after) = (step.to.clone(), step.position.clone());
+        request.to.clone_from(&step.to);
+        request.after.clone_from(&step.position);
         request.restart &= !apply;
         let before = if apply { Rewind::default() } else { total };
         total = Rewind {

@@ -131,7 +131,8 @@ impl Printer {
                 self.wanted = 0;
                 break;
             }
-            (self.wanted, self.printed) = (self.wanted - 1, self.printed + 1);
+            self.wanted -= 1;
+            self.printed += 1;
         }
         if page.dropped > 0 && self.wanted > 0 {
             let dropped = count(page.dropped, "request", "requests");

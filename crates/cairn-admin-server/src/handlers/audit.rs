@@ -144,7 +144,8 @@ fn merge(all: &mut api::Audit, additional: api::Audit) {
     if additional.state == AuditState::Failed
         || (is_over(all.state) && all.state != AuditState::Failed && additional.state != AuditState::Done)
     {
-        (all.state, all.reason) = (additional.state, additional.reason);
+        all.state = additional.state;
+        all.reason = additional.reason;
     }
     all.seconds = all.seconds.max(additional.seconds);
     all.whole &= additional.whole;

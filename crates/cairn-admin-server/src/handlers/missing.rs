@@ -55,7 +55,8 @@ async fn replace(admin: &Admin, first: &Database, name: &str, request: ReplaceMi
     let volumes: Vec<RecordedVolume> = shares.iter().flat_map(|share| share.volumes.iter().cloned()).collect();
     let findings = Findings::of(&volumes, &lost_servers).map_err(ApiError::invalid)?;
     result.whole_zone = !volumes.is_empty() && findings.affected.len() == volumes.len();
-    (result.servers, result.waits_for) = (findings.servers, findings.waits_for);
+    result.servers = findings.servers;
+    result.waits_for = findings.waits_for;
     if result.whole_zone && result.waits_for.is_empty() {
         result.waits_for.extend(outage_wait(admin, &shares, name)?);
     }

@@ -165,7 +165,8 @@ async fn change(author: &Author, database: &Database, name: String, mut request:
             *region = request.region.take().map_or_else(|| region.clone(), trimmed);
             new.omits_tags = request.omit_tags.take().unwrap_or(new.omits_tags);
             if let Some(credentials) = request.credentials.take() {
-                (*access_key_id, secret) = (trimmed(credentials.access_key_id), Some(credentials.secret_access_key));
+                *access_key_id = trimmed(credentials.access_key_id);
+                secret = Some(credentials.secret_access_key);
             }
         }
         RemoteService::Webhook { url, events_per_request } => {

@@ -67,7 +67,8 @@ fn has_room<'a>(running: impl Iterator<Item = &'a TraceFilter> + Clone, new: &Tr
 impl Feed {
     fn mark_queried(&self) {
         let mut lease = self.lease.lock();
-        (lease.renewed, lease.queried) = (Instant::now(), Some(Instant::now()));
+        lease.renewed = Instant::now();
+        lease.queried = Some(Instant::now());
     }
 
     fn is_queried_here(&self) -> bool {

@@ -33,7 +33,8 @@ impl Planned {
         total.checked_versions += page.checked_versions;
         total.keys.extend(page.keys);
         total.notes.extend(page.notes);
-        (total.problem, total.next) = (total.problem.take().or(page.problem), page.next);
+        total.problem = total.problem.take().or(page.problem);
+        total.next = page.next;
     }
 }
 

@@ -55,9 +55,12 @@ fn replicas(value: u64) -> String {
 impl Summary {
     fn add(&mut self, LockedPage { locks, locked, exempt, missing, unlocked, .. }: LockedPage) {
         self.locks = locks;
-        (self.locked, self.exempt, self.missing) = (self.locked + locked, self.exempt + exempt, self.missing + missing);
+        self.locked += locked;
+        self.exempt += exempt;
+        self.missing += missing;
         for replica in unlocked {
-            (self.unlocked, self.failed) = (self.unlocked + 1, self.failed + u64::from(replica.failure.is_some()));
+            self.unlocked += 1;
+            self.failed += u64::from(replica.failure.is_some());
             self.until = self.until.take().max(replica.until.clone());
             if self.replicas.len() < LISTED_MAX && (!self.applied || replica.failure.is_some()) {
                 self.replicas.push(replica);

@@ -52,8 +52,10 @@ pub(super) fn default_retention(locks: &DestinationLocks) -> Option<String> {
 
 impl VerificationReport {
     pub(super) fn add(&mut self, page: VerifiedPage) {
-        (self.versions, self.uncovered) = (self.versions + page.versions, self.uncovered + page.uncovered);
-        (self.started, self.locks) = (page.started, page.locks);
+        self.versions += page.versions;
+        self.uncovered += page.uncovered;
+        self.started = page.started;
+        self.locks = page.locks;
         self.listed &= page.listed;
         self.checked += page.checked;
         for difference in page.differences {

@@ -58,7 +58,8 @@ pub async fn verify(bucket: &impl Replicated, output: Output, mut request: Verif
             }
             page => page?,
         };
-        (request.after, attempt) = (page.next.take(), 1);
+        request.after = page.next.take();
+        attempt = 1;
         report.add(page);
         if request.after.is_none() {
             return Ok(report);
@@ -140,7 +141,8 @@ pub async fn wait(
             }
             bucket.compare().await?;
         }
-        (round, has_compared) = (round + 1, has_compared || compares);
+        round += 1;
+        has_compared |= compares;
         drain(bucket, output).await?;
     }
 }

@@ -119,7 +119,8 @@ impl Import<'_> {
     /// Plans for a stored key that the source does not allow.
     fn plan_removal(&self, plan: &mut KeyPlan, stored: &AccessKeyInfo) {
         if self.may_change(stored) {
-            (plan.revokes, plan.report.outcome) = (true, IdentityOutcome::Removed);
+            plan.revokes = true;
+            plan.report.outcome = IdentityOutcome::Removed;
         } else if works(stored) {
             plan.conclude(IdentityOutcome::Conflict, format!("{NOT_ALLOWED} {}", self.advice(stored, "revoke it")));
         }

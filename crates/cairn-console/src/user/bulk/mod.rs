@@ -182,7 +182,8 @@ impl Step<'_> {
         }
         let entries = self.entries().await?;
         if self.selection.is_finished(&self.progress.cursor) {
-            (self.progress.cursor, self.progress.is_second_scan) = (Cursor::default(), true);
+            self.progress.cursor = Cursor::default();
+            self.progress.is_second_scan = true;
         }
         Ok(entries.into_iter().filter(|entry| !(entry.is_marker() && entry.latest)).map(Task::remove).collect())
     }

@@ -63,7 +63,8 @@ pub async fn rewind(step: &mut Step<'_>, only_starts: bool) -> Outcome<Vec<Task>
     let mut rewind = store.begin_rewind(found, WallTime(to), &folder.key, now).await?;
     // The page could send any prefix, so only these two fields come from it.
     if let Some((sequence, position)) = progress.rewind.take() {
-        (rewind.sequence, rewind.position) = (sequence, position);
+        rewind.sequence = sequence;
+        rewind.position = position;
     }
     let steps = if only_starts { Vec::new() } else { store.plan_rewind(found, &mut rewind, now).await? };
     if rewind.is_finished {
