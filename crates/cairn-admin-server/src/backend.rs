@@ -9,8 +9,8 @@ use std::time::Duration;
 use cairn_catalog::embedded::log::replicated::Replicated;
 use cairn_catalog::embedded::log::supervisor;
 use cairn_catalog::embedded::machine::CatalogMachine;
-use cairn_catalog::postgres::{BackupReport, PostgresCatalog};
-use cairn_catalog::{Catalog, CatalogResult};
+use cairn_catalog::postgres::{BackupReport, PostgresMachine};
+use cairn_catalog::{AdminCatalog, CatalogResult};
 use cairn_engines::clustered::{self, ClusterState, Phase};
 use cairn_engines::embedded::{self, ZoneSlot};
 use cairn_engines::master_key::{FileKeys, ShareSupervisor};
@@ -37,7 +37,7 @@ pub trait Destination: Send {
 /// The open engines of a migration's destination store.
 pub trait DestinationEngines: Send + Sync {
     /// Its catalog.
-    fn catalog(&self) -> Arc<dyn Catalog>;
+    fn catalog(&self) -> AdminCatalog;
     /// Starts a store that runs no background jobs and has no chunk cache.
     fn start_store(&self) -> BoxFuture<'_, Result<Arc<Store>, String>>;
     /// Closes the engines and unlocks their directories.
@@ -79,7 +79,7 @@ pub enum Mode {
         /// The store's ID.
         store: StoreId,
         /// The catalog.
-        catalog: Arc<PostgresCatalog>,
+        catalog: AdminCatalog<PostgresMachine>,
         /// Each zone's cluster.
         states: [Arc<ClusterState>; ZONE_COUNT],
     },
@@ -103,7 +103,8 @@ impl Backend {
 
     /// One catalog database and its SeaweedFS clusters.
     pub fn clustered(engines: &clustered::Engines) -> Self {
-        let form = Mode::Clusters { store: engines.store, catalog: engines.catalog.clone(), states: engines.states.clone() };
+        let form =
+            Mode::Clusters { store: engines.store, catalog: engines.catalog.clone().into(), states: engines.states.clone() };
         Self {
             slots: engines.slots.clone(),
             form,

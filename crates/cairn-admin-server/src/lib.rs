@@ -49,7 +49,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use cairn_admin_api::ConsoleLink;
-use cairn_catalog::Catalog;
+use cairn_catalog::AdminCatalog;
 use cairn_catalog::postgres::PostgresSettings;
 use cairn_disk::Random;
 use cairn_store::Store;
@@ -79,7 +79,7 @@ pub struct Database {
     /// Objects, accounts and keys.
     pub store: Arc<Store>,
     /// The database's catalog.
-    pub catalog: Arc<dyn Catalog>,
+    pub catalog: AdminCatalog,
     /// The audits of this database.
     pub audits: Arc<cairn_maintenance::audit::Audits>,
     /// The storage engines.

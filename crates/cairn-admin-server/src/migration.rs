@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
-use cairn_catalog::Catalog;
+use cairn_catalog::AdminCatalog;
 use cairn_disk::Environment;
 use cairn_jobs::{Run, RunEnd};
 use cairn_maintenance::migration::{MigrationPhase, MigrationReport, StoreMigration};
@@ -140,7 +140,7 @@ impl Migration {
             }
         };
         let moving = StoreMigration::new(from, store.clone());
-        let begun = match check_clock(&*engines.catalog()).await {
+        let begun = match check_clock(&engines.catalog()).await {
             Ok(()) => moving.begin(&name).await.map_err(|error| error.to_string()),
             Err(error) => Err(error),
         };
@@ -197,7 +197,7 @@ impl Migration {
 }
 
 /// Catalog time never goes back (T1). A target whose clock is ahead would end retention and grace periods early.
-async fn check_clock(catalog: &dyn Catalog) -> Result<(), String> {
+async fn check_clock(catalog: &AdminCatalog) -> Result<(), String> {
     const AHEAD_MAX: std::time::Duration = std::time::Duration::from_secs(60);
     let there = catalog.time().await.map_err(|error| format!("cannot read the target's catalog: {error}"))?;
     let ahead = std::time::Duration::from_millis(there.0).saturating_sub(Environment::real().clock.wall());

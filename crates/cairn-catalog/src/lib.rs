@@ -1,7 +1,7 @@
-//! The catalog: all of Cairn's metadata, behind the [`Catalog`] trait.
+//! The catalog: all of Cairn's metadata, behind [`Catalog`].
 //!
 //! One state machine ([`state`]) defines what each operation reads and writes. Two backends run it: [`embedded`] on a log that is
-//! replicated in three directories, and [`postgres`] on PostgreSQL. [`BackendCatalog`] turns either into a [`Catalog`].
+//! replicated in three directories, and [`postgres`] on PostgreSQL. A [`Catalog`] wraps either.
 //!
 //! Every backend keeps this contract, which the conformance suite in `cairn-testkit` checks:
 //!
@@ -20,8 +20,10 @@
 //!
 //! This crate knows S3's semantics but not its HTTP or XML.
 
+mod admin;
 mod api;
 mod backend;
+mod catalog;
 mod commit_queue;
 mod commits;
 pub mod embedded;
@@ -35,24 +37,17 @@ pub mod state;
 
 use std::time::Duration;
 
-use cairn_types::CatalogTime;
 use futures::future::BoxFuture;
 
+pub use admin::AdminCatalog;
 pub use api::*;
-pub use backend::{Backend, BackendCatalog, WRITES_FROZEN};
+pub use backend::Backend;
+pub use catalog::{Catalog, WRITES_FROZEN};
 pub use commits::Commits;
 pub use error::CatalogError;
 pub use limits::Limits;
 pub use memory::{InMemoryCatalog, MemoryMachine};
 pub use pages::Pages;
-
-/// The catalog's traits. Code that calls a concrete catalog type imports them; `dyn Catalog` does not need them.
-pub mod prelude {
-    pub use crate::{
-        Catalog, ChangeCatalog, ChunkCatalog, DirectoryCatalog, ImportCatalog, LifecycleCatalog, MaintenanceCatalog,
-        MeterCatalog, ObjectCatalog, SessionCatalog, UploadCatalog,
-    };
-}
 
 /// The result of a catalog operation.
 pub type CatalogResult<T> = Result<T, CatalogError>;
@@ -63,59 +58,4 @@ pub type CatalogFuture<'a, T> = BoxFuture<'a, CatalogResult<T>>;
 pub async fn with_timeout<T>(deadline: Duration, request: CatalogFuture<'_, T>) -> CatalogResult<T> {
     let response = tokio::time::timeout(deadline, request).await;
     response.unwrap_or_else(|_| Err(CatalogError::OutcomeUnknown("the catalog did not respond in time".to_owned())))
-}
-
-/// All metadata. Each supertrait covers one concern, and the crate's documentation states the contract.
-///
-/// Methods name their specific variants of [`CatalogError`]. In addition:
-///
-/// | a method that | may return |
-/// |---|---|
-/// | does anything | `Busy`, `Unavailable`, `OutcomeUnknown`, `OutOfSpace`, `Corrupt`, `Refused` (an invalid request) |
-/// | commits for a [`Submitter`] | `Overloaded` |
-/// | takes a bucket | `NoSuchBucket` |
-/// | adds data to a bucket | `QuotaExceeded` |
-/// | takes a session | `SessionClosed` |
-/// | takes new blobs | `QuorumLost` |
-/// | takes bucket configuration, extended attributes or a store setting | `UpgradeRequired` |
-pub trait Catalog:
-    ObjectCatalog
-    + UploadCatalog
-    + ChunkCatalog
-    + SessionCatalog
-    + DirectoryCatalog
-    + LifecycleCatalog
-    + ImportCatalog
-    + ChangeCatalog
-    + MeterCatalog
-    + MaintenanceCatalog
-    + Send
-    + Sync
-    + 'static
-{
-    /// The limits that this catalog enforces.
-    fn limits(&self) -> &Limits;
-
-    /// Commits any command. With a submitter, it first waits for its party's turn (M8). [`Commits`] has typed methods.
-    fn submit<'a>(&'a self, command: state::Command, submitter: Option<&'a Submitter>) -> CatalogFuture<'a, state::Outcome>;
-
-    /// Whether other processes may write to this catalog. If so, L10 does not hold, and a session that is open at start-up may be
-    /// theirs.
-    fn is_shared(&self) -> bool;
-
-    /// Why the catalog accepts no commits, if only an administrator can end that. S3 clients may see the text.
-    fn outage_cause(&self) -> Option<&'static str> {
-        None
-    }
-
-    /// Set while the database has no primary that takes commits promptly. Does no I/O. Only PostgreSQL reports one.
-    fn outage(&self) -> Option<Outage> {
-        None
-    }
-
-    /// Adds the load of this catalog to that of the gateway's others.
-    fn add_load(&self, load: &mut CatalogLoad);
-
-    /// The current catalog time (T1).
-    fn time(&self) -> CatalogFuture<'_, CatalogTime>;
 }

@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use crate::embedded::keyvalue::model::Model;
 use crate::embedded::keyvalue::{KeyValue, Position, Snapshot};
 use crate::state::{Command, Outcome, Overlay, Query, QueryResult, StateReader, Transaction, Write, run_query, sequence};
-use crate::{Backend, BackendCatalog, CatalogFuture, CatalogResult, Fence, Limits, SharedRequester};
+use crate::{Backend, Catalog, CatalogFuture, CatalogResult, Fence, Limits, SharedRequester};
 
 /// A catalog in memory, without a log, for tests. Nothing survives the process.
-pub type InMemoryCatalog = BackendCatalog<MemoryMachine>;
+pub type InMemoryCatalog = Catalog<MemoryMachine>;
 
 /// The backend of [`InMemoryCatalog`].
 pub struct MemoryMachine {

@@ -265,7 +265,7 @@ impl Sessions {
                 let mut records = records.unwrap_or_default();
                 edit(&mut records).map(|()| records)
             };
-            NOTE.of(shard).update(&*database.catalog, change).await.ok()
+            NOTE.of(shard).update(database.catalog.notes(), change).await.ok()
         })
         .await
     }
@@ -273,7 +273,7 @@ impl Sessions {
 
 async fn read(database: &Database, shard: u8) -> Option<Vec<Record>> {
     let _permit = READS.acquire().await.ok()?;
-    Some(NOTE.of(shard).load(&*database.catalog).await.ok()?.1.unwrap_or_default())
+    Some(NOTE.of(shard).load(database.catalog.notes()).await.ok()?.1.unwrap_or_default())
 }
 
 async fn within_deadline<T>(request: impl Future<Output = Option<T>>) -> Outcome<T> {

@@ -26,14 +26,14 @@ pub(crate) fn note<Place: Serialize + DeserializeOwned>() -> Note<Recorded<Place
 
 /// Where the catalog was last served. Releases before 0.7.0 do not record that.
 pub(crate) async fn load<Place: Serialize + DeserializeOwned + Send + 'static>(
-    catalog: &dyn Catalog,
+    catalog: &Catalog,
 ) -> CatalogResult<Option<Place>> {
     Ok(note().load(catalog).await?.1.map(|recorded| recorded.place))
 }
 
 /// Records the result of `change`, unless the catalog has it already.
 pub(crate) async fn record<Place: Serialize + DeserializeOwned + Clone + PartialEq + Send + 'static>(
-    catalog: &dyn Catalog,
+    catalog: &Catalog,
     change: impl Fn(Option<Place>) -> Place + Send + Sync,
 ) -> CatalogResult<()> {
     let changed = |recorded: Option<Recorded<Place>>| {
@@ -45,7 +45,7 @@ pub(crate) async fn record<Place: Serialize + DeserializeOwned + Clone + Partial
 }
 
 /// Makes the catalog await a review. Call it before the new place is recorded, so that a crash cannot lose the finding.
-pub(crate) async fn pause_deletions(catalog: &dyn Catalog, evidence: &str) -> CatalogResult<()> {
+pub(crate) async fn pause_deletions(catalog: &Catalog, evidence: &str) -> CatalogResult<()> {
     if !holds(Rule::P5Origin) {
         return Ok(());
     }
@@ -58,7 +58,7 @@ pub(crate) async fn pause_deletions(catalog: &dyn Catalog, evidence: &str) -> Ca
 
 /// Continues an existing catalog's sequence numbers at a random distance (S8). Any start may be that of a rolled-back catalog
 /// that nothing can distinguish from the original, and version IDs are derived from these numbers.
-pub(crate) async fn skip_numbers(catalog: &dyn Catalog, random: &dyn Random) -> CatalogResult<()> {
+pub(crate) async fn skip_numbers(catalog: &Catalog, random: &dyn Random) -> CatalogResult<()> {
     if !holds(Rule::S8) || catalog.assigned_numbers().await?.session == 0 {
         return Ok(());
     }

@@ -138,7 +138,7 @@ pub struct DuePage {
 /// previous page.
 pub struct BlobCatalog {
     /// The catalog.
-    pub catalog: Arc<dyn Catalog>,
+    pub catalog: Arc<Catalog>,
     /// This gateway's display name in the list of sessions.
     pub gateway: String,
     /// The catalog time without a heartbeat after which a session is closed (S2).
@@ -214,7 +214,7 @@ impl BlobCatalog {
     /// Access to the notes, within the deadline.
     #[must_use]
     pub fn notes(&self) -> NoteAccess<'_> {
-        NoteAccess(&*self.catalog, self.deadline)
+        NoteAccess::new(&self.catalog, self.deadline)
     }
 
     /// Durably opens a session, with an ID above all earlier ones (S1).
@@ -284,7 +284,7 @@ impl BlobCatalog {
         Ok(self.call(self.catalog.incomplete_blobs(ListIncomplete { zones, from, limit: limit(count_max) })).await?.into())
     }
 
-    /// Registers copies (B4) and returns one outcome per request, in order. See [`cairn_catalog::ChunkCatalog::add_locators`].
+    /// Registers copies (B4) and returns one outcome per request, in order. See [`cairn_catalog::Catalog::add_locators`].
     pub async fn add_locators(&self, session: SessionId, additions: Vec<AddLocators>) -> PortResult<Vec<AddOutcome>> {
         // The index job has not passed this open session, so it will cover the session's own blobs (B8).
         let of_others = additions.iter().filter(|addition| addition.blob.session != session);
@@ -306,7 +306,7 @@ impl BlobCatalog {
         Ok(outcomes)
     }
 
-    /// Removes corrupt copies from their records. See [`cairn_catalog::ChunkCatalog::clear_locators`].
+    /// Removes corrupt copies from their records. See [`cairn_catalog::Catalog::clear_locators`].
     pub async fn clear_locators(&self, clearances: Vec<ClearLocators>) -> PortResult<Vec<bool>> {
         self.call(self.catalog.clear_locators(ClearLocatorsBatch { clearances })).await
     }
@@ -316,7 +316,7 @@ impl BlobCatalog {
         Ok(self.sessions().await?.awaits_review())
     }
 
-    /// Replaces old copies with new ones ([`cairn_catalog::ChunkCatalog::move_locators`]) and returns one result per request, in
+    /// Replaces old copies with new ones ([`cairn_catalog::Catalog::move_locators`]) and returns one result per request, in
     /// order. `true` means that the record references the new copy, now or from before. `false` means that it does not, and that
     /// this request will never change that.
     ///

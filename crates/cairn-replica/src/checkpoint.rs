@@ -92,7 +92,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_scan_overwrites_only_the_revision_that_it_continues() {
         let catalog = cairn_testkit::notes::catalog_with("recovery-1", "1").await;
-        let notes = NoteAccess(&*catalog, INTERVAL);
+        let notes = NoteAccess::new(&catalog, INTERVAL);
         let [mut first, mut second] = [(); 2].map(|()| Checkpoint::<u64>::new(RECOVERY.json(), INTERVAL));
         assert_eq!(first.save(notes, &9).await, Ok(false), "it was never loaded");
         assert!(first.load(notes).await.unwrap().has_changed);

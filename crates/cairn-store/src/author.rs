@@ -130,7 +130,7 @@ impl Author {
         }
     }
 
-    pub(crate) fn commits<'a>(&'a self, catalog: &'a dyn Catalog) -> Commits<'a> {
+    pub(crate) fn commits<'a>(&'a self, catalog: &'a Catalog) -> Commits<'a> {
         Commits::new(catalog, self.submitter())
     }
 

@@ -76,7 +76,7 @@ impl Store {
         self.look_up(ids, query, |result| if let QueryResult::Changes(found) = result { Some(found) } else { None }).await
     }
 
-    /// See [`cairn_catalog::DirectoryCatalog::scan_buckets`].
+    /// See [`cairn_catalog::Catalog::scan_buckets`].
     pub async fn scan_buckets(&self, after: Option<BucketId>, limit: u32) -> StoreResult<Page<UsedBucket>> {
         self.core.query(|catalog| catalog.scan_buckets(ListAfter { after, limit })).await
     }

@@ -100,7 +100,7 @@ pub struct BuffersConfig {
     pub replication: usize,
 }
 
-/// The release of abandoned parts ([`cairn_catalog::ChunkCatalog::reap`]).
+/// The release of abandoned parts ([`cairn_catalog::Catalog::reap`]).
 #[derive(Debug, Clone)]
 pub struct ReaperConfig {
     /// The maximum number of parts in one commit.
@@ -109,7 +109,7 @@ pub struct ReaperConfig {
     pub idle_pause: Duration,
 }
 
-/// How long deleted buckets can be restored ([`cairn_catalog::DirectoryCatalog::trash_bucket`]).
+/// How long deleted buckets can be restored ([`cairn_catalog::Commits::trash_bucket`]).
 #[derive(Debug, Clone)]
 pub struct TrashConfig {
     /// The retention of the buckets that this gateway deletes, in catalog time (T1).

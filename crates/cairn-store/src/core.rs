@@ -24,7 +24,7 @@ use crate::requests::waits::{Wait, during};
 
 /// Shared by the store, its readers and its workers.
 pub(crate) struct Core {
-    pub(crate) catalog: Arc<dyn Catalog>,
+    pub(crate) catalog: Arc<Catalog>,
     pub(crate) replicator: Arc<Replicator>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) config: StoreConfig,
@@ -107,7 +107,7 @@ impl Core {
     }
 
     /// Runs a query with retries.
-    pub(crate) async fn query<'a, T>(&'a self, query: impl FnMut(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> StoreResult<T> {
+    pub(crate) async fn query<'a, T>(&'a self, query: impl FnMut(&'a Catalog) -> CatalogFuture<'a, T>) -> StoreResult<T> {
         match self.with_retries(query).await {
             Ok(result) => Ok(result),
             // A query changes nothing, so its outcome cannot be unknown.
@@ -118,7 +118,7 @@ impl Core {
 
     /// Access to the notes for background jobs: within the catalog's deadline, and without retries.
     pub(crate) fn notes(&self) -> NoteAccess<'_> {
-        NoteAccess(&*self.catalog, self.config.catalog_deadline)
+        NoteAccess::new(&self.catalog, self.config.catalog_deadline)
     }
 
     /// Runs an author's command with retries.
@@ -131,14 +131,14 @@ impl Core {
     }
 
     /// Runs a command of the store's own bookkeeping with retries.
-    pub(crate) async fn change<'a, T>(&'a self, change: impl FnMut(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> StoreResult<T> {
+    pub(crate) async fn change<'a, T>(&'a self, change: impl FnMut(&'a Catalog) -> CatalogFuture<'a, T>) -> StoreResult<T> {
         self.with_retries(change).await.map_err(store_error)
     }
 
     /// Retries `Busy` and `Unavailable` until the deadline.
     pub(crate) async fn with_retries<'a, T>(
         &'a self,
-        mut request: impl FnMut(&'a dyn Catalog) -> CatalogFuture<'a, T>,
+        mut request: impl FnMut(&'a Catalog) -> CatalogFuture<'a, T>,
     ) -> CatalogResult<T> {
         let mut retries = self.retry_budget();
         loop {
@@ -225,7 +225,7 @@ impl Core {
     /// Runs a commit that needs only an open session. If the catalog has closed the session, it retries under a new one (S2).
     pub(crate) async fn commit<'a, T>(
         &'a self,
-        mut commit: impl FnMut(&'a dyn Catalog, SessionId) -> CatalogFuture<'a, T>,
+        mut commit: impl FnMut(&'a Catalog, SessionId) -> CatalogFuture<'a, T>,
     ) -> CatalogResult<T> {
         let mut retries = self.retry_budget();
         let mut closed = None;

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use cairn_catalog::notes::{FOLLOWED_SETTINGS, Note, NoteAccess};
-use cairn_catalog::with_timeout;
 use cairn_jobs::JobError;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -38,9 +37,9 @@ struct SettingsPosition {
 }
 
 impl SettingsPosition {
-    async fn of(NoteAccess(catalog, deadline): NoteAccess<'_>) -> Result<Self, JobError> {
-        let generation = with_timeout(deadline, catalog.generations()).await?.now;
-        Ok(Self { generation, epoch: with_timeout(deadline, catalog.settings_epoch()).await? })
+    async fn of(notes: NoteAccess<'_>) -> Result<Self, JobError> {
+        let generation = notes.generations().await?.now;
+        Ok(Self { generation, epoch: notes.settings_epoch().await? })
     }
 
     /// Whether the database still has every change that it had at `earlier`.

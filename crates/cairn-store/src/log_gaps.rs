@@ -91,7 +91,7 @@ impl Gaps {
 
     /// Reads the gaps of all gateways.
     pub async fn load(first: &Store, now: WallTime) -> StoreResult<Self> {
-        let (_, stored) = NOTE.load(NoteAccess(&*first.core.catalog, TIMEOUT)).await.map_err(store_error)?;
+        let (_, stored) = NOTE.load(NoteAccess::new(&first.core.catalog, TIMEOUT)).await.map_err(store_error)?;
         Ok(stored.unwrap_or_default().unexpired(now))
     }
 
@@ -102,7 +102,7 @@ impl Gaps {
             self.0.iter().for_each(|gap| all.add(*gap));
             (!self.0.is_empty()).then_some(all)
         };
-        NOTE.update(NoteAccess(&*first.core.catalog, TIMEOUT), merge).await.map(drop).map_err(store_error)
+        NOTE.update(NoteAccess::new(&first.core.catalog, TIMEOUT), merge).await.map(drop).map_err(store_error)
     }
 }
 

@@ -22,7 +22,7 @@ pub struct Storage(pub(crate) Arc<Core>);
 impl Storage {
     /// The catalog, without retries or a deadline.
     #[must_use]
-    pub fn catalog(&self) -> &dyn Catalog {
+    pub fn catalog(&self) -> &Catalog {
         &*self.0.catalog
     }
 
@@ -62,17 +62,17 @@ impl Storage {
     }
 
     /// Runs a query with retries.
-    pub async fn query<'a, T>(&'a self, call: impl FnMut(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> StoreResult<T> {
+    pub async fn query<'a, T>(&'a self, call: impl FnMut(&'a Catalog) -> CatalogFuture<'a, T>) -> StoreResult<T> {
         self.0.query(call).await
     }
 
     /// Runs a command with retries.
-    pub async fn change<'a, T>(&'a self, call: impl FnMut(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> StoreResult<T> {
+    pub async fn change<'a, T>(&'a self, call: impl FnMut(&'a Catalog) -> CatalogFuture<'a, T>) -> StoreResult<T> {
         self.0.change(call).await
     }
 
     /// Runs either with retries, and keeps the catalog's error.
-    pub async fn with_retries<'a, T>(&'a self, call: impl FnMut(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> CatalogResult<T> {
+    pub async fn with_retries<'a, T>(&'a self, call: impl FnMut(&'a Catalog) -> CatalogFuture<'a, T>) -> CatalogResult<T> {
         self.0.with_retries(call).await
     }
 }

@@ -88,20 +88,20 @@ pub struct CurrentReport {
 #[derive(Default)]
 pub(crate) struct SharedClasses {
     /// The first database, which holds the settings of all.
-    first: OnceLock<Arc<dyn Catalog>>,
+    first: OnceLock<Arc<Catalog>>,
     /// The layouts and the report as the job last read them.
     seen: Mutex<(Layouts, Option<ClassReport>)>,
 }
 
 impl SharedClasses {
-    pub(crate) fn use_settings_of(&self, first: &Arc<dyn Catalog>) {
+    pub(crate) fn use_settings_of(&self, first: &Arc<Catalog>) {
         self.first.get_or_init(|| Arc::clone(first));
     }
 }
 
 impl Core {
     /// The catalog that holds the store settings.
-    pub(crate) fn first_catalog(&self) -> Option<&Arc<dyn Catalog>> {
+    pub(crate) fn first_catalog(&self) -> Option<&Arc<Catalog>> {
         if self.config.database == 0 { Some(&self.catalog) } else { self.classes.first.get() }
     }
 

@@ -30,7 +30,7 @@ pub const GARBAGE_GRACE_MIN: Duration = Duration::from_secs(10);
 /// The components of a store.
 pub struct StoreParts {
     /// The metadata catalog.
-    pub catalog: Arc<dyn Catalog>,
+    pub catalog: Arc<Catalog>,
     /// The three zones, in the order of their indices.
     pub zones: [Arc<dyn Zone>; ZONE_COUNT],
     /// For ids, nonces and secrets.

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::prelude::*;
 use cairn_catalog::{CreateAccount, InMemoryCatalog, Limits, RetireIncarnation};
 use cairn_disk::{Clock, Random};
 use cairn_store::administration::{Credentials, NewAccessKey};
@@ -78,7 +77,7 @@ pub async fn register_zones(catalog: &InMemoryCatalog, incarnation: Incarnation)
 /// Creates an account with a chosen id in the default tenant.
 pub async fn add_account(catalog: &InMemoryCatalog, id: AccountId, name: &str) {
     let request = CreateAccount { id, tenant: TenantId::DEFAULT, name: name.to_owned() };
-    catalog.create_account(request).await.expect("cannot create the account");
+    catalog.commits().create_account(request).await.expect("cannot create the account");
 }
 
 /// Creates an access key whose secret is [`SECRET`].

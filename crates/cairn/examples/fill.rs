@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
-use cairn_catalog::prelude::*;
 use cairn_catalog::{CloseSilentSessions, NewContent, OpenSession, PutVersion, VersionAttributes, WriteCondition};
 use cairn_disk::Environment;
 use cairn_engines::embedded::{EngineSettings, Engines};
@@ -107,7 +106,7 @@ async fn put_objects(environment: &Environment, engines: &Engines, command: &Com
             };
             let content = NewContent::Inline(Bytes::new());
             let condition = WriteCondition::None;
-            let put = catalog.put_version(PutVersion {
+            let put = catalog.commits().put_version(PutVersion {
                 event: cairn_types::records::Event::Put,
                 session,
                 bucket,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_admin_server::{Backend, Database};
+use cairn_catalog::{AdminCatalog, Catalog};
 use cairn_disk::Environment;
 use cairn_maintenance::audit::Audits;
 use cairn_remote::{Imports, Remotes, TcpNetwork};
@@ -93,11 +94,11 @@ impl Services {
     /// The admin server's view of all databases. Call it once, because it starts their audit jobs.
     pub fn admin_view(&self, environment: &Environment, engines: &Engines) -> Database {
         let directory = Directory::new(&self.databases, self.objects.clone(), self.metering.clone(), environment.clock.clone());
-        let one = |store: &Arc<Store>, catalog, backend, additional| Database {
+        let one = |store: &Arc<Store>, catalog: Arc<Catalog>, backend, additional| Database {
             endpoints: cairn_admin_server::Endpoints::default(),
             default_object_ownership: cairn_store::api::ObjectOwnership::default(),
             store: store.clone(),
-            catalog,
+            catalog: AdminCatalog::new(catalog),
             audits: Audits::attach(store),
             backend,
             random: environment.random.clone(),

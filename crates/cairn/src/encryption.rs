@@ -52,7 +52,7 @@ pub async fn prepare(store: &Store, engines: &Engines) -> Result<bool, ServeErro
     let keys = store.master_keys().await.map_err(|error| failed(error.into()))?;
     // A database that has just joined has a primary. It recorded the first key of the file, which may be a retired one.
     for database in engines.additional().iter().filter(|database| database.catalog.machine().verified_primary().is_some()) {
-        record_master_key(&*database.catalog, keys.current).await?;
+        record_master_key(database.catalog.notes(), keys.current).await?;
     }
     Ok(keys.protect_objects() && !keys.is_backed_up)
 }

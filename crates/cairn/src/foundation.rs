@@ -163,7 +163,7 @@ pub enum Engines {
 }
 
 impl Engines {
-    pub fn catalog(&self) -> Arc<dyn Catalog> {
+    pub fn catalog(&self) -> Arc<Catalog> {
         match self {
             Self::Directories(engines, _) => engines.catalog.clone(),
             Self::Clusters(engines, _) => engines.catalog.clone(),

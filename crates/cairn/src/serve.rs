@@ -243,7 +243,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
 }
 
 /// Refuses to serve the source of a completed migration, or the target of an unfinished one.
-async fn check_migration_state(catalog: &dyn Catalog, is_forced: bool) -> Result<(), ServeError> {
+async fn check_migration_state(catalog: &Catalog, is_forced: bool) -> Result<(), ServeError> {
     let unknown = |error| ServeError(format!("cannot read the migration state from the catalog: {error}"));
     let mut moved = migration::moved(catalog).await.map_err(unknown)?;
     while moved == MigrationState::Ending {
@@ -402,7 +402,7 @@ async fn open_store(
 }
 
 /// Whether this gateway creates the store's root key. If several start at once on a new store, the first one does.
-async fn creates_root_key(store: &Store, catalog: &dyn Catalog) -> Result<bool, AdministrationError> {
+async fn creates_root_key(store: &Store, catalog: &Catalog) -> Result<bool, AdministrationError> {
     if store.has_root().await? {
         return Ok(false);
     }

@@ -160,7 +160,7 @@ async fn rotate(author: &Author, admin: &Admin) -> ApiResult<EncryptionStatus> {
     if first_database.backend.key_shares.is_none() {
         // First, so that a gateway without the new key no longer starts.
         for database in first_database.databases() {
-            record_master_key(&*database.catalog, to).await.map_err(|error| incomplete(ApiError::unavailable(error.0)))?;
+            record_master_key(database.catalog.notes(), to).await.map_err(|error| incomplete(ApiError::unavailable(error.0)))?;
         }
     }
     store.rotate_master_key(author, to).await.map_err(|error| incomplete(error.into()))?;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cairn_catalog::{Catalog, CatalogResult};
+use cairn_catalog::{AdminCatalog, CatalogResult};
 use cairn_disk::Random;
 use cairn_jobs::{Job, Registration, Round};
 use cairn_store::requests::{Outline, RequestRecord, View};
@@ -51,7 +51,7 @@ const OF_A_TENANT_MAX: usize = 4;
 pub(crate) struct Tracer {
     gateway: String,
     /// Set if other gateways share it.
-    catalog: Option<Arc<dyn Catalog>>,
+    catalog: Option<AdminCatalog>,
     random: Arc<dyn Random>,
     feeds: RwLock<BTreeMap<String, Arc<Feed>>>,
     /// Whether there is a feed. Until then, a request reads only this.
@@ -81,12 +81,12 @@ impl Feed {
 }
 
 impl Tracer {
-    fn new(gateway: String, catalog: Option<Arc<dyn Catalog>>, random: Arc<dyn Random>) -> Arc<Self> {
+    fn new(gateway: String, catalog: Option<AdminCatalog>, random: Arc<dyn Random>) -> Arc<Self> {
         Arc::new(Self { gateway, catalog, random, feeds: RwLock::default(), is_watched: AtomicBool::new(false) })
     }
 
     fn relay(&self) -> Option<Relay<'_>> {
-        self.catalog.as_deref().map(Relay::new)
+        self.catalog.as_ref().map(Relay::new)
     }
 
     /// Returns a trace's feed, or creates it unless there are too many.
@@ -184,7 +184,7 @@ impl Admin {
     /// Lets traces see this gateway's requests, under this name. Call it once, after [`Admin::opened`].
     pub fn start_tracing(&self, gateway: String) {
         let Some(database) = self.database.get() else { return };
-        let catalog = database.catalog.is_shared().then(|| Arc::clone(&database.catalog));
+        let catalog = database.catalog.is_shared().then(|| database.catalog.clone());
         let tracer = Arc::clone(self.tracer.get_or_init(|| Tracer::new(gateway, catalog, Arc::clone(&database.random))));
         database.store.config().views.subscribe(&tracer);
         database.store.jobs().start(Registration::new("trace", INTERVAL, move |_| TraceJob(Arc::clone(&tracer))).cancellable());

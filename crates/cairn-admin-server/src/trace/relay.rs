@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::notes::{EntryChanges, Note, NoteAccess, TRACES};
-use cairn_catalog::{Catalog, CatalogError, CatalogResult};
+use cairn_catalog::{AdminCatalog, CatalogError, CatalogResult};
 use serde::{Deserialize, Serialize};
 
 use super::feed::Batch;
@@ -37,8 +37,8 @@ fn entry_key(trace: &str, batch: &Batch) -> Bytes {
 }
 
 impl<'a> Relay<'a> {
-    pub fn new(catalog: &'a dyn Catalog) -> Self {
-        Self(NoteAccess(catalog, TIMEOUT))
+    pub fn new(catalog: &'a AdminCatalog) -> Self {
+        Self(catalog.notes().with_deadline(TIMEOUT))
     }
 
     pub async fn traces(&self) -> CatalogResult<Traces> {

@@ -9,15 +9,16 @@ use cairn_types::{StoreFormat, TenantId};
 use super::*;
 
 struct Cluster {
-    catalog: Arc<dyn Catalog>,
+    catalog: AdminCatalog,
     gateways: [Arc<Tracer>; 3],
 }
 
 impl Cluster {
     async fn start() -> Self {
         let environment = Environment::real();
-        let catalog: Arc<dyn Catalog> = Arc::new(InMemoryCatalog::in_memory(Limits::default(), environment.clock));
+        let catalog = Arc::new(InMemoryCatalog::in_memory(Limits::default(), environment.clock));
         catalog.raise_format(StoreFormat::CURRENT).await.unwrap();
+        let catalog = AdminCatalog::new(catalog);
         let gateways =
             ["a", "b", "c"].map(|name| Tracer::new(name.to_owned(), Some(catalog.clone()), environment.random.clone()));
         for gateway in gateways.clone() {
@@ -50,7 +51,7 @@ impl Cluster {
     }
 
     async fn stored_batches(&self) -> usize {
-        Relay::new(&*self.catalog).batches("").await.unwrap().len()
+        Relay::new(&self.catalog).batches("").await.unwrap().len()
     }
 }
 
@@ -110,7 +111,7 @@ async fn a_trace_without_a_reader_ends_and_leaves_nothing() {
     assert!((1..=2 * (feed::BATCHES_MAX + 1)).contains(&cluster.stored_batches().await));
     assert_eq!(cluster.read(0, &filter, Some(&cursor)).await.warnings.len(), 3, "each gateway has dropped batches");
     tokio::time::sleep(LEASE + 3 * INTERVAL).await;
-    assert_eq!((cluster.stored_batches().await, Relay::new(&*cluster.catalog).traces().await.unwrap().len()), (0, 0));
+    assert_eq!((cluster.stored_batches().await, Relay::new(&cluster.catalog).traces().await.unwrap().len()), (0, 0));
     assert!(cluster.gateways.iter().all(|gateway| !gateway.is_watched.load(Ordering::Relaxed)));
     assert!(cluster.read(0, &filter, Some(&cursor)).await.warnings[0].contains("interrupted"));
 }

@@ -5,66 +5,6 @@ use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::{BlobContent, BlobRecord, Layout, Replica, ZoneRecord, ZoneSet};
 use cairn_types::{BlobId, CatalogTime, ChunkId, Incarnation, SessionId, ZoneIndex};
 
-use crate::CatalogFuture;
-
-/// Blobs, the locations of their chunks, and the zones' incarnations. Repair, scrub, compaction and garbage collection use these.
-pub trait ChunkCatalog {
-    /// Returns blobs by id, including those pending deletion; `None` for an unknown id.
-    fn blobs(&self, ids: Vec<BlobId>) -> CatalogFuture<'_, Vec<Option<FoundBlob>>>;
-
-    /// Lists the blobs that are not pending deletion, by id.
-    fn blob_page(&self, request: ListBlobs) -> CatalogFuture<'_, BlobPage<BlobId>>;
-
-    /// Lists under-replicated blobs (invariant 5). After a zone has lost its data, `advance_rebuild` adds that zone's blobs (B2).
-    fn incomplete_blobs(&self, request: ListIncomplete) -> CatalogFuture<'_, BlobPage<IncompletePosition>>;
-
-    /// Records new copies and returns one result for each, in order (B4). A copy is recorded only if the blob exists and is not
-    /// pending deletion, the locators are of the zone's current incarnation, and no chunk has another locator of that
-    /// incarnation. A locator of incarnation 0 is recorded too: it names a proved copy in retired contents (B13).
-    fn add_locators(&self, request: AddLocatorsBatch) -> CatalogFuture<'_, Vec<AddOutcome>>;
-
-    /// Removes the locators of corrupt copies, which makes their blobs under-replicated, and returns for each request whether it
-    /// changed anything. A locator that the blob no longer has is skipped. A request that would leave a chunk without a
-    /// copy, or with fewer than five shards, is ignored (B11).
-    fn clear_locators(&self, request: ClearLocatorsBatch) -> CatalogFuture<'_, Vec<bool>>;
-
-    /// Atomically replaces locators within a zone (B4), and returns for each whether the blob now has the new locator. A
-    /// replacement needs a blob that is not pending deletion and has the old locator, and both locators must be of the current
-    /// incarnation. The new one can also have incarnation 0 (B13).
-    fn move_locators(&self, request: MoveLocatorsBatch) -> CatalogFuture<'_, Vec<bool>>;
-
-    /// Replaces a blob's layout or some of its shards, and queues the replaced locators for deletion (B9, B10). Returns `false`
-    /// if the blob has changed, if the new content lacks a locator of a current incarnation, or if the locators that an earlier
-    /// conversion replaced in the same layout are still pending deletion.
-    fn convert_blob(&self, request: ConvertBlob) -> CatalogFuture<'_, bool>;
-
-    /// For each copy, whether a blob references it by exactly this locator and incarnation. Blobs pending deletion count (S2).
-    fn are_referenced(&self, copies: Vec<ChunkLocation>) -> CatalogFuture<'_, Vec<bool>>;
-
-    /// Lists blobs whose grace period has ended in catalog time (T1) and whose deletion one of the given zones has not confirmed
-    /// (B5).
-    fn blobs_pending_deletion(&self, request: ListPendingDeletion) -> CatalogFuture<'_, BlobPage<PendingDeletionPosition>>;
-
-    /// Records that zones have deleted these blobs. The third confirmation removes the blob's record (B5). A blob that is
-    /// unknown, not pending deletion or still in its grace period is skipped.
-    fn confirm_deletions(&self, request: ConfirmDeletions) -> CatalogFuture<'_, ()>;
-
-    /// Releases a batch of unreferenced parts: those of aborted uploads and of manifests without versions. One or more background
-    /// tasks call it repeatedly. Without it no data is lost, but the space of those parts is never reclaimed.
-    fn reap(&self, request: Reap) -> CatalogFuture<'_, Reaped>;
-
-    /// Returns the zones' incarnations and the progress of their rebuilds.
-    fn zones(&self) -> CatalogFuture<'_, ZoneView>;
-
-    /// Starts a zone's next incarnation. From this commit on, the copies of the old one count as missing and a rebuild cursor
-    /// points to the first blob (B2); a zone's first incarnation needs no cursor. The current incarnation is a no-op, and a lower
-    /// one is refused.
-    fn retire_incarnation(&self, request: RetireIncarnation) -> CatalogFuture<'_, ZoneView>;
-
-    /// Advances a rebuild cursor and adds the under-replicated blobs that it passes to their index (B2).
-    fn advance_rebuild(&self, request: AdvanceRebuild) -> CatalogFuture<'_, RebuildProgress>;
-}
-
 /// A blob's id and record.
 pub type FoundBlob = (BlobId, BlobRecord);
 
@@ -79,7 +19,7 @@ pub struct AddLocators {
     pub replicas: Vec<(u32, Replica)>,
 }
 
-/// See [`crate::ChunkCatalog::add_locators`].
+/// See [`crate::Catalog::add_locators`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddLocatorsBatch {
     /// The session under which the copies were written (B4).
@@ -110,7 +50,7 @@ pub struct ClearLocators {
     pub replicas: Vec<(u32, Replica)>,
 }
 
-/// See [`crate::ChunkCatalog::clear_locators`].
+/// See [`crate::Catalog::clear_locators`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClearLocatorsBatch {
     /// The corrupt copies, by blob and zone.
@@ -130,7 +70,7 @@ pub struct MoveLocator {
     pub to: Replica,
 }
 
-/// See [`crate::ChunkCatalog::move_locators`].
+/// See [`crate::Catalog::move_locators`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MoveLocatorsBatch {
     /// The session under which the new copies were written (B4).
@@ -141,7 +81,7 @@ pub struct MoveLocatorsBatch {
     pub index_keys: Vec<Bytes>,
 }
 
-/// See [`crate::ChunkCatalog::convert_blob`].
+/// See [`crate::Catalog::convert_blob`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConvertBlob {
     /// The session under which the new copies or shards were written (B4).
@@ -186,7 +126,7 @@ pub struct BlobPage<Position> {
     pub next: Option<Position>,
 }
 
-/// See [`crate::ChunkCatalog::blob_page`].
+/// See [`crate::Catalog::blob_page`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListBlobs {
     /// Lists only blobs with a higher id.
@@ -195,7 +135,7 @@ pub struct ListBlobs {
     pub limit: u32,
 }
 
-/// See [`crate::ChunkCatalog::incomplete_blobs`].
+/// See [`crate::Catalog::incomplete_blobs`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListIncomplete {
     /// Lists only blobs that are missing from one of these zones. The caller passes the writable zones, so that a long outage of
@@ -216,7 +156,7 @@ pub struct IncompletePosition {
     pub blob: BlobId,
 }
 
-/// See [`crate::ChunkCatalog::blobs_pending_deletion`].
+/// See [`crate::Catalog::blobs_pending_deletion`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListPendingDeletion {
     /// Lists only blobs whose deletion one of these zones has not confirmed.
@@ -238,21 +178,21 @@ pub struct PendingDeletionPosition {
     pub blob: BlobId,
 }
 
-/// See [`crate::ChunkCatalog::confirm_deletions`].
+/// See [`crate::Catalog::confirm_deletions`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfirmDeletions {
     /// Each blob, with the zones that have deleted all of its referenced chunks.
     pub confirmed: Vec<(BlobId, ZoneSet)>,
 }
 
-/// See [`crate::ChunkCatalog::reap`].
+/// See [`crate::Catalog::reap`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reap {
     /// The maximum number of parts and records to release in this commit.
     pub limit: u32,
 }
 
-/// The result of one call of [`crate::ChunkCatalog::reap`].
+/// The result of one call of [`crate::Catalog::reap`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Reaped {
     /// The number of parts whose data was released.
@@ -280,7 +220,7 @@ impl ZoneView {
     }
 }
 
-/// See [`crate::ChunkCatalog::retire_incarnation`].
+/// See [`crate::Catalog::retire_incarnation`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetireIncarnation {
     /// The zone.
@@ -292,7 +232,7 @@ pub struct RetireIncarnation {
     pub spares_last_copies: bool,
 }
 
-/// See [`crate::ChunkCatalog::advance_rebuild`].
+/// See [`crate::Catalog::advance_rebuild`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AdvanceRebuild {
     /// The zone.
@@ -305,7 +245,7 @@ pub struct AdvanceRebuild {
     pub limit: u32,
 }
 
-/// The result of one call of [`crate::ChunkCatalog::advance_rebuild`].
+/// The result of one call of [`crate::Catalog::advance_rebuild`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RebuildProgress {
     /// The number of blobs examined.

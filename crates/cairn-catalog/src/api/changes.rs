@@ -5,29 +5,9 @@ use std::collections::BTreeSet;
 use cairn_types::records::{ChangeRecord, ChangedVersion, QueueRecord, ReplicaSample, Verification};
 use cairn_types::{BucketId, ObjectKey, VersionId, WallTime};
 
-use super::{ListAfter, Page};
-use crate::CatalogFuture;
 use crate::state::version_id;
 
-/// Reads and empties the queues. The commits that change keys fill them (N1).
-pub trait ChangeCatalog {
-    /// Lists the queues by ID.
-    fn queues(&self, request: ListAfter<u64>) -> CatalogFuture<'_, Page<(u64, QueueRecord)>>;
-
-    /// Lists the next few queues after this ID that have changes or other work.
-    fn waiting_queues(&self, after: u64) -> CatalogFuture<'_, Page<u64>>;
-
-    /// Reads a queue and its oldest changes, in one snapshot.
-    fn changes(&self, request: ListChanges) -> CatalogFuture<'_, QueuePage>;
-
-    /// Lists the changes that are set aside, by key and then in order (N7).
-    fn set_aside(&self, request: ListSetAside) -> CatalogFuture<'_, Page<SetAsideChange>>;
-
-    /// Deletes changes and updates the queue's state. A queue that no longer exists is not an error.
-    fn update_queue(&self, request: UpdateQueue) -> CatalogFuture<'_, ()>;
-}
-
-/// See [`ChangeCatalog::changes`].
+/// See [`Catalog::changes`].
 #[derive(Debug, Clone, Copy)]
 pub struct ListChanges {
     /// The queue's ID.
@@ -38,7 +18,7 @@ pub struct ListChanges {
     pub limit: u32,
 }
 
-/// The result of [`ChangeCatalog::changes`].
+/// The result of [`Catalog::changes`].
 #[derive(Debug, Clone)]
 pub struct QueuePage {
     /// The queue, if it exists.
@@ -89,7 +69,7 @@ impl Change {
 /// Identifies a change by its key and its sequence number.
 pub type ChangeId = (ObjectKey, u64);
 
-/// See [`ChangeCatalog::set_aside`].
+/// See [`Catalog::set_aside`].
 #[derive(Debug, Clone)]
 pub struct ListSetAside {
     /// The queue's ID.
@@ -111,7 +91,7 @@ pub struct SetAsideChange {
     pub is_first: bool,
 }
 
-/// See [`ChangeCatalog::update_queue`].
+/// See [`Catalog::update_queue`].
 #[derive(Debug, Clone)]
 pub struct UpdateQueue {
     /// The queue's bucket.

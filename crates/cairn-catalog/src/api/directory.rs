@@ -3,116 +3,13 @@
 use bytes::Bytes;
 use cairn_types::records::{
     AccessKeyRecord, AccountRecord, BucketConfig, BucketConfigChange, BucketRecord, EntityId, Grant, KeyDetails,
-    LockConfiguration, ObjectOwnership, PublicAccessBlock, Quota, Size, Tags, TenantName, TenantRecord, UsageRecord, Versioning,
+    LockConfiguration, ObjectOwnership, PublicAccessBlock, Quota, Tags, TenantName, TenantRecord, UsageRecord, Versioning,
 };
 use cairn_types::{AccountId, BucketId, BucketName, CatalogTime, TenantId, WallTime};
 
-use crate::state::{Query, QueryResult};
-use crate::{
-    CatalogFuture, ChangeEntity, ChangeStoreSetting, FindEntities, FoundEntity, ListStoreSettings, Page, StoreSettingName,
-};
+use crate::FoundEntity;
 
-/// Tenants, accounts, access keys and buckets.
-pub trait DirectoryCatalog {
-    /// A counter that rises with every change to a tenant, account, access key, bucket setting or store setting. A cached value
-    /// is valid while the epoch is unchanged (R3).
-    fn settings_epoch(&self) -> CatalogFuture<'_, u64>;
-
-    /// The settings epoch, confirmed at `since` or later (R3). A backend that learns it from heartbeats responds from memory, so
-    /// a caller that has changed a setting passes the time of that change.
-    fn confirm_settings(&self, since: tokio::time::Instant) -> CatalogFuture<'_, ConfirmedSettings>;
-
-    /// Sets or deletes a store setting. Errors: `PreconditionFailed`, `UpgradeRequired`.
-    fn change_store_setting(&self, request: ChangeStoreSetting) -> CatalogFuture<'_, ()>;
-    /// Returns a store setting's encoded record.
-    fn store_setting(&self, name: StoreSettingName) -> CatalogFuture<'_, Option<Bytes>>;
-    /// Lists the names and encoded records of one kind of store setting, by name.
-    fn list_store_settings(&self, request: ListStoreSettings) -> CatalogFuture<'_, Page<(String, Bytes)>>;
-
-    /// Creates a tenant. Errors: `Exists`.
-    fn create_tenant(&self, request: CreateTenant) -> CatalogFuture<'_, FoundTenant>;
-    /// Binds a tenant to another external identity. Errors: `NotFound`.
-    fn adopt_tenant(&self, request: AdoptTenant) -> CatalogFuture<'_, FoundTenant>;
-    /// Sets a tenant's bucket limit. Existing buckets stay. Errors: `NotFound`.
-    fn limit_tenant(&self, request: LimitTenant) -> CatalogFuture<'_, FoundTenant>;
-    /// Deletes a tenant that has no accounts and no buckets. Errors: `NotFound`, `InUse`.
-    fn delete_tenant(&self, tenant: TenantId) -> CatalogFuture<'_, ()>;
-    /// Returns a tenant by id.
-    fn tenant(&self, tenant: TenantId) -> CatalogFuture<'_, Option<FoundTenant>>;
-    /// Returns a tenant by name.
-    fn tenant_by_name(&self, name: String) -> CatalogFuture<'_, Option<FoundTenant>>;
-    /// Lists tenants by id.
-    fn list_tenants(&self, request: ListAfter<TenantId>) -> CatalogFuture<'_, Page<FoundTenant>>;
-    /// Lists tenants by name.
-    fn search_tenants(&self, request: SearchTenants) -> CatalogFuture<'_, Page<FoundTenant>>;
-
-    /// Creates an account. Errors: `NotFound` (the tenant), `Exists`.
-    fn create_account(&self, request: CreateAccount) -> CatalogFuture<'_, FoundAccount>;
-    /// Deletes an account that has no keys and no buckets. Errors: `NotFound`, `InUse`.
-    fn delete_account(&self, account: AccountId) -> CatalogFuture<'_, ()>;
-    /// Returns an account.
-    fn account(&self, account: AccountId) -> CatalogFuture<'_, Option<FoundAccount>>;
-    /// Lists accounts by id.
-    fn list_accounts(&self, request: ListAfter<AccountId>) -> CatalogFuture<'_, Page<FoundAccount>>;
-    /// Lists one tenant's accounts by id, and reads no others.
-    fn tenant_accounts(&self, tenant: TenantId, request: ListAfter<AccountId>) -> CatalogFuture<'_, Page<FoundAccount>>;
-
-    /// Creates, replaces or deletes a user, a group or a managed policy. Errors: `PreconditionFailed` (it or a target of its
-    /// links has changed), `Exists` (its name), `InUse`, `QuotaExceeded`, `NotFound` (the account).
-    fn change_entity(&self, request: ChangeEntity) -> CatalogFuture<'_, EntityId>;
-    /// Returns users, groups or managed policies.
-    fn entities(&self, request: FindEntities) -> CatalogFuture<'_, Page<FoundEntity>>;
-
-    /// Creates an access key. Errors: `NotFound` (the account), `Exists`.
-    fn create_access_key(&self, request: CreateAccessKey) -> CatalogFuture<'_, FoundAccessKey>;
-    /// Changes an access key. Errors: `NotFound`.
-    fn update_access_key(&self, request: UpdateAccessKey) -> CatalogFuture<'_, FoundAccessKey>;
-    /// Revokes an access key. Errors: `NotFound`.
-    fn delete_access_key(&self, name: AccessKeyName) -> CatalogFuture<'_, ()>;
-    /// Returns an access key. The caller checks whether it is enabled and has not expired.
-    fn access_key(&self, name: AccessKeyName) -> CatalogFuture<'_, Option<FoundAccessKey>>;
-    /// Lists access keys by id.
-    fn list_access_keys(&self, request: ListAccessKeys) -> CatalogFuture<'_, Page<FoundAccessKey>>;
-    /// Lists the ids and records of all access keys, without reading their owners.
-    fn scan_access_keys(&self, request: ListAfter<String>) -> CatalogFuture<'_, Page<(String, AccessKeyRecord)>>;
-
-    /// Creates a bucket. Errors: `NotFound` (tenant or account), `BucketExists`, `QuotaExceeded` (the tenant's bucket limit).
-    fn create_bucket(&self, request: CreateBucket) -> CatalogFuture<'_, FoundBucket>;
-    /// Deletes a bucket that has no versions and no delete markers. Errors: `BucketNotEmpty`.
-    fn delete_bucket(&self, request: DeleteBucket) -> CatalogFuture<'_, ()>;
-    /// Moves a bucket to the trash with its contents; idempotent. Its name becomes free, and it accepts no writes or deletes.
-    /// Errors: `ObjectLock` if it is not empty and a retention period or legal hold may still apply (K3).
-    fn trash_bucket(&self, request: TrashBucket) -> CatalogFuture<'_, FoundBucket>;
-    /// Ends a bucket's time in the trash. It can no longer be restored, so its contents may be deleted. Errors: `NotFound`.
-    fn mark_bucket_for_purge(&self, bucket: BucketId) -> CatalogFuture<'_, ()>;
-    /// Restores a bucket from the trash. Errors: `NotFound` (not in the trash, being purged, or its tenant is gone),
-    /// `BucketExists`.
-    fn restore_bucket(&self, request: RestoreBucket) -> CatalogFuture<'_, FoundBucket>;
-    /// Enables or suspends versioning.
-    fn set_versioning(&self, request: SetVersioning) -> CatalogFuture<'_, BucketRecord>;
-    /// Sets or removes one of a bucket's settings.
-    fn configure_bucket(&self, request: ConfigureBucket) -> CatalogFuture<'_, BucketRecord>;
-    /// Returns a bucket by id.
-    fn bucket(&self, bucket: BucketId) -> CatalogFuture<'_, Option<FoundBucket>>;
-    /// Returns a bucket by name.
-    fn bucket_by_name(&self, tenant: TenantId, name: BucketName) -> CatalogFuture<'_, Option<FoundBucket>>;
-    /// Lists a tenant's buckets by name.
-    fn list_buckets(&self, request: ListBuckets) -> CatalogFuture<'_, Page<FoundBucket>>;
-    /// Returns the number and size of a bucket's objects, versions and uploads.
-    fn usage(&self, bucket: BucketId) -> CatalogFuture<'_, UsageRecord>;
-
-    /// Returns [`UsageRecord::size`] for each bucket; nothing for one that does not exist.
-    fn sizes(&self, buckets: Vec<BucketId>) -> CatalogFuture<'_, Vec<Size>>;
-    /// Lists the buckets of all tenants by id, including those in the trash.
-    fn scan_buckets(&self, request: ListAfter<BucketId>) -> CatalogFuture<'_, Page<UsedBucket>>;
-    /// Returns the ids of a tenant's buckets outside the trash.
-    fn bucket_ids(&self, tenant: TenantId) -> CatalogFuture<'_, Vec<BucketId>>;
-
-    /// Runs queries on one snapshot, in shared round trips (ADR 97). `None` stands for `NoSuchBucket`. Any other error fails all.
-    fn batch(&self, queries: Vec<Query>) -> CatalogFuture<'_, Vec<Option<QueryResult>>>;
-}
-
-/// See [`crate::DirectoryCatalog::search_tenants`].
+/// See [`crate::Catalog::search_tenants`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SearchTenants {
     /// Lists only names with this prefix; empty for all.
@@ -134,7 +31,7 @@ pub struct UsedBucket {
     pub usage: UsageRecord,
 }
 
-/// See [`crate::DirectoryCatalog::create_tenant`].
+/// See [`crate::Commits::create_tenant`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateTenant {
     /// The tenant's name.
@@ -143,7 +40,7 @@ pub struct CreateTenant {
     pub uid: Option<String>,
 }
 
-/// See [`crate::DirectoryCatalog::adopt_tenant`].
+/// See [`crate::Commits::adopt_tenant`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AdoptTenant {
     /// The tenant.
@@ -152,7 +49,7 @@ pub struct AdoptTenant {
     pub uid: Option<String>,
 }
 
-/// See [`crate::DirectoryCatalog::limit_tenant`].
+/// See [`crate::Commits::limit_tenant`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LimitTenant {
     /// The tenant.
@@ -170,7 +67,7 @@ pub struct FoundTenant {
     pub record: TenantRecord,
 }
 
-/// See [`crate::DirectoryCatalog::create_account`].
+/// See [`crate::Commits::create_account`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateAccount {
     /// The account's id: random, or imported from another store.
@@ -190,7 +87,7 @@ pub struct FoundAccount {
     pub record: AccountRecord,
 }
 
-/// See [`crate::DirectoryCatalog::create_access_key`].
+/// See [`crate::Commits::create_access_key`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateAccessKey {
     /// The access key id: 1 to 128 visible ASCII characters.
@@ -209,7 +106,7 @@ pub struct CreateAccessKey {
     pub details: KeyDetails,
 }
 
-/// See [`crate::DirectoryCatalog::update_access_key`]. A field that is `None` is left unchanged.
+/// See [`crate::Commits::update_access_key`]. A field that is `None` is left unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UpdateAccessKey {
     /// The key to change.
@@ -267,7 +164,7 @@ pub struct FoundAccessKey {
     pub account_name: String,
     /// The name of the key's tenant.
     pub tenant_name: String,
-    /// The key's user, if it has one. [`crate::DirectoryCatalog::access_key`] adds its groups and all their policies.
+    /// The key's user, if it has one. [`crate::Catalog::access_key`] adds its groups and all their policies.
     pub entities: Vec<FoundEntity>,
 }
 
@@ -278,7 +175,7 @@ pub struct AccessKeyName {
     pub access_key_id: String,
 }
 
-/// See [`crate::DirectoryCatalog::list_access_keys`].
+/// See [`crate::Catalog::list_access_keys`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListAccessKeys {
     /// Which keys to list.
@@ -308,7 +205,7 @@ impl From<Option<AccountId>> for KeysOf {
     }
 }
 
-/// See [`crate::DirectoryCatalog::list_tenants`] and [`crate::DirectoryCatalog::list_accounts`].
+/// See [`crate::Catalog::list_tenants`] and [`crate::Catalog::list_accounts`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListAfter<Id> {
     /// Lists only ids after this one.
@@ -317,7 +214,7 @@ pub struct ListAfter<Id> {
     pub limit: u32,
 }
 
-/// See [`crate::DirectoryCatalog::create_bucket`].
+/// See [`crate::Commits::create_bucket`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateBucket {
     /// The tenant, within which the name is unique.
@@ -355,7 +252,7 @@ pub enum BucketPart {
     RestoredName(BucketId, cairn_types::Now),
 }
 
-/// See [`crate::DirectoryCatalog::delete_bucket`].
+/// See [`crate::Commits::delete_bucket`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeleteBucket {
     /// The bucket.
@@ -364,7 +261,7 @@ pub struct DeleteBucket {
     pub abort_uploads: bool,
 }
 
-/// See [`crate::DirectoryCatalog::trash_bucket`].
+/// See [`crate::Commits::trash_bucket`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TrashBucket {
     /// The bucket.
@@ -373,7 +270,7 @@ pub struct TrashBucket {
     pub period: std::time::Duration,
 }
 
-/// See [`crate::DirectoryCatalog::restore_bucket`].
+/// See [`crate::Commits::restore_bucket`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreBucket {
     /// The bucket.
@@ -396,7 +293,7 @@ pub struct RestoredBody {
     pub is_nameless: bool,
 }
 
-/// See [`crate::DirectoryCatalog::set_versioning`].
+/// See [`crate::Commits::set_versioning`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SetVersioning {
     /// The bucket.
@@ -405,7 +302,7 @@ pub struct SetVersioning {
     pub versioning: Versioning,
 }
 
-/// See [`crate::DirectoryCatalog::configure_bucket`].
+/// See [`crate::Commits::configure_bucket`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigureBucket {
     /// The bucket.
@@ -463,7 +360,7 @@ pub struct FoundBucket {
     pub owner_name: String,
 }
 
-/// See [`crate::DirectoryCatalog::list_buckets`].
+/// See [`crate::Catalog::list_buckets`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListBuckets {
     /// The tenant.
@@ -478,7 +375,7 @@ pub struct ListBuckets {
     pub with_owners: bool,
 }
 
-/// See [`crate::DirectoryCatalog::confirm_settings`].
+/// See [`crate::Catalog::confirm_settings`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConfirmedSettings {
     /// The settings epoch.

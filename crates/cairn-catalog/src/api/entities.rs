@@ -6,7 +6,7 @@ use cairn_types::records::{EntityId, EntityKind, EntityRecord, UserNamesRecord};
 /// The limit on the keys of one user.
 pub const USER_KEYS_MAX: u64 = 1000;
 
-/// See [`crate::DirectoryCatalog::change_entity`].
+/// See [`crate::Commits::change_entity`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeEntity {
     /// The entity's tenant.
@@ -17,7 +17,7 @@ pub struct ChangeEntity {
     pub new: Option<EntityRecord>,
 }
 
-/// See [`crate::DirectoryCatalog::entities`].
+/// See [`crate::Catalog::entities`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FindEntities {
     /// The tenant. No other tenant's entity is found.

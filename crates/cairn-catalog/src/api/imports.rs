@@ -3,35 +3,12 @@
 use cairn_types::records::{ImportPhase, ImportProgress, ImportedKeyRecord};
 use cairn_types::{BucketId, ObjectKey, SessionId, UploadId, VersionId, WallTime};
 
-use super::{ListAfter, ListedPart, NewContent, Page, VersionAttributes};
-use crate::CatalogFuture;
+use super::{ListedPart, NewContent, VersionAttributes};
 
 /// The most versions that one [`ImportKey`] may remove, and the most that it may update.
 pub const IMPORT_STEPS_MAX: usize = 100;
 
-/// The state of imports. Only an import writes versions whose ids and dates it chooses.
-pub trait ImportCatalog {
-    /// Changes one key of an importing bucket, and returns the key's new record. Errors:
-    /// [`crate::CatalogError::PreconditionFailed`] (I2), [`crate::CatalogError::BucketState`].
-    fn import_key(&self, request: ImportKey) -> CatalogFuture<'_, Option<ImportedKeyRecord>>;
-
-    /// Reads a bucket's phase and the records of some keys, in one snapshot.
-    fn imported_keys(&self, bucket: BucketId, keys: Vec<ObjectKey>) -> CatalogFuture<'_, ImportedKeys>;
-
-    /// Lists a bucket's key records by key.
-    fn list_imported_keys(&self, request: ListImportedKeys) -> CatalogFuture<'_, Page<(ObjectKey, ImportedKeyRecord)>>;
-
-    /// Lists the imports whose records have not been deleted. Their buckets may be gone.
-    fn imports(&self, request: ListAfter<BucketId>) -> CatalogFuture<'_, Page<(BucketId, ImportProgress)>>;
-
-    /// Replaces an import's progress. Errors: [`crate::CatalogError::PreconditionFailed`].
-    fn save_import(&self, request: SaveImport) -> CatalogFuture<'_, ()>;
-
-    /// Deletes some records of an import that is closed or whose bucket is gone, and returns whether more remain.
-    fn forget_import(&self, bucket: BucketId) -> CatalogFuture<'_, bool>;
-}
-
-/// See [`ImportCatalog::import_key`].
+/// See [`Commits::import_key`].
 #[derive(Debug, Clone)]
 pub struct ImportKey {
     /// The writer session.
@@ -81,7 +58,7 @@ pub enum ImportedContent {
     Parts(UploadId, Vec<ListedPart>),
 }
 
-/// The result of [`ImportCatalog::imported_keys`].
+/// The result of [`Catalog::imported_keys`].
 #[derive(Debug, Clone)]
 pub struct ImportedKeys {
     /// The phase. It is `Closed` for a bucket without an import.
@@ -90,7 +67,7 @@ pub struct ImportedKeys {
     pub records: Vec<Option<ImportedKeyRecord>>,
 }
 
-/// See [`ImportCatalog::list_imported_keys`].
+/// See [`Catalog::list_imported_keys`].
 #[derive(Debug, Clone)]
 pub struct ListImportedKeys {
     /// The bucket.
@@ -103,7 +80,7 @@ pub struct ListImportedKeys {
     pub limit: u32,
 }
 
-/// See [`ImportCatalog::save_import`].
+/// See [`Catalog::save_import`].
 #[derive(Debug, Clone)]
 pub struct SaveImport {
     /// The bucket.

@@ -6,23 +6,9 @@ use cairn_types::lifecycle::{Action, Day};
 use cairn_types::records::{BucketRecord, LifecycleCounts, LifecycleCursor, LifecycleProgress, LifecycleRecord};
 use cairn_types::{BucketId, CatalogTime, ObjectKey, UploadId, WallTime};
 
-use crate::{CatalogFuture, Deleted, ListAfter, Page};
+use crate::{Deleted, Page};
 
-/// The application of lifecycle rules. The rules themselves are bucket configuration.
-pub trait LifecycleCatalog {
-    /// Lists the buckets that have an enabled rule, by id. Other buckets cost nothing.
-    fn lifecycle_buckets(&self, request: ListAfter<BucketId>) -> CatalogFuture<'_, LifecycleBuckets>;
-
-    /// Evaluates rules on one page of the rows under their prefixes. It changes nothing.
-    fn scan_lifecycle(&self, request: ScanLifecycle) -> CatalogFuture<'_, LifecycleScan>;
-
-    /// Applies those of a scan's actions that are still due under the stored rules (E1), and saves the cursor in the same commit.
-    /// Errors: `PreconditionFailed` if the rules or the cursor have changed or an import is running (I5), `NoSuchBucket` for a
-    /// bucket in the trash, and `Unavailable` while a loss of commits awaits review (E4).
-    fn apply_lifecycle(&self, request: ApplyLifecycle) -> CatalogFuture<'_, LifecycleApplied>;
-}
-
-/// See [`LifecycleCatalog::lifecycle_buckets`].
+/// See [`Catalog::lifecycle_buckets`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LifecycleBuckets {
     /// The buckets, including those in the trash.
@@ -44,7 +30,7 @@ pub struct LifecycleBucket {
     pub progress: LifecycleProgress,
 }
 
-/// See [`LifecycleCatalog::scan_lifecycle`].
+/// See [`Catalog::scan_lifecycle`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScanLifecycle {
     /// The bucket.
@@ -97,7 +83,7 @@ pub enum LifecycleTarget {
     },
 }
 
-/// See [`LifecycleCatalog::apply_lifecycle`].
+/// See [`Catalog::apply_lifecycle`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApplyLifecycle {
     /// The bucket.
@@ -113,7 +99,7 @@ pub struct ApplyLifecycle {
     pub scan: LifecycleScan,
 }
 
-/// The result of [`LifecycleCatalog::apply_lifecycle`].
+/// The result of [`Catalog::apply_lifecycle`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LifecycleApplied {
     /// What this commit did.

@@ -54,7 +54,7 @@ pub struct ListScope {
     pub limit: u32,
 }
 
-/// See [`crate::ObjectCatalog::list_objects`].
+/// See [`crate::Catalog::list_objects`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListObjects {
     /// What to list.
@@ -72,7 +72,7 @@ pub struct ListedObject {
     pub version: VersionSummary,
 }
 
-/// See [`crate::ObjectCatalog::list_versions`].
+/// See [`crate::Catalog::list_versions`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListVersions {
     /// What to list.
@@ -81,7 +81,7 @@ pub struct ListVersions {
     pub after: Option<VersionPosition>,
 }
 
-/// See [`crate::ObjectCatalog::scan_versions`].
+/// See [`crate::Catalog::scan_versions`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScanVersions {
     /// The bucket.
@@ -135,7 +135,7 @@ impl ListedRow {
     }
 }
 
-/// See [`crate::UploadCatalog::list_uploads`].
+/// See [`crate::Catalog::list_uploads`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListUploads {
     /// What to list.
@@ -153,9 +153,9 @@ pub enum UploadPosition {
     Upload(ObjectKey, UploadId),
 }
 
-/// A page of [`crate::ObjectCatalog::list_objects`].
+/// A page of [`crate::Catalog::list_objects`].
 pub type ObjectPage = Page<ListEntry<ListedObject>>;
-/// A page of [`crate::ObjectCatalog::list_versions`].
+/// A page of [`crate::Catalog::list_versions`].
 pub type VersionPage = Page<ListEntry<ListedVersion>>;
-/// A page of [`crate::UploadCatalog::list_uploads`].
+/// A page of [`crate::Catalog::list_uploads`].
 pub type UploadPage = Page<ListEntry<FoundUpload>>;

@@ -6,10 +6,10 @@ use cairn_types::{BlobId, BucketId, SessionId};
 
 use crate::state::Table;
 
-/// The size in bytes at which a page of [`crate::MaintenanceCatalog::rows`] ends.
+/// The size in bytes at which a page of [`crate::Catalog::rows`] ends.
 pub const ROW_PAGE_BYTES: usize = 2 * 1024 * 1024;
 
-/// See [`crate::MaintenanceCatalog::rows`].
+/// See [`crate::Catalog::rows`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListRows {
     /// The table.
@@ -70,7 +70,7 @@ pub enum ImportedRow {
     Numbers(AssignedNumbers),
 }
 
-/// See [`crate::MaintenanceCatalog::import_rows`].
+/// See [`crate::Catalog::import_rows`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImportRows {
     /// The open session under which the chunks that these rows reference were written (S2).

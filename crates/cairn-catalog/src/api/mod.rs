@@ -1,4 +1,4 @@
-//! The traits that make up [`crate::Catalog`], each beside its request and response types.
+//! The request and response types of the operations in `state/operations.rs`.
 
 mod blobs;
 mod changes;

@@ -3,54 +3,11 @@
 use bytes::Bytes;
 use cairn_types::records::{
     BlobContent, BlobRecord, Event, ExtendedAttributes, Extent, ManifestId, ObjectLock, PartSpan, StorageClass, Tags,
-    VersionChange, VersionRecord, VersionRow, Versioning,
+    VersionChange, VersionRecord, Versioning,
 };
 use cairn_types::{BlobId, BucketId, Checksum, ETag, ObjectKey, ObjectMetadata, SessionId, VersionId, WallTime};
 
-use crate::{CatalogFuture, CatalogResult, ListObjects, ListVersions, ObjectPage, Page, ScanVersions, VersionPage};
-
 pub use cairn_types::WriteCondition;
-
-/// Object versions and their listings.
-pub trait ObjectCatalog {
-    /// Writes a new current version. It replaces the key's `null` version unless versioning is enabled. Errors:
-    /// [`crate::CatalogError::PreconditionFailed`], [`crate::CatalogError::NoSuchKey`] (see [`WriteCondition`]).
-    fn put_version(&self, request: PutVersion) -> CatalogFuture<'_, Written>;
-
-    /// Writes a version that shares the data of another (B5). Errors: those of `put_version`, and `SourceChanged`.
-    fn copy_version(&self, request: CopyVersion) -> CatalogFuture<'_, Written>;
-
-    /// Returns a version and, on request, the locations of its data. A GET of a single-part object needs no other catalog read.
-    /// Errors: `NoSuchKey`, `NoSuchVersion`, `IsDeleteMarker`, `NoSuchPart`.
-    fn get_version(&self, request: GetVersion) -> CatalogFuture<'_, FoundVersion>;
-
-    /// Whether the version still exists with this content. If so, its blobs are not pending deletion (S4).
-    fn version_exists(&self, version: SourceVersion) -> CatalogFuture<'_, bool>;
-
-    /// Changes a version's tags, Object Lock or extended attributes. Errors: those of `get_version`, and `ObjectLock`.
-    fn change_version(&self, request: ChangeVersion) -> CatalogFuture<'_, Changed>;
-
-    /// Deletes a version permanently or adds a delete marker, as S3 prescribes for the bucket's versioning state. A missing key
-    /// is an error only with a condition. Errors: `PreconditionFailed`, `NoSuchKey`, `ObjectLock` (with a version id, K3).
-    fn delete_version(&self, request: DeleteVersion) -> CatalogFuture<'_, Deleted>;
-
-    /// Deletes several versions and returns one result for each, in order. All that succeed share one commit.
-    fn delete_versions(&self, request: DeleteVersions) -> CatalogFuture<'_, Vec<CatalogResult<Deleted>>>;
-
-    /// Lists current versions in the byte order of their keys, without keys whose newest version is a delete marker. A common
-    /// prefix costs one seek, however many keys it covers.
-    fn list_objects(&self, request: ListObjects) -> CatalogFuture<'_, ObjectPage>;
-
-    /// Lists all versions and delete markers: keys in byte order, the newest version of each key first.
-    fn list_versions(&self, request: ListVersions) -> CatalogFuture<'_, VersionPage>;
-
-    /// Like `list_versions`, with the whole rows.
-    fn scan_versions(&self, request: ScanVersions) -> CatalogFuture<'_, Page<(ObjectKey, VersionRow)>>;
-
-    /// The time from which versioning was enabled, and no version that was current then or later has been deleted. `None` if the
-    /// store's format does not record that.
-    fn history_start(&self, bucket: BucketId) -> CatalogFuture<'_, Option<WallTime>>;
-}
 
 /// The data of a version or part.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -116,7 +73,7 @@ pub struct VersionAttributes {
     pub lock: Option<ObjectLock>,
 }
 
-/// See [`crate::ObjectCatalog::put_version`].
+/// See [`crate::Commits::put_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutVersion {
     /// How the version is announced.
@@ -167,7 +124,7 @@ pub struct SourceVersion {
     pub sequence: u64,
 }
 
-/// See [`crate::ObjectCatalog::copy_version`].
+/// See [`crate::Commits::copy_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyVersion {
     /// The writer session (S2).
@@ -184,7 +141,7 @@ pub struct CopyVersion {
     pub condition: WriteCondition,
 }
 
-/// See [`crate::ObjectCatalog::get_version`].
+/// See [`crate::Catalog::get_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GetVersion {
     /// The bucket.
@@ -199,7 +156,7 @@ pub struct GetVersion {
     pub with_content: bool,
 }
 
-/// The result of [`crate::ObjectCatalog::get_version`].
+/// The result of [`crate::Catalog::get_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundVersion {
     /// The version.
@@ -231,7 +188,7 @@ pub enum FoundContent {
     Inline(Bytes),
     /// The extents and the blobs that they reference.
     Extents(FoundExtents),
-    /// A multipart object, and the number of its parts. [`crate::UploadCatalog::manifest_parts`] returns them.
+    /// A multipart object, and the number of its parts. [`crate::Catalog::manifest_parts`] returns them.
     Manifest(ManifestId, u32),
 }
 
@@ -246,7 +203,7 @@ pub struct FoundExtents {
     pub inline: Vec<Bytes>,
 }
 
-/// See [`crate::ObjectCatalog::change_version`].
+/// See [`crate::Commits::change_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeVersion {
     /// The bucket.
@@ -289,7 +246,7 @@ pub struct Changed {
     pub versioning: Versioning,
 }
 
-/// See [`crate::ObjectCatalog::delete_version`].
+/// See [`crate::Commits::delete_version`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteVersion {
     /// The bucket.
@@ -298,7 +255,7 @@ pub struct DeleteVersion {
     pub target: DeleteTarget,
 }
 
-/// See [`crate::ObjectCatalog::delete_versions`].
+/// See [`crate::Commits::delete_versions`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteVersions {
     /// The bucket.

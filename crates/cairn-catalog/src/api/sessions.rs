@@ -4,56 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_types::SessionId;
-use cairn_types::records::{LeaseRecord, SessionRecord};
+use cairn_types::records::SessionRecord;
 
-use crate::{CatalogFuture, Page};
+use crate::Page;
 
-/// Writer sessions, leases and notes. These keep working during a write freeze.
-pub trait SessionCatalog {
-    /// Opens a session whose id is higher than all earlier ones (S1).
-    fn open_session(&self, request: OpenSession) -> CatalogFuture<'_, SessionId>;
-
-    /// Keeps a session open; returns `false` if it is closed.
-    fn heartbeat_session(&self, session: SessionId) -> CatalogFuture<'_, bool>;
-
-    /// Closes a session permanently. A closed or unknown session is ignored.
-    fn close_session(&self, session: SessionId) -> CatalogFuture<'_, ()>;
-
-    /// Closes the sessions without a recent heartbeat. The returned view is from after that commit became durable (S2).
-    fn close_silent_sessions(&self, request: CloseSilentSessions) -> CatalogFuture<'_, SessionView>;
-
-    /// Returns the open sessions.
-    fn sessions(&self) -> CatalogFuture<'_, SessionView>;
-
-    /// Acquires the lease on a background job if it is free, and returns the holder. A lease is free if it has no holder, or if
-    /// the holder's session is closed or has timed out. The current holder keeps its lease and its token. The session's heartbeat
-    /// renews all of a gateway's leases. Call this before each round of work, because a paused gateway may have lost the lease.
-    ///
-    /// A lease only avoids duplicate work: a gateway that was paused mid-round resumes beside the next holder. The checks in each
-    /// commit protect the data (B4, B5, S2).
-    fn take_lease(&self, request: TakeLease) -> CatalogFuture<'_, LeaseRecord>;
-
-    /// Releases a lease, so that the next gateway need not wait. A lease that another session holds is left alone.
-    fn release_lease(&self, request: ReleaseLease) -> CatalogFuture<'_, ()>;
-
-    /// Lists all leases by name, including expired ones.
-    fn leases(&self) -> CatalogFuture<'_, Vec<(String, LeaseRecord)>>;
-
-    /// Returns a note's bytes. Production code uses [`crate::notes`] instead of this method and the next three.
-    fn note(&self, name: String) -> CatalogFuture<'_, Option<FoundNote>>;
-
-    /// Saves a note if its revision still matches (compare-and-swap). Returns `false`, and changes nothing, if it does not.
-    fn save_note(&self, request: SaveNote) -> CatalogFuture<'_, bool>;
-
-    /// Returns a note and a page of its entries, from one snapshot. Entries hold state that is too large to rewrite with each
-    /// change.
-    fn note_entries(&self, request: ListNoteEntries) -> CatalogFuture<'_, NoteEntries>;
-
-    /// Like [`SessionCatalog::save_note`], and changes entries of the note in the same commit. Needs store format 3 (U1).
-    fn save_note_entries(&self, request: SaveNoteEntries) -> CatalogFuture<'_, bool>;
-}
-
-/// See [`crate::SessionCatalog::take_lease`].
+/// See [`crate::Catalog::take_lease`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TakeLease {
     /// The name of the background job, up to [`LEASE_NAME_LENGTH_MAX`] bytes.
@@ -67,7 +22,7 @@ pub struct TakeLease {
 /// The maximum length of a lease name, in bytes.
 pub const LEASE_NAME_LENGTH_MAX: usize = 128;
 
-/// See [`crate::SessionCatalog::release_lease`].
+/// See [`crate::Catalog::release_lease`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReleaseLease {
     /// The name of the background job.
@@ -76,14 +31,14 @@ pub struct ReleaseLease {
     pub session: SessionId,
 }
 
-/// See [`crate::SessionCatalog::open_session`].
+/// See [`crate::Catalog::open_session`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenSession {
     /// The gateway's display name.
     pub gateway: String,
 }
 
-/// See [`crate::SessionCatalog::close_silent_sessions`].
+/// See [`crate::Catalog::close_silent_sessions`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CloseSilentSessions {
     /// Closes the sessions that have had no heartbeat for this much catalog time. Zero closes all of them, which the embedded
@@ -138,7 +93,7 @@ pub struct FoundNote {
     pub text: Bytes,
 }
 
-/// See [`crate::SessionCatalog::save_note`].
+/// See [`crate::Catalog::save_note`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SaveNote {
     /// The name, up to [`NOTE_NAME_LENGTH_MAX`] bytes.
@@ -149,7 +104,7 @@ pub struct SaveNote {
     pub text: Bytes,
 }
 
-/// See [`crate::SessionCatalog::note_entries`].
+/// See [`crate::Catalog::note_entries`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListNoteEntries {
     /// The note's name.
@@ -173,7 +128,7 @@ pub struct NoteEntries {
     pub is_supported: bool,
 }
 
-/// See [`crate::SessionCatalog::save_note_entries`].
+/// See [`crate::Catalog::save_note_entries`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SaveNoteEntries {
     /// The note's next revision.

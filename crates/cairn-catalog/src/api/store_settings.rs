@@ -17,7 +17,7 @@ pub struct StoreSettingName {
     pub name: String,
 }
 
-/// See [`crate::DirectoryCatalog::change_store_setting`].
+/// See [`crate::Commits::change_store_setting`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeStoreSetting {
     /// The name within the kind.
@@ -52,7 +52,7 @@ impl SettingCondition {
     }
 }
 
-/// See [`crate::DirectoryCatalog::list_store_settings`].
+/// See [`crate::Catalog::list_store_settings`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListStoreSettings {
     /// The kind's number.

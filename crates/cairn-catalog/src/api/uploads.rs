@@ -6,44 +6,6 @@ use cairn_types::records::{BlobRecord, ManifestId, PartRecord, PartSpan, UploadA
 use cairn_types::{AccountId, BlobId, BucketId, Checksum, ETag, Now, ObjectKey, SessionId, UploadId, WallTime};
 
 use super::{FoundExtents, NewContent, SourceVersion, WriteCondition, Written};
-use crate::{CatalogFuture, ListUploads, Page, UploadPage};
-
-/// Multipart uploads. Methods that take an upload return `NoSuchUpload` if it is not open.
-pub trait UploadCatalog {
-    /// Starts an upload.
-    fn create_upload(&self, request: CreateUpload) -> CatalogFuture<'_, UploadId>;
-
-    /// Returns an open upload.
-    fn upload(&self, name: UploadName) -> CatalogFuture<'_, FoundUpload>;
-
-    /// Writes or replaces a part.
-    fn put_part(&self, request: PutPart) -> CatalogFuture<'_, FoundUploadPart>;
-
-    /// Writes or replaces a part that shares a range of a version's data (B5). Errors: `SourceChanged`, `SourceTooScattered`.
-    fn copy_part(&self, request: CopyPart) -> CatalogFuture<'_, FoundUploadPart>;
-
-    /// Lists an upload's parts by part number.
-    fn list_parts(&self, request: ListParts) -> CatalogFuture<'_, Page<FoundUploadPart>>;
-
-    /// Returns an upload with all its parts. For [`crate::Limits::completion_memory`] after completion, it returns the version
-    /// instead.
-    fn upload_for_completion(&self, name: UploadName) -> CatalogFuture<'_, UploadState>;
-
-    /// Turns the listed parts into a version, releases the other parts and closes the upload. The cost is O(parts), whatever
-    /// their size. A retry with the same parts within [`crate::Limits::completion_memory`] returns the same result and changes
-    /// nothing. Errors: those of `put_version`, and `InvalidPart`, `InvalidPartOrder`, `EntityTooSmall`, `EntityTooLarge`,
-    /// `PartsChanged`.
-    fn complete_upload(&self, request: CompleteUpload) -> CatalogFuture<'_, Written>;
-
-    /// Closes an upload and releases its parts.
-    fn abort_upload(&self, name: UploadName) -> CatalogFuture<'_, ()>;
-
-    /// Lists open uploads: keys in byte order, the uploads of each key in the order in which they started.
-    fn list_uploads(&self, request: ListUploads) -> CatalogFuture<'_, UploadPage>;
-
-    /// Returns parts of a completed upload, for reading. Errors: `NoSuchVersion` if no version references the manifest any more.
-    fn manifest_parts(&self, request: ManifestParts) -> CatalogFuture<'_, ManifestPage>;
-}
 
 /// Identifies an upload as S3 clients do. The upload is found only if the bucket and key match.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,7 +18,7 @@ pub struct UploadName {
     pub upload_id: UploadId,
 }
 
-/// See [`crate::UploadCatalog::create_upload`].
+/// See [`crate::Commits::create_upload`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateUpload {
     /// The bucket.
@@ -84,7 +46,7 @@ pub struct FoundUpload {
     pub attributes: UploadAttributes,
 }
 
-/// See [`crate::UploadCatalog::put_part`].
+/// See [`crate::Commits::put_part`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PutPart {
     /// The writer session (S2).
@@ -101,7 +63,7 @@ pub struct PutPart {
     pub checksum: Option<Checksum>,
 }
 
-/// See [`crate::UploadCatalog::copy_part`].
+/// See [`crate::Commits::copy_part`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyPart {
     /// The writer session (S2).
@@ -152,7 +114,7 @@ impl FoundUploadPart {
     }
 }
 
-/// See [`crate::UploadCatalog::list_parts`].
+/// See [`crate::Catalog::list_parts`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListParts {
     /// The upload.
@@ -163,7 +125,7 @@ pub struct ListParts {
     pub limit: u32,
 }
 
-/// See [`crate::UploadCatalog::upload_for_completion`].
+/// See [`crate::Catalog::upload_for_completion`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UploadState {
     /// The upload is open and has these parts, sorted by part number.
@@ -181,7 +143,7 @@ pub struct ListedPart {
     pub sequence: u64,
 }
 
-/// See [`crate::UploadCatalog::complete_upload`].
+/// See [`crate::Commits::complete_upload`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CompleteUpload {
     /// The upload.
@@ -200,7 +162,7 @@ pub struct CompleteUpload {
     pub condition: WriteCondition,
 }
 
-/// See [`crate::UploadCatalog::manifest_parts`].
+/// See [`crate::Catalog::manifest_parts`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ManifestParts {
     /// The manifest.

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 pub use self::permits::ReadSettings;
 use self::permits::{HangDetector, PendingRead, Progress, StorePermits};
 pub use self::reads::Unreadable;
-use self::reads::{MonitoredSnapshot, PointReadPool, ScanPool, is_point_read};
+use self::reads::{MonitoredSnapshot, PointReadPool, ScanPool};
 use super::keyvalue::{KeyValue, KeyValueEngine, KeyValueError, Snapshot, Table, Write};
 use super::log::events::Keys;
 use super::log::outline::Change;
@@ -30,9 +30,7 @@ use super::log::replicated::{Replicated, Settings, StartError, ZoneLocation};
 use super::log::sequencer::{Context, Machine, Unavailable};
 use super::log::writes::encoded_length;
 use crate::state::{Command, Outcome, Overlay, Query, QueryResult, run_query, sequence};
-use crate::{
-    Backend, BackendCatalog, CatalogError, CatalogFuture, CatalogResult, Fence, Limits, RetireIncarnation, SharedRequester,
-};
+use crate::{Backend, Catalog, CatalogError, CatalogFuture, CatalogResult, Fence, Limits, RetireIncarnation, SharedRequester};
 
 /// How often a hung read checks whether reads have failed over to another zone.
 const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -40,7 +38,7 @@ const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const FAILED_READS_MAX: usize = 8 * ZONE_COUNT;
 
 /// The catalog on a replicated log.
-pub type LogCatalog = BackendCatalog<LogMachine>;
+pub type LogCatalog = Catalog<LogMachine>;
 
 /// Turns catalog commands into the writes that the log replicates.
 pub struct CatalogMachine {
@@ -257,7 +255,7 @@ impl LogMachine {
     /// if the read hung and reads have failed over.
     async fn query_once(&self, query: Query) -> CatalogResult<Option<(CatalogResult<QueryResult>, Failover)>> {
         let deadline = Instant::now() + self.wait_max;
-        let (state, permit) = if is_point_read(&query) {
+        let (state, permit) = if query.is_point_read() {
             (self.reader().await?, None)
         } else {
             let (state, permit) = self.permit(deadline).await?;

@@ -1,6 +1,6 @@
 //! Typed notes: small values that gateways share, and change by compare-and-swap on a revision.
 //!
-//! `registry.rs` declares every note. `clippy.toml` forbids other crates to call the catalog's untyped methods.
+//! `registry.rs` declares every note. The catalog's untyped methods are private to this crate.
 
 mod migration;
 mod registry;
@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 pub use self::migration::MigrationMark;
 pub use self::registry::*;
 use crate::{
-    Catalog, CatalogError, CatalogFuture, CatalogResult, FoundNote, ListNoteEntries, Page, SaveNote, SaveNoteEntries,
-    with_timeout,
+    Catalog, CatalogError, CatalogFuture, CatalogResult, FoundNote, Generations, ListNoteEntries, Page, SaveNote,
+    SaveNoteEntries, with_timeout,
 };
 
 /// What a gateway does with a note that it cannot decode, or that has a newer version.
@@ -90,13 +90,39 @@ impl Kind {
     }
 }
 
-/// A catalog, and the time that each request to it may take. `&dyn Catalog` converts to one without a limit.
+/// A catalog, and the time that each request to it may take. `&Catalog` converts to one without a limit.
 #[derive(Clone, Copy)]
-pub struct NoteAccess<'a>(pub &'a dyn Catalog, pub Duration);
+pub struct NoteAccess<'a> {
+    catalog: &'a Catalog,
+    deadline: Duration,
+}
 
-impl<'a> From<&'a dyn Catalog> for NoteAccess<'a> {
-    fn from(catalog: &'a dyn Catalog) -> Self {
-        Self(catalog, Duration::MAX)
+impl<'a> NoteAccess<'a> {
+    /// Each request may take `deadline`.
+    pub fn new(catalog: &'a Catalog, deadline: Duration) -> Self {
+        Self { catalog, deadline }
+    }
+
+    /// Replaces the deadline.
+    #[must_use]
+    pub fn with_deadline(self, deadline: Duration) -> Self {
+        Self { deadline, ..self }
+    }
+
+    /// See [`Catalog::generations`]. A note may record the generation in which it was saved.
+    pub async fn generations(self) -> CatalogResult<Generations> {
+        with_timeout(self.deadline, self.catalog.generations()).await
+    }
+
+    /// See [`Catalog::settings_epoch`].
+    pub async fn settings_epoch(self) -> CatalogResult<u64> {
+        with_timeout(self.deadline, self.catalog.settings_epoch()).await
+    }
+}
+
+impl<'a> From<&'a Catalog> for NoteAccess<'a> {
+    fn from(catalog: &'a Catalog) -> Self {
+        Self::new(catalog, Duration::MAX)
     }
 }
 
@@ -164,8 +190,11 @@ impl<T: Send + 'static> Note<T> {
     pub async fn entries(self, access: NoteAccess<'_>, prefix: &[u8], from: &[u8], limit: u32) -> CatalogResult<Entries<T>> {
         let prefix = Bytes::copy_from_slice(prefix);
         let from = Bytes::copy_from_slice(from);
-        let found =
-            with_timeout(access.1, access.0.note_entries(ListNoteEntries { name: self.name(), prefix, from, limit })).await?;
+        let found = with_timeout(
+            access.deadline,
+            access.catalog.note_entries(ListNoteEntries { name: self.name(), prefix, from, limit }),
+        )
+        .await?;
         let (revision, value) = self.decoded(found.note)?;
         let page = found.page;
         let next = page.next_after().map(|(last, _)| [last, &[0][..]].concat().into());
@@ -214,13 +243,13 @@ impl<T: Send + 'static> Note<T> {
         [self.kind.name, &self.suffix].concat()
     }
 
-    async fn read(&self, NoteAccess(catalog, deadline): NoteAccess<'_>) -> CatalogResult<(u64, Option<T>)> {
+    async fn read(&self, NoteAccess { catalog, deadline }: NoteAccess<'_>) -> CatalogResult<(u64, Option<T>)> {
         self.decoded(with_timeout(deadline, catalog.note(self.name())).await?)
     }
 
     fn write<'a>(
         &self,
-        NoteAccess(catalog, deadline): NoteAccess<'a>,
+        NoteAccess { catalog, deadline }: NoteAccess<'a>,
         revision: u64,
         value: &T,
         entries: Option<(Option<u64>, EntryChanges)>,

@@ -8,16 +8,16 @@ use super::Conflict::{FirstWins, Retry, Yield};
 use super::*;
 use crate::{InMemoryCatalog, Limits};
 
-fn catalog() -> Box<dyn Catalog> {
+fn catalog() -> Box<Catalog> {
     Box::new(InMemoryCatalog::in_memory(Limits::default(), Environment::real().clock))
 }
 
-async fn store(catalog: &dyn Catalog, name: &str, text: &'static str) {
+async fn store(catalog: &Catalog, name: &str, text: &'static str) {
     let revision = catalog.note(name.to_owned()).await.unwrap().map_or(0, |note| note.revision);
     assert!(catalog.save_note(SaveNote { name: name.to_owned(), revision, text: text.into() }).await.unwrap());
 }
 
-async fn stored(catalog: &dyn Catalog, name: &str) -> Bytes {
+async fn stored(catalog: &Catalog, name: &str) -> Bytes {
     catalog.note(name.to_owned()).await.unwrap().unwrap().text
 }
 

@@ -68,4 +68,4 @@ pub use tls::TlsSettings;
 pub use upkeep::{HeldSnapshot, Upkeep};
 
 /// The catalog on PostgreSQL.
-pub type PostgresCatalog = crate::BackendCatalog<PostgresMachine>;
+pub type PostgresCatalog = crate::Catalog<PostgresMachine>;

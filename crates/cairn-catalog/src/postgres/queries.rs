@@ -16,7 +16,7 @@ use super::prefetch::{self, Prefetch, pause_gc_if_unfenced};
 use super::reads;
 use super::row_cache::RowCache;
 use super::rows::{BEGIN_SNAPSHOT, EVALUATIONS_MAX, Fetches, Purpose, fetch_missing, send};
-use crate::state::{Query, QueryResult, run_query};
+use crate::state::{Query, QueryClass, QueryResult, run_query};
 use crate::{CatalogError, CatalogResult, GetVersion, Limits};
 
 /// The maximum number of attempts of a query whose connection fails.
@@ -60,31 +60,10 @@ impl Queries {
     /// The limit on a kind of query that S3 clients can cause at any rate. None of them waits for a primary, so no permit is held
     /// while the standbys could serve another query.
     fn permits_for(&self, query: &Query) -> Option<&Arc<Semaphore>> {
-        match query {
-            Query::GetVersion(_)
-            | Query::ListObjects(_)
-            | Query::ListVersions(_)
-            | Query::ScanVersions(_)
-            | Query::HistoryStart(_)
-            | Query::ManifestParts(_)
-            | Query::Upload(_)
-            | Query::UploadForCompletion(_)
-            | Query::ListParts(_)
-            | Query::ListUploads(_)
-            | Query::ImportedKeys(_)
-            | Query::ListImportedKeys(_) => Some(&self.object_permits),
-            Query::AccessKey(_)
-            | Query::ListAccessKeys(_)
-            | Query::Account(_)
-            | Query::TenantAccounts(_)
-            | Query::Entities(_)
-            | Query::Tenant(_)
-            | Query::Bucket(_)
-            | Query::BucketByName(_)
-            | Query::ListBuckets(_)
-            | Query::StoreSetting(_) => Some(&self.directory_permits),
-            Query::Batch(_) if reads::access_for(query) == Access::Read => Some(&self.directory_permits),
-            _ => None,
+        match query.class() {
+            QueryClass::Objects => Some(&self.object_permits),
+            QueryClass::Directory => Some(&self.directory_permits),
+            QueryClass::Background | QueryClass::Other => None,
         }
     }
 

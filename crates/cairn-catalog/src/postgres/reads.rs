@@ -17,37 +17,14 @@ use super::failure::Failure;
 use super::pool::Access;
 use crate::state::listing::{first_key, object_key, text};
 use crate::state::tables::{bucket_key, current_key, noncurrent_key, prefix_end, read_current_key};
-use crate::state::{Query, QueryResult, derived_sequence};
+use crate::state::{Query, QueryClass, QueryResult, derived_sequence};
 use crate::{
     CatalogError, CatalogResult, FoundContent, FoundExtents, FoundVersion, GetVersion, Limits, ListEntry, ListObjects,
     ListedObject, Page,
 };
 
-/// The queries of background jobs wait for a primary. The jobs could commit nothing, and only a primary can detect lost commits
-/// (P5).
 pub(super) fn access_for(query: &Query) -> Access {
-    match query {
-        Query::LifecycleBuckets(_)
-        | Query::ScanLifecycle(_)
-        | Query::Imports(_)
-        | Query::WaitingQueues(_)
-        | Query::Changes(_)
-        | Query::SetAside(_)
-        | Query::BlobPage(_)
-        | Query::IncompleteBlobs(_)
-        | Query::AreReferenced(_)
-        | Query::BlobsPendingDeletion(_)
-        | Query::Sessions(())
-        | Query::Leases(())
-        | Query::Rows(_)
-        | Query::InlineBody(_)
-        | Query::Generations(())
-        | Query::AssignedNumbers(()) => Access::ReadPrimary,
-        Query::Batch(queries) if queries.iter().any(|query| matches!(access_for(query), Access::ReadPrimary)) => {
-            Access::ReadPrimary
-        }
-        _ => Access::Read,
-    }
+    if query.class() == QueryClass::Background { Access::ReadPrimary } else { Access::Read }
 }
 
 /// Runs a query on the fast path. Returns `None` if the state machine must run it.

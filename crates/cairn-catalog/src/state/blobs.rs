@@ -219,7 +219,7 @@ pub(super) fn inline(reader: &(impl StateReader + ?Sized), id: InlineId) -> Cata
     reader.get(INLINE, &inline_key(id))?.ok_or_else(|| CatalogError::missing_inline_body(id))
 }
 
-/// See [`crate::MaintenanceCatalog::inline_body`].
+/// See [`crate::Catalog::inline_body`].
 pub(super) fn find_inline(reader: &dyn StateReader, id: InlineId) -> CatalogResult<crate::InlineBody> {
     Ok(reader.get(INLINE, &inline_key(id))?.map_or(crate::InlineBody::Absent, crate::InlineBody::Intact))
 }
@@ -359,7 +359,7 @@ pub(super) fn release_now(transaction: &mut Transaction<'_>, extents: &[Extent])
     Ok(())
 }
 
-/// See [`crate::ChunkCatalog::add_locators`] (B4).
+/// See [`crate::Catalog::add_locators`] (B4).
 pub(super) fn add_locators(transaction: &mut Transaction<'_>, batch: AddLocatorsBatch) -> CatalogResult<Vec<AddOutcome>> {
     if holds(Rule::B4) {
         super::sessions::check_open(transaction, batch.session)?;
@@ -407,7 +407,7 @@ fn with_locators(before: &BlobRecord, addition: AddLocators, incarnations: &[Inc
     Some(after)
 }
 
-/// See [`crate::ChunkCatalog::clear_locators`].
+/// See [`crate::Catalog::clear_locators`].
 pub(super) fn clear_locators(transaction: &mut Transaction<'_>, batch: ClearLocatorsBatch) -> CatalogResult<Vec<bool>> {
     let incarnations = incarnations(transaction)?;
     batch
@@ -445,7 +445,7 @@ fn without_locators(
     Some(after)
 }
 
-/// See [`crate::ChunkCatalog::move_locators`] (B4).
+/// See [`crate::Catalog::move_locators`] (B4).
 pub(super) fn move_locators(transaction: &mut Transaction<'_>, batch: MoveLocatorsBatch) -> CatalogResult<Vec<bool>> {
     if holds(Rule::B4) {
         super::sessions::check_open(transaction, batch.session)?;
@@ -497,7 +497,7 @@ fn with_moved(before: &BlobRecord, moved: MoveLocator, incarnations: &[Incarnati
     Some(after)
 }
 
-/// See [`crate::ChunkCatalog::confirm_deletions`] (B5).
+/// See [`crate::Catalog::confirm_deletions`] (B5).
 pub(super) fn confirm_deletions(transaction: &mut Transaction<'_>, request: ConfirmDeletions) -> CatalogResult<()> {
     for (id, zones) in request.confirmed {
         let Some(before) = blob(transaction, id)? else { continue };

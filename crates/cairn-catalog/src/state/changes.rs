@@ -114,7 +114,7 @@ pub(super) fn has_delivered(reader: &impl StateReader, queue: u64, key: &[u8], s
     Ok(!state.needs_comparison() && (state.checks.set_aside == 0 || !set_aside::contains(reader, queue, key, sequence)?))
 }
 
-/// See [`crate::ChangeCatalog::changes`].
+/// See [`crate::Catalog::changes`].
 pub(super) fn list(reader: &dyn StateReader, limit_max: u32, request: ListChanges) -> CatalogResult<QueuePage> {
     let changes = after(reader, request.queue, request.after).take(request.limit.min(limit_max) as usize);
     let changes: Vec<Change> = changes.collect::<CatalogResult<_>>()?;
@@ -128,14 +128,14 @@ pub(super) fn list(reader: &dyn StateReader, limit_max: u32, request: ListChange
     Ok(QueuePage { queue, changes, held })
 }
 
-/// See [`crate::ChangeCatalog::queues`].
+/// See [`crate::Catalog::queues`].
 pub(super) fn queues(reader: &dyn StateReader, request: &ListAfter<u64>) -> CatalogResult<Page<(u64, QueueRecord)>> {
     let after = request.after.map(number_value);
     let rows = reader.range(QUEUES, after.as_deref().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
     super::imports::page(rows, request.limit, read_number)
 }
 
-/// See [`crate::ChangeCatalog::waiting_queues`].
+/// See [`crate::Catalog::waiting_queues`].
 pub(super) fn waiting(reader: &dyn StateReader, mut after: u64) -> CatalogResult<Page<u64>> {
     let mut entries = Vec::new();
     while entries.len() < SEEKS_MAX
@@ -163,7 +163,7 @@ fn is_current(transaction: &Transaction<'_>, bucket: BucketId, epoch: u64) -> Ca
         && subscribers::replication(transaction, bucket)?.is_some_and(|rules| rules.epoch() == epoch))
 }
 
-/// See [`crate::ChangeCatalog::update_queue`].
+/// See [`crate::Catalog::update_queue`].
 pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) -> CatalogResult<()> {
     let UpdateQueue { bucket: _, queue: id, remove, update } = request;
     for sequence in &remove {

@@ -8,7 +8,7 @@ use super::sessions::{check_open, has_unreviewed_loss};
 use super::transaction::Transaction;
 use crate::{CatalogError, CatalogResult, ConvertBlob};
 
-/// See [`crate::ChunkCatalog::convert_blob`].
+/// See [`crate::Catalog::convert_blob`].
 pub(super) fn convert(transaction: &mut Transaction<'_>, request: ConvertBlob) -> CatalogResult<bool> {
     let ConvertBlob { session, id, references, from, to, index_keys } = request;
     check_open(transaction, session)?;

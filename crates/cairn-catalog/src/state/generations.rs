@@ -13,11 +13,11 @@ const SESSIONS_SKIPPED: u64 = 1 << 20;
 /// A change of the counters that tell the histories of a store apart.
 #[derive(Debug, Clone, Copy)]
 pub enum HistoryChange {
-    /// See [`crate::MaintenanceCatalog::note_restored`].
+    /// See [`crate::Catalog::note_restored`].
     Restored,
     /// An administrator has reviewed this generation.
     Reviewed(i64),
-    /// See [`crate::MaintenanceCatalog::skip_numbers`].
+    /// See [`crate::Catalog::skip_numbers`].
     SkipNumbers(u64),
 }
 

@@ -43,7 +43,7 @@ pub(super) fn deleted(transaction: &mut Transaction<'_>, bucket: BucketId) -> Ca
     gap_until(transaction, bucket, WallTime(now.next_multiple_of(DELETION_STEP_MS)))
 }
 
-/// See [`crate::ObjectCatalog::history_start`].
+/// See [`crate::Catalog::history_start`].
 pub(super) fn start(reader: &dyn StateReader, bucket: BucketId) -> CatalogResult<Option<WallTime>> {
     if format(reader)? < StoreFormat::V4 {
         return Ok(None);

@@ -52,7 +52,7 @@ pub(super) fn record_changes(transaction: &mut Transaction<'_>, bucket: BucketId
     lifecycle::schedule(transaction, bucket, rules.as_ref().filter(|_| !is_active))
 }
 
-/// See [`crate::ImportCatalog::import_key`].
+/// See [`crate::Commits::import_key`].
 pub(super) fn import_key(transaction: &mut Transaction<'_>, request: ImportKey) -> CatalogResult<Option<ImportedKeyRecord>> {
     let ImportKey { session, change, append } = request;
     let KeyImport { bucket, key, phase: read_phase, revision, remove, update, record: new } = change;
@@ -182,7 +182,7 @@ fn append_version(
     versions::insert_current(transaction, bucket, key.as_bytes(), version, lock)
 }
 
-/// See [`crate::ImportCatalog::imported_keys`].
+/// See [`crate::Catalog::imported_keys`].
 pub(super) fn find(reader: &dyn StateReader, bucket: BucketId, keys: &[ObjectKey]) -> CatalogResult<ImportedKeys> {
     let records = keys.iter().map(|key| record(reader, IMPORTED_KEYS, &current_key(bucket, key.as_bytes())));
     Ok(ImportedKeys { records: records.collect::<CatalogResult<_>>()?, phase: phase(reader, bucket)? })
@@ -195,7 +195,7 @@ pub(crate) fn range_of(request: &ListImportedKeys) -> (super::Table, Vec<u8>, Op
     (table, current_key(request.bucket, &from).to_vec(), prefix_end(&bucket_key(request.bucket)))
 }
 
-/// See [`crate::ImportCatalog::list_imported_keys`].
+/// See [`crate::Catalog::list_imported_keys`].
 pub(super) fn list_keys(
     reader: &dyn StateReader,
     limit_max: u32,
@@ -206,7 +206,7 @@ pub(super) fn list_keys(
     page(rows, request.limit.min(limit_max), |key| object_key(read_current_key(key)?.1))
 }
 
-/// See [`crate::ImportCatalog::imports`].
+/// See [`crate::Catalog::imports`].
 pub(super) fn list(reader: &dyn StateReader, request: &ListAfter<BucketId>) -> CatalogResult<Page<(BucketId, ImportProgress)>> {
     let after = request.after.map(bucket_key);
     let rows = reader.range(IMPORTS, after.as_deref().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
@@ -224,7 +224,7 @@ pub(super) fn page<Key, Value: Record>(
     Ok(Page { entries, is_truncated })
 }
 
-/// See [`crate::ImportCatalog::save_import`].
+/// See [`crate::Catalog::save_import`].
 pub(super) fn save(transaction: &mut Transaction<'_>, request: &SaveImport) -> CatalogResult<()> {
     let row = bucket_key(request.bucket);
     if record::<ImportProgress>(transaction, IMPORTS, &row)?.as_ref() != Some(&request.expected) {
@@ -234,7 +234,7 @@ pub(super) fn save(transaction: &mut Transaction<'_>, request: &SaveImport) -> C
     Ok(())
 }
 
-/// See [`crate::ImportCatalog::forget_import`].
+/// See [`crate::Catalog::forget_import`].
 pub(super) fn forget(transaction: &mut Transaction<'_>, bucket: BucketId) -> CatalogResult<bool> {
     let prefix = bucket_key(bucket);
     if transaction.get(BUCKETS, &prefix)?.is_some() && phase(transaction, bucket)? != ImportPhase::Closed {

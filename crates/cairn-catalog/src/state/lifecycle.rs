@@ -60,7 +60,7 @@ pub(super) fn schedule(transaction: &mut Transaction<'_>, bucket: BucketId, rule
     Ok(())
 }
 
-/// See [`crate::LifecycleCatalog::lifecycle_buckets`].
+/// See [`crate::Catalog::lifecycle_buckets`].
 pub(super) fn buckets(
     reader: &dyn StateReader,
     now: CatalogResult<CatalogTime>,
@@ -82,7 +82,7 @@ pub(super) fn buckets(
     Ok(LifecycleBuckets { page: Page { entries, is_truncated }, now: now?, is_paused })
 }
 
-/// See [`crate::LifecycleCatalog::apply_lifecycle`].
+/// See [`crate::Catalog::apply_lifecycle`].
 pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) -> CatalogResult<LifecycleApplied> {
     let ApplyLifecycle { bucket, day, expected, once, scan: LifecycleScan { mut targets, counts: scanned, next } } = request;
     if targets.len() > transaction.limits().delete_count_max {

@@ -252,7 +252,7 @@ pub(super) fn versions(
     })
 }
 
-/// See [`crate::ObjectCatalog::scan_versions`].
+/// See [`crate::Catalog::scan_versions`].
 pub(super) fn scan(
     reader: &dyn StateReader,
     limit_max: u32,

@@ -71,7 +71,7 @@ fn update(
     Ok(())
 }
 
-/// See [`crate::MeterCatalog::add_traffic`].
+/// See [`crate::Catalog::add_traffic`].
 pub(super) fn add_traffic(transaction: &mut Transaction<'_>, request: &AddTraffic) -> CatalogResult<()> {
     let writer = writer_key(request);
     if transaction.get(METERS, &writer)?.map(|last| read_number(&last)).transpose()? >= Some(request.batch) {
@@ -87,7 +87,7 @@ pub(super) fn add_traffic(transaction: &mut Transaction<'_>, request: &AddTraffi
     Ok(())
 }
 
-/// See [`crate::MeterCatalog::add_sizes`].
+/// See [`crate::Catalog::add_sizes`].
 pub(super) fn add_sizes(transaction: &mut Transaction<'_>, samples: &[(MeteredBucket, SizeSample)]) -> CatalogResult<()> {
     let now = transaction.now();
     for (bucket, sample) in samples {
@@ -128,7 +128,7 @@ fn byte_hours(meter: &mut Meter) -> impl Iterator<Item = &mut u64> {
     meter.byte_hours.0.iter_mut().chain([&mut meter.other_byte_hours.trash, &mut meter.other_byte_hours.metadata])
 }
 
-/// See [`crate::MeterCatalog::prune_meters`].
+/// See [`crate::Catalog::prune_meters`].
 pub(super) fn prune(transaction: &mut Transaction<'_>) -> CatalogResult<bool> {
     let now = transaction.now();
     let today = Hour::of(now.wall.min(WallTime(now.catalog.0))).day();
@@ -152,7 +152,7 @@ pub(crate) fn range_of(request: &ListMeters) -> (Bytes, Option<Bytes>) {
     (prefix.bytes(), request.after.map(|after| meter_key(request.resolution, request.day, after)))
 }
 
-/// See [`crate::MeterCatalog::meters`].
+/// See [`crate::Catalog::meters`].
 pub(super) fn list(
     reader: &dyn StateReader,
     limit_max: u32,
@@ -165,7 +165,7 @@ pub(super) fn list(
     })
 }
 
-/// See [`crate::MeterCatalog::exchange_demand`]. A row holds the time and then the demand.
+/// See [`crate::Catalog::exchange_demand`]. A row holds the time and then the demand.
 pub(super) fn exchange_demand(transaction: &mut Transaction<'_>, request: &ExchangeDemand) -> CatalogResult<Vec<Bytes>> {
     let own = number_value(request.writer);
     let now = transaction.now().catalog;

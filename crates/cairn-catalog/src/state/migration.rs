@@ -16,7 +16,7 @@ use crate::{AssignedNumbers, CatalogError, CatalogResult, ImportRows, ImportedRo
 /// The maximum number of rows in a page.
 pub(crate) const ROWS_MAX: u32 = 2000;
 
-/// See [`crate::MaintenanceCatalog::rows`].
+/// See [`crate::Catalog::rows`].
 pub(super) fn rows(reader: &dyn StateReader, request: &ListRows) -> CatalogResult<RowPage> {
     let limit = request.limit.clamp(1, ROWS_MAX) as usize;
     let from = request.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
@@ -34,12 +34,12 @@ pub(super) fn rows(reader: &dyn StateReader, request: &ListRows) -> CatalogResul
     Ok(page)
 }
 
-/// See [`crate::MaintenanceCatalog::assigned_numbers`].
+/// See [`crate::Catalog::assigned_numbers`].
 pub(super) fn given(reader: &dyn StateReader) -> CatalogResult<AssignedNumbers> {
     Ok(AssignedNumbers { sequence: meta(reader, META_SEQUENCE)?, session: meta(reader, META_SESSION)? })
 }
 
-/// See [`crate::MaintenanceCatalog::import_rows`].
+/// See [`crate::Catalog::import_rows`].
 pub(super) fn import(transaction: &mut Transaction<'_>, request: ImportRows) -> CatalogResult<()> {
     check_open(transaction, request.session)?;
     if request.rows.iter().any(|row| matches!(row, ImportedRow::Blob { .. })) {

@@ -4,6 +4,7 @@
 //! against a [`Transaction`] and yields a result and a set of writes. The log replicates the writes and not the command, so a
 //! replica's contents never depend on the version of the code that replays them.
 //!
+//! - `operations.rs`: the table of all commands and queries.
 //! - [`tables`]: the tables and their keys.
 //! - [`Command`], [`Outcome`], [`evaluate`]: one command on one transaction.
 //! - [`Query`], [`QueryResult`], [`run_query`]: one query on a reader.
@@ -12,11 +13,12 @@
 pub(crate) mod blobs;
 mod bucket_config;
 pub(crate) mod changes;
-mod command;
 mod conditions;
 mod conversion;
+mod declare;
 mod directory;
 mod entities;
+mod evaluation;
 mod generations;
 mod history;
 pub(crate) mod imports;
@@ -27,6 +29,7 @@ pub(crate) mod listing;
 pub(crate) mod metering;
 pub(crate) mod migration;
 pub(crate) mod notes;
+mod operations;
 pub(crate) mod queries;
 pub(crate) mod quota;
 pub mod reader;
@@ -42,8 +45,10 @@ pub(crate) mod uploads;
 mod versions;
 mod zones;
 
-pub use command::{Command, Outcome, Query, QueryResult, evaluate, run_query};
+pub(crate) use evaluation::QueryClass;
+pub use evaluation::evaluate;
 pub use generations::HistoryChange;
+pub use operations::{Command, Outcome, Query, QueryResult, run_query};
 pub(crate) use reader::is_empty_range;
 pub use reader::{Overlay, StateReader};
 pub use row::{Table, Write};

@@ -19,14 +19,14 @@ use crate::{
 /// What entries need of the store's format (U1).
 pub(super) const ENTRIES: Kind = Kind { number: 0, name: "a record for each volume", since: StoreFormat::V3 };
 
-/// See [`crate::SessionCatalog::note`].
+/// See [`crate::Catalog::note`].
 pub(super) fn find(reader: &(impl StateReader + ?Sized), name: &str) -> CatalogResult<Option<FoundNote>> {
     let Some(row) = reader.get(NOTES, name.as_bytes())? else { return Ok(None) };
     let revision = row.get(..8).ok_or_else(|| CatalogError::Corrupt("a note has no revision".to_owned()))?;
     Ok(Some(FoundNote { revision: read_number(revision)?, text: row.slice(8..) }))
 }
 
-/// See [`crate::SessionCatalog::save_note`].
+/// See [`crate::Catalog::save_note`].
 pub(super) fn save(transaction: &mut Transaction<'_>, request: SaveNote) -> CatalogResult<bool> {
     let SaveNote { name, revision, text } = request;
     if name.is_empty() || name.len() > NOTE_NAME_LENGTH_MAX {
@@ -53,7 +53,7 @@ pub(crate) fn range_of(request: &ListNoteEntries) -> (Vec<u8>, Option<Vec<u8>>) 
     (from.to_vec(), prefix_end(&entry_key(&request.name, &request.prefix)))
 }
 
-/// See [`crate::SessionCatalog::note_entries`].
+/// See [`crate::Catalog::note_entries`].
 pub(super) fn entries(reader: &dyn StateReader, limit_max: u32, request: &ListNoteEntries) -> CatalogResult<NoteEntries> {
     let limit = request.limit.min(limit_max) as usize;
     let name_length = entry_key(&request.name, &[]).len();
@@ -67,7 +67,7 @@ pub(super) fn entries(reader: &dyn StateReader, limit_max: u32, request: &ListNo
     Ok(NoteEntries { note: find(reader, &request.name)?, page: Page { entries, is_truncated }, is_supported })
 }
 
-/// See [`crate::SessionCatalog::save_note_entries`].
+/// See [`crate::Catalog::save_note_entries`].
 pub(super) fn save_entries(transaction: &mut Transaction<'_>, request: SaveNoteEntries) -> CatalogResult<bool> {
     let SaveNoteEntries { note, generation, changes } = request;
     let name = note.name.clone();

@@ -7,7 +7,7 @@ use cairn_types::codec::Record;
 use cairn_types::records::{BlobRecord, Body, Extent, ManifestRecord, PartSpan, VersionRecord, VersionRow};
 use cairn_types::{BlobId, CatalogTime, VersionId};
 
-use super::blobs::{blob, inline};
+use super::blobs::{blob, inline, references};
 use super::directory::bucket_record;
 use super::reader::{StateReader, Table, record};
 use super::tables::{
@@ -17,13 +17,13 @@ use super::tables::{
 use super::uploads::{get as upload, part, read_upload_id};
 use super::versions::{Located, Stored, current, extents_of, locate, newest_noncurrent, not_a_marker, source};
 use crate::{
-    BlobPage, CatalogError, CatalogResult, FoundBlob, FoundContent, FoundExtents, FoundPart, FoundUploadPart, FoundVersion,
-    GetVersion, IncompletePosition, ListBlobs, ListIncomplete, ListParts, ListPendingDeletion, ManifestPage, ManifestPart,
-    ManifestParts, ManifestPosition, Page, PendingDeletionPosition, SourceVersion,
+    BlobPage, CatalogError, CatalogResult, ChunkLocation, FoundBlob, FoundContent, FoundExtents, FoundPart, FoundUploadPart,
+    FoundVersion, GetVersion, IncompletePosition, ListBlobs, ListIncomplete, ListParts, ListPendingDeletion, ManifestPage,
+    ManifestPart, ManifestParts, ManifestPosition, Page, PendingDeletionPosition, SourceVersion,
 };
 use cairn_types::records::{ManifestId, PartRecord, ZoneSet};
 
-/// See [`crate::ObjectCatalog::get_version`].
+/// See [`crate::Catalog::get_version`].
 pub(super) fn version(reader: &(impl StateReader + ?Sized), request: &GetVersion) -> CatalogResult<FoundVersion> {
     let GetVersion { bucket, key, version_id, part_number, with_content } = request;
     let settings = bucket_record(reader, *bucket)?;
@@ -55,7 +55,7 @@ fn find_version(
     not_a_marker(row)
 }
 
-/// See [`crate::ObjectCatalog::version_exists`].
+/// See [`crate::Catalog::version_exists`].
 pub(super) fn version_exists(reader: &(impl StateReader + ?Sized), version: &SourceVersion) -> CatalogResult<bool> {
     match source(reader, version) {
         Ok(_) => Ok(true),
@@ -132,7 +132,7 @@ fn referenced_blobs<'a>(
     found.into_iter().collect()
 }
 
-/// See [`crate::UploadCatalog::manifest_parts`].
+/// See [`crate::Catalog::manifest_parts`].
 pub(super) fn manifest_parts(
     reader: &(impl StateReader + ?Sized),
     limit_max: u32,
@@ -160,7 +160,7 @@ pub(super) fn manifest_parts(
     Ok(ManifestPage { parts, blobs, references: manifest.references, is_truncated: spans.next().is_some() })
 }
 
-/// See [`crate::UploadCatalog::list_parts`].
+/// See [`crate::Catalog::list_parts`].
 pub(super) fn list_parts(
     reader: &(impl StateReader + ?Sized),
     limit_max: u32,
@@ -183,12 +183,21 @@ pub(super) fn list_parts(
     Ok(Page { entries, is_truncated: false })
 }
 
-/// See [`crate::ChunkCatalog::blobs`].
+/// See [`crate::Catalog::blobs`].
 pub(super) fn blobs(reader: &(impl StateReader + ?Sized), ids: &[BlobId]) -> CatalogResult<Vec<Option<FoundBlob>>> {
     ids.iter().map(|id| Ok(blob(reader, *id)?.map(|record| (*id, record)))).collect()
 }
 
-/// See [`crate::ChunkCatalog::blob_page`].
+/// See [`crate::Catalog::are_referenced`].
+pub(super) fn are_referenced(reader: &dyn StateReader, copies: &[ChunkLocation]) -> CatalogResult<Vec<bool>> {
+    // A lost commit may have referenced any chunk (P5).
+    if super::sessions::has_unreviewed_loss(reader)? {
+        return Ok(vec![true; copies.len()]);
+    }
+    copies.iter().map(|copy| references(reader, copy)).collect()
+}
+
+/// See [`crate::Catalog::blob_page`].
 pub(super) fn blob_page(
     reader: &(impl StateReader + ?Sized),
     limit_max: u32,
@@ -262,7 +271,7 @@ fn indexed_blobs<Position>(
     Ok(page)
 }
 
-/// See [`crate::ChunkCatalog::incomplete_blobs`].
+/// See [`crate::Catalog::incomplete_blobs`].
 pub(super) fn incomplete(
     reader: &(impl StateReader + ?Sized),
     limit_max: u32,
@@ -273,7 +282,7 @@ pub(super) fn incomplete(
     indexed_blobs(reader, INCOMPLETE, request.zones, request.from.map(incomplete_key).as_deref(), limit, read, |_| true)
 }
 
-/// See [`crate::ChunkCatalog::blobs_pending_deletion`].
+/// See [`crate::Catalog::blobs_pending_deletion`].
 pub(super) fn pending_deletion(
     reader: &(impl StateReader + ?Sized),
     limit_max: u32,

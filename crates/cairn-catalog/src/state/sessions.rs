@@ -67,7 +67,7 @@ pub(super) fn close_silent(transaction: &mut Transaction<'_>, request: CloseSile
     view(transaction)
 }
 
-/// See [`crate::SessionCatalog::take_lease`].
+/// See [`crate::Catalog::take_lease`].
 pub(super) fn take_lease(transaction: &mut Transaction<'_>, request: TakeLease) -> CatalogResult<LeaseRecord> {
     let TakeLease { name, session, silent_for } = request;
     if name.is_empty() || name.len() > LEASE_NAME_LENGTH_MAX {
@@ -86,7 +86,7 @@ pub(super) fn take_lease(transaction: &mut Transaction<'_>, request: TakeLease) 
     Ok(lease)
 }
 
-/// See [`crate::SessionCatalog::release_lease`].
+/// See [`crate::Catalog::release_lease`].
 pub(super) fn release_lease(transaction: &mut Transaction<'_>, request: ReleaseLease) -> CatalogResult<()> {
     let held: Option<LeaseRecord> = record(transaction, LEASES, request.name.as_bytes())?;
     if held.is_some_and(|lease| lease.session == request.session) {
@@ -95,7 +95,7 @@ pub(super) fn release_lease(transaction: &mut Transaction<'_>, request: ReleaseL
     Ok(())
 }
 
-/// See [`crate::SessionCatalog::leases`].
+/// See [`crate::Catalog::leases`].
 pub(super) fn leases(reader: &(impl StateReader + ?Sized)) -> CatalogResult<Vec<(String, LeaseRecord)>> {
     rows_with_prefix(reader, LEASES, &[])
         .map(|row| {

@@ -52,7 +52,7 @@ pub(super) fn held(reader: &(impl StateReader + ?Sized), queue: u64, changes: &[
     Ok(held.into_iter().flatten().collect())
 }
 
-/// See [`crate::ChangeCatalog::set_aside`].
+/// See [`crate::Catalog::set_aside`].
 pub(super) fn list(reader: &dyn StateReader, limit_max: u32, request: &ListSetAside) -> CatalogResult<Page<SetAsideChange>> {
     let queue = number_value(request.queue);
     let limit = request.limit.min(limit_max) as usize;

@@ -95,7 +95,7 @@ fn remove(transaction: &mut Transaction<'_>, bucket: BucketId, key: &[u8], owner
     change_usage(transaction, bucket, |usage| usage.uploads = usage.uploads.saturating_sub(1))
 }
 
-/// See [`crate::UploadCatalog::upload`].
+/// See [`crate::Catalog::upload`].
 pub(super) fn get(reader: &(impl StateReader + ?Sized), name: UploadName) -> CatalogResult<FoundUpload> {
     let (number, upload) = open(reader, &name)?;
     Ok(found(name.bucket, name.key, number.0, upload))
@@ -236,7 +236,7 @@ fn digest(parts: &[ListedPart]) -> [u8; 16] {
     xxh3_128(&text).to_be_bytes()
 }
 
-/// See [`crate::UploadCatalog::upload_for_completion`].
+/// See [`crate::Catalog::upload_for_completion`].
 pub(super) fn for_completion(reader: &(impl StateReader + ?Sized), name: UploadName) -> CatalogResult<UploadState> {
     let settings = bucket_record(reader, name.bucket)?;
     match find(reader, &name)? {
@@ -421,7 +421,7 @@ pub(super) fn abandon(transaction: &mut Transaction<'_>, bucket: BucketId, key: 
     Ok(())
 }
 
-/// See [`crate::ChunkCatalog::reap`].
+/// See [`crate::Catalog::reap`].
 pub(super) fn reap(transaction: &mut Transaction<'_>, request: Reap) -> CatalogResult<Reaped> {
     let mut reaped = Reaped::default();
     let mut left = request.limit.max(1);

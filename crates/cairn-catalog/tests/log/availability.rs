@@ -18,7 +18,6 @@ use cairn_catalog::embedded::log::replicated::Settings;
 use cairn_catalog::embedded::log::sequencer::Unavailable;
 use cairn_catalog::embedded::log::supervisor::ZonePhase;
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
-use cairn_catalog::prelude::*;
 use cairn_catalog::state::{Command, Query};
 use cairn_catalog::{Backend, CatalogError, CatalogResult, CreateTenant, Limits, ListAfter, Reap};
 use cairn_disk::{Disk, ThreadExecutor};
@@ -180,7 +179,7 @@ async fn scans_leave_zones_that_hang_and_block_few_threads() {
     let catalog = Arc::new(LogCatalog::new(machine.await.unwrap()));
     let mut names: Vec<String> = (0..30).map(|number| format!("tenant-{number:02}")).collect();
     for name in &names {
-        catalog.create_tenant(CreateTenant { name: name.parse().unwrap(), uid: None }).await.unwrap();
+        catalog.commits().create_tenant(CreateTenant { name: name.parse().unwrap(), uid: None }).await.unwrap();
     }
     names.sort();
     let list_tenants = |count: usize| {

@@ -14,9 +14,8 @@ use cairn_catalog::embedded::log::replicated::{Replicated, Settings};
 use cairn_catalog::embedded::log::supervisor::{SupervisorSettings, ZonePhase};
 use cairn_catalog::embedded::log::zone_log::LogSettings;
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
-use cairn_catalog::prelude::*;
 use cairn_catalog::state::tables::INLINE;
-use cairn_catalog::{CatalogError, CatalogResult, Limits, ListObjects, NewContent, ZoneView};
+use cairn_catalog::{Catalog, CatalogError, CatalogResult, Limits, ListObjects, NewContent, ZoneView};
 use cairn_disk::{Clock, Environment};
 use cairn_mutation::{Rule, disable_rule};
 use cairn_testkit::catalog_conformance::{self, Subject, World};
@@ -133,7 +132,7 @@ impl OnLog {
 }
 
 impl Subject for OnLog {
-    fn catalog(&self) -> Arc<dyn Catalog> {
+    fn catalog(&self) -> Arc<Catalog> {
         self.catalog.clone()
     }
 
@@ -185,8 +184,8 @@ async fn a_state_that_cannot_be_read_is_read_from_another_zone() {
             _ => {
                 // It may be rejected once, without effect.
                 let request = world.put_request("b", 2, NewContent::Inline("text".into()));
-                let written = match world.catalog.put_version(request.clone()).await {
-                    Err(CatalogError::Unavailable(_)) => world.catalog.put_version(request).await,
+                let written = match world.catalog.commits().put_version(request.clone()).await {
+                    Err(CatalogError::Unavailable(_)) => world.catalog.commits().put_version(request).await,
                     written => written,
                 };
                 assert!(written.is_ok(), "{zone}: {written:?}");
@@ -248,7 +247,7 @@ async fn a_corrupt_state_is_replaced_by_a_copy() {
                 assert!(world.get("a", None).await.is_ok(), "{zone}");
             } else {
                 let request = world.put_request("b", 2, NewContent::Inline("text".into()));
-                let _ = world.catalog.put_version(request).await;
+                let _ = world.catalog.commits().put_version(request).await;
             }
             tokio::time::sleep(Duration::from_secs(5)).await;
             all_vote(&subject.log).await;
@@ -291,7 +290,7 @@ async fn corruption_in_unread_rows_is_repaired_in_every_zone() {
     .await;
     let world = World::new(&subject).await;
     let body = Bytes::from(vec![b'x'; 12_000]);
-    world.catalog.put_version(world.put_request("a", 1, NewContent::Inline(body.clone()))).await.expect("a version");
+    world.catalog.commits().put_version(world.put_request("a", 1, NewContent::Inline(body.clone()))).await.expect("a version");
     for (number, status) in (2..).zip(subject.log.zones()) {
         let rotted = async {
             loop {

@@ -6,8 +6,9 @@ use std::time::Duration;
 use cairn_catalog::embedded::log::replicated::Settings;
 use cairn_catalog::embedded::log::zone_log::LogSettings;
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
-use cairn_catalog::prelude::*;
-use cairn_catalog::{BucketSetting, CatalogError, ConfigureBucket, DeleteTarget, DeleteVersion, Limits, WriteCondition, Written};
+use cairn_catalog::{
+    BucketSetting, Catalog, CatalogError, ConfigureBucket, DeleteTarget, DeleteVersion, Limits, WriteCondition, Written,
+};
 use cairn_testkit::catalog_conformance::{Subject, World, key};
 use cairn_testkit::sim_environment::SimExecutor;
 use cairn_types::records::{DefaultRetention, LockConfiguration, LockRefusal, RetentionMode, RetentionPeriod, Versioning};
@@ -26,7 +27,7 @@ struct Process {
 }
 
 impl Subject for Process {
-    fn catalog(&self) -> Arc<dyn Catalog> {
+    fn catalog(&self) -> Arc<Catalog> {
         self.catalog.clone()
     }
 
@@ -65,7 +66,7 @@ async fn put_for_a_day(world: &World<'_>) -> (BucketId, Written) {
     let world = world.in_bucket(world.make_bucket("locked", Versioning::Enabled).await);
     let default = DefaultRetention { mode: RetentionMode::Compliance, period: RetentionPeriod::Days(1) };
     let setting = BucketSetting::ObjectLock(LockConfiguration { default_retention: Some(default) });
-    world.catalog.configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.expect("a lock");
+    world.catalog.commits().configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.expect("a lock");
     (world.bucket, world.put("a", 1, "kept").await)
 }
 
@@ -73,7 +74,7 @@ async fn put_for_a_day(world: &World<'_>) -> (BucketId, Written) {
 async fn stays_locked(catalog: &LogCatalog, bucket: BucketId, written: &Written, since: CatalogTime) {
     let version_id = Some(written.version_id);
     let target = DeleteTarget { key: key("a"), version_id, condition: WriteCondition::None, bypasses_governance: true };
-    match catalog.delete_version(DeleteVersion { bucket, target }).await {
+    match catalog.commits().delete_version(DeleteVersion { bucket, target }).await {
         Err(CatalogError::ObjectLock(LockRefusal::Locked { until: Some(_) } | LockRefusal::PeriodNotOver { .. })) => {}
         other => panic!("locked, not {other:?}"),
     }

@@ -10,7 +10,6 @@ use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions}
 use cairn_catalog::embedded::keyvalue::model::Model;
 use cairn_catalog::embedded::keyvalue::{KeyValue, KeyValueEngine, Position, Snapshot, Table, Write};
 use cairn_catalog::embedded::log::writes::encoded_length;
-use cairn_catalog::prelude::*;
 use cairn_catalog::state::reader::RowIterator;
 use cairn_catalog::state::tables::{CURRENT, NONCURRENT, current_key, noncurrent_key};
 use cairn_catalog::state::{Command, Outcome, Overlay, Query, QueryResult, StateReader, run_query, sequence};
@@ -447,7 +446,7 @@ async fn deleting_the_versions_of_a_key_needs_one_seek() {
             sequence(&counted, &Overlay::default(), &Limits::default(), now, Command::DeleteVersions(request.clone()), None);
         sequenced.result.expect("deleted");
         assert_eq!((counted.scans.get(), counted.skips.get()), (1, 1), "{name}");
-        let outcomes = subject.catalog.delete_versions(request).await.expect("deleted");
+        let outcomes = subject.catalog.commits().delete_versions(request).await.expect("deleted");
         assert!(outcomes.iter().all(|outcome| outcome.as_ref().is_ok_and(|deleted| deleted.changed)));
         assert_eq!(world.get(name, None).await.expect("the oldest").version.summary.id, ids[0]);
     }

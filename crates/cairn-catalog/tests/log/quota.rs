@@ -16,10 +16,10 @@ pub const OBJECTS_MAX: usize = 5;
 pub async fn concurrent_writes_respect_the_quota(world: &World<'_>, taken_max: usize) {
     let quota = Quota { objects: Some(OBJECTS_MAX as u64), bytes: None };
     let setting = BucketSetting::Quota(quota);
-    world.catalog.configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.expect("a quota");
+    world.catalog.commits().configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.expect("a quota");
     let put = |name: &str| {
         let content = NewContent::Inline(Bytes::from_static(b"text"));
-        world.catalog.put_version(world.put_request(name, 1, content))
+        world.catalog.commits().put_version(world.put_request(name, 1, content))
     };
     let names: Vec<String> = (0..WRITERS).map(|writer| format!("key {writer:02}")).collect();
     let responses = join_all(names.iter().map(|name| put(name))).await;

@@ -29,7 +29,7 @@ impl InMemory {
 }
 
 impl Subject for InMemory {
-    fn catalog(&self) -> Arc<dyn Catalog> {
+    fn catalog(&self) -> Arc<Catalog> {
         self.catalog.clone()
     }
 
@@ -84,7 +84,7 @@ async fn the_largest_body_fits_in_one_commit() {
         }
         NewContent::Blobs(blobs)
     };
-    let written = world.catalog.put_version(world.put_request("a", 1, body(limits.content_chunks_max))).await.unwrap();
+    let written = world.catalog.commits().put_version(world.put_request("a", 1, body(limits.content_chunks_max))).await.unwrap();
     let copy = CopyVersion {
         session: world.session,
         source: world.source("a", &written),
@@ -93,10 +93,10 @@ async fn the_largest_body_fits_in_one_commit() {
         attributes: attributes(2),
         condition: WriteCondition::None,
     };
-    world.catalog.copy_version(copy).await.unwrap();
+    world.catalog.commits().copy_version(copy).await.unwrap();
     world.delete("a", None).await.unwrap();
     world.delete("b", None).await.unwrap();
-    let more = world.catalog.put_version(world.put_request("c", 1, body(limits.content_chunks_max + 1))).await;
+    let more = world.catalog.commits().put_version(world.put_request("c", 1, body(limits.content_chunks_max + 1))).await;
     catalog_conformance::expect_refused(more);
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cairn_catalog::postgres::{PostgresCatalog, PostgresSettings, migrate};
-use cairn_catalog::prelude::*;
 use cairn_catalog::{
     AddLocatorsBatch, CatalogError, CloseSilentSessions, FoundContent, ListParts, ManifestParts, ManifestPosition, OpenSession,
     Reap, RetireIncarnation, TakeLease, WriteCondition,
@@ -33,11 +32,11 @@ pub async fn use_uploads(catalog: &PostgresCatalog, bucket: BucketId, session: S
         }
         catalog.list_parts(ListParts { upload: upload.clone(), after: 1, limit: 1 }).await.expect("parts");
         if name == "aborted" {
-            catalog.abort_upload(upload).await.expect("an abort");
+            catalog.commits().abort_upload(upload).await.expect("an abort");
             continue;
         }
         catalog.upload_for_completion(upload.clone()).await.expect("parts");
-        catalog.complete_upload(completion(&upload, &parts, 2)).await.expect("a version");
+        catalog.commits().complete_upload(completion(&upload, &parts, 2)).await.expect("a version");
         let found = current(catalog, bucket, name).await.expect("a version");
         let Some(FoundContent::Manifest(manifest, _)) = found.content else { panic!("{found:?}") };
         let request = ManifestParts { manifest, from: ManifestPosition::Offset(1, 0), limit: 10, with_content: true };
@@ -59,7 +58,7 @@ async fn reapers_share_their_queue() {
     let (bucket, session) = prepare(&gateways[0], Versioning::Unversioned).await;
     for number in 0..UPLOADS {
         let (upload, _) = upload(&gateways[0], bucket, session, &number.to_string(), PARTS).await;
-        gateways[0].abort_upload(upload).await.expect("an abort");
+        gateways[0].commits().abort_upload(upload).await.expect("an abort");
     }
     // Another client locks the first row and later dies.
     let lock_holder = server.connect().await;
@@ -126,7 +125,7 @@ fn the_work_of_a_dead_gateway_is_taken_over() {
             tokio::spawn(async move {
                 for number in 0.. {
                     let request = put(bucket, session, &format!("{writer}/{number}"), 1, WriteCondition::None);
-                    let _ = catalog.put_version(request).await;
+                    let _ = catalog.commits().put_version(request).await;
                 }
             });
         }
@@ -156,7 +155,7 @@ fn the_work_of_a_dead_gateway_is_taken_over() {
         assert!(view.is_closed(victim) && !view.is_closed(other));
         let at_close = names(&survivor, bucket).await;
         let late = put(bucket, victim, "late", 1, WriteCondition::None);
-        assert_eq!(survivor.put_version(late).await, Err(CatalogError::SessionClosed));
+        assert_eq!(survivor.commits().put_version(late).await, Err(CatalogError::SessionClosed));
         assert_eq!(survivor.take_lease(take("reap", victim)).await, Err(CatalogError::SessionClosed));
         assert_eq!(names(&survivor, bucket).await, at_close);
         assert_consistent(&survivor).await;
@@ -173,7 +172,7 @@ async fn unused_lanes_expire() {
     let other = gateway(settings);
     let (bucket, session) = prepare(&one, Versioning::Enabled).await;
     let write = async |catalog: &PostgresCatalog, name: &str| {
-        catalog.put_version(put(bucket, session, name, 1, WriteCondition::Absent)).await
+        catalog.commits().put_version(put(bucket, session, name, 1, WriteCondition::Absent)).await
     };
     write(&other, "first").await.expect("a write");
     let observer = server.connect().await;
@@ -265,7 +264,7 @@ async fn heartbeats_do_not_wait_for_each_other() {
     // Waits until the lease of every earlier heartbeat has expired.
     tokio::time::sleep(Duration::from_millis(3500)).await;
     let write = put(bucket, session, "a", 1, WriteCondition::None);
-    catalog.put_version(write).await.expect("a write of a gateway whose heartbeats go on");
+    catalog.commits().put_version(write).await.expect("a write of a gateway whose heartbeats go on");
     another.batch_execute("COMMIT").await.expect("an end");
 }
 
@@ -293,7 +292,7 @@ async fn writers_do_not_queue_behind_a_blocked_exclusive_lock() {
     until_true(&observer, waits).await;
     for number in 0..20 {
         let write = put(bucket, session, &format!("{number}"), number, WriteCondition::None);
-        let written = tokio::time::timeout(Duration::from_secs(30), catalog.put_version(write)).await;
+        let written = tokio::time::timeout(Duration::from_secs(30), catalog.commits().put_version(write)).await;
         written.expect("a write waits for a stopped gateway").expect("a write");
     }
     assert!(!retiring.is_finished(), "the test holds the wrong lock");
@@ -312,15 +311,15 @@ async fn a_reused_session_id_is_a_different_session() {
     let first = gateway(settings.clone());
     let second = gateway(settings);
     let (bucket, session) = prepare(&first, Versioning::Enabled).await;
-    first.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
+    first.commits().put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
     let observer = server.connect().await;
     let roll_back = "DELETE FROM reused_id.sessions; UPDATE reused_id.meta SET value = int8send(0) WHERE key = 'session'";
     observer.batch_execute(roll_back).await.expect("an earlier state");
     let again = second.open_session(OpenSession { gateway: "second".to_owned() }).await.expect("a session");
     assert_eq!(again, session, "the test needs the id to be reused");
-    second.put_version(put(bucket, session, "b", 1, WriteCondition::None)).await.expect("a write of the second");
+    second.commits().put_version(put(bucket, session, "b", 1, WriteCondition::None)).await.expect("a write of the second");
     let closed = Err(CatalogError::SessionClosed);
-    assert_eq!(first.put_version(put(bucket, session, "c", 1, WriteCondition::None)).await.map(|_| ()), closed);
+    assert_eq!(first.commits().put_version(put(bucket, session, "c", 1, WriteCondition::None)).await.map(|_| ()), closed);
     // The same for a multi-statement transaction.
     let additions = AddLocatorsBatch { session, additions: Vec::new(), index_keys: Vec::new() };
     assert_eq!(first.add_locators(additions).await.map(|_| ()), closed);

@@ -9,10 +9,9 @@ use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::model::Model;
 use cairn_catalog::embedded::keyvalue::{KeyValue, Position};
 use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresMachine, PostgresSettings, migrate};
-use cairn_catalog::prelude::*;
 use cairn_catalog::{
-    BucketPart, CatalogError, CatalogResult, CreateAccount, CreateBucket, CreateTenant, CreateUpload, DeleteTarget, GetVersion,
-    Limits, ListObjects, ListPosition, ListScope, ListedPart, NewBlob, NewContent, OpenSession, PutPart, PutVersion,
+    BucketPart, Catalog, CatalogError, CatalogResult, CreateAccount, CreateBucket, CreateTenant, CreateUpload, DeleteTarget,
+    GetVersion, Limits, ListObjects, ListPosition, ListScope, ListedPart, NewBlob, NewContent, OpenSession, PutPart, PutVersion,
     RetireIncarnation, UploadName, VersionAttributes, WriteCondition,
 };
 use cairn_disk::{Clock, Environment, SystemClock};
@@ -103,7 +102,7 @@ pub async fn assert_consistent(catalog: &PostgresCatalog) {
 }
 
 impl Subject for OnPostgres {
-    fn catalog(&self) -> Arc<dyn Catalog> {
+    fn catalog(&self) -> Arc<Catalog> {
         self.catalog.clone()
     }
 
@@ -129,8 +128,8 @@ pub async fn separate_stripes(observer: &tokio_postgres::Client, schema: &str) {
 /// Creates a bucket and a session through this gateway.
 pub async fn prepare(catalog: &PostgresCatalog, versioning: Versioning) -> (BucketId, SessionId) {
     let tenant = CreateTenant { name: "default".parse().expect("a name"), uid: None };
-    let tenant = catalog.create_tenant(tenant).await.expect("a tenant").id;
-    catalog.create_account(CreateAccount { id: OWNER, tenant, name: "tester".to_owned() }).await.expect("an account");
+    let tenant = catalog.commits().create_tenant(tenant).await.expect("a tenant").id;
+    catalog.commits().create_account(CreateAccount { id: OWNER, tenant, name: "tester".to_owned() }).await.expect("an account");
     for zone in ZoneIndex::ALL {
         let first = RetireIncarnation { zone, incarnation: Incarnation(1), spares_last_copies: false };
         catalog.retire_incarnation(first).await.expect("a zone's first incarnation");
@@ -151,7 +150,7 @@ pub async fn create_bucket(catalog: &PostgresCatalog, name: &str, versioning: Ve
         part: BucketPart::Whole,
         lock: None,
     };
-    catalog.create_bucket(request).await.expect("a bucket").id
+    catalog.commits().create_bucket(request).await.expect("a bucket").id
 }
 
 pub async fn open_session(catalog: &PostgresCatalog) -> SessionId {
@@ -219,7 +218,7 @@ pub async fn upload(
     name: &str,
     count: u32,
 ) -> (UploadName, Vec<ListedPart>) {
-    let upload_id = catalog.create_upload(new_upload(bucket, name, attributes(1))).await.expect("an upload");
+    let upload_id = catalog.commits().create_upload(new_upload(bucket, name, attributes(1))).await.expect("an upload");
     let upload = UploadName { bucket, key: key(name), upload_id };
     let mut parts = Vec::new();
     for part_number in 1..=count {
@@ -231,7 +230,7 @@ pub async fn upload(
 pub async fn put_part(catalog: &PostgresCatalog, session: SessionId, upload: &UploadName, part_number: u32) -> ListedPart {
     let content = NewContent::Blobs(vec![blob(session)]);
     let request = PutPart { session, upload: upload.clone(), part_number, content, etag: etag(1), checksum: None };
-    ListedPart { part_number, sequence: catalog.put_part(request).await.expect("a part").sequence }
+    ListedPart { part_number, sequence: catalog.commits().put_part(request).await.expect("a part").sequence }
 }
 
 /// Waits until the condition holds.

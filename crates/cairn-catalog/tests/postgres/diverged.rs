@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use cairn_catalog::CreateTenant;
 use cairn_catalog::postgres::{PostgresSettings, Replication};
-use cairn_catalog::prelude::*;
 
 use crate::common::{gateway, until, until_true};
 use crate::proxy::Proxy;
@@ -51,5 +50,5 @@ async fn a_diverged_standby_does_not_prove_replication() {
 
     let _healthy = new.standby();
     let tenant = CreateTenant { name: "another".parse().expect("a name"), uid: None };
-    catalog.create_tenant(tenant).await.expect("a replicated commit");
+    catalog.commits().create_tenant(tenant).await.expect("a replicated commit");
 }

@@ -16,7 +16,7 @@ async fn locked_bucket(world: &World<'_>) -> BucketId {
     let bucket = world.make_bucket("locked", Versioning::Enabled).await;
     let default = DefaultRetention { mode: RetentionMode::Compliance, period: RetentionPeriod::Days(1) };
     let setting = BucketSetting::ObjectLock(LockConfiguration { default_retention: Some(default) });
-    world.catalog.configure_bucket(ConfigureBucket { bucket, setting }).await.expect("a lock");
+    world.catalog.commits().configure_bucket(ConfigureBucket { bucket, setting }).await.expect("a lock");
     bucket
 }
 

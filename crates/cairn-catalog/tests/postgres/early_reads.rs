@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresSettings};
-use cairn_catalog::prelude::*;
 use cairn_catalog::{CatalogResult, DeleteVersion, WriteCondition};
 use cairn_testkit::catalog_conformance::etag;
 use cairn_types::ETag;
@@ -78,7 +77,7 @@ impl Partition {
     fn overwrite(&self, catalog: &Arc<PostgresCatalog>, number: u64) -> JoinHandle<()> {
         let catalog = catalog.clone();
         let request = put(self.cluster.bucket, self.cluster.session, "overwritten", number, WriteCondition::None);
-        tokio::spawn(async move { catalog.put_version(request).await.map(drop).expect("a write") })
+        tokio::spawn(async move { catalog.commits().put_version(request).await.map(drop).expect("a write") })
     }
 
     /// A gateway with its own role, so that the leases of the others do not wait for its stalled commit (P6).
@@ -88,7 +87,7 @@ impl Partition {
         let connection = ConnectionString::new(format!("host={} user={role} dbname=postgres", primary.host()));
         let writer = gateway(PostgresSettings { connection, ..settings.clone() });
         // This leaves an idle connection. A new one would need a commit of its own.
-        writer.put_version(put(*bucket, *session, "other", 1, WriteCondition::None)).await.expect("a write");
+        writer.commits().put_version(put(*bucket, *session, "other", 1, WriteCondition::None)).await.expect("a write");
         writer
     }
 
@@ -195,10 +194,10 @@ async fn nothing_is_served_before_the_primary_has_shown_it() {
     separate_stripes(&partition.cluster.primary.connect().await, "catalog").await;
     let writer = partition.writer("overwriter").await;
     let request = put(bucket, partition.cluster.session, "overwritten", 2, WriteCondition::None);
-    let overwrite = partition.stall(async move { drop(writer.put_version(request).await) }, "put_version").await;
+    let overwrite = partition.stall(async move { drop(writer.commits().put_version(request).await) }, "put_version").await;
     let writer = partition.writer("deleter").await;
     let request = DeleteVersion { bucket, target: target("deleted", None) };
-    let deletion = partition.stall(async move { drop(writer.delete_version(request).await) }, "delete_key").await;
+    let deletion = partition.stall(async move { drop(writer.commits().delete_version(request).await) }, "delete_key").await;
     partition.heal().await;
     partition.cut().await;
     let overwritten = partition.read("overwritten");

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use cairn_catalog::WriteCondition;
 use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresSettings, Replication, inspect};
-use cairn_catalog::prelude::*;
 use cairn_types::records::Versioning;
 use cairn_types::{BucketId, SessionId};
 
@@ -121,7 +120,7 @@ impl Trio {
     }
 
     async fn write(&self, catalog: &PostgresCatalog, name: &str) -> cairn_catalog::CatalogResult<()> {
-        catalog.put_version(put(self.bucket, self.session, name, 1, WriteCondition::None)).await.map(drop)
+        catalog.commits().put_version(put(self.bucket, self.session, name, 1, WriteCondition::None)).await.map(drop)
     }
 
     async fn objects(&self, catalog: &PostgresCatalog) -> Vec<String> {

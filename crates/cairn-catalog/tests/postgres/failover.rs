@@ -8,7 +8,6 @@ use std::time::Duration;
 use cairn_catalog::postgres::{
     Confirmation, ConnectionString, PostgresCatalog, PostgresSettings, Primary, Replication, ServerInstance, Witness,
 };
-use cairn_catalog::prelude::*;
 use cairn_catalog::{CatalogError, CloseSilentSessions, CreateTenant, ListPendingDeletion, WriteCondition};
 use cairn_types::records::{Versioning, ZoneSet};
 use cairn_types::{BucketId, SessionId};
@@ -45,7 +44,7 @@ impl Writers {
                             break;
                         }
                         let name = format!("{writer}/{number}");
-                        match catalog.put_version(put(bucket, session, &name, number, WriteCondition::Absent)).await {
+                        match catalog.commits().put_version(put(bucket, session, &name, number, WriteCondition::Absent)).await {
                             Ok(done) => drop(written.insert(name, done.sequence)),
                             // The write may or may not have happened.
                             Err(CatalogError::OutcomeUnknown(_) | CatalogError::Unavailable(_) | CatalogError::Busy(_)) => {}
@@ -229,13 +228,13 @@ async fn a_later_timeline_on_any_host_ends_the_lease() {
     let connection = ConnectionString::new(format!("host={},{} user=cairn dbname=postgres", split.old.host(), far.host()));
     let catalog = gateway(PostgresSettings { connection, ..settings });
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
-    catalog.put_version(put(bucket, session, "before", 1, WriteCondition::None)).await.expect("a write");
+    catalog.commits().put_version(put(bucket, session, "before", 1, WriteCondition::None)).await.expect("a write");
     assert_eq!(catalog.machine().verified_timeline(), Some(1));
     split.wait_for_both_standbys().await;
     split.new.promote();
     split.assert_old_primary_commits().await;
     until("the gateway leaves the replaced primary", async || catalog.machine().verified_timeline() == Some(2)).await;
-    catalog.put_version(put(bucket, session, "after", 1, WriteCondition::Absent)).await.expect("a write");
+    catalog.commits().put_version(put(bucket, session, "after", 1, WriteCondition::Absent)).await.expect("a write");
     let everywhere = names(&catalog, bucket).await;
     assert_eq!(everywhere.into_iter().collect::<Vec<_>>(), ["after", "before"]);
     let find = "SELECT count(*) FROM catalog.current_versions WHERE key LIKE '%after'::bytea";
@@ -263,7 +262,7 @@ async fn a_restarted_primary_shows_nothing_that_its_standby_lacks() {
     let write = {
         let patient = patient.clone();
         let request = put(bucket, session, "ghost", 1, WriteCondition::None);
-        tokio::spawn(async move { patient.put_version(request).await })
+        tokio::spawn(async move { patient.commits().put_version(request).await })
     };
     let waits = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE '%put_version%')";
     while !observer.query_one(waits, &[]).await.expect("a response").get::<_, bool>(0) {
@@ -296,8 +295,11 @@ async fn a_loss_is_detected_without_a_clock_rollback() {
     split.wait_for_both_standbys().await;
     split.new.promote();
     let prompt = gateway(PostgresSettings { connection: split.new.connection(), ..settings });
-    prompt.put_version(put(bucket, session, "kept", 1, WriteCondition::None)).await.expect("a write");
-    late.put_version(put(bucket, session, "lost", 1, WriteCondition::None)).await.expect("a write that is acknowledged");
+    prompt.commits().put_version(put(bucket, session, "kept", 1, WriteCondition::None)).await.expect("a write");
+    late.commits()
+        .put_version(put(bucket, session, "lost", 1, WriteCondition::None))
+        .await
+        .expect("a write that is acknowledged");
     assert_eq!(late.machine().verified_timeline(), Some(1), "it sees only the old primary");
     // The new primary's clock is ahead, as if other gateways had sent heartbeats for a minute.
     let later = "UPDATE catalog.clock SET catalog_ms = catalog_ms + 60000";
@@ -324,13 +326,13 @@ async fn an_unattested_timeline_needs_a_review() {
     let (split, settings) = Split::prepare().await;
     let before = gateway(settings.clone());
     let (bucket, session) = prepare(&before, Versioning::Unversioned).await;
-    before.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
+    before.commits().put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
     split.wait_for_both_standbys().await;
     drop(before);
     split.old.crash();
     split.new.promote();
     let after = gateway(settings);
-    after.put_version(put(bucket, session, "b", 1, WriteCondition::None)).await.expect("a write");
+    after.commits().put_version(put(bucket, session, "b", 1, WriteCondition::None)).await.expect("a write");
     assert!(
         after.machine().has_unreviewed_loss().await.expect("a response"),
         "an unattested timeline must pause garbage collection"
@@ -366,7 +368,7 @@ async fn two_servers_on_the_same_timeline_are_distinguished() {
         server.set(&observer, "synchronous_standby_names", "").await;
     }
     witness.elect(Some(one.host()));
-    catalog.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
+    catalog.commits().put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
     let is_at =
         |server: &Server| catalog.machine().verified_primary().is_some_and(|primary| primary.endpoint.host == server.host());
     assert!(is_at(one) && catalog.machine().verified_timeline() == Some(2));
@@ -412,12 +414,12 @@ async fn a_server_that_does_not_wait_for_standbys_is_refused() {
     observer.batch_execute("CREATE TABLE alone ()").await.expect("a commit that does not wait");
     let impatient = gateway(PostgresSettings { wait_max: Duration::from_secs(4), ..strict.clone() });
     let tenant = || CreateTenant { name: "another".parse().expect("a name"), uid: None };
-    assert_unavailable(&impatient.create_tenant(tenant()).await, "", "a server without a standby");
+    assert_unavailable(&impatient.commits().create_tenant(tenant()).await, "", "a server without a standby");
     signal("CONT");
     let _standby = server.standby();
     let strict = PostgresSettings { wait_max: Duration::from_secs(120), ..strict };
     let patient = gateway(strict.clone());
-    patient.create_tenant(tenant()).await.expect("a replicated commit");
+    patient.commits().create_tenant(tenant()).await.expect("a replicated commit");
     // Without a witness, garbage collection is paused unless the administrator declares a watchdog.
     let watched = gateway(PostgresSettings { has_watchdog: true, ..strict.clone() });
     let session = open_session(&watched).await;
@@ -427,7 +429,7 @@ async fn a_server_that_does_not_wait_for_standbys_is_refused() {
     // The chunks of replaced objects are deleted nevertheless.
     let (bucket, session) = prepare(&patient, Versioning::Unversioned).await;
     for request in [put_blob(bucket, session, "replaced"), put(bucket, session, "replaced", 1, WriteCondition::None)] {
-        patient.put_version(request).await.expect("a write");
+        patient.commits().put_version(request).await.expect("a write");
     }
     observer.batch_execute("UPDATE catalog.blobs SET due_ms = 0").await.expect("the end of the grace period");
     let due = patient.blobs_pending_deletion(ListPendingDeletion { zones: ZoneSet::ALL, from: None, limit: 2 }).await;
@@ -438,7 +440,11 @@ async fn a_server_that_does_not_wait_for_standbys_is_refused() {
     observer.batch_execute(make).await.expect("a role");
     let connection = ConnectionString::new(server.connection_text().replace("user=cairn", "user=ordinary"));
     let ordinary = gateway(PostgresSettings { connection, ..strict });
-    assert_unavailable(&ordinary.create_tenant(tenant()).await, "pg_read_all_stats", "a role that cannot see the standbys");
+    assert_unavailable(
+        &ordinary.commits().create_tenant(tenant()).await,
+        "pg_read_all_stats",
+        "a role that cannot see the standbys",
+    );
     observer.batch_execute("GRANT pg_read_all_stats TO ordinary").await.expect("a grant");
     until("the grant", async || ordinary.machine().verified_timeline().is_some()).await;
 }

@@ -4,7 +4,6 @@
 //! path leaves that to the rebuild.
 
 use bytes::Bytes;
-use cairn_catalog::prelude::*;
 use cairn_catalog::state::{Command, Outcome};
 use cairn_catalog::{
     Backend, BucketSetting, CatalogError, CatalogResult, ConfigureBucket, CopyVersion, DeleteTarget, DeleteVersion, ListChanges,
@@ -318,7 +317,7 @@ async fn declines_exactly_what_it_does_not_know() {
         assert!(put("newer").await);
         let toggle = format!("UPDATE {table} SET {column} = set_byte({column}, {offset}, get_byte({column}, {offset}) # 64)");
         twins.observer.batch_execute(&toggle).await.unwrap();
-        let result = world.catalog.put_version(plain("newer")).await;
+        let result = world.catalog.commits().put_version(plain("newer")).await;
         assert!(matches!(result, Err(CatalogError::Corrupt(_))), "{toggle}: {result:?}");
         twins.observer.batch_execute(&toggle).await.unwrap();
     }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use cairn_catalog::prelude::*;
 use cairn_catalog::{CatalogError, Fence, WriteCondition};
 use cairn_types::StoreFormat;
 use cairn_types::records::Versioning;
@@ -76,7 +75,7 @@ async fn finalizing_locks_out_an_older_gateway_and_waits_for_its_lease() {
     // A format 1 gateway knows three migrations and checks this at start-up.
     assert_eq!(older.required_schema_version().await, 6);
 
-    catalog.put_version(put(bucket, session, "after", 1, WriteCondition::None)).await.unwrap();
+    catalog.commits().put_version(put(bucket, session, "after", 1, WriteCondition::None)).await.unwrap();
     assert!(!catalog.generations().await.unwrap().has_unreviewed_loss(), "deleting lanes must not look like lost commits (P5)");
 }
 

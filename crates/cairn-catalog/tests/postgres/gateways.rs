@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::postgres::{ConnectionString, PostgresSettings, TlsSettings, migrate};
-use cairn_catalog::prelude::*;
 use cairn_catalog::{CatalogError, DeleteTarget, DeleteVersions, GetVersion, ListObjects, ListScope, WriteCondition, Written};
 use cairn_testkit::catalog_conformance::key;
 use cairn_types::records::Versioning;
@@ -30,7 +29,7 @@ async fn one_of_many_racing_writers_wins() {
             let name = format!("key {round}");
             let racers = (0..8_u64).map(|racer| {
                 let request = put(bucket, session, &name, racer, WriteCondition::Absent);
-                gateways[usize::from(racer % 2 == 1)].put_version(request)
+                gateways[usize::from(racer % 2 == 1)].commits().put_version(request)
             });
             let results = join_all(racers).await;
             let winners: Vec<&Written> = results.iter().filter_map(|result| result.as_ref().ok()).collect();
@@ -53,7 +52,7 @@ async fn no_conditional_write_is_lost() {
         let settings = server.migrated(schema).await;
         let gateways = [gateway(settings.clone()), gateway(settings)];
         let (bucket, session) = prepare(&gateways[0], versioning).await;
-        gateways[0].put_version(put(bucket, session, "counter", 0, WriteCondition::None)).await.expect("a first write");
+        gateways[0].commits().put_version(put(bucket, session, "counter", 0, WriteCondition::None)).await.expect("a first write");
         let writers = (0..8_usize).map(|writer| {
             let catalog = gateways[writer % 2].clone();
             tokio::spawn(async move {
@@ -62,7 +61,7 @@ async fn no_conditional_write_is_lost() {
                     let seen = current(&catalog, bucket, "counter").await.expect("the counter").version.summary.etag;
                     let number = u64::from_be_bytes(seen.digest[..8].try_into().expect("a number"));
                     let condition = WriteCondition::Matches(vec![seen]);
-                    match catalog.put_version(put(bucket, session, "counter", number + 1, condition)).await {
+                    match catalog.commits().put_version(put(bucket, session, "counter", number + 1, condition)).await {
                         Ok(_) => raised += 1,
                         Err(CatalogError::PreconditionFailed) => {}
                         Err(error) => panic!("{error}"),
@@ -91,7 +90,7 @@ async fn writers_into_one_bucket_do_not_wait_for_each_other() {
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
     let write = |name: String| {
         let catalog = catalog.clone();
-        tokio::spawn(async move { catalog.put_version(put(bucket, session, &name, 1, WriteCondition::None)).await })
+        tokio::spawn(async move { catalog.commits().put_version(put(bucket, session, &name, 1, WriteCondition::None)).await })
     };
     // Writes until several pooled connections have a stripe.
     let stripes = "SELECT count(*) FROM stripes.usage_deltas WHERE objects > 0";
@@ -138,7 +137,7 @@ async fn nothing_commits_after_its_session_is_closed() {
             .map(|number| {
                 let writer = writer.clone();
                 let request = put(bucket, session, &format!("{round}/{number}"), number, WriteCondition::None);
-                tokio::spawn(async move { writer.put_version(request).await })
+                tokio::spawn(async move { writer.commits().put_version(request).await })
             })
             .collect();
         // Some writes are done, some are in flight and some have not started.
@@ -178,10 +177,11 @@ async fn resolves_commits_whose_response_is_lost() {
             let kind = [Cut::Response, Cut::Request, Cut::Fatal][usize::try_from(round % 3).expect("a small number")];
             // Warms up a connection, so that the cut hits the write.
             let first = put(bucket, session, "first", round, WriteCondition::None);
-            let before = cut.put_version(first).await.expect("a write that nothing cuts").sequence;
+            let before = cut.commits().put_version(first).await.expect("a write that nothing cuts").sequence;
             let name = format!("key {round}");
             proxy.cut_after(0, kind);
-            let written = cut.put_version(put(bucket, session, &name, round, WriteCondition::Absent)).await.expect("a write");
+            let written =
+                cut.commits().put_version(put(bucket, session, &name, round, WriteCondition::Absent)).await.expect("a write");
             let found = current(&direct, bucket, &name).await.expect("a version").version.summary;
             assert_eq!((found.sequence, found.id), (written.sequence, written.version_id), "round {round}");
             assert_eq!(found.last_modified, written.last_modified);
@@ -206,12 +206,12 @@ async fn a_silently_dropped_connection_blocks_no_request() {
     let through = PostgresSettings { connection: proxy.connection(), connections_max: 1, lock_wait_max, wait_max, ..settings };
     let catalog = gateway(through);
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
-    catalog.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
+    catalog.commits().put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
     // The cut may hit a heartbeat instead, so repeat it.
     for round in 0..3 {
         proxy.cut_after(0, Cut::Flow);
         let name = format!("key {round}");
-        let write = catalog.put_version(put(bucket, session, &name, 1, WriteCondition::Absent));
+        let write = catalog.commits().put_version(put(bucket, session, &name, 1, WriteCondition::Absent));
         let written = tokio::time::timeout(Duration::from_secs(100), write).await.expect("the write hangs").expect("a write");
         let read =
             tokio::time::timeout(Duration::from_secs(100), current(&catalog, bucket, &name)).await.expect("the read hangs");
@@ -236,10 +236,14 @@ async fn refuses_a_commit_that_arrives_after_it_was_resolved() {
     let observer = server.connect().await;
     let mut released = 0;
     for round in 0..20_u64 {
-        late.put_version(put(bucket, session, "first", round, WriteCondition::None)).await.expect("a write that nothing cuts");
+        late.commits()
+            .put_version(put(bucket, session, "first", round, WriteCondition::None))
+            .await
+            .expect("a write that nothing cuts");
         let name = format!("key {round}");
         proxy.cut_after(0, Cut::Late);
-        let written = late.put_version(put(bucket, session, &name, round, WriteCondition::None)).await.expect("a write");
+        let written =
+            late.commits().put_version(put(bucket, session, &name, round, WriteCondition::None)).await.expect("a write");
         released += proxy.release().await;
         // Waits until the server has processed the late message.
         let is_idle = "SELECT count(*) = 0 FROM pg_stat_activity WHERE state = 'active' AND pid <> pg_backend_pid() AND query LIKE '%put_version%'";
@@ -268,15 +272,15 @@ async fn an_abandoned_transaction_releases_its_locks() {
     let late = gateway(through);
     let (bucket, session) = prepare(&direct, Versioning::Enabled).await;
     let request = move || DeleteVersions { bucket, targets: vec![target("a", None)] };
-    late.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
-    late.delete_versions(request()).await.expect("a marker that nothing cuts");
+    late.commits().put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
+    late.commits().delete_versions(request()).await.expect("a marker that nothing cuts");
     let mut held = false;
     for _ in 0..10 {
         // The second message has the rows and the COMMIT. A heartbeat may be cut instead.
         let before = proxy.cuts();
         proxy.cut_after(1, Cut::Late);
         let catalog = late.clone();
-        let deletion = tokio::spawn(async move { catalog.delete_versions(request()).await });
+        let deletion = tokio::spawn(async move { catalog.commits().delete_versions(request()).await });
         let observer = server.connect().await;
         let idle = "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction'";
         while proxy.cuts() == before {
@@ -284,7 +288,7 @@ async fn an_abandoned_transaction_releases_its_locks() {
         }
         held = observer.query_one(idle, &[]).await.expect("a number").get::<_, i64>(0) > 0;
         let write = put(bucket, session, "a", 2, WriteCondition::None);
-        direct.put_version(write).await.expect("a write of the same key by another gateway");
+        direct.commits().put_version(write).await.expect("a write of the same key by another gateway");
         deletion.await.expect("a task").expect("a response").pop().expect("one").expect("a marker");
         proxy.release().await;
         if held {
@@ -310,11 +314,11 @@ async fn resolves_transactions_whose_response_is_lost() {
         let kind = [Cut::Response, Cut::Request, Cut::Fatal][usize::try_from(round % 3).expect("a small number")];
         // Warms up a connection, so that the cut hits the transaction.
         let first = put(bucket, session, &format!("key {round}"), round, WriteCondition::None);
-        cut.put_version(first).await.expect("a write that nothing cuts");
+        cut.commits().put_version(first).await.expect("a write that nothing cuts");
         let name = key(&format!("key {round}"));
         let target = DeleteTarget { condition: WriteCondition::Present, ..target(name.as_str(), None) };
         proxy.cut_after(round / 2 % 4, kind);
-        let deleted = cut.delete_versions(DeleteVersions { bucket, targets: vec![target] }).await.expect("a response");
+        let deleted = cut.commits().delete_versions(DeleteVersions { bucket, targets: vec![target] }).await.expect("a response");
         let marker = deleted.first().expect("one result").as_ref().expect("a marker").version_id.expect("its id");
         let find = GetVersion { bucket, key: name, version_id: Some(marker), part_number: None, with_content: false };
         match direct.get_version(find).await {
@@ -341,7 +345,7 @@ async fn does_not_take_a_local_commit_for_a_durable_one() {
     let waiting = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE '%put_version%'";
     let write = || {
         let writer = catalog.clone();
-        tokio::spawn(async move { writer.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await })
+        tokio::spawn(async move { writer.commits().put_version(put(bucket, session, "a", 1, WriteCondition::None)).await })
     };
     let mut task = write();
     let mut early = 0;
@@ -401,9 +405,9 @@ async fn overrides_the_defaults_of_the_role() {
     }
     let catalog = gateway(settings.clone());
     let (bucket, session) = prepare(&catalog, Versioning::Enabled).await;
-    catalog.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
+    catalog.commits().put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
     let strict = PostgresSettings { replication: cairn_catalog::postgres::Replication::Required, ..settings };
-    let result = gateway(strict).put_version(put(bucket, session, "a", 1, WriteCondition::None)).await;
+    let result = gateway(strict).commits().put_version(put(bucket, session, "a", 1, WriteCondition::None)).await;
     assert_unavailable(&result, "fsync", "a server without fsync serves");
 }
 
@@ -417,7 +421,7 @@ async fn uses_no_primary_that_cannot_commit() {
     let patient = gateway(PostgresSettings { wait_max: Duration::from_secs(120), ..settings.clone() });
     let impatient = gateway(settings);
     let (bucket, session) = prepare(&patient, Versioning::Unversioned).await;
-    patient.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
+    patient.commits().put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
     // Gives the gateway an open connection. On a busy machine that takes longer than one of its requests waits.
     let connect = async { while current(&impatient, bucket, "a").await.is_err() {} };
     tokio::time::timeout(Duration::from_secs(120), connect).await.expect("a version");
@@ -435,7 +439,7 @@ async fn uses_no_primary_that_cannot_commit() {
     server.set(&observer, "synchronous_standby_names", "").await;
     // A waiting request is served as soon as heartbeats succeed again.
     current(&patient, bucket, "a").await.expect("a version");
-    patient.put_version(put(bucket, session, "b", 1, WriteCondition::None)).await.expect("a write");
+    patient.commits().put_version(put(bucket, session, "b", 1, WriteCondition::None)).await.expect("a write");
 }
 
 /// With TLS, a gateway connects only to a server whose certificate is trusted and matches the host name.
@@ -456,7 +460,7 @@ async fn verifies_the_server_certificate() {
     migrate(&good).await.expect("a schema");
     let catalog = gateway(good);
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
-    catalog.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
+    catalog.commits().put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
     for (why, settings) in [
         ("the CA is not trusted", at("localhost", Some(&stranger))),
         ("the certificate is for another name", at("127.0.0.1", Some(&certificate))),
@@ -475,7 +479,7 @@ async fn writers_that_wait_for_a_new_primary_do_not_block_readers() {
     let settings = PostgresSettings { connections_max: 1, ..server.migrated("new_primary").await };
     let before = gateway(settings.clone());
     let (bucket, session) = prepare(&before, Versioning::Unversioned).await;
-    before.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
+    before.commits().put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
     // As if the server had just been promoted.
     let promote = "UPDATE new_primary.timelines SET seen_ms = (SELECT catalog_ms + 3600000 FROM new_primary.clock)";
     server.connect().await.batch_execute(promote).await.expect("a promotion");
@@ -484,7 +488,7 @@ async fn writers_that_wait_for_a_new_primary_do_not_block_readers() {
         let writer = tokio::spawn({
             let fresh = fresh.clone();
             let write = put(bucket, session, "b", 1, WriteCondition::None);
-            async move { fresh.put_version(write).await }
+            async move { fresh.commits().put_version(write).await }
         });
         while fresh.machine().verified_timeline().is_none() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -494,7 +498,7 @@ async fn writers_that_wait_for_a_new_primary_do_not_block_readers() {
         let waited = began.elapsed();
         let has_written = writer.is_finished();
         // A gateway that has already written to this server is not affected.
-        before.put_version(put(bucket, session, "c", 1, WriteCondition::None)).await.expect("a write");
+        before.commits().put_version(put(bucket, session, "c", 1, WriteCondition::None)).await.expect("a write");
         writer.await.expect("a task").expect("a write after five seconds");
         if waited < Duration::from_secs(4) {
             assert!(!has_written, "it has written after {waited:?}");
@@ -516,20 +520,20 @@ async fn an_abandoned_command_is_not_started() {
     server.set(&observer, "synchronous_standby_names", "ANY 1 (nobody)").await;
     until("the end of the lease", async || catalog.machine().verified_timeline().is_none()).await;
     // There is no verified primary, so neither the fast path write nor the state machine's command is sent.
-    let write = catalog.put_version(put(bucket, session, "a", 1, WriteCondition::None));
+    let write = catalog.commits().put_version(put(bucket, session, "a", 1, WriteCondition::None));
     assert!(tokio::time::timeout(Duration::from_millis(300), write).await.is_err(), "the write returned");
-    let deletion = catalog.delete_versions(DeleteVersions { bucket, targets: vec![target("a", None)] });
+    let deletion = catalog.commits().delete_versions(DeleteVersions { bucket, targets: vec![target("a", None)] });
     assert!(tokio::time::timeout(Duration::from_millis(300), deletion).await.is_err(), "the deletion returned");
     let patient = tokio::spawn({
         let catalog = catalog.clone();
         let write = put(bucket, session, "a", 2, WriteCondition::None);
-        async move { catalog.put_version(write).await }
+        async move { catalog.commits().put_version(write).await }
     });
     server.set(&observer, "synchronous_standby_names", "").await;
     let written = patient.await.expect("a task").expect("the awaited write");
     // Gives any other waiting command time to run.
     for number in 0..40 {
-        catalog.put_version(put(bucket, session, "b", number, WriteCondition::None)).await.expect("a write");
+        catalog.commits().put_version(put(bucket, session, "b", number, WriteCondition::None)).await.expect("a write");
     }
     assert_eq!(current(&catalog, bucket, "a").await.expect("a version").version.summary.sequence, written.sequence);
     let usage = catalog.usage(bucket).await.expect("usage");

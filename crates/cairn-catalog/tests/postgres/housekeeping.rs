@@ -1,7 +1,6 @@
 //! The vacuum thresholds, and the merge of usage rows beside commits.
 
 use cairn_catalog::postgres::{PostgresCatalog, UsagePass, migrate};
-use cairn_catalog::prelude::*;
 use cairn_catalog::{DeleteVersion, DeleteVersions, WriteCondition};
 use cairn_types::records::Versioning;
 use futures::future::join_all;
@@ -84,9 +83,9 @@ async fn concurrent_merges_and_commits_keep_the_usage_exact() {
     let (bucket, session) = prepare(catalog, Versioning::Enabled).await;
     let write = async |name: &str| {
         for number in 0..25 {
-            catalog.put_version(put(bucket, session, name, number, WriteCondition::None)).await.unwrap();
-            catalog.delete_version(DeleteVersion { bucket, target: target(name, None) }).await.unwrap();
-            catalog.delete_versions(DeleteVersions { bucket, targets: vec![target(name, None)] }).await.unwrap();
+            catalog.commits().put_version(put(bucket, session, name, number, WriteCondition::None)).await.unwrap();
+            catalog.commits().delete_version(DeleteVersion { bucket, target: target(name, None) }).await.unwrap();
+            catalog.commits().delete_versions(DeleteVersions { bucket, targets: vec![target(name, None)] }).await.unwrap();
         }
     };
     let merge = async || loop {

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresSettings};
-use cairn_catalog::prelude::*;
 use cairn_catalog::{
     AccessKeyName, CloseSilentSessions, ConfirmDeletions, CopyVersion, DeleteVersion, DeleteVersions, ListAccessKeys, ListBlobs,
     ListBuckets, ListIncomplete, ListObjects, ListPendingDeletion, ListPosition, ListScope, ListUploads, ListVersions, Reap,
@@ -169,10 +168,11 @@ impl User {
         let catalog = self.catalog.clone();
         let session = self.session;
         for _ in 0..2 {
-            catalog.put_version(put(bucket, session, "small", 1, WriteCondition::None)).await.expect("a write");
-            catalog.put_version(put_blob(bucket, session, "blob")).await.expect("a write");
+            catalog.commits().put_version(put(bucket, session, "small", 1, WriteCondition::None)).await.expect("a write");
+            catalog.commits().put_version(put_blob(bucket, session, "blob")).await.expect("a write");
         }
-        let small = catalog.put_version(put(bucket, session, "small", 2, WriteCondition::Present)).await.expect("a write");
+        let small =
+            catalog.commits().put_version(put(bucket, session, "small", 2, WriteCondition::Present)).await.expect("a write");
         let blob = current(&catalog, bucket, "blob").await.expect("a version").version.summary;
         for (name, version_id, sequence) in [("small", small.version_id, small.sequence), ("blob", blob.id, blob.sequence)] {
             current(&catalog, bucket, name).await.expect("a version");
@@ -182,15 +182,15 @@ impl User {
             let attributes = attributes(1);
             let condition = WriteCondition::None;
             let copy = CopyVersion { session, source, bucket, key, attributes, condition };
-            catalog.copy_version(copy).await.expect("a copy");
+            catalog.commits().copy_version(copy).await.expect("a copy");
         }
         let request = DeleteVersion { bucket, target: target("small", Some(small.version_id)) };
-        catalog.delete_version(request).await.expect("a deletion");
-        catalog.delete_version(DeleteVersion { bucket, target: target("blob", None) }).await.expect("a deletion");
+        catalog.commits().delete_version(request).await.expect("a deletion");
+        catalog.commits().delete_version(DeleteVersion { bucket, target: target("blob", None) }).await.expect("a deletion");
         let targets = vec![target("copy of small", None), target("copy of blob", None), target("nothing", None)];
-        catalog.delete_versions(DeleteVersions { bucket, targets }).await.expect("deletions");
+        catalog.commits().delete_versions(DeleteVersions { bucket, targets }).await.expect("deletions");
         // Leaves an object for the following steps.
-        catalog.put_version(put(bucket, session, "small", 3, WriteCondition::None)).await.expect("a write");
+        catalog.commits().put_version(put(bucket, session, "small", 3, WriteCondition::None)).await.expect("a write");
         catalog.usage(bucket).await.expect("usage");
     }
 
@@ -211,7 +211,7 @@ impl User {
     async fn use_directory(&self) {
         let catalog = &self.catalog;
         let name = || AccessKeyName { access_key_id: "KEY0".to_owned() };
-        let _ = catalog.create_access_key(crate::settings::new_key(0)).await;
+        let _ = catalog.commits().create_access_key(crate::settings::new_key(0)).await;
         catalog.access_key(name()).await.expect("a response").expect("a key");
         let request = ListAccessKeys { of: Some(AccountId([7; 32])).into(), after: None, limit: 10 };
         catalog.list_access_keys(request).await.expect("keys");

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cairn_catalog::postgres::{ConnectionString, PostgresSettings};
-use cairn_catalog::prelude::*;
 use cairn_catalog::{CatalogLoad, Commits, ListScope, ListVersions, Party, Submitter, WriteCondition};
 use cairn_types::records::Versioning;
 use futures::future::{join, join_all};
@@ -66,7 +65,7 @@ async fn blocked_commits_of_clients_leave_connections_for_reads_and_heartbeats()
     let lock_wait_max = Duration::from_mins(2);
     let catalog = gateway(PostgresSettings { connections_max: 8, lock_wait_max, ..server.migrated("reserve").await });
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
-    let write = |number| catalog.put_version(put(bucket, session, "key", number, WriteCondition::None));
+    let write = |number| catalog.commits().put_version(put(bucket, session, "key", number, WriteCondition::None));
     write(0).await.expect("a version");
     let blocker = server.connect().await;
     let observer = server.connect().await;
@@ -100,7 +99,8 @@ async fn connections_survive_a_lapse_of_the_lease_and_no_commit_is_repeated() {
     let catalog = gateway(PostgresSettings { connection, wait_max: Duration::from_mins(1), ..settings });
     let (bucket, session) = prepare(&catalog, Versioning::Enabled).await;
     let write_all = async || {
-        let write = |number| catalog.put_version(put(bucket, session, &format!("key {number}"), number, WriteCondition::None));
+        let write =
+            |number| catalog.commits().put_version(put(bucket, session, &format!("key {number}"), number, WriteCondition::None));
         for written in join_all((0..WRITERS).map(write)).await {
             written.expect("a version");
         }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use cairn_catalog::postgres::{ConnectionString, Generations, PostgresSettings, migrate};
-use cairn_catalog::prelude::*;
 use cairn_catalog::{
     CatalogError, ChunkLocation, CloseSilentSessions, ListObjects, ListScope, MoveLocatorsBatch, Reap, WriteCondition,
 };
@@ -53,13 +52,13 @@ async fn does_not_take_a_rolled_back_commit_for_one() {
         .await
         .expect("a trigger");
     assert_unavailable(
-        &catalog.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await,
+        &catalog.commits().put_version(put(bucket, session, "a", 1, WriteCondition::None)).await,
         "no",
         "a rolled back write",
     );
     assert!(matches!(current(&catalog, bucket, "a").await, Err(CatalogError::NoSuchKey)));
     observer.batch_execute("DROP TRIGGER refuse ON usage_deltas").await.expect("no trigger");
-    catalog.put_version(put(bucket, session, "a", 1, WriteCondition::Absent)).await.expect("a write");
+    catalog.commits().put_version(put(bucket, session, "a", 1, WriteCondition::Absent)).await.expect("a write");
 }
 
 /// A dropped request happens completely or not at all, and leaves its connection clean.
@@ -70,13 +69,13 @@ async fn dropped_requests_leave_the_catalog_consistent() {
     let catalog = gateway(server.migrated("dropped").await);
     let (bucket, session) = prepare(&catalog, Versioning::Enabled).await;
     for number in 0..100_u64 {
-        let write = catalog.put_version(put(bucket, session, &format!("{number}"), number, WriteCondition::None));
+        let write = catalog.commits().put_version(put(bucket, session, &format!("{number}"), number, WriteCondition::None));
         let _ = tokio::time::timeout(Duration::from_micros(number * 100), write).await;
         let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit: 1 };
         let list = catalog.list_objects(ListObjects { scope, after: None });
         let _ = tokio::time::timeout(Duration::from_micros(number * 20), list).await;
     }
-    catalog.put_version(put(bucket, session, "last", 1, WriteCondition::Absent)).await.expect("a write");
+    catalog.commits().put_version(put(bucket, session, "last", 1, WriteCondition::Absent)).await.expect("a write");
     assert!(names(&catalog, bucket).await.contains("last"));
     assert_consistent(&catalog).await;
 }
@@ -188,7 +187,7 @@ async fn needs_no_superuser() {
     let catalog = gateway(settings);
     let (bucket, session) = prepare(&catalog, Versioning::Enabled).await;
     for number in 0..3 {
-        catalog.put_version(put(bucket, session, "a", number, WriteCondition::None)).await.expect("a write");
+        catalog.commits().put_version(put(bucket, session, "a", number, WriteCondition::None)).await.expect("a write");
     }
     assert!(names(&catalog, bucket).await.contains("a"));
     catalog.reap(Reap { limit: 10 }).await.expect("a round");

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::prelude::*;
 use cairn_catalog::{AccessKeyName, ConfirmedSettings, CreateAccessKey};
 use cairn_types::AccountId;
 use cairn_types::records::Versioning;
@@ -56,9 +55,9 @@ async fn a_revoked_key_is_revoked_everywhere_within_a_second() {
     };
     let mut revoked = Vec::new();
     for number in 0..12 {
-        let name = one.create_access_key(new_key(number)).await.expect("a key").access_key_id;
+        let name = one.commits().create_access_key(new_key(number)).await.expect("a key").access_key_id;
         tokio::time::sleep(Duration::from_millis(number * 37)).await;
-        one.delete_access_key(AccessKeyName { access_key_id: name.clone() }).await.expect("a revocation");
+        one.commits().delete_access_key(AccessKeyName { access_key_id: name.clone() }).await.expect("a revocation");
         let acknowledged = Instant::now();
         let epoch = one.settings_epoch().await.expect("an epoch");
         revoked.push((acknowledged, epoch));

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use cairn_catalog::WriteCondition;
 use cairn_catalog::postgres::{ConnectionString, PostgresSettings};
-use cairn_catalog::prelude::*;
 use cairn_types::records::Versioning;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::ReadHalf;
@@ -125,7 +124,8 @@ async fn slow_heartbeats_keep_the_lease() {
     let connection = ConnectionString::new(format!("host={} user=cairn dbname=postgres", directory.path().display()));
     let far = gateway(PostgresSettings { connection, ..settings });
     let writer = far.clone();
-    let write = tokio::spawn(async move { writer.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await });
+    let write =
+        tokio::spawn(async move { writer.commits().put_version(put(bucket, session, "a", 1, WriteCondition::None)).await });
     while !write.is_finished() {
         network.step().await;
     }

@@ -9,7 +9,6 @@ use cairn_catalog::postgres::{
     Approvals, Confirmation, ConnectionString, EarlyFailover, GateState, PostgresCatalog, PostgresSettings, Primary, Replication,
     Witness,
 };
-use cairn_catalog::prelude::*;
 use cairn_catalog::state::Query;
 use cairn_catalog::{CatalogError, CatalogResult, ListChanges, ListObjects, ListScope, WriteCondition};
 use cairn_testkit::process::signal;
@@ -155,7 +154,7 @@ impl Cluster {
     pub fn write(&self, name: &str) -> JoinHandle<()> {
         let catalog = self.catalog.clone();
         let request = put(self.bucket, self.session, name, 1, WriteCondition::None);
-        tokio::spawn(async move { catalog.put_version(request).await.map(|_| ()).expect("a write") })
+        tokio::spawn(async move { catalog.commits().put_version(request).await.map(|_| ()).expect("a write") })
     }
 
     /// Finds a key by a listing, which P10 does not serve.

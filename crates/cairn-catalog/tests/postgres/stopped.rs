@@ -5,7 +5,6 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use cairn_catalog::postgres::{ConnectionString, PostgresSettings, Replication};
-use cairn_catalog::prelude::*;
 use cairn_catalog::{CatalogError, OpenSession, WriteCondition};
 use cairn_types::BucketId;
 use cairn_types::SessionId;
@@ -38,7 +37,7 @@ fn acts_as_a_gateway() {
             tokio::spawn(async move {
                 for number in 0.. {
                     let name = format!("{}/{writer}/{number}", session.0);
-                    match catalog.put_version(put(bucket, session, &name, number, WriteCondition::None)).await {
+                    match catalog.commits().put_version(put(bucket, session, &name, number, WriteCondition::None)).await {
                         Ok(_) => {}
                         Err(CatalogError::SessionClosed) => return,
                         Err(error) => panic!("{error}"),

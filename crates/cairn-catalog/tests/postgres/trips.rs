@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::postgres::{PostgresCatalog, PostgresSettings};
-use cairn_catalog::prelude::*;
 use cairn_catalog::{
     CatalogError, CopyPart, CopyVersion, DeleteVersion, DeleteVersions, FoundContent, GetVersion, ListBuckets, ListIncomplete,
     ListObjects, ListParts, ListScope, ListUploads, ListVersions, ManifestParts, ManifestPosition, NewContent, PutVersion,
@@ -55,11 +54,11 @@ impl Trips {
     }
 
     async fn put_blob(&self, bucket: BucketId, name: &str) -> Written {
-        self.catalog.put_version(put_blob(bucket, self.session, name)).await.expect("a write")
+        self.catalog.commits().put_version(put_blob(bucket, self.session, name)).await.expect("a write")
     }
 
     async fn delete(&self, bucket: BucketId, name: &str) {
-        self.catalog.delete_version(DeleteVersion { bucket, target: target(name, None) }).await.expect("a deletion");
+        self.catalog.commits().delete_version(DeleteVersion { bucket, target: target(name, None) }).await.expect("a deletion");
     }
 }
 
@@ -123,13 +122,13 @@ async fn first_uses(trips: &mut Trips, settings: &PostgresSettings, bucket: Buck
             trips.begin();
             match what {
                 "a write" => {
-                    catalog.put_version(put(bucket, session, "first", 1, WriteCondition::None)).await.expect("a write");
+                    catalog.commits().put_version(put(bucket, session, "first", 1, WriteCondition::None)).await.expect("a write");
                 }
                 "a copy" => {
                     let source = source(bucket, "source", &written);
                     let condition = WriteCondition::None;
                     let request = CopyVersion { session, source, bucket, key: key("copy"), attributes: attributes(1), condition };
-                    catalog.copy_version(request).await.expect("a copy");
+                    catalog.commits().copy_version(request).await.expect("a copy");
                 }
                 "the start of an upload" => drop(upload(&catalog, bucket, session, "first", 0).await),
                 "a read" => drop(current(&catalog, bucket, "blob").await),
@@ -151,7 +150,7 @@ async fn repair_listing(trips: &mut Trips, bucket: BucketId) {
         let content = NewContent::Blobs(vec![blob]);
         let name = format!("incomplete {number}");
         let request = PutVersion { content, ..put(bucket, trips.session, &name, 1, WriteCondition::None) };
-        trips.catalog.put_version(request).await.expect("a write");
+        trips.catalog.commits().put_version(request).await.expect("a write");
     }
     let zones = ZoneIndex::ALL.into_iter().collect();
     trips
@@ -168,7 +167,7 @@ async fn single_objects(trips: &mut Trips, kind: &str, bucket: BucketId) {
     trips
         .expect(&format!("{kind}: a write of a small object"), 1, async |trips, attempt| {
             let request = put(bucket, session, &format!("small/{attempt}"), 1, WriteCondition::None);
-            trips.catalog.put_version(request).await.expect("a write")
+            trips.catalog.commits().put_version(request).await.expect("a write")
         })
         .await;
     for what in ["a write of a blob", "an overwrite of a blob"] {
@@ -202,7 +201,7 @@ async fn batch_deletes(trips: &mut Trips, kind: &str, bucket: BucketId) {
             }
             let targets = all.iter().map(|name| target(name, None)).collect();
             trips.begin();
-            trips.catalog.delete_versions(DeleteVersions { bucket, targets }).await.expect("deletions")
+            trips.catalog.commits().delete_versions(DeleteVersions { bucket, targets }).await.expect("deletions")
         })
         .await;
     // This also reads the versions that become current.
@@ -213,7 +212,7 @@ async fn batch_deletes(trips: &mut Trips, kind: &str, bucket: BucketId) {
                 targets.push(target(name, Some(trips.put_blob(bucket, name).await.version_id)));
             }
             trips.begin();
-            trips.catalog.delete_versions(DeleteVersions { bucket, targets }).await.expect("deletions")
+            trips.catalog.commits().delete_versions(DeleteVersions { bucket, targets }).await.expect("deletions")
         })
         .await;
 }
@@ -226,7 +225,7 @@ async fn copies(trips: &mut Trips, bucket: BucketId) {
     let session = trips.session;
     let blob = trips.put_blob(bucket, "source").await;
     let small = put(bucket, session, "small source", 1, WriteCondition::None);
-    let small = trips.catalog.put_version(small).await.expect("a write");
+    let small = trips.catalog.commits().put_version(small).await.expect("a write");
     for (what, from) in [("a blob", source(bucket, "source", &blob)), ("a small object", source(bucket, "small source", &small))]
     {
         trips
@@ -234,7 +233,7 @@ async fn copies(trips: &mut Trips, bucket: BucketId) {
                 let key = key("copy");
                 let condition = WriteCondition::None;
                 let request = CopyVersion { session, source: from.clone(), bucket, key, attributes: attributes(1), condition };
-                trips.catalog.copy_version(request).await.expect("a copy")
+                trips.catalog.commits().copy_version(request).await.expect("a copy")
             })
             .await;
     }
@@ -260,7 +259,7 @@ async fn multipart(trips: &mut Trips, bucket: BucketId) {
                 etag: etag(1),
                 checksum: None,
             };
-            trips.catalog.copy_part(request).await.expect("a part")
+            trips.catalog.commits().copy_part(request).await.expect("a part")
         })
         .await;
     trips.expect("a part", 1, async |trips, attempt| put_part(&trips.catalog, session, &upload, 1 + attempt as u32).await).await;
@@ -273,7 +272,7 @@ async fn multipart(trips: &mut Trips, bucket: BucketId) {
         .expect("the abort of an upload", 2, async |trips, _| {
             let (upload, _) = start(trips, 0).await;
             trips.begin();
-            trips.catalog.abort_upload(upload).await.expect("an abort");
+            trips.catalog.commits().abort_upload(upload).await.expect("an abort");
         })
         .await;
     for (what, limit) in [("a read of 60 parts", 1), ("their completion over another multipart object", 3)] {
@@ -285,7 +284,7 @@ async fn multipart(trips: &mut Trips, bucket: BucketId) {
                     trips.catalog.upload_for_completion(upload).await.expect("its parts");
                     return;
                 }
-                trips.catalog.complete_upload(completion(&upload, &parts, 2)).await.expect("a version");
+                trips.catalog.commits().complete_upload(completion(&upload, &parts, 2)).await.expect("a version");
             })
             .await;
     }
@@ -360,7 +359,10 @@ async fn concurrent_lookups_share_round_trips() {
     let far = gateway(PostgresSettings { connection: proxy.connection(), connections_max: 1, ..settings });
     let (bucket, session) = prepare(&near, Versioning::Unversioned).await;
     for number in 1..7 {
-        near.put_version(put(bucket, session, &number.to_string(), number, WriteCondition::None)).await.expect("a write");
+        near.commits()
+            .put_version(put(bucket, session, &number.to_string(), number, WriteCondition::None))
+            .await
+            .expect("a write");
     }
     current(&far, bucket, "1").await.expect("a version");
     let before = proxy.round_trips();
@@ -385,7 +387,7 @@ async fn copies_race_the_deletion_of_their_source() {
     let mut copied = 0;
     let mut refused = 0;
     for round in 0..40_u64 {
-        let written = gateways[0].put_version(put_blob(bucket, session, "source")).await.expect("a write");
+        let written = gateways[0].commits().put_version(put_blob(bucket, session, "source")).await.expect("a write");
         let copies = (0..6_u64).map(|copy| {
             let catalog = gateways[usize::from(copy % 2 == 0)].clone();
             let request = CopyVersion {
@@ -396,15 +398,15 @@ async fn copies_race_the_deletion_of_their_source() {
                 attributes: attributes(copy),
                 condition: WriteCondition::None,
             };
-            tokio::spawn(async move { catalog.copy_version(request).await })
+            tokio::spawn(async move { catalog.commits().copy_version(request).await })
         });
         let copies: Vec<_> = copies.collect();
         // Alternates between the fast path and the state machine.
         let target = target("source", None);
         if round % 2 == 0 {
-            gateways[1].delete_version(DeleteVersion { bucket, target }).await.expect("a deletion");
+            gateways[1].commits().delete_version(DeleteVersion { bucket, target }).await.expect("a deletion");
         } else {
-            gateways[1].delete_versions(DeleteVersions { bucket, targets: vec![target] }).await.expect("deletions");
+            gateways[1].commits().delete_versions(DeleteVersions { bucket, targets: vec![target] }).await.expect("deletions");
         }
         for copy in copies {
             match copy.await.expect("a copy") {

@@ -56,7 +56,7 @@ impl Attestation {
     /// Returns whether nothing is left to attest.
     async fn attest(&self) -> CatalogResult<bool> {
         let machine = self.catalog.machine();
-        let catalog: &dyn Catalog = &*self.catalog;
+        let catalog: &Catalog = &*self.catalog;
         let Some(approved) = machine.approved_timelines().await? else { return Ok(true) };
         if self.do_seals_match() && is_short_outage(LAST_SERVED.load(catalog).await?.1, self.clock.wall().as_secs()) {
             // The last probes may have compared the zones with the catalog from before a restore.
@@ -84,7 +84,7 @@ impl Job for Attestation {
             self.settled = primary;
             let now = self.clock.wall().as_secs();
             if now.abs_diff(self.noted) >= NOTE_SECONDS {
-                let catalog: &dyn Catalog = &*self.catalog;
+                let catalog: &Catalog = &*self.catalog;
                 LAST_SERVED.update(catalog, move |_| Some(now)).await?;
                 self.noted = now;
             }

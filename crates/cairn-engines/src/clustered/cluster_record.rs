@@ -16,14 +16,14 @@ const PAGE: u32 = 2_000;
 
 /// A [`ClusterRecordStore`] that is stored as a catalog note and its entries.
 pub struct ClusterRecord {
-    catalog: Arc<dyn Catalog>,
+    catalog: Arc<Catalog>,
     subject: String,
     failed: AtomicBool,
 }
 
 impl ClusterRecord {
     /// The record of one incarnation of a zone.
-    pub fn new(catalog: Arc<dyn Catalog>, zone: ZoneIndex, incarnation: Incarnation) -> Self {
+    pub fn new(catalog: Arc<Catalog>, zone: ZoneIndex, incarnation: Incarnation) -> Self {
         Self { catalog, subject: format!("{} {}", zone.0, incarnation.0), failed: AtomicBool::new(false) }
     }
 

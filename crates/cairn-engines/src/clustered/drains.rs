@@ -20,13 +20,13 @@ const DEADLINE: Duration = Duration::from_secs(10);
 /// A zone as the first database has it.
 #[derive(Clone)]
 pub(super) struct FirstZone {
-    pub catalog: Arc<dyn Catalog>,
+    pub catalog: Arc<Catalog>,
     pub state: Arc<ClusterState>,
 }
 
 impl FirstZone {
     /// Returns `false` while the first database's record may be outdated. A record of another incarnation is ignored.
-    pub async fn copy_drains(&self, index: ZoneIndex, catalog: &dyn Catalog, zone: &SeaweedZone) -> Result<bool, JobError> {
+    pub async fn copy_drains(&self, index: ZoneIndex, catalog: &Catalog, zone: &SeaweedZone) -> Result<bool, JobError> {
         self.state.wait_for_first_probe().await;
         let Some(first) = self.state.zone().filter(|_| self.state.phase() == Phase::Serving) else { return Ok(false) };
         if first.incarnation() == zone.incarnation() {
@@ -39,13 +39,13 @@ impl FirstZone {
 
 /// The volume servers that are being drained.
 struct Drains<'a> {
-    catalog: &'a dyn Catalog,
+    catalog: &'a Catalog,
     zone: &'a SeaweedZone,
 }
 
 impl Setting for Drains<'_> {
     fn catalog(&self) -> NoteAccess<'_> {
-        NoteAccess(self.catalog, DEADLINE)
+        NoteAccess::new(self.catalog, DEADLINE)
     }
 
     fn read(&self) -> BoxFuture<'_, Result<Entries, JobError>> {

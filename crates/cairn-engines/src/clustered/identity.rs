@@ -2,7 +2,7 @@
 //! configuration, so that a misconfigured gateway serves nothing.
 
 use cairn_catalog::Catalog;
-use cairn_catalog::notes::{IDENTITY, Note};
+use cairn_catalog::notes::{IDENTITY, Note, NoteAccess};
 use cairn_disk::Random;
 use cairn_store::secrets::{KeyRing, MasterKeyId};
 use cairn_types::ids::ZONE_COUNT;
@@ -27,7 +27,7 @@ struct Identity {
 
 /// Returns the id of the store in `catalog`. If there is none and `may_create` succeeds, creates one.
 pub async fn load_or_create<Attempt: Future<Output = Result<(), ServeError>>>(
-    catalog: &dyn Catalog,
+    catalog: &Catalog,
     may_create: impl Fn() -> Attempt,
     zones: &[ZoneName; ZONE_COUNT],
     master_key: MasterKeyId,
@@ -54,18 +54,18 @@ pub async fn load_or_create<Attempt: Future<Output = Result<(), ServeError>>>(
     }
 }
 
-async fn load(catalog: &dyn Catalog) -> Result<Option<Identity>, ServeError> {
+async fn load(catalog: &Catalog) -> Result<Option<Identity>, ServeError> {
     Ok(with_retries("cannot read the store's identity from the catalog", || NOTE.load(catalog)).await?.1)
 }
 
 /// The key of the ring that the store's identity names, or the ring's first key if there is none.
-pub async fn matching_key(catalog: &dyn Catalog, keys: &KeyRing) -> Result<MasterKeyId, ServeError> {
+pub async fn matching_key(catalog: &Catalog, keys: &KeyRing) -> Result<MasterKeyId, ServeError> {
     let noted = load(catalog).await?;
     Ok(noted.and_then(|noted| keys.ids().find(|id| id.to_string() == noted.master_key)).unwrap_or(keys.current().id()))
 }
 
 /// Records the master key that a gateway must have to start (C5).
-pub async fn record_master_key(catalog: &dyn Catalog, master_key: MasterKeyId) -> Result<(), ServeError> {
+pub async fn record_master_key(notes: NoteAccess<'_>, master_key: MasterKeyId) -> Result<(), ServeError> {
     let master_key = master_key.to_string();
     let mut exists = false;
     let change = |found: Option<Identity>| {
@@ -73,7 +73,7 @@ pub async fn record_master_key(catalog: &dyn Catalog, master_key: MasterKeyId) -
         found.filter(|found| found.master_key != master_key).map(|found| Identity { master_key: master_key.clone(), ..found })
     };
     let failed = |error: &dyn std::fmt::Display| ServeError(format!("cannot record the master key in the catalog: {error}."));
-    NOTE.update(catalog, change).await.map_err(|error| failed(&error))?;
+    NOTE.update(notes, change).await.map_err(|error| failed(&error))?;
     if exists { Ok(()) } else { Err(failed(&"the store has no identity")) }
 }
 
@@ -147,7 +147,7 @@ mod tests {
         let both = KeyRing::with_former(new.clone(), vec![old.clone()]);
         assert!(starts(KeyRing::new(old.clone())).await && starts(both.clone()).await);
         assert!(!starts(KeyRing::new(new.clone())).await);
-        record_master_key(&catalog, new.id()).await.unwrap();
+        record_master_key(catalog.notes(), new.id()).await.unwrap();
         assert!(starts(KeyRing::new(new)).await && starts(both).await);
         assert!(!starts(KeyRing::new(old)).await);
     }

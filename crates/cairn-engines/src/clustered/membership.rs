@@ -3,9 +3,8 @@
 //! Startup fails if the configuration omits a database, swaps two, or names one of another store. Otherwise buckets would be
 //! missing, or be created where other gateways do not see them.
 
-use cairn_catalog::ListAfter;
 use cairn_catalog::notes::{DATABASES, MEMBERSHIP, Note};
-use cairn_catalog::prelude::*;
+use cairn_catalog::{Catalog, ListAfter};
 use cairn_types::StoreId;
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +33,7 @@ struct Member {
 }
 
 /// Returns the store ids of the additional databases. Fails if `first` is itself an additional database.
-pub async fn listed(first: &dyn Catalog) -> Result<Vec<StoreId>, ServeError> {
+pub async fn listed(first: &Catalog) -> Result<Vec<StoreId>, ServeError> {
     if let (_, Some(Member { first, number, .. })) = with_retries(CANNOT_READ, || MEMBER.load(first)).await? {
         return Err(ServeError(format!(
             "[postgresql] names additional database {number} of store {first}. Nothing was changed. Put that store's first \
@@ -47,7 +46,7 @@ pub async fn listed(first: &dyn Catalog) -> Result<Vec<StoreId>, ServeError> {
 /// Adds a database to the store under `number`, or verifies that it already has that number.
 ///
 /// The first database's list is authoritative, so a database is marked only after it is listed.
-pub async fn join(first: (&dyn Catalog, StoreId), number: usize, own: (&dyn Catalog, StoreId)) -> Result<(), ServeError> {
+pub async fn join(first: (&Catalog, StoreId), number: usize, own: (&Catalog, StoreId)) -> Result<(), ServeError> {
     let mismatch = |message: String| {
         Err(ServeError(format!("{message}. Nothing was changed. List the databases in the order in which they were added.")))
     };
@@ -135,7 +134,7 @@ mod tests {
         let emptied = join((&first, of_first), 1, (&catalog(), StoreId(9))).await.unwrap_err();
         assert!(emptied.0.contains("the store's database 1 is"), "{emptied}");
         let other = catalog();
-        other.create_tenant(CreateTenant { name: "default".parse().unwrap(), uid: None }).await.unwrap();
+        other.commits().create_tenant(CreateTenant { name: "default".parse().unwrap(), uid: None }).await.unwrap();
         let own = join((&first, of_first), 3, (&other, StoreId(4))).await.unwrap_err();
         assert!(own.0.contains("holds a separate store"), "{own}");
     }

@@ -26,8 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::postgres::{PostgresCatalog, PostgresMachine, migrate};
-use cairn_catalog::prelude::*;
-use cairn_catalog::{CatalogError, RetireIncarnation, ZoneView};
+use cairn_catalog::{Catalog, CatalogError, RetireIncarnation, ZoneView};
 use cairn_disk::Environment;
 use cairn_jobs::{Job, Registration, Round, Runner};
 use cairn_store::Store;
@@ -295,7 +294,7 @@ async fn ensure_no_other_store(
 
 /// Returns the zones' incarnations. The store's first gateway starts them, with the same numbers in every database. Two gateways
 /// may do so concurrently, because both request the same numbers.
-async fn initial_incarnations(catalog: &dyn Catalog, minimum: Incarnations) -> Result<ZoneView, ServeError> {
+async fn initial_incarnations(catalog: &Catalog, minimum: Incarnations) -> Result<ZoneView, ServeError> {
     let mut view = with_retries("cannot read the zones' incarnations", || catalog.zones()).await?;
     for zone in ZoneIndex::ALL {
         if view.zones[zone.get()].incarnation == Incarnation(0) {

@@ -23,7 +23,7 @@ type Routes = BTreeSet<Names>;
 pub(super) async fn check(catalog: &PostgresCatalog, random: &dyn Random) -> CatalogResult<()> {
     let names = catalog.machine().server_names().await?;
     let recorded: Option<Routes> = origin::load(catalog).await?;
-    let catalog: &dyn Catalog = catalog;
+    let catalog: &Catalog = catalog;
     origin::skip_numbers(catalog, random).await?;
     let is_known = recorded.is_none_or(|routes| routes.iter().any(|route| !route.is_disjoint(&names)));
     // The gateways of a new store start together, and none of them may have a session yet.
@@ -38,7 +38,7 @@ pub(super) async fn check(catalog: &PostgresCatalog, random: &dyn Random) -> Cat
 }
 
 /// Whether another gateway runs on this very catalog. A copy has the original's sessions, but gets none of their heartbeats.
-async fn is_in_use(catalog: &dyn Catalog) -> CatalogResult<bool> {
+async fn is_in_use(catalog: &Catalog) -> CatalogResult<bool> {
     let last_heartbeat = async || CatalogResult::Ok(catalog.sessions().await?.open.iter().map(|(_, open)| open.heartbeat).max());
     let deadline = Instant::now() + HEARTBEAT_WAIT;
     let first = last_heartbeat().await?;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use cairn_catalog::CatalogResult;
 use cairn_catalog::postgres::PostgresCatalog;
-use cairn_catalog::prelude::*;
 use cairn_disk::Environment;
 use cairn_jobs::{Context, Job, JobError, Round};
 use cairn_types::{Incarnation, StoreId, ZoneIndex, ZoneName};

@@ -16,7 +16,7 @@ use cairn_catalog::embedded::log::batch::{FILE_HEADER_LENGTH, FileHeader};
 use cairn_catalog::embedded::log::outline::{Includes, any_write};
 use cairn_catalog::embedded::log::writes;
 use cairn_catalog::embedded::log::zone_log::{LogFound, ZoneLog};
-use cairn_catalog::{BackendCatalog, Limits};
+use cairn_catalog::{Catalog, Limits};
 use cairn_disk::zone_directory::{self, Inspection, ZoneState};
 use cairn_disk::{Disk, Environment, OpenMode};
 use cairn_store::key_shares::{KeyShare, read_shares};
@@ -103,7 +103,7 @@ impl Diverged {
         // A ring needs a current key, although this store encrypts nothing.
         let unused = MasterKey::generate(&*environment.random);
         let store = Store::start(StoreParts {
-            catalog: Arc::new(BackendCatalog::new(ReadOnlyRows { rows: Arc::clone(&rows), limits: Limits::default() })),
+            catalog: Arc::new(Catalog::new(ReadOnlyRows { rows: Arc::clone(&rows), limits: Limits::default() })),
             zones: chunks.map(offline),
             random: Arc::clone(&environment.random),
             keys: KeyRing::with_former(unused, file.keys().cloned().chain(recover_all(&shares)).collect()),

@@ -95,7 +95,7 @@ pub(super) struct VersionScan<'a> {
 
 impl VersionScan<'_> {
     /// Runs a query, with a limited number of retries.
-    pub async fn query<'a, T>(&'a self, query: impl Fn(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> CatalogResult<T> {
+    pub async fn query<'a, T>(&'a self, query: impl Fn(&'a Catalog) -> CatalogFuture<'a, T>) -> CatalogResult<T> {
         let mut attempts = 1;
         loop {
             let result = with_timeout(self.storage.config().catalog_deadline, query(self.storage.catalog())).await;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_catalog::CatalogResult;
 use cairn_catalog::embedded::keyvalue::Snapshot;
-use cairn_catalog::notes::{BACKUP_RUN, LAST_BACKUP, Note};
+use cairn_catalog::notes::{BACKUP_RUN, LAST_BACKUP, Note, NoteAccess};
 use cairn_catalog::state::tables;
-use cairn_catalog::{Catalog, CatalogResult};
 use cairn_disk::{Environment, LockGuard};
 use cairn_jobs::Run;
 use cairn_mutation::{Rule, holds};
@@ -44,8 +44,8 @@ const LISTED_MAX: usize = 100;
 const NAMED_MAX: usize = 10;
 
 /// The time of the snapshot of the last complete backup, in milliseconds since the Unix epoch.
-pub async fn last_backup_ms(catalog: &dyn Catalog) -> CatalogResult<Option<u64>> {
-    Ok(LAST_BACKUP.load(catalog).await?.1)
+pub async fn last_backup_ms(notes: NoteAccess<'_>) -> CatalogResult<Option<u64>> {
+    Ok(LAST_BACKUP.load(notes).await?.1)
 }
 
 fn run_note(run: u64) -> Note<Bytes> {

@@ -100,7 +100,7 @@ impl Backup {
     }
 
     /// Marks a new catalog, so that no gateway serves it until [`Backup::restore`] has finished (S6).
-    pub async fn begin_restore(catalog: &dyn Catalog) -> BackupResult<()> {
+    pub async fn begin_restore(catalog: &Catalog) -> BackupResult<()> {
         Ok(MIGRATION.update(catalog, |_| Some(MigrationMark::Restoring)).await.map(drop)?)
     }
 

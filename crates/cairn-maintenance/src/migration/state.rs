@@ -24,7 +24,7 @@ pub enum MigrationState {
 }
 
 /// Reads the migration state, which decides whether a store may be served.
-pub async fn moved(catalog: &dyn Catalog) -> Result<MigrationState, CatalogError> {
+pub async fn moved(catalog: &Catalog) -> Result<MigrationState, CatalogError> {
     Ok(match MIGRATION.load(catalog).await?.1.unwrap_or(MigrationMark::Clear) {
         MigrationMark::Clear => MigrationState::No,
         // An embedded store has one process at a time, so the process that ran the cutover has exited.
@@ -43,7 +43,7 @@ pub async fn moved(catalog: &dyn Catalog) -> Result<MigrationState, CatalogError
 }
 
 /// Clears a store's migration state.
-pub async fn clear_migration_state(catalog: &dyn Catalog) -> Result<(), CatalogError> {
+pub async fn clear_migration_state(catalog: &Catalog) -> Result<(), CatalogError> {
     // This runs at every start, which rarely has anything to clear.
     MIGRATION.update(catalog, |mark| (mark? != MigrationMark::Clear).then_some(MigrationMark::Clear)).await.map(drop)
 }

@@ -349,7 +349,7 @@ async fn an_audit_of_the_previous_release_continues_and_claims_no_comparison() {
     site.store().jobs().set_paused(Author::TEST, "audit", true).await.unwrap();
     sleep(Duration::from_secs(10)).await;
     assert!(site.audits.start(options(), WallTime(0)).await.unwrap());
-    let catalog: &dyn Catalog = &*site.world.catalog;
+    let catalog: &Catalog = &*site.world.catalog;
     let (revision, saved) = AUDIT.json::<Value>().load(catalog).await.unwrap();
     let mut saved = saved.unwrap();
     let fields = saved.as_object_mut().unwrap();

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use cairn_catalog::prelude::*;
 use cairn_catalog::state::tables::META_GENERATION;
 use cairn_catalog::{ClearLocators, ClearLocatorsBatch, ImportedRow};
 use cairn_mutation::{Rule, disable_rule};

@@ -5,7 +5,6 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::prelude::*;
 use cairn_catalog::state::tables::{META, number_value};
 use cairn_catalog::{ImportRows, ImportedRow, ListBlobs, MoveLocatorsBatch};
 use cairn_maintenance::audit::{AuditOptions, AuditReport, Audits};

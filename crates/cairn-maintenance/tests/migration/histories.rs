@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_catalog::prelude::*;
 use cairn_maintenance::migration::{MigrationPhase, MigrationState, StoreMigration, moved};
 use cairn_store::api::ObjectStore as _;
 use cairn_types::SessionId;

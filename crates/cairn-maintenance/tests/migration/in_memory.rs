@@ -7,7 +7,6 @@ use std::time::Duration;
 use crate::common::faulty_catalog::Fault as CatalogFault;
 use crate::common::{Body, KIB, MIB, World, limits, quick, sample};
 use bytes::Bytes;
-use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_catalog::{CatalogError, InMemoryCatalog, OpenSession};
 use cairn_maintenance::migration::{MigrationPhase, MigrationState, StoreMigration, moved};

@@ -44,7 +44,7 @@ struct Running {
 impl Database {
     async fn start(&self, config: StoreConfig) -> Running {
         let environment = Environment::real();
-        let (catalog, log): (Arc<dyn Catalog>, _) = match self {
+        let (catalog, log): (Arc<Catalog>, _) = match self {
             Self::Embedded(root) => {
                 let locations = ["a", "b", "c"].map(|name| ZoneLocation { name: name.parse().unwrap(), path: root.join(name) });
                 let log = LogSettings { file_bytes: 1 << 20, spare_files: 1, nonce_seed: 0 };
@@ -63,7 +63,7 @@ impl Database {
                 migrate(settings).await.unwrap();
                 let machine =
                     PostgresMachine::new(PostgresSettings::clone(settings), Limits::default(), environment.clock.clone());
-                let catalog: Arc<dyn Catalog> = Arc::new(PostgresCatalog::new(machine));
+                let catalog: Arc<Catalog> = Arc::new(PostgresCatalog::new(machine));
                 for zone in ZoneIndex::ALL {
                     let first = RetireIncarnation { zone, incarnation: Incarnation(1), spares_last_copies: false };
                     catalog.retire_incarnation(first).await.unwrap();

@@ -7,12 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::prelude::*;
 use cairn_catalog::state::reader::rows_with_prefix;
 use cairn_catalog::state::tables::{self, BLOBS, CURRENT, META, META_GENERATION, META_UNREVIEWED_LOSS};
 use cairn_catalog::state::{Command, Outcome, Query, QueryResult, Table};
 use cairn_catalog::{
-    Backend, BackendCatalog, BucketPart, CatalogError, CatalogFuture, CatalogResult, CopyVersion, CreateAccount, CreateBucket,
+    Backend, BucketPart, Catalog, CatalogError, CatalogFuture, CatalogResult, CopyVersion, CreateAccount, CreateBucket,
     CreateTenant, DeleteTarget, DeleteVersion, Fence, FoundContent, GetVersion, ImportRows, ImportedRow, InMemoryCatalog, Limits,
     NewBlob, NewContent, PutVersion, RetireIncarnation, SessionView, SharedRequester, SourceVersion, WriteCondition, ZoneView,
 };
@@ -91,10 +90,10 @@ impl SimCatalog {
     pub fn with_limits(seed: u64, limits: Limits) -> Arc<Self> {
         let state = Arc::new(InMemoryCatalog::in_memory(limits, Arc::new(SimClock::new())));
         immediately(state.raise_format(cairn_types::StoreFormat::CURRENT));
-        let tenant = immediately(state.create_tenant(CreateTenant { name: "default".parse().unwrap(), uid: None })).id;
+        let tenant = immediately(state.commits().create_tenant(CreateTenant { name: "default".parse().unwrap(), uid: None })).id;
         let owner = AccountId([1; 32]);
-        immediately(state.create_account(CreateAccount { id: owner, tenant, name: String::new() }));
-        let bucket = immediately(state.create_bucket(CreateBucket {
+        immediately(state.commits().create_account(CreateAccount { id: owner, tenant, name: String::new() }));
+        let bucket = immediately(state.commits().create_bucket(CreateBucket {
             tenant,
             name: "bucket".parse().unwrap(),
             owner,
@@ -116,7 +115,7 @@ impl SimCatalog {
     /// Connects a gateway through its `link`. `commits` delays the registration of locators for all gateways together.
     pub fn connect(self: &Arc<Self>, link: Link, commits: Link) -> Arc<BlobCatalog> {
         Arc::new(BlobCatalog {
-            catalog: Arc::new(BackendCatalog::new(Connection { catalog: Arc::clone(self), link, commits })),
+            catalog: Arc::new(Catalog::new(Connection { catalog: Arc::clone(self), link, commits })),
             gateway: "gateway".to_owned(),
             session_silence_max: SESSION_TIMEOUT,
             lease_silence_max: SESSION_TIMEOUT,
@@ -162,6 +161,7 @@ impl SimCatalog {
         let condition = WriteCondition::None;
         self.round_trip(async {
             self.state
+                .commits()
                 .put_version(PutVersion {
                     event: cairn_types::records::Event::Put,
                     session,
@@ -201,7 +201,7 @@ impl SimCatalog {
     pub async fn delete(&self, object: u64) -> CatalogResult<()> {
         let target =
             DeleteTarget { key: key(object), version_id: None, condition: WriteCondition::None, bypasses_governance: false };
-        self.round_trip(self.state.delete_version(DeleteVersion { bucket: self.bucket, target })).await.map(drop)
+        self.round_trip(self.state.commits().delete_version(DeleteVersion { bucket: self.bucket, target })).await.map(drop)
     }
 
     /// The second step of a copy by reference. The source may have been deleted since the gateway read it (B5).
@@ -210,7 +210,7 @@ impl SimCatalog {
         let attributes = attributes(target);
         let condition = WriteCondition::None;
         let request = CopyVersion { session, source: source.source.clone(), bucket, key: key(target), attributes, condition };
-        self.round_trip(self.state.copy_version(request)).await.map(drop)
+        self.round_trip(self.state.commits().copy_version(request)).await.map(drop)
     }
 
     /// A copy without B5, which references the source's blobs even if they are pending deletion. The state machine has no switch
@@ -252,7 +252,7 @@ impl SimCatalog {
         let mut keys = std::collections::BTreeSet::new();
         let mut from = bytes::Bytes::new();
         loop {
-            let catalog: &dyn cairn_catalog::Catalog = &*self.state;
+            let catalog: &cairn_catalog::Catalog = &*self.state;
             let found = immediately(Box::pin(crate::volume_index::NOTE.entries(catalog.into(), &[], &from, u32::MAX)));
             keys.extend(found.page.entries.iter().map(|(key, _)| key.clone()));
             match found.next {

@@ -4,7 +4,6 @@
 use crate::access::{ANONYMOUS, NEIGHBOUR};
 use crate::common::{Fixture, refused};
 use crate::control::{tag, tags};
-use cairn_catalog::prelude::*;
 use cairn_catalog::state::tables::ACCESS_KEYS;
 use cairn_catalog::{AccessKeyName, ImportRows, ImportedRow};
 use cairn_s3::observe::OperationLabel;

@@ -52,7 +52,7 @@ impl MasterKeys {
 }
 
 /// Counts the records under each master key. It reads every access key and key record.
-pub fn master_keys_in_use(catalog: &dyn Catalog) -> CatalogFuture<'_, BTreeMap<MasterKeyId, MasterKeyUse>> {
+pub fn master_keys_in_use(catalog: &Catalog) -> CatalogFuture<'_, BTreeMap<MasterKeyId, MasterKeyUse>> {
     Box::pin(async move {
         let mut uses = BTreeMap::new();
         let mut next = Some(KeyScan::AccessKeys(None));
@@ -92,7 +92,7 @@ struct KeyScanPage {
 }
 
 impl KeyScan {
-    async fn page(&self, catalog: &dyn Catalog) -> CatalogResult<KeyScanPage> {
+    async fn page(&self, catalog: &Catalog) -> CatalogResult<KeyScanPage> {
         let mut found = KeyScanPage::default();
         match self {
             Self::AccessKeys(after) => {

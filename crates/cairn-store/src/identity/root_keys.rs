@@ -27,7 +27,7 @@ impl Store {
         if self.is_root_key(own).await? && all.insert(own.access_key_id.clone()) {
             let add =
                 |ids: Option<BTreeSet<String>>| Some(ids.into_iter().flatten().chain([own.access_key_id.clone()]).collect());
-            let access = notes::NoteAccess(&*self.core.catalog, self.core.config.catalog_deadline);
+            let access = notes::NoteAccess::new(&self.core.catalog, self.core.config.catalog_deadline);
             if let Err(error) = notes::CONFIGURED_ROOT_KEYS.update(access, add).await {
                 tracing::warn!(%error, "cannot record the root key's ID; the next start tries again");
             }

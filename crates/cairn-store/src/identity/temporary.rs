@@ -286,7 +286,7 @@ impl CredentialService for Store {
         let timeout = self.core.config.catalog_deadline;
         cairn_jobs::spawn_bounded(async move {
             // It fails in a store of format 1, which has no field for the time.
-            if let Err(error) = with_timeout(timeout, catalog.update_access_key(request)).await {
+            if let Err(error) = with_timeout(timeout, catalog.commits().update_access_key(request)).await {
                 tracing::debug!(%error, "the last use of an access key was not recorded");
             }
             drop(permit);

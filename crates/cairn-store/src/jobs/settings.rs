@@ -58,7 +58,7 @@ impl Rates<'_> {
 }
 
 async fn commit(core: &Core, request: ChangeStoreSetting) -> Result<(), JobError> {
-    Ok(with_timeout(core.config.catalog_deadline, core.catalog.change_store_setting(request)).await?)
+    Ok(with_timeout(core.config.catalog_deadline, core.catalog.commits().change_store_setting(request)).await?)
 }
 
 impl Setting for Pauses<'_> {

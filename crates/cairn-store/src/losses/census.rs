@@ -237,7 +237,7 @@ impl CensusReader {
     }
 
     fn notes(&self) -> NoteAccess<'_> {
-        NoteAccess(&*self.core.catalog, self.core.config.catalog_deadline)
+        NoteAccess::new(&self.core.catalog, self.core.config.catalog_deadline)
     }
 
     async fn generation(&self) -> CatalogResult<u64> {

@@ -179,7 +179,7 @@ struct Exchange {
 }
 
 /// Gateways without requests under a limit take part in no exchange, but each has a session.
-async fn count_gateways(catalog: &dyn Catalog) -> Option<u32> {
+async fn count_gateways(catalog: &Catalog) -> Option<u32> {
     let open = with_timeout(EXCHANGE_TIMEOUT, catalog.sessions()).await.ok()?.open;
     let newest = open.iter().map(|(_, session)| session.heartbeat).max()?;
     Some(open.iter().filter(|(_, session)| newest.since(session.heartbeat) <= SILENCE_MAX).count() as u32)

@@ -203,7 +203,7 @@ impl Sampler {
         }
         self.saved = Some(saved);
         self.context.advance(SAMPLES, 1);
-        while core.change(|catalog| catalog.prune_meters(())).await? {}
+        while core.change(|catalog| catalog.prune_meters()).await? {}
         Ok(false)
     }
 }

@@ -13,7 +13,7 @@ use crate::store::Store;
 const VERSIONS_AT_ONCE: u32 = 500;
 
 impl Store {
-    /// See [`cairn_catalog::ChangeCatalog::queues`].
+    /// See [`cairn_catalog::Catalog::queues`].
     pub async fn queues(&self, after: Option<u64>, limit: u32) -> StoreResult<Page<(u64, QueueRecord)>> {
         self.core.query(|catalog| catalog.queues(ListAfter { after, limit })).await
     }
@@ -28,27 +28,27 @@ impl Store {
         Ok(found)
     }
 
-    /// See [`cairn_catalog::ChangeCatalog::waiting_queues`].
+    /// See [`cairn_catalog::Catalog::waiting_queues`].
     pub async fn waiting_queues(&self, after: u64) -> StoreResult<Page<u64>> {
         self.core.query(|catalog| catalog.waiting_queues(after)).await
     }
 
-    /// See [`cairn_catalog::ChangeCatalog::changes`].
+    /// See [`cairn_catalog::Catalog::changes`].
     pub async fn changes(&self, queue: u64, after: u64, limit: u32) -> StoreResult<QueuePage> {
         self.core.query(|catalog| catalog.changes(ListChanges { queue, after, limit })).await
     }
 
-    /// See [`cairn_catalog::ChangeCatalog::set_aside`].
+    /// See [`cairn_catalog::Catalog::set_aside`].
     pub async fn set_aside(&self, request: ListSetAside) -> StoreResult<Page<SetAsideChange>> {
         self.core.query(|catalog| catalog.set_aside(request.clone())).await
     }
 
-    /// See [`cairn_catalog::ChangeCatalog::update_queue`].
+    /// See [`cairn_catalog::Catalog::update_queue`].
     pub async fn update_queue(&self, request: UpdateQueue) -> StoreResult<()> {
         self.core.change(|catalog| catalog.update_queue(request.clone())).await
     }
 
-    /// See [`cairn_catalog::MaintenanceCatalog::generations`].
+    /// See [`cairn_catalog::Catalog::generations`].
     pub async fn catalog_generations(&self) -> StoreResult<Generations> {
         self.core.query(|catalog| catalog.generations()).await
     }
@@ -58,7 +58,7 @@ impl Store {
         Ok(self.core.query(|catalog| catalog.assigned_numbers()).await?.sequence)
     }
 
-    /// See [`cairn_catalog::ObjectCatalog::scan_versions`].
+    /// See [`cairn_catalog::Catalog::scan_versions`].
     pub async fn scan_versions(&self, request: ScanVersions) -> StoreResult<Page<(ObjectKey, VersionRow)>> {
         self.core.query(|catalog| catalog.scan_versions(request.clone())).await
     }

@@ -52,7 +52,7 @@ impl Store {
         committed.map_err(store_error)
     }
 
-    /// See [`cairn_catalog::ImportCatalog::import_key`].
+    /// See [`cairn_catalog::Commits::import_key`].
     pub async fn import_key(
         &self,
         author: &Author,
@@ -103,17 +103,17 @@ impl Store {
         Ok(self.core.record_deletions(author, self.history_name(change.bucket).await?, announced).await)
     }
 
-    /// See [`cairn_catalog::ImportCatalog::imported_keys`].
+    /// See [`cairn_catalog::Catalog::imported_keys`].
     pub async fn imported_keys(&self, bucket: BucketId, keys: &[ObjectKey]) -> StoreResult<ImportedKeys> {
         self.core.query(|catalog| catalog.imported_keys(bucket, keys.to_vec())).await
     }
 
-    /// See [`cairn_catalog::ImportCatalog::list_imported_keys`].
+    /// See [`cairn_catalog::Catalog::list_imported_keys`].
     pub async fn list_imported_keys(&self, request: ListImportedKeys) -> StoreResult<Page<(ObjectKey, ImportedKeyRecord)>> {
         self.core.query(|catalog| catalog.list_imported_keys(request.clone())).await
     }
 
-    /// See [`cairn_catalog::ImportCatalog::imports`].
+    /// See [`cairn_catalog::Catalog::imports`].
     pub async fn imports(&self, after: Option<BucketId>, limit: u32) -> StoreResult<Page<(BucketId, ImportProgress)>> {
         self.core.query(|catalog| catalog.imports(ListAfter { after, limit })).await
     }
@@ -142,7 +142,7 @@ impl Store {
         }
     }
 
-    /// See [`cairn_catalog::ImportCatalog::forget_import`].
+    /// See [`cairn_catalog::Catalog::forget_import`].
     pub async fn forget_import(&self, bucket: BucketId) -> StoreResult<bool> {
         self.core.change(|catalog| catalog.forget_import(bucket)).await
     }

@@ -93,7 +93,7 @@ pub(crate) fn job(core: &Arc<Core>) -> Registration {
 
 struct Lifecycle {
     core: Weak<Core>,
-    catalog: Arc<dyn Catalog>,
+    catalog: Arc<Catalog>,
     context: Arc<Context>,
     config: LifecycleConfig,
     deadline: Duration,

@@ -39,7 +39,7 @@ struct Purge<'a> {
     core: &'a Core,
     author: &'a Author,
     name: HistoryName,
-    catalog: &'a dyn Catalog,
+    catalog: &'a Catalog,
     context: &'a Context,
     deadline: Duration,
     /// Whether it bypasses governance retentions and removes legal holds.
@@ -65,7 +65,7 @@ impl Core {
     pub(crate) async fn delete_purged(&self, author: &Author, bucket: BucketId) -> CatalogResult<()> {
         let recording = self.record_change(author, self.stored_name(bucket).await?, Detail::InTrash).await;
         let request = DeleteBucket { bucket, abort_uploads: true };
-        let deleted = with_timeout(self.config.catalog_deadline, self.catalog.delete_bucket(request)).await;
+        let deleted = with_timeout(self.config.catalog_deadline, self.catalog.commits().delete_bucket(request)).await;
         recording.end(&deleted);
         deleted
     }
@@ -133,7 +133,7 @@ impl Purge<'_> {
             }
             for entry in page.entries {
                 if let ListEntry::Item(upload) = entry {
-                    match with_timeout(self.deadline, self.catalog.abort_upload(upload.name)).await {
+                    match with_timeout(self.deadline, self.catalog.commits().abort_upload(upload.name)).await {
                         Ok(()) | Err(CatalogError::NoSuchUpload) => self.context.record_progress(),
                         Err(error) => return Err(error),
                     }
@@ -154,7 +154,7 @@ impl Purge<'_> {
         let request = DeleteVersions { bucket, targets: targets.clone() };
         let announced = targets.iter().map(Into::into).collect();
         let recording = self.core.record_deletions(self.author, self.name.clone(), announced).await;
-        let outcomes = with_timeout(self.deadline, self.catalog.delete_versions(request)).await;
+        let outcomes = with_timeout(self.deadline, self.catalog.commits().delete_versions(request)).await;
         recording.end_each(&outcomes);
         Ok(targets.into_iter().zip(outcomes?).filter_map(|(target, outcome)| Some((target, outcome.err()?))).collect())
     }
@@ -164,7 +164,7 @@ impl Purge<'_> {
             if *refusal == CatalogError::ObjectLock(LockRefusal::Locked { until: None }) {
                 let change = VersionChange::LegalHold(false);
                 let request = ChangeVersion { bucket, key: key.clone(), version_id: *version_id, change, expected: None };
-                with_timeout(self.deadline, self.catalog.change_version(request)).await?;
+                with_timeout(self.deadline, self.catalog.commits().change_version(request)).await?;
             }
         }
         Ok(locked.into_iter().map(|(target, _)| target).collect())

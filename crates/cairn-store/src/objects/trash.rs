@@ -117,7 +117,7 @@ impl Trash {
         let settings = vec![BucketSetting::Config(BucketConfigChange::put(&period))];
         let setting = BucketSetting::AtRevision { revision: bucket.record.revision, settings };
         let request = ConfigureBucket { bucket: bucket.id, setting };
-        match with_timeout(self.deadline, self.core.catalog.configure_bucket(request)).await {
+        match with_timeout(self.deadline, self.core.catalog.commits().configure_bucket(request)).await {
             Ok(_) | Err(CatalogError::UpgradeRequired(_) | CatalogError::PreconditionFailed | CatalogError::NoSuchBucket) => {
                 Ok(())
             }
@@ -132,7 +132,7 @@ impl Trash {
             return Ok(());
         }
         // This comes first, so that a partly deleted bucket cannot be restored.
-        match with_timeout(self.deadline, self.core.catalog.mark_bucket_for_purge(bucket.id)).await {
+        match with_timeout(self.deadline, self.core.catalog.commits().mark_bucket_for_purge(bucket.id)).await {
             Ok(()) => {}
             Err(CatalogError::NotFound(_) | CatalogError::NoSuchBucket) => return Ok(()),
             Err(error) => return Err(error),

@@ -6,7 +6,6 @@ use std::time::Duration;
 use crate::common::faulty_catalog::Fault;
 use crate::common::{KIB, MIB, World, read, sample};
 use cairn_catalog::OpenSession;
-use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_store::api::{Author, ObjectStore, StoreError};
 use cairn_store::test_support::Unchecked as _;

@@ -227,7 +227,7 @@ async fn an_orderly_stop_ends_writes_and_closes_the_session() {
     assert!(session.is_some());
     world.store.stop(Duration::from_secs(5)).await;
     assert_eq!(world.store.status().session, None);
-    assert!(cairn_catalog::SessionCatalog::sessions(&*world.catalog).await.unwrap().open.is_empty());
+    assert!(world.catalog.sessions().await.unwrap().open.is_empty());
     let began = tokio::time::Instant::now();
     assert!(matches!(world.put("key", &sample(MIB, 2)).await, Err(StoreError::Unavailable(_))));
     assert!(began.elapsed() < Duration::from_secs(1));
@@ -242,12 +242,12 @@ async fn a_session_that_the_catalog_has_closed_is_replaced() {
     let world = World::new().await;
     world.put("key", &sample(100, 1)).await.unwrap();
     let session = world.store.status().session.unwrap();
-    cairn_catalog::SessionCatalog::close_session(&*world.catalog, session).await.unwrap();
+    world.catalog.close_session(session).await.unwrap();
     // A small body is still in memory and commits under the next session. A large one was stored under the closed one.
     world.put("key", &sample(100, 2)).await.unwrap();
     assert!(world.store.status().session.unwrap() > session);
     let next = world.store.status().session.unwrap();
-    cairn_catalog::SessionCatalog::close_session(&*world.catalog, next).await.unwrap();
+    world.catalog.close_session(next).await.unwrap();
     assert!(matches!(world.put("key", &sample(MIB, 3)).await, Err(StoreError::Unavailable(_))));
     tokio::time::sleep(Duration::from_secs(5)).await;
     world.put("key", &sample(MIB, 4)).await.unwrap();
@@ -265,7 +265,7 @@ async fn sessions_are_replaced_from_time_to_time() {
     assert!(world.store.status().session.unwrap() > first);
     assert!(world.get("slow").await.unwrap() == sample(MIB, 1));
     tokio::time::sleep(Duration::from_secs(10)).await;
-    let open = cairn_catalog::SessionCatalog::sessions(&*world.catalog).await.unwrap().open;
+    let open = world.catalog.sessions().await.unwrap().open;
     assert_eq!(open.len(), 1, "the replaced session is closed once it is unused");
 }
 

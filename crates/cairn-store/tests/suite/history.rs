@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::notes::HISTORY;
-use cairn_catalog::prelude::*;
 use cairn_store::api::{Author, CreateBucket, ObjectStore as _};
 use cairn_store::history::{Gap, History, HistoryConfig, HistoryQuery, Selection};
 use cairn_store::test_support::Unchecked as _;

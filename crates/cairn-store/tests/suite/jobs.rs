@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cairn_catalog::prelude::*;
 use cairn_store::Store;
 use cairn_store::api::Author;
 use cairn_store::jobs::{Job, JobState, ListedJob, RateUnit, Registration, Round};

@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_catalog::SettingCondition;
-use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_store::api::{Author, BucketConfigChange, CreateBucket, ObjectStore, PutObject, StoreSettings as _};
 use cairn_store::jobs::lifecycle::{BUCKETS, DELETED, EXAMINED, FAILURES, LAG_SECONDS};

@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::prelude::*;
 use cairn_catalog::state::tables::{CURRENT, INLINE, current_key};
 use cairn_catalog::{ImportRows, ImportedRow, ListRows};
 use cairn_store::Store;

@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_catalog::prelude::*;
 use cairn_disk::Clock as _;
 use cairn_store::api::{Author, ObjectStore as _, PutObject};
 use cairn_store::metering::{HistoryQuery, Metering, Step};

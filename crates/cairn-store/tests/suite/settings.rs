@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use crate::common::faulty_catalog::Fault;
 use crate::common::{World, limits, new_bucket, quick};
-use cairn_catalog::prelude::*;
 use cairn_catalog::{AccessKeyName, ChangeStoreSetting, DeleteBucket, UpdateAccessKey};
 use cairn_store::StoreConfig;
 use cairn_store::administration::{AccessKeyChange, AdministrationError, Credentials, NewAccessKey, Resealed};
@@ -80,8 +79,8 @@ async fn a_change_by_another_gateway_is_seen_within_a_second() {
     assert!(seen("bucket").await.unwrap().is_some());
     // Bypasses this store, as another gateway would.
     let name = AccessKeyName { access_key_id: made.access_key_id.clone() };
-    world.catalog.delete_access_key(name).await.unwrap();
-    world.catalog.delete_bucket(DeleteBucket { bucket: world.bucket.id, abort_uploads: true }).await.unwrap();
+    world.catalog.commits().delete_access_key(name).await.unwrap();
+    world.catalog.commits().delete_bucket(DeleteBucket { bucket: world.bucket.id, abort_uploads: true }).await.unwrap();
     tokio::time::sleep(Duration::from_millis(1_000)).await;
     assert!(world.store.access_key(&made.access_key_id).await.unwrap().is_none());
     assert!(seen("bucket").await.unwrap().is_none());
@@ -97,12 +96,17 @@ async fn store_settings_and_buckets_by_id_are_at_most_a_second_stale() {
     let motto = async || store.setting::<Motto>("a").await.unwrap().map(|motto| motto.0);
     let elsewhere = async |text| {
         let request = ChangeStoreSetting { name: "a".to_owned(), change: put_motto(text), condition: SettingCondition::None };
-        world.catalog.change_store_setting(request).await.unwrap();
+        world.catalog.commits().change_store_setting(request).await.unwrap();
     };
     assert_eq!(motto().await, None);
     assert_eq!(store.bucket_by_id(world.bucket.id).await.unwrap().unwrap().name, world.bucket.name);
     elsewhere("first").await;
-    world.catalog.trash_bucket(cairn_catalog::TrashBucket { bucket: world.bucket.id, period: Duration::ZERO }).await.unwrap();
+    world
+        .catalog
+        .commits()
+        .trash_bucket(cairn_catalog::TrashBucket { bucket: world.bucket.id, period: Duration::ZERO })
+        .await
+        .unwrap();
     assert_eq!(motto().await, None, "the absence is cached");
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(motto().await.as_deref(), Some("first"));
@@ -151,7 +155,7 @@ async fn the_root_key_matches_the_configured_one() {
     world.store.ensure_root(&name, "root", &root).await.unwrap();
     assert_eq!(world.catalog.settings_epoch().await.unwrap(), epoch, "a repeated call changes nothing");
     let off = UpdateAccessKey { enabled: Some(false), expires: Some(Some(CatalogTime(1))), ..UpdateAccessKey::of("root") };
-    world.catalog.update_access_key(off).await.unwrap();
+    world.catalog.commits().update_access_key(off).await.unwrap();
     world.store.ensure_root(&name, "root", &root).await.unwrap();
     assert!(world.store.access_key("root").await.unwrap().is_some());
 

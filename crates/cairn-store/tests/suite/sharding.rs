@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use cairn_catalog::InMemoryCatalog;
-use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_store::api::{
     Author, Bucket, CopyObject, CopyPart, CreateBucket, CreateUpload, DeleteTarget, DeleteVersion, Digests, GetObject,

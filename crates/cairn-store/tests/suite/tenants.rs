@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_catalog::prelude::*;
 use cairn_disk::Clock as _;
 use cairn_store::Databases;
 use cairn_store::administration::{AdministrationError, Tenant};

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use crate::common::faulty_catalog::Fault;
 use crate::common::{Body, MIB, World, key, limits, new_bucket, quick, sample};
-use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_catalog::{BucketSetting, ConfigureBucket, Limits};
 use cairn_store::administration::AdministrationError;
@@ -138,7 +137,7 @@ async fn expired_buckets_do_not_hide_restorable_ones() {
         world.store.trash_bucket(Author::TEST, bucket).await.unwrap();
     }
     let both = world.store.trash(None, 2).await.unwrap().entries;
-    world.catalog.mark_bucket_for_purge(both[0].id).await.unwrap();
+    world.catalog.commits().mark_bucket_for_purge(both[0].id).await.unwrap();
     assert_eq!(world.store.trash(None, 1).await.unwrap().entries.first().map(|found| found.id), Some(both[1].id));
 }
 
@@ -178,7 +177,7 @@ async fn a_gateway_with_a_shorter_retention_keeps_the_stored_deadline() {
     }
     // An older release stores no period, so the job does.
     let setting = BucketSetting::Config(BucketConfigChange::delete::<TrashPeriodRecord>());
-    world.catalog.configure_bucket(ConfigureBucket { bucket: buckets[1], setting }).await.unwrap();
+    world.catalog.commits().configure_bucket(ConfigureBucket { bucket: buckets[1], setting }).await.unwrap();
     pass(&world, HOUR).await;
 
     world.config.trash.keep_for = HOUR;
@@ -201,7 +200,7 @@ async fn after_a_start_only_an_administrator_purges_at_once() {
     for bucket in [expired, purged] {
         world.store.trash_bucket(Author::TEST, bucket).await.unwrap();
     }
-    world.catalog.mark_bucket_for_purge(purged).await.unwrap();
+    world.catalog.commits().mark_bucket_for_purge(purged).await.unwrap();
     world.config.trash.check_interval = Duration::from_secs(10);
     world.clock.jump_wall(8 * 24 * 3600);
     world.restart();

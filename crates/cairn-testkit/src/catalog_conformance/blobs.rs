@@ -22,7 +22,7 @@ fn zones(zones: &[ZoneIndex]) -> ZoneSet {
 
 async fn commit(world: &World<'_>, name: &str, blob: NewBlob) -> Result<BlobId, CatalogError> {
     let id = blob.id;
-    world.catalog.put_version(world.put_request(name, 1, NewContent::Blobs(vec![blob]))).await.map(|_| id)
+    world.catalog.commits().put_version(world.put_request(name, 1, NewContent::Blobs(vec![blob]))).await.map(|_| id)
 }
 
 async fn incomplete(world: &World<'_>, zones: ZoneSet) -> Vec<BlobId> {
@@ -90,7 +90,7 @@ pub async fn refuses_closed_sessions(world: &World<'_>) {
         attributes: super::attributes(1),
         condition: cairn_catalog::WriteCondition::None,
     };
-    expect_error(world.catalog.copy_version(copy).await, &closed);
+    expect_error(world.catalog.commits().copy_version(copy).await, &closed);
     // A session that was never opened is not open either.
     let never = World { session: SessionId(other.0 + 1), ..world.in_bucket(world.bucket) };
     expect_error(commit(&never, "c", never.blob(&[1], &[0, 1, 2])).await, &closed);
@@ -170,7 +170,7 @@ pub async fn refuses_impossible_blobs(world: &World<'_>) {
     expect_unknown(commit(world, "b", blob).await);
     let twice = world.blob(&[1], &[0, 1]);
     let content = NewContent::Blobs(vec![twice.clone(), twice]);
-    expect_unknown(world.catalog.put_version(world.put_request("b", 1, content)).await);
+    expect_unknown(world.catalog.commits().put_version(world.put_request("b", 1, content)).await);
     assert_eq!(world.object_names("", None).await, ["a"]);
 }
 
@@ -452,7 +452,7 @@ pub async fn releases_scattered_bodies_in_steps(world: &World<'_>) {
     let blobs: Vec<NewBlob> = (0..100).map(|_| world.blob(&[1], &[0, 1, 2])).collect();
     let ids: Vec<BlobId> = blobs.iter().map(|blob| blob.id).collect();
     let request = world.put_request("a", 1, NewContent::Blobs(blobs));
-    let written = world.catalog.put_version(request).await.unwrap();
+    let written = world.catalog.commits().put_version(request).await.unwrap();
     let upload = super::uploads::create(world, "b").await;
     let copy = |part_number, range| cairn_catalog::CopyPart {
         session: world.session,
@@ -464,10 +464,10 @@ pub async fn releases_scattered_bodies_in_steps(world: &World<'_>) {
         checksum: None,
     };
     // This many small extents are not shared, and the attempt leaves no reference behind.
-    assert!(matches!(world.catalog.copy_part(copy(1, 0..90)).await, Err(CatalogError::SourceTooScattered)));
-    world.catalog.copy_part(copy(1, 30..90)).await.unwrap();
+    assert!(matches!(world.catalog.commits().copy_part(copy(1, 0..90)).await, Err(CatalogError::SourceTooScattered)));
+    world.catalog.commits().copy_part(copy(1, 30..90)).await.unwrap();
     // Replacing the part releases 60 extents and references 20, some of them the same.
-    world.catalog.copy_part(copy(1, 80..100)).await.unwrap();
+    world.catalog.commits().copy_part(copy(1, 80..100)).await.unwrap();
     world.reap().await;
     assert_eq!(world.references(ids[30]).await, Some(1));
     assert_eq!(world.references(ids[85]).await, Some(2));
@@ -477,7 +477,7 @@ pub async fn releases_scattered_bodies_in_steps(world: &World<'_>) {
     world.reap().await;
     assert_eq!(world.references(ids[0]).await, None);
     assert_eq!(world.references(ids[85]).await, Some(1));
-    world.catalog.abort_upload(upload).await.unwrap();
+    world.catalog.commits().abort_upload(upload).await.unwrap();
     world.reap().await;
     for id in ids {
         assert_eq!(world.references(id).await, None);

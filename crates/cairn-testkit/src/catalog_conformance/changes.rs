@@ -23,7 +23,7 @@ impl<'a> Queue<'a> {
         let events = vec!["s3:ObjectCreated:*".to_owned()];
         let rules = vec![NotificationRule { id, element: 0, arn, remote, events, prefix: None, suffix: None }];
         let setting = BucketSetting::Config(KindChange::put(&NotificationRecord { rules }));
-        world.catalog.configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.unwrap();
+        world.catalog.commits().configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.unwrap();
         let queues = world.catalog.queues(cairn_catalog::ListAfter { after: None, limit: 1 }).await.unwrap();
         Self(world, queues.entries[0].0)
     }

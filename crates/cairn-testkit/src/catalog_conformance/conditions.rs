@@ -12,7 +12,7 @@ use super::{World, etag, expect_error, key};
 async fn put(world: &World<'_>, name: &str, number: u64, condition: WriteCondition) -> CatalogResult<Written> {
     let mut request = world.put_request(name, number, NewContent::Inline(Bytes::from_static(b"x")));
     request.condition = condition;
-    world.catalog.put_version(request).await
+    world.catalog.commits().put_version(request).await
 }
 
 fn target(version_id: Option<VersionId>, condition: WriteCondition) -> DeleteTarget {
@@ -20,7 +20,7 @@ fn target(version_id: Option<VersionId>, condition: WriteCondition) -> DeleteTar
 }
 
 async fn delete(world: &World<'_>, version_id: Option<VersionId>, condition: WriteCondition) -> CatalogResult<Deleted> {
-    world.catalog.delete_version(DeleteVersion { bucket: world.bucket, target: target(version_id, condition) }).await
+    world.catalog.commits().delete_version(DeleteVersion { bucket: world.bucket, target: target(version_id, condition) }).await
 }
 
 /// `If-None-Match` with ETags compares only the current version.
@@ -65,7 +65,7 @@ pub async fn compares_size_and_time_of_the_named_version(world: &World<'_>) {
     expect_error(delete(world, marker, ModifiedAt(second + 1)).await, &PreconditionFailed);
     // Each target sees the result of those before it.
     let targets = vec![target(marker, ModifiedAt(second)), target(new, Size(5)), target(None, Size(5)), target(new, Size(9))];
-    let results = world.catalog.delete_versions(DeleteVersions { bucket: world.bucket, targets }).await.unwrap();
+    let results = world.catalog.commits().delete_versions(DeleteVersions { bucket: world.bucket, targets }).await.unwrap();
     let changed: Vec<_> = results.into_iter().map(|result| result.map(|deleted| deleted.changed)).collect();
     assert_eq!(changed, [Ok(true), Ok(true), Err(PreconditionFailed), Ok(false)]);
     assert_eq!(world.version_names().await, ["a 1*"]);

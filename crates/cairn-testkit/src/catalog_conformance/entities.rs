@@ -15,7 +15,7 @@ use super::{World, expect_error, expect_refused};
 type Stored = (EntityId, EntityRecord);
 
 async fn change(world: &World<'_>, old: Option<&Stored>, new: Option<EntityRecord>) -> CatalogResult<EntityId> {
-    world.catalog.change_entity(ChangeEntity { tenant: world.tenant, old: old.cloned(), new }).await
+    world.catalog.commits().change_entity(ChangeEntity { tenant: world.tenant, old: old.cloned(), new }).await
 }
 
 async fn create(world: &World<'_>, kind: EntityKind, name: &str, links: &[&Stored]) -> CatalogResult<Stored> {
@@ -27,7 +27,7 @@ async fn create(world: &World<'_>, kind: EntityKind, name: &str, links: &[&Store
 async fn create_key(world: &World<'_>, id: &str, user: Option<&Stored>) -> CatalogResult<()> {
     let mut request = key_request(world, id);
     request.details.origin.owner = user.map(|(id, _)| KeyOwner::User(*id));
-    world.catalog.create_access_key(request).await.map(drop)
+    world.catalog.commits().create_access_key(request).await.map(drop)
 }
 
 fn key(id: &str) -> AccessKeyName {
@@ -58,13 +58,17 @@ pub async fn are_linked_only_while_they_exist(world: &World<'_>) {
     }
 
     // Another tenant can neither find them nor link to them.
-    let other = catalog.create_tenant(CreateTenant { name: "other".parse().unwrap(), uid: None }).await.unwrap().id;
-    let account =
-        catalog.create_account(CreateAccount { id: AccountId([9; 32]), tenant: other, name: "a".into() }).await.unwrap().id;
+    let other = catalog.commits().create_tenant(CreateTenant { name: "other".parse().unwrap(), uid: None }).await.unwrap().id;
+    let account = catalog
+        .commits()
+        .create_account(CreateAccount { id: AccountId([9; 32]), tenant: other, name: "a".into() })
+        .await
+        .unwrap()
+        .id;
     let selected = catalog.entities(FindEntities { tenant: other, selection: EntitySelection::Ids(vec![user.0]) }).await;
     assert!(selected.unwrap().entries.is_empty());
     let foreign = ChangeEntity { tenant: other, old: None, new: Some(EntityRecord { account, ..user.1.clone() }) };
-    expect_error(catalog.change_entity(foreign).await, &CatalogError::PreconditionFailed);
+    expect_error(catalog.commits().change_entity(foreign).await, &CatalogError::PreconditionFailed);
 
     // Of racing changes to the same record, one wins.
     let renamed = |name: &str| EntityRecord { name: name.to_owned(), ..user.1.clone() };
@@ -74,7 +78,7 @@ pub async fn are_linked_only_while_they_exist(world: &World<'_>) {
     let members = catalog.entities(FindEntities { tenant, selection }).await.unwrap().entries;
     assert_eq!(members.len(), 1);
 
-    catalog.delete_access_key(key("K")).await.unwrap();
+    catalog.commits().delete_access_key(key("K")).await.unwrap();
     for stored in [&(user.0, members[0].record.clone()), &group, &policy] {
         change(world, Some(stored), None).await.unwrap();
     }
@@ -103,7 +107,11 @@ pub async fn let_an_owner_enable_only_what_they_disabled(world: &World<'_>) {
     world.catalog.raise_format(StoreFormat::V4).await.unwrap();
     create_key(world, "K", None).await.unwrap();
     let set = async |enabled, is_by_owner| {
-        world.catalog.update_access_key(UpdateAccessKey { enabled: Some(enabled), is_by_owner, ..UpdateAccessKey::of("K") }).await
+        world
+            .catalog
+            .commits()
+            .update_access_key(UpdateAccessKey { enabled: Some(enabled), is_by_owner, ..UpdateAccessKey::of("K") })
+            .await
     };
     for (disabled_by_owner, may_enable) in
         [(&[true][..], true), (&[false], false), (&[true, false], false), (&[false, true], false)]

@@ -16,7 +16,7 @@ use super::{World, attributes, expect_error, expect_refused, key};
 const DATE: WallTime = WallTime(1_000_000);
 
 async fn configure(world: &World<'_>, setting: BucketSetting) {
-    world.catalog.configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.unwrap();
+    world.catalog.commits().configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.unwrap();
 }
 
 async fn enter(world: &World<'_>, phase: ImportPhase) {
@@ -62,7 +62,7 @@ async fn change(world: &World<'_>, is_settled: bool) -> KeyImport {
 }
 
 async fn commit(world: &World<'_>, change: KeyImport, append: Option<ImportedVersion>) -> CatalogResult<()> {
-    world.catalog.import_key(ImportKey { session: world.session, change, append }).await.map(drop)
+    world.catalog.commits().import_key(ImportKey { session: world.session, change, append }).await.map(drop)
 }
 
 async fn ids_after(world: &World<'_>, after: Option<VersionId>) -> Vec<VersionId> {

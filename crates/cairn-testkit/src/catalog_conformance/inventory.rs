@@ -46,7 +46,7 @@ pub async fn searches_tenants_and_lists_their_keys(world: &World<'_>) {
     let catalog = &world.catalog;
     let mut tenants = Vec::new();
     for name in ["team-b", "other", "team-a"] {
-        tenants.push(catalog.create_tenant(CreateTenant { name: name.parse().unwrap(), uid: None }).await.unwrap().id);
+        tenants.push(catalog.commits().create_tenant(CreateTenant { name: name.parse().unwrap(), uid: None }).await.unwrap().id);
     }
     for (after, expected) in [(None, "team-a"), (Some("team-a"), "team-b"), (Some("z"), "")] {
         let request = SearchTenants { prefix: "team".to_owned(), after: after.map(str::to_owned), limit: 1 };
@@ -56,9 +56,13 @@ pub async fn searches_tenants_and_lists_their_keys(world: &World<'_>) {
 
     for (number, (tenant, keys)) in (100..).zip([(0, "B E"), (0, ""), (1, "C"), (0, "A D")]) {
         let account = AccountId([number; 32]);
-        catalog.create_account(CreateAccount { id: account, tenant: tenants[tenant], name: number.to_string() }).await.unwrap();
+        catalog
+            .commits()
+            .create_account(CreateAccount { id: account, tenant: tenants[tenant], name: number.to_string() })
+            .await
+            .unwrap();
         for id in keys.split_whitespace() {
-            catalog.create_access_key(CreateAccessKey { account, ..key_request(world, id) }).await.unwrap();
+            catalog.commits().create_access_key(CreateAccessKey { account, ..key_request(world, id) }).await.unwrap();
         }
     }
     for (after, expected) in [(None, "ABD"), (Some("A"), "BDE"), (Some("E"), "")] {

@@ -51,7 +51,7 @@ fn record(rules: Vec<LifecycleRule>) -> LifecycleRecord {
 }
 
 async fn configure(world: &World<'_>, setting: BucketSetting) -> CatalogResult<()> {
-    world.catalog.configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.map(drop)
+    world.catalog.commits().configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.map(drop)
 }
 
 async fn set_rules(world: &World<'_>, rules: Vec<LifecycleRule>) {
@@ -61,14 +61,14 @@ async fn set_rules(world: &World<'_>, rules: Vec<LifecycleRule>) {
 
 async fn change(world: &World<'_>, name: &str, version_id: Option<VersionId>, change: VersionChange) {
     let request = ChangeVersion { bucket: world.bucket, key: key(name), version_id, change, expected: None };
-    world.catalog.change_version(request).await.unwrap();
+    world.catalog.commits().change_version(request).await.unwrap();
 }
 
 async fn begin_upload(world: &World<'_>, name: &str) -> UploadName {
     let bucket = world.bucket;
     let attributes = UploadAttributes::default();
     let request = CreateUpload { bucket, key: key(name), initiator: world.account, nonce: [3; 8], attributes };
-    UploadName { bucket, key: key(name), upload_id: world.catalog.create_upload(request).await.unwrap() }
+    UploadName { bucket, key: key(name), upload_id: world.catalog.commits().create_upload(request).await.unwrap() }
 }
 
 async fn progress(world: &World<'_>) -> Option<LifecycleProgress> {
@@ -127,7 +127,7 @@ pub async fn lists_only_buckets_with_enabled_rules(world: &World<'_>) {
         assert_eq!((page.entries.len(), page.entries[0].id, page.is_truncated), (1, expected, is_truncated));
     }
     configure(world, BucketSetting::Config(BucketConfigChange::delete::<LifecycleRecord>())).await.unwrap();
-    world.catalog.delete_bucket(DeleteBucket { bucket: other.bucket, abort_uploads: false }).await.unwrap();
+    world.catalog.commits().delete_bucket(DeleteBucket { bucket: other.bucket, abort_uploads: false }).await.unwrap();
     assert_eq!((progress(world).await, progress(&other).await), (None, None));
 }
 
@@ -257,7 +257,7 @@ pub async fn decides_again_in_the_commit(world: &World<'_>) {
     change(world, "t/overwritten", None, temporary()).await;
     change(world, "t/retagged", None, VersionChange::Tags(Vec::new())).await;
     world.put("marker", 1, "text").await;
-    world.catalog.abort_upload(upload).await.unwrap();
+    world.catalog.commits().abort_upload(upload).await.unwrap();
     age(world).await;
     let mut expected = world.version_names().await;
     expected.retain(|name| name != "n/untouched 1");
@@ -286,9 +286,9 @@ pub async fn rejects_a_batch_that_may_be_out_of_date(world: &World<'_>) {
 
     set_rules(world, vec![expire("", 1)]).await;
     let request = propose(world, 10).await;
-    catalog.trash_bucket(cairn_catalog::TrashBucket { bucket: world.bucket, period: Duration::ZERO }).await.unwrap();
+    catalog.commits().trash_bucket(cairn_catalog::TrashBucket { bucket: world.bucket, period: Duration::ZERO }).await.unwrap();
     expect_error(catalog.apply_lifecycle(request.clone()).await, &CatalogError::NoSuchBucket);
-    catalog.restore_bucket(RestoreBucket { bucket: world.bucket, name: None, body: None }).await.unwrap();
+    catalog.commits().restore_bucket(RestoreBucket { bucket: world.bucket, name: None, body: None }).await.unwrap();
     // Only a catalog that can be restored separately from its zones accepts this.
     if catalog.note_restored().await.is_ok() {
         assert!(catalog.lifecycle_buckets(ListAfter { after: None, limit: 1 }).await.unwrap().is_paused);

@@ -35,17 +35,17 @@ async fn make_bucket(world: &World<'_>, lock: LockConfiguration) -> BucketId {
         lock: Some(lock),
         part: BucketPart::Whole,
     };
-    world.catalog.create_bucket(request).await.expect("a bucket").id
+    world.catalog.commits().create_bucket(request).await.expect("a bucket").id
 }
 
 async fn delete(world: &World<'_>, name: &str, id: VersionId, bypasses_governance: bool) -> CatalogResult<Deleted> {
     let target = DeleteTarget { key: key(name), version_id: Some(id), condition: WriteCondition::None, bypasses_governance };
-    world.catalog.delete_version(DeleteVersion { bucket: world.bucket, target }).await
+    world.catalog.commits().delete_version(DeleteVersion { bucket: world.bucket, target }).await
 }
 
 async fn change(world: &World<'_>, name: &str, change: VersionChange) -> CatalogResult<()> {
     let request = ChangeVersion { bucket: world.bucket, key: key(name), version_id: None, change, expected: None };
-    world.catalog.change_version(request).await.map(|_| ())
+    world.catalog.commits().change_version(request).await.map(|_| ())
 }
 
 async fn lock_of(world: &World<'_>, name: &str) -> Option<ObjectLock> {
@@ -72,7 +72,7 @@ pub async fn keeps_locked_versions_until_their_retention_ends(world: &World<'_>)
         attributes: attributes(3),
         condition: WriteCondition::None,
     };
-    let copied = world.catalog.copy_version(copy).await.unwrap();
+    let copied = world.catalog.commits().copy_version(copy).await.unwrap();
     let uploaded = upload(&world, "d").await.unwrap();
     let all = [("a", &first), ("b", &blobs), ("c", &copied), ("d", &uploaded)];
     for (name, written) in all {
@@ -95,7 +95,7 @@ pub async fn keeps_locked_versions_until_their_retention_ends(world: &World<'_>)
     };
     let targets = all.map(|(name, written)| target(name, written)).to_vec();
     let request = DeleteVersions { bucket: world.bucket, targets };
-    for outcome in world.catalog.delete_versions(request).await.unwrap() {
+    for outcome in world.catalog.commits().delete_versions(request).await.unwrap() {
         is_locked(outcome);
     }
     assert_eq!(world.version_names().await, before, "a rejected request changed something");
@@ -113,7 +113,7 @@ async fn upload(world: &World<'_>, name: &str) -> CatalogResult<Written> {
         nonce: [3; 8],
         attributes: UploadAttributes::default(),
     };
-    let upload_id = world.catalog.create_upload(request).await?;
+    let upload_id = world.catalog.commits().create_upload(request).await?;
     let upload = UploadName { bucket: world.bucket, key: key(name), upload_id };
     let part = PutPart {
         session: world.session,
@@ -123,7 +123,7 @@ async fn upload(world: &World<'_>, name: &str) -> CatalogResult<Written> {
         etag: etag(1),
         checksum: None,
     };
-    let part = world.catalog.put_part(part).await?;
+    let part = world.catalog.commits().put_part(part).await?;
     let request = CompleteUpload {
         upload,
         parts: vec![ListedPart { part_number: 1, sequence: part.sequence }],
@@ -133,7 +133,7 @@ async fn upload(world: &World<'_>, name: &str) -> CatalogResult<Written> {
         checksum: None,
         condition: WriteCondition::None,
     };
-    world.catalog.complete_upload(request).await
+    world.catalog.commits().complete_upload(request).await
 }
 
 /// A retention can always be extended, and in governance mode shortened with a bypass. A legal hold cannot be bypassed.
@@ -147,7 +147,7 @@ pub async fn validates_changes_of_locks(world: &World<'_>) {
     expect_error(change(world, "a", retention(RetentionMode::Governance, WallTime(u64::MAX))).await, &none);
     let mut locked = world.put_request("a", 1, NewContent::Inline(Bytes::from_static(b"y")));
     locked.attributes.lock = Some(ObjectLock { legal_hold: LegalHold::On, ..ObjectLock::default() });
-    expect_error(world.catalog.put_version(locked).await, &none);
+    expect_error(world.catalog.commits().put_version(locked).await, &none);
 
     let world = world.in_bucket(make_bucket(world, LockConfiguration::default()).await);
     let now = WallTime(world.catalog.time().await.unwrap().0).before(Duration::from_secs(1));
@@ -157,11 +157,11 @@ pub async fn validates_changes_of_locks(world: &World<'_>) {
     let own =
         ObjectLock { retention: Some(Retention { mode: RetentionMode::Governance, until: hour }), legal_hold: LegalHold::On };
     request.attributes.lock = Some(own);
-    let written = world.catalog.put_version(request.clone()).await.unwrap();
+    let written = world.catalog.commits().put_version(request.clone()).await.unwrap();
     assert_eq!(lock_of(&world, "a").await, Some(own));
     request.attributes.lock =
         Some(ObjectLock { retention: Some(Retention { mode: RetentionMode::Governance, until: now }), ..own });
-    expect_error(world.catalog.put_version(request).await, &CatalogError::ObjectLock(LockRefusal::InThePast));
+    expect_error(world.catalog.commits().put_version(request).await, &CatalogError::ObjectLock(LockRefusal::InThePast));
     is_locked(delete(&world, "a", written.version_id, true).await);
     change(&world, "a", VersionChange::LegalHold(false)).await.unwrap();
     is_locked(delete(&world, "a", written.version_id, false).await);
@@ -177,14 +177,14 @@ pub async fn validates_changes_of_locks(world: &World<'_>) {
 
     // Object Lock requires versioning, which then cannot be suspended.
     let suspend = SetVersioning { bucket: world.bucket, versioning: Versioning::Suspended };
-    assert!(matches!(world.catalog.set_versioning(suspend).await, Err(CatalogError::BucketState(_))));
+    assert!(matches!(world.catalog.commits().set_versioning(suspend).await, Err(CatalogError::BucketState(_))));
     let plain = world.make_bucket("plain", Versioning::Suspended).await;
     let lock = ConfigureBucket { bucket: plain, setting: BucketSetting::ObjectLock(by_default(RetentionMode::Governance, 1)) };
-    assert!(matches!(world.catalog.configure_bucket(lock.clone()).await, Err(CatalogError::BucketState(_))));
+    assert!(matches!(world.catalog.commits().configure_bucket(lock.clone()).await, Err(CatalogError::BucketState(_))));
     let world = world.in_bucket(plain);
     let before = world.put("a", 1, "before").await;
     world.set_versioning(Versioning::Enabled).await;
-    world.catalog.configure_bucket(lock).await.unwrap();
+    world.catalog.commits().configure_bucket(lock).await.unwrap();
     let after = world.put("a", 2, "after").await;
     assert!(delete(&world, "a", before.version_id, false).await.unwrap().changed);
     is_locked(delete(&world, "a", after.version_id, false).await);
@@ -194,11 +194,11 @@ pub async fn validates_changes_of_locks(world: &World<'_>) {
 pub async fn takes_no_more_than_the_quota(world: &World<'_>) {
     let set = async |objects, bytes| {
         let setting = BucketSetting::Quota(Quota { objects, bytes });
-        world.catalog.configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.unwrap();
+        world.catalog.commits().configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.unwrap();
     };
     let put = async |name: &str, length: usize| {
         let content = NewContent::Inline(Bytes::from(vec![1; length]));
-        world.catalog.put_version(world.put_request(name, 1, content)).await
+        world.catalog.commits().put_version(world.put_request(name, 1, content)).await
     };
     let full = CatalogError::QuotaExceeded;
     set(Some(2), Some(1000)).await;
@@ -213,7 +213,7 @@ pub async fn takes_no_more_than_the_quota(world: &World<'_>) {
     assert_eq!((held.objects, held.total_bytes()), (1, 100), "the part of the upload that could not be completed");
     upload(world, "d").await.unwrap();
     let large = world.put_request("b", 2, NewContent::Blobs(vec![world.blob(&[900], &[0, 1, 2])]));
-    expect_error(world.catalog.put_version(large).await, &full);
+    expect_error(world.catalog.commits().put_version(large).await, &full);
 
     // Noncurrent versions count too, and a version that becomes current again is not new.
     set(Some(2), None).await;
@@ -235,7 +235,7 @@ pub async fn takes_no_more_than_the_quota(world: &World<'_>) {
 pub async fn restores_a_bucket_from_the_trash(world: &World<'_>) {
     let catalog = &world.catalog;
     let written = world.put("a", 1, "kept").await;
-    let trash = |bucket, period| catalog.trash_bucket(cairn_catalog::TrashBucket { bucket, period });
+    let trash = |bucket, period| catalog.commits().trash_bucket(cairn_catalog::TrashBucket { bucket, period });
     let trashed = trash(world.bucket, DAY).await.unwrap();
     assert_eq!(trash(world.bucket, Duration::ZERO).await, Ok(trashed.clone()), "it is there already");
     let was = trashed.record.trashed.clone().expect("what it was");
@@ -244,23 +244,23 @@ pub async fn restores_a_bucket_from_the_trash(world: &World<'_>) {
     let listed = ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after: None, limit: 10, with_owners: true };
     assert_eq!(catalog.list_buckets(listed).await.unwrap().entries, [trashed]);
     let late = world.put_request("b", 2, NewContent::Inline(Bytes::from_static(b"lost")));
-    expect_error(catalog.put_version(late).await, &CatalogError::NoSuchBucket);
+    expect_error(catalog.commits().put_version(late).await, &CatalogError::NoSuchBucket);
     let late = world.put_request("b", 2, NewContent::Blobs(vec![world.blob(&[10], &[0, 1, 2])]));
-    expect_error(catalog.put_version(late).await, &CatalogError::NoSuchBucket);
+    expect_error(catalog.commits().put_version(late).await, &CatalogError::NoSuchBucket);
     // A gateway's cache may briefly still resolve the name.
     expect_error(world.delete("a", None).await, &CatalogError::NoSuchBucket);
     let target = DeleteTarget { key: key("a"), version_id: None, condition: WriteCondition::None, bypasses_governance: false };
     let several = DeleteVersions { bucket: world.bucket, targets: vec![target] };
-    expect_error(catalog.delete_versions(several).await, &CatalogError::NoSuchBucket);
+    expect_error(catalog.commits().delete_versions(several).await, &CatalogError::NoSuchBucket);
 
     let other = world.make_bucket("first", Versioning::Unversioned).await;
     let restore = |name: Option<&str>| {
         let name = name.map(|name| name.parse().expect("a name"));
-        catalog.restore_bucket(RestoreBucket { bucket: world.bucket, name, body: None })
+        catalog.commits().restore_bucket(RestoreBucket { bucket: world.bucket, name, body: None })
     };
     expect_error(restore(None).await, &CatalogError::BucketExists { owner: world.account });
     expect_error(
-        catalog.restore_bucket(RestoreBucket { bucket: other, name: None, body: None }).await,
+        catalog.commits().restore_bucket(RestoreBucket { bucket: other, name: None, body: None }).await,
         &CatalogError::NotFound("bucket"),
     );
     let restored = restore(Some("again")).await.unwrap();
@@ -278,10 +278,10 @@ pub async fn restores_a_bucket_from_the_trash(world: &World<'_>) {
         other => panic!("retained, not {other:?}"),
     }
     assert!(delete(&locked, "a", written.version_id, true).await.unwrap().changed);
-    expect_error(catalog.mark_bucket_for_purge(locked.bucket).await, &CatalogError::NotFound("bucket"));
+    expect_error(catalog.commits().mark_bucket_for_purge(locked.bucket).await, &CatalogError::NotFound("bucket"));
     trash(locked.bucket, DAY).await.unwrap();
-    catalog.mark_bucket_for_purge(locked.bucket).await.unwrap();
+    catalog.commits().mark_bucket_for_purge(locked.bucket).await.unwrap();
     let gone = RestoreBucket { bucket: locked.bucket, name: None, body: None };
-    expect_error(catalog.restore_bucket(gone).await, &CatalogError::NotFound("bucket"));
-    catalog.delete_bucket(DeleteBucket { bucket: locked.bucket, abort_uploads: true }).await.unwrap();
+    expect_error(catalog.commits().restore_bucket(gone).await, &CatalogError::NotFound("bucket"));
+    catalog.commits().delete_bucket(DeleteBucket { bucket: locked.bucket, abort_uploads: true }).await.unwrap();
 }

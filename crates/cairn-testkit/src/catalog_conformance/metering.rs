@@ -66,7 +66,7 @@ pub async fn prune_only_what_is_too_old(world: &World<'_>) {
     for age in ages {
         world.catalog.add_traffic(reads(world, (age, 1), Hour::first_of(today - age), 1)).await.unwrap();
     }
-    assert_eq!(world.catalog.prune_meters(()).await, Ok(false));
+    assert_eq!(world.catalog.prune_meters().await, Ok(false));
     for (resolution, expected) in [(Resolution::Hours, [1, 0, 0, 0]), (Resolution::Days, [1, 1, 1, 0])] {
         for (age, expected) in ages.into_iter().zip(expected) {
             assert_eq!(periods(world, resolution, today - age, |_| 0).await.len(), expected, "{resolution:?} {age}");
@@ -107,7 +107,7 @@ pub async fn count_the_text_of_each_row_from_format_4_on(world: &World<'_>) {
     assert_eq!(text().await, 4);
     let upload = uploads::create(world, "large").await;
     assert!(text().await > 4 + "large".len() as u64 + "test/upload".len() as u64);
-    world.catalog.abort_upload(upload).await.unwrap();
+    world.catalog.commits().abort_upload(upload).await.unwrap();
     assert_eq!(text().await, 4);
     // A row does not record whether it was counted, so its deletion subtracts its text, down to zero.
     world.delete("older", Some(older)).await.unwrap();

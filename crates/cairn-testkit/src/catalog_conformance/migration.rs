@@ -111,18 +111,18 @@ pub async fn nothing_changes_during_a_write_freeze(world: &World<'_>) {
     world.put("before", 1, "text").await;
     let freeze = catalog.freeze_writes().await.unwrap();
     let request = || world.put_request("meanwhile", 2, NewContent::Inline(Bytes::from_static(b"x")));
-    let refused = catalog.put_version(request()).await;
+    let refused = catalog.commits().put_version(request()).await;
     assert!(matches!(refused, Err(CatalogError::Unavailable(_))), "{refused:?}");
     assert!(catalog.heartbeat_session(world.session).await.unwrap());
     assert!(world.get("before", None).await.is_ok() && world.get("meanwhile", None).await.is_err());
     drop(freeze);
-    catalog.put_version(request()).await.unwrap();
+    catalog.commits().put_version(request()).await.unwrap();
 
     // Commits in progress finish before the freeze starts.
     let writes = (0..20).map(|number| {
         let request = world.put_request(&format!("racing {number}"), number, NewContent::Inline(Bytes::from_static(b"x")));
         let catalog = world.catalog.clone();
-        tokio::spawn(async move { catalog.put_version(request).await.is_ok() })
+        tokio::spawn(async move { catalog.commits().put_version(request).await.is_ok() })
     });
     let writes: Vec<_> = writes.collect();
     tokio::task::yield_now().await;

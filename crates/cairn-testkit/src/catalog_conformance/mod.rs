@@ -48,10 +48,10 @@ use self::reference::{Content, Piece};
 /// A catalog under test.
 pub trait Subject: Send + Sync {
     /// The catalog.
-    fn catalog(&self) -> Arc<dyn Catalog>;
+    fn catalog(&self) -> Arc<Catalog>;
     /// Advances catalog time.
     fn pass(&self, duration: Duration) -> BoxFuture<'_, ()>;
-    /// Whether [`cairn_catalog::ChunkCatalog::retire_incarnation`] starts new incarnations. In the embedded backend only the log
+    /// Whether [`cairn_catalog::Catalog::retire_incarnation`] starts new incarnations. In the embedded backend only the log
     /// may do that (L7).
     fn starts_incarnations_on_request(&self) -> bool {
         true
@@ -203,7 +203,7 @@ pub struct World<'a> {
     /// Controls the catalog's time and zones.
     pub subject: &'a dyn Subject,
     /// The catalog.
-    pub catalog: Arc<dyn Catalog>,
+    pub catalog: Arc<Catalog>,
     /// The tenant.
     pub tenant: TenantId,
     /// The account.
@@ -263,10 +263,10 @@ impl<'a> World<'a> {
     pub async fn new(subject: &'a dyn Subject) -> Self {
         let catalog = subject.catalog();
         let tenant = CreateTenant { name: "default".parse().expect("a name"), uid: None };
-        let tenant = catalog.create_tenant(tenant).await.expect("a tenant").id;
+        let tenant = catalog.commits().create_tenant(tenant).await.expect("a tenant").id;
         let account = AccountId([7; 32]);
         let request = CreateAccount { id: account, tenant, name: "tester".to_owned() };
-        catalog.create_account(request).await.expect("an account");
+        catalog.commits().create_account(request).await.expect("an account");
         // The embedded backend has already initialized its zones.
         if subject.starts_incarnations_on_request() {
             for zone in ZoneIndex::ALL {
@@ -304,7 +304,7 @@ impl<'a> World<'a> {
             part: BucketPart::Whole,
             lock: None,
         };
-        self.catalog.create_bucket(request).await.expect("a bucket").id
+        self.catalog.commits().create_bucket(request).await.expect("a bucket").id
     }
 
     /// A new blob id.
@@ -347,7 +347,7 @@ impl<'a> World<'a> {
     /// If the write is rejected.
     pub async fn put(&self, name: &str, number: u64, text: &'static str) -> Written {
         let request = self.put_request(name, number, NewContent::Inline(Bytes::from_static(text.as_bytes())));
-        self.catalog.put_version(request).await.expect("a write")
+        self.catalog.commits().put_version(request).await.expect("a write")
     }
 
     /// Writes fully replicated blobs.
@@ -358,7 +358,7 @@ impl<'a> World<'a> {
         let blob = self.blob(lengths, &[0, 1, 2]);
         let id = blob.id;
         let request = self.put_request(name, number, NewContent::Blobs(vec![blob]));
-        (self.catalog.put_version(request).await.expect("a write"), id)
+        (self.catalog.commits().put_version(request).await.expect("a write"), id)
     }
 
     /// Reads a version's record.
@@ -426,7 +426,7 @@ impl<'a> World<'a> {
     /// Deletes a key or version.
     pub async fn delete(&self, name: &str, version_id: Option<VersionId>) -> CatalogResult<Deleted> {
         let target = DeleteTarget { key: key(name), version_id, condition: WriteCondition::None, bypasses_governance: false };
-        self.catalog.delete_version(DeleteVersion { bucket: self.bucket, target }).await
+        self.catalog.commits().delete_version(DeleteVersion { bucket: self.bucket, target }).await
     }
 
     /// Enables or suspends versioning.
@@ -435,7 +435,7 @@ impl<'a> World<'a> {
     /// If the request is rejected.
     pub async fn set_versioning(&self, versioning: Versioning) {
         let request = cairn_catalog::SetVersioning { bucket: self.bucket, versioning };
-        self.catalog.set_versioning(request).await.expect("the versioning");
+        self.catalog.commits().set_versioning(request).await.expect("the versioning");
     }
 
     /// Lists all current versions.

@@ -101,6 +101,7 @@ pub async fn replaces_the_null_version_while_suspended(world: &World<'_>) {
     expect_refused(
         world
             .catalog
+            .commits()
             .set_versioning(cairn_catalog::SetVersioning { bucket: world.bucket, versioning: Versioning::Unversioned })
             .await,
     );
@@ -133,7 +134,7 @@ pub async fn evaluates_conditions_in_the_commit(world: &World<'_>) {
     let put = async |number, condition| {
         let mut request = world.put_request("a", number, NewContent::Inline(Bytes::from_static(b"x")));
         request.condition = condition;
-        world.catalog.put_version(request).await
+        world.catalog.commits().put_version(request).await
     };
     expect_error(put(1, WriteCondition::Present).await, &CatalogError::NoSuchKey);
     expect_error(put(1, WriteCondition::Matches(vec![etag(1)])).await, &CatalogError::NoSuchKey);
@@ -145,7 +146,7 @@ pub async fn evaluates_conditions_in_the_commit(world: &World<'_>) {
     assert_eq!(world.version_names().await, ["a 3*", "a 2", "a 1"]);
     let delete = async |condition| {
         let target = DeleteTarget { key: key("a"), version_id: None, condition, bypasses_governance: false };
-        world.catalog.delete_version(cairn_catalog::DeleteVersion { bucket: world.bucket, target }).await
+        world.catalog.commits().delete_version(cairn_catalog::DeleteVersion { bucket: world.bucket, target }).await
     };
     expect_error(delete(WriteCondition::Matches(vec![etag(2)])).await, &CatalogError::PreconditionFailed);
     assert_eq!(world.version_names().await, ["a 3*", "a 2", "a 1"]);
@@ -163,7 +164,7 @@ pub async fn lets_one_of_many_racing_writers_win(world: &World<'_>) {
         let writers = (0..32).map(|number| {
             let mut request = world.put_request(&name, number, NewContent::Inline(Bytes::from_static(b"mine")));
             request.condition = WriteCondition::Absent;
-            world.catalog.put_version(request)
+            world.catalog.commits().put_version(request)
         });
         let results = futures::future::join_all(writers).await;
         let winners: Vec<_> = results.iter().filter_map(|result| result.as_ref().ok()).collect();
@@ -186,7 +187,7 @@ pub async fn deletes_several_independently(world: &World<'_>) {
         target("a", WriteCondition::Present),
         target("c", WriteCondition::Matches(vec![etag(2)])),
     ];
-    let results = world.catalog.delete_versions(DeleteVersions { bucket: world.bucket, targets }).await.unwrap();
+    let results = world.catalog.commits().delete_versions(DeleteVersions { bucket: world.bucket, targets }).await.unwrap();
     let changed: Vec<_> = results.iter().map(|result| result.as_ref().map(|deleted| deleted.changed)).collect();
     let failed = CatalogError::PreconditionFailed;
     let missing = CatalogError::NoSuchKey;
@@ -194,7 +195,7 @@ pub async fn deletes_several_independently(world: &World<'_>) {
     assert_eq!(world.object_names("", None).await, ["b"]);
     let limit = world.catalog.limits().delete_count_max;
     let too_many = vec![target("x", WriteCondition::None); limit + 1];
-    expect_refused(world.catalog.delete_versions(DeleteVersions { bucket: world.bucket, targets: too_many }).await);
+    expect_refused(world.catalog.commits().delete_versions(DeleteVersions { bucket: world.bucket, targets: too_many }).await);
 }
 
 fn copy(world: &World<'_>, source: cairn_catalog::SourceVersion, name: &str, number: u64) -> CopyVersion {
@@ -213,9 +214,9 @@ pub async fn copies_by_reference(world: &World<'_>) {
     let (written, blob) = world.put_blobs("a", 1, &[100, 50]).await;
     let inline = world.put("small", 2, "text").await;
     assert_eq!(world.references(blob).await, Some(1));
-    let copied = world.catalog.copy_version(copy(world, world.source("a", &written), "b", 3)).await.unwrap();
+    let copied = world.catalog.commits().copy_version(copy(world, world.source("a", &written), "b", 3)).await.unwrap();
     assert_eq!((copied.length, copied.etag), (150, etag(3)));
-    world.catalog.copy_version(copy(world, world.source("small", &inline), "small-too", 4)).await.unwrap();
+    world.catalog.commits().copy_version(copy(world, world.source("small", &inline), "small-too", 4)).await.unwrap();
     assert_eq!(world.references(blob).await, Some(2));
     let whole = {
         let mut content = Content::default();
@@ -238,29 +239,29 @@ pub async fn refuses_a_copy_of_what_has_changed(world: &World<'_>) {
     assert_eq!(world.catalog.version_exists(source.clone()).await, Ok(true));
     // The same key and version id with different content.
     world.put("a", 2, "two").await;
-    expect_error(world.catalog.copy_version(copy(world, source.clone(), "b", 3)).await, &CatalogError::SourceChanged);
+    expect_error(world.catalog.commits().copy_version(copy(world, source.clone(), "b", 3)).await, &CatalogError::SourceChanged);
     assert_eq!(world.catalog.version_exists(source.clone()).await, Ok(false));
     world.delete("a", None).await.unwrap();
-    expect_error(world.catalog.copy_version(copy(world, source, "b", 3)).await, &CatalogError::SourceChanged);
+    expect_error(world.catalog.commits().copy_version(copy(world, source, "b", 3)).await, &CatalogError::SourceChanged);
     expect_error(world.get("b", None).await, &CatalogError::NoSuchKey);
     // A noncurrent version can still be copied.
     world.set_versioning(Versioning::Enabled).await;
     let old = world.put("a", 4, "four").await;
     world.put("a", 5, "five").await;
-    world.catalog.copy_version(copy(world, world.source("a", &old), "b", 6)).await.unwrap();
+    world.catalog.commits().copy_version(copy(world, world.source("a", &old), "b", 6)).await.unwrap();
     assert_eq!(world.read("b", None).await, Ok(Content::of_bytes(b"four")));
 }
 
 /// A key that is copied onto itself, to change its attributes, keeps its data.
 pub async fn copies_a_key_onto_itself(world: &World<'_>) {
     let (written, blob) = world.put_blobs("a", 1, &[10]).await;
-    let copied = world.catalog.copy_version(copy(world, world.source("a", &written), "a", 2)).await.unwrap();
+    let copied = world.catalog.commits().copy_version(copy(world, world.source("a", &written), "a", 2)).await.unwrap();
     assert!(copied.sequence > written.sequence);
     assert_eq!(world.references(blob).await, Some(1));
     assert_eq!(world.read("a", None).await.unwrap().length(), 10);
     assert_eq!(world.get("a", None).await.unwrap().version.summary.etag, etag(2));
     let written = world.put("small", 3, "text").await;
-    world.catalog.copy_version(copy(world, world.source("small", &written), "small", 4)).await.unwrap();
+    world.catalog.commits().copy_version(copy(world, world.source("small", &written), "small", 4)).await.unwrap();
     assert_eq!(world.read("small", None).await, Ok(Content::of_bytes(b"text")));
 }
 
@@ -273,7 +274,7 @@ pub async fn keeps_attributes(world: &World<'_>) {
     request.attributes.tags = vec![("team".to_owned(), "alps".to_owned())];
     request.attributes.storage_class = StorageClass::Glacier;
     let expected = request.attributes.clone();
-    let written = world.catalog.put_version(request).await.unwrap();
+    let written = world.catalog.commits().put_version(request).await.unwrap();
     let found = world.get("a", None).await.unwrap();
     let summary = found.version.summary;
     let details = found.version.details;
@@ -289,8 +290,10 @@ pub async fn keeps_attributes(world: &World<'_>) {
     let [ListEntry::Item(listed)] = page.entries.as_slice() else { panic!("one object") };
     assert_eq!(listed.version, world.get("a", None).await.unwrap().version.summary);
     let limit = world.catalog.limits().inline_length_max;
-    expect_refused(world.catalog.put_version(world.put_request("a", 1, NewContent::Inline(vec![0; limit + 1].into()))).await);
-    expect_refused(world.catalog.put_version(world.put_request("a", 1, NewContent::Blobs(Vec::new()))).await);
+    expect_refused(
+        world.catalog.commits().put_version(world.put_request("a", 1, NewContent::Inline(vec![0; limit + 1].into()))).await,
+    );
+    expect_refused(world.catalog.commits().put_version(world.put_request("a", 1, NewContent::Blobs(Vec::new()))).await);
 }
 
 /// Versions are ordered by their commits, and catalog time never goes back (R2, T1).
@@ -322,7 +325,7 @@ pub async fn keeps_buckets_apart(world: &World<'_>) {
     expect_error(other.get("a", None).await, &CatalogError::NoSuchBucket);
     expect_error(other.delete("a", None).await, &CatalogError::NoSuchBucket);
     let request = other.put_request("a", 1, NewContent::Inline(Bytes::new()));
-    expect_error(other.catalog.put_version(request).await, &CatalogError::NoSuchBucket);
+    expect_error(other.catalog.commits().put_version(request).await, &CatalogError::NoSuchBucket);
     let request = ListObjects { scope: other.scope("", None, 1), after: None };
     expect_error(other.catalog.list_objects(request).await, &CatalogError::NoSuchBucket);
     expect_error(other.catalog.usage(other.bucket).await, &CatalogError::NoSuchBucket);
@@ -405,7 +408,13 @@ pub async fn changes_tags_alone(world: &World<'_>) {
     let tags = |value: &str| vec![("a".to_owned(), value.to_owned()), ("b".to_owned(), String::new())];
     let tag = |name: &str, version_id, value: &str| {
         let change = VersionChange::Tags(tags(value));
-        world.catalog.change_version(ChangeVersion { bucket: world.bucket, key: key(name), version_id, change, expected: None })
+        world.catalog.commits().change_version(ChangeVersion {
+            bucket: world.bucket,
+            key: key(name),
+            version_id,
+            change,
+            expected: None,
+        })
     };
     expect_error(tag("a", None, "x").await, &CatalogError::NoSuchKey);
     world.put("a", 1, "null").await;

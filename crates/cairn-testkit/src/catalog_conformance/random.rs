@@ -236,7 +236,7 @@ impl Run<'_> {
             Operation::Versioning(enabled) => {
                 let versioning = if *enabled { Versioning::Enabled } else { Versioning::Suspended };
                 let request = SetVersioning { bucket: self.world.bucket, versioning };
-                assert_eq!(self.world.catalog.set_versioning(request).await.unwrap().versioning, versioning);
+                assert_eq!(self.world.catalog.commits().set_versioning(request).await.unwrap().versioning, versioning);
                 self.model.versioning = versioning;
             }
             Operation::CreateUpload { key } => {
@@ -251,7 +251,7 @@ impl Run<'_> {
             Operation::Complete { upload, parts, condition } => self.complete(*upload, *parts, *condition).await,
             Operation::Abort { upload } => {
                 if let Some(upload) = choose(&self.model.uploads, *upload).cloned() {
-                    self.world.catalog.abort_upload(self.upload_name(&upload)).await.unwrap();
+                    self.world.catalog.commits().abort_upload(self.upload_name(&upload)).await.unwrap();
                     self.model.uploads.retain(|other| other.id != upload.id);
                 }
             }
@@ -281,7 +281,7 @@ impl Run<'_> {
         if expected.is_err() {
             self.forget(&content);
         }
-        let result = self.world.catalog.put_version(request).await;
+        let result = self.world.catalog.commits().put_version(request).await;
         self.wrote(name, result, expected);
     }
 
@@ -302,7 +302,7 @@ impl Run<'_> {
             attributes: attributes(self.number),
             condition,
         };
-        let result = self.world.catalog.copy_version(request).await;
+        let result = self.world.catalog.commits().copy_version(request).await;
         self.wrote(to, result, expected);
     }
 
@@ -339,14 +339,14 @@ impl Run<'_> {
     async fn delete(&mut self, name: &str, version: u8, condition: u8) {
         let (target, expected) = self.target(name, version, condition);
         let request = DeleteVersion { bucket: self.world.bucket, target: target.clone() };
-        let result = self.world.catalog.delete_version(request).await;
+        let result = self.world.catalog.commits().delete_version(request).await;
         self.deleted(&target, result, expected);
     }
 
     async fn delete_many(&mut self, targets: &[(u8, u8)]) {
         let targets: Vec<_> = targets.iter().map(|(key, version)| self.target(name(*key), *version, *version).0).collect();
         let request = DeleteVersions { bucket: self.world.bucket, targets: targets.clone() };
-        let results = self.world.catalog.delete_versions(request).await.unwrap();
+        let results = self.world.catalog.commits().delete_versions(request).await.unwrap();
         assert_eq!(results.len(), targets.len());
         for (target, result) in targets.iter().zip(results) {
             let name = target.key.as_str();
@@ -382,7 +382,7 @@ impl Run<'_> {
             etag: object.etag,
             checksum: None,
         };
-        let part = self.world.catalog.put_part(request).await.unwrap();
+        let part = self.world.catalog.commits().put_part(request).await.unwrap();
         self.put_part_in_model(&upload, part_number, &part, object);
     }
 
@@ -403,7 +403,7 @@ impl Run<'_> {
             etag: etag(self.number),
             checksum: None,
         };
-        match (self.world.catalog.copy_part(request).await, content) {
+        match (self.world.catalog.commits().copy_part(request).await, content) {
             (Ok(part), Some(content)) => {
                 let object = self.object(content.range(range));
                 self.put_part_in_model(&upload, part_number, &part, object);
@@ -424,7 +424,7 @@ impl Run<'_> {
         request.etag = etag(self.number);
         request.condition = self.condition(&upload.key, condition);
         let check = self.model.check(&upload.key, &request.condition);
-        let result = self.world.catalog.complete_upload(request.clone()).await;
+        let result = self.world.catalog.commits().complete_upload(request.clone()).await;
         if listed_parts.is_empty() {
             assert!(matches!(result, Err(CatalogError::Refused(_))), "{result:?}");
             return;
@@ -438,7 +438,7 @@ impl Run<'_> {
         if check.is_ok() {
             self.model.uploads.retain(|other| other.id != upload.id);
             // An immediate retry returns the same result and changes nothing.
-            assert_eq!(self.world.catalog.complete_upload(request).await, result);
+            assert_eq!(self.world.catalog.commits().complete_upload(request).await, result);
         }
         self.wrote(&upload.key, result, check.map(|()| object));
     }

@@ -20,7 +20,7 @@ fn encoded(text: &str) -> Bytes {
 }
 
 async fn change(world: &World<'_>, name: &str, change: KindChange<OfStore>, condition: SettingCondition) -> CatalogResult<()> {
-    world.catalog.change_store_setting(ChangeStoreSetting { name: name.to_owned(), change, condition }).await
+    world.catalog.commits().change_store_setting(ChangeStoreSetting { name: name.to_owned(), change, condition }).await
 }
 
 /// U1: a setting needs format 2. R3: a change raises the settings epoch. Of racing conditional writers, one wins.

@@ -49,24 +49,25 @@ fn with_motto(text: &str) -> ObjectMetadata {
 }
 
 async fn configure(world: &World<'_>, setting: BucketSetting) -> CatalogResult<()> {
-    world.catalog.configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.map(drop)
+    world.catalog.commits().configure_bucket(ConfigureBucket { bucket: world.bucket, setting }).await.map(drop)
 }
 
 async fn put_with_motto(world: &World<'_>, name: &str, text: &str) -> CatalogResult<Written> {
     let mut request = world.put_request(name, 1, NewContent::Inline(Bytes::from_static(b"body")));
     request.attributes.metadata = with_motto(text);
-    world.catalog.put_version(request).await
+    world.catalog.commits().put_version(request).await
 }
 
 async fn upload_with_motto(world: &World<'_>, name: &str, text: &str) -> CatalogResult<UploadName> {
     let attributes = UploadAttributes { metadata: with_motto(text), ..UploadAttributes::default() };
     let request = CreateUpload { bucket: world.bucket, key: key(name), initiator: world.account, nonce: [1; 8], attributes };
-    Ok(UploadName { bucket: world.bucket, key: key(name), upload_id: world.catalog.create_upload(request).await? })
+    Ok(UploadName { bucket: world.bucket, key: key(name), upload_id: world.catalog.commits().create_upload(request).await? })
 }
 
 async fn change(world: &World<'_>, name: &str, change: VersionChange) -> CatalogResult<()> {
     world
         .catalog
+        .commits()
         .change_version(ChangeVersion { bucket: world.bucket, key: key(name), version_id: None, change, expected: None })
         .await
         .map(drop)
@@ -118,7 +119,7 @@ pub async fn writes_format_1_until_finalized(world: &World<'_>) {
         lock: None,
         part: BucketPart::Whole,
     };
-    assert_eq!(world.catalog.create_bucket(early.clone()).await.map(drop), refused);
+    assert_eq!(world.catalog.commits().create_bucket(early.clone()).await.map(drop), refused);
     assert_eq!(world.object_names("", None).await, ["plain"]);
     assert_eq!(row_counts(world).await, [0, 1, 1]);
 
@@ -132,7 +133,7 @@ pub async fn writes_format_1_until_finalized(world: &World<'_>) {
         world.catalog.raise_format(format).await.unwrap();
         assert_eq!(formats().await, (StoreFormat::V2, StoreFormat::V2));
     }
-    let created = world.catalog.create_bucket(early).await.unwrap();
+    let created = world.catalog.commits().create_bucket(early).await.unwrap();
     let stored = world.catalog.bucket(created.id).await.unwrap().unwrap().config;
     assert_eq!((stored.get(), &stored), (Ok(Some(&Motto("early".to_owned()))), &created.config));
 
@@ -147,7 +148,7 @@ pub async fn writes_format_1_until_finalized(world: &World<'_>) {
         let change = VersionChange::Attribute(put_motto("late"));
         let expected = Some(expected);
         let request = ChangeVersion { bucket: world.bucket, key: key("plain"), version_id: None, change, expected };
-        assert_eq!(world.catalog.change_version(request).await.map(drop), outcome);
+        assert_eq!(world.catalog.commits().change_version(request).await.map(drop), outcome);
     }
 }
 
@@ -174,7 +175,7 @@ pub async fn keeps_a_new_kind_of_bucket_configuration(world: &World<'_>) {
     let too_long = configure(world, BucketSetting::Config(put_motto(&"x".repeat(BUCKET_CONFIG_LENGTH_MAX)))).await;
     assert!(matches!(too_long, Err(CatalogError::Refused(_))), "{too_long:?}");
     assert_eq!((motto(world.bucket).await, motto(other).await), (Some(Motto("onwards".to_owned())), None));
-    catalog.delete_bucket(DeleteBucket { bucket: world.bucket, abort_uploads: true }).await.unwrap();
+    catalog.commits().delete_bucket(DeleteBucket { bucket: world.bucket, abort_uploads: true }).await.unwrap();
     assert_eq!(row_counts(world).await, [0, 0, 0]);
 }
 
@@ -200,6 +201,7 @@ pub async fn keeps_extended_attributes(world: &World<'_>) {
     let part = uploads::put_part(world, &upload, 1, NewContent::Inline(Bytes::from_static(b"part"))).await.unwrap();
     world
         .catalog
+        .commits()
         .complete_upload(uploads::completion(&upload, &[ListedPart { part_number: 1, sequence: part.sequence }], 1))
         .await
         .unwrap();

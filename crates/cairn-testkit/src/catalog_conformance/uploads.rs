@@ -28,7 +28,7 @@ pub async fn create(world: &World<'_>, name: &str) -> UploadName {
             lock: None,
         },
     };
-    let upload_id = world.catalog.create_upload(request).await.expect("an upload");
+    let upload_id = world.catalog.commits().create_upload(request).await.expect("an upload");
     UploadName { bucket: world.bucket, key: key(name), upload_id }
 }
 
@@ -47,7 +47,7 @@ pub async fn put_part(
         etag: etag(u64::from(part_number)),
         checksum: None,
     };
-    world.catalog.put_part(request).await
+    world.catalog.commits().put_part(request).await
 }
 
 async fn put_text(world: &World<'_>, upload: &UploadName, part_number: u32, text: &'static str) -> ListedPart {
@@ -70,7 +70,7 @@ pub fn completion(upload: &UploadName, parts: &[ListedPart], number: u64) -> Com
 }
 
 async fn complete(world: &World<'_>, upload: &UploadName, parts: &[ListedPart], number: u64) -> CatalogResult<Written> {
-    world.catalog.complete_upload(completion(upload, parts, number)).await
+    world.catalog.commits().complete_upload(completion(upload, parts, number)).await
 }
 
 /// Parts are joined in the order of their numbers, whatever the gaps and the order of arrival.
@@ -134,14 +134,14 @@ pub async fn refuses_wrong_completions(world: &World<'_>) {
     let mut short = completion(&upload, &[one, changed, three], 1);
     short.part_length_min = 4;
     let too_small = CatalogError::EntityTooSmall { part_number: 2, length: 3 };
-    expect_error(world.catalog.complete_upload(short).await, &too_small);
+    expect_error(world.catalog.commits().complete_upload(short).await, &too_small);
     let mut long = completion(&upload, &[one, changed], 1);
     long.object_length_max = 7;
-    expect_error(world.catalog.complete_upload(long.clone()).await, &CatalogError::EntityTooLarge { length: 8 });
+    expect_error(world.catalog.commits().complete_upload(long.clone()).await, &CatalogError::EntityTooLarge { length: 8 });
     world.put("a", 9, "there").await;
     let mut conditional = completion(&upload, &[one, changed], 1);
     conditional.condition = WriteCondition::Absent;
-    expect_error(world.catalog.complete_upload(conditional).await, &CatalogError::PreconditionFailed);
+    expect_error(world.catalog.commits().complete_upload(conditional).await, &CatalogError::PreconditionFailed);
     // The upload id is not found under another bucket or key.
     let strangers = [
         UploadName { key: key("b"), ..upload.clone() },
@@ -150,7 +150,7 @@ pub async fn refuses_wrong_completions(world: &World<'_>) {
     ];
     for stranger in &strangers {
         expect_error(complete(world, stranger, &[one], 1).await, &CatalogError::NoSuchUpload);
-        expect_error(world.catalog.abort_upload(stranger.clone()).await, &CatalogError::NoSuchUpload);
+        expect_error(world.catalog.commits().abort_upload(stranger.clone()).await, &CatalogError::NoSuchUpload);
         let content = NewContent::Inline(Bytes::from_static(b"x"));
         expect_error(put_part(world, stranger, 1, content).await, &CatalogError::NoSuchUpload);
     }
@@ -158,7 +158,7 @@ pub async fn refuses_wrong_completions(world: &World<'_>) {
     expect_refused(put_part(world, &upload, 10_001, NewContent::Inline(Bytes::new())).await);
     // The upload is still intact.
     long.object_length_max = 8;
-    world.catalog.complete_upload(long).await.unwrap();
+    world.catalog.commits().complete_upload(long).await.unwrap();
     assert_eq!(world.read("a", None).await, Ok(Content::of_bytes(b"12345456")));
 }
 
@@ -174,7 +174,7 @@ pub async fn repeats_a_completion(world: &World<'_>) {
     assert_eq!(world.version_names().await, ["a 2*", "a 1"]);
     // A retry with other parts fails, and the upload is closed to everything else.
     expect_error(complete(world, &upload, &parts[..1], 1).await, &CatalogError::NoSuchUpload);
-    expect_error(world.catalog.abort_upload(upload.clone()).await, &CatalogError::NoSuchUpload);
+    expect_error(world.catalog.commits().abort_upload(upload.clone()).await, &CatalogError::NoSuchUpload);
     expect_error(put_part(world, &upload, 3, NewContent::Inline(Bytes::new())).await, &CatalogError::NoSuchUpload);
     expect_error(world.catalog.upload(upload.clone()).await, &CatalogError::NoSuchUpload);
     world.subject.pass(world.catalog.limits().completion_memory).await;
@@ -212,8 +212,8 @@ pub async fn aborts(world: &World<'_>) {
     let id = blob.id;
     put_part(world, &upload, 1, NewContent::Blobs(vec![blob])).await.unwrap();
     put_text(world, &upload, 2, "inline").await;
-    world.catalog.abort_upload(upload.clone()).await.unwrap();
-    expect_error(world.catalog.abort_upload(upload.clone()).await, &CatalogError::NoSuchUpload);
+    world.catalog.commits().abort_upload(upload.clone()).await.unwrap();
+    expect_error(world.catalog.commits().abort_upload(upload.clone()).await, &CatalogError::NoSuchUpload);
     expect_error(put_part(world, &upload, 3, NewContent::Inline(Bytes::new())).await, &CatalogError::NoSuchUpload);
     let list = ListParts { upload: upload.clone(), after: 0, limit: 10 };
     expect_error(world.catalog.list_parts(list).await, &CatalogError::NoSuchUpload);
@@ -225,7 +225,7 @@ pub async fn aborts(world: &World<'_>) {
     let id = blob.id;
     let upload = create(world, "b").await;
     put_part(world, &upload, 1, NewContent::Blobs(vec![blob])).await.unwrap();
-    let delete = |abort_uploads| world.catalog.delete_bucket(DeleteBucket { bucket: world.bucket, abort_uploads });
+    let delete = |abort_uploads| world.catalog.commits().delete_bucket(DeleteBucket { bucket: world.bucket, abort_uploads });
     expect_error(delete(false).await, &CatalogError::BucketNotEmpty);
     delete(true).await.unwrap();
     world.reap().await;
@@ -260,7 +260,7 @@ pub async fn copies_parts(world: &World<'_>) {
             etag: etag(u64::from(part_number)),
             checksum: None,
         };
-        world.catalog.copy_part(request).await.map(|part| ListedPart { part_number, sequence: part.sequence })
+        world.catalog.commits().copy_part(request).await.map(|part| ListedPart { part_number, sequence: part.sequence })
     };
     let listed_parts = [
         copy(1, world.source("simple", &simple), 90..110).await.unwrap(),
@@ -306,7 +306,7 @@ pub async fn shares_parts_between_copies(world: &World<'_>) {
         attributes: attributes(2),
         condition: WriteCondition::None,
     };
-    world.catalog.copy_version(request).await.unwrap();
+    world.catalog.commits().copy_version(request).await.unwrap();
     let content = world.read("a", None).await.unwrap();
     let grace = world.catalog.limits().garbage_grace;
     world.delete("a", None).await.unwrap();
@@ -355,7 +355,7 @@ pub async fn keeps_objects_of_ten_thousand_parts(world: &World<'_>) {
         attributes: attributes(2),
         condition: WriteCondition::None,
     };
-    world.catalog.copy_version(copy).await.unwrap();
+    world.catalog.commits().copy_version(copy).await.unwrap();
     let forget = async |name| {
         world.delete(name, None).await.unwrap();
         world.subject.pass(world.catalog.limits().garbage_grace).await;
@@ -413,7 +413,7 @@ pub async fn lists_uploads_and_parts(world: &World<'_>) {
     assert_eq!(list("", None, name("b"), 9).await, ("2 5".to_owned(), false));
     assert_eq!(list("dir/", None, name("dir/x"), 9).await, ("5".to_owned(), false));
     // A closed upload still works as a position.
-    world.catalog.abort_upload(uploads[0].clone()).await.unwrap();
+    world.catalog.commits().abort_upload(uploads[0].clone()).await.unwrap();
     assert_eq!(list("", None, behind(0), 9).await, ("3 4 2 5".to_owned(), false));
 
     let upload = &uploads[3];

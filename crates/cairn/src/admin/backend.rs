@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cairn_admin_server::{Destination, DestinationEngines};
-use cairn_catalog::Catalog;
+use cairn_catalog::AdminCatalog;
 use cairn_disk::Environment;
 use cairn_store::{Store, StoreParts};
 use futures::future::BoxFuture;
@@ -64,8 +64,8 @@ impl Destination for ConfiguredDestination {
 }
 
 impl DestinationEngines for OpenDestination {
-    fn catalog(&self) -> Arc<dyn Catalog> {
-        self.engines.catalog()
+    fn catalog(&self) -> AdminCatalog {
+        AdminCatalog::new(self.engines.catalog())
     }
 
     fn start_store(&self) -> BoxFuture<'_, Result<Arc<Store>, String>> {

@@ -469,7 +469,7 @@ async fn backups(text: &mut Exposition, admin: &Admin, database: &Database) {
         return;
     }
     if let Ok(Ok(taken_ms)) =
-        tokio::time::timeout(USAGE_TIMEOUT, cairn_maintenance::backup::last_backup_ms(&*database.catalog)).await
+        tokio::time::timeout(USAGE_TIMEOUT, cairn_maintenance::backup::last_backup_ms(database.catalog.notes())).await
     {
         text.single(&BACKUP_TIME, taken_ms.unwrap_or(0) / 1000);
     }

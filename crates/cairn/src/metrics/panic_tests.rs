@@ -9,9 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cairn_catalog::postgres::{PostgresCatalog, PostgresMachine, migrate};
-use cairn_catalog::prelude::*;
 use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
-use cairn_catalog::{Backend, BackendCatalog, CatalogFuture, CreateTenant, Fence, InMemoryCatalog, Limits, SharedRequester};
+use cairn_catalog::{Backend, Catalog, CatalogFuture, CreateTenant, Fence, InMemoryCatalog, Limits, SharedRequester};
 use cairn_disk::{Clock, Environment, SystemClock};
 use cairn_jobs::{JobState, JobStatus, RunEnd};
 use cairn_maintenance::audit::{AuditOptions, Audits};
@@ -45,7 +44,7 @@ impl Bug {
     }
 }
 
-fn start_store(catalog: Arc<dyn Catalog>, runs_jobs: bool) -> Arc<Store> {
+fn start_store(catalog: Arc<Catalog>, runs_jobs: bool) -> Arc<Store> {
     let random = Environment::real().random;
     let zones = ZoneIndex::ALL.map(|_| Arc::new(MemoryZone::new(Incarnation(1))) as Arc<dyn Zone>);
     let config = StoreConfig { runs_jobs, ..StoreConfig::default() };
@@ -122,7 +121,7 @@ async fn buggy_store(is_buggy: fn(&Query) -> bool) -> (Arc<Store>, Arc<Bug>) {
     let TestStore { store, catalog } = TestStore::with_root(clock, random, StoreFormat::CURRENT).await;
     close_a_queue(&store).await;
     store.stop(Duration::from_secs(1)).await;
-    (start_store(Arc::new(BackendCatalog::new(BuggyCatalog(catalog, bug.clone(), is_buggy))), true), bug)
+    (start_store(Arc::new(Catalog::new(BuggyCatalog(catalog, bug.clone(), is_buggy))), true), bug)
 }
 
 #[tokio::test(start_paused = true)]
@@ -202,7 +201,7 @@ async fn a_postgres_heartbeat_that_panics_restarts_and_raises_the_alert() {
     until("the lease expires (P4)", || !has_lease()).await;
     bug.arm(false);
     until("a heartbeat renews the lease", has_lease).await;
-    catalog.create_tenant(CreateTenant { name: "default".parse().unwrap(), uid: None }).await.unwrap();
+    catalog.commits().create_tenant(CreateTenant { name: "default".parse().unwrap(), uid: None }).await.unwrap();
     let job = listed(&store, "catalog-heartbeat").await;
     assert!(job.state == JobState::Idle && (1..=4).contains(&job.panics), "{job:?}");
     assert_eq!(job.last_error.unwrap().0, "panicked: a bug");

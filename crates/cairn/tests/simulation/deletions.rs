@@ -13,8 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
 use cairn_catalog::{
-    Backend, BackendCatalog, Catalog, CatalogError, CatalogFuture, DeleteTarget, DeleteVersion, Fence, InMemoryCatalog, Limits,
-    SharedRequester, WriteCondition,
+    Backend, Catalog, CatalogError, CatalogFuture, DeleteTarget, DeleteVersion, Fence, InMemoryCatalog, Limits, SharedRequester,
+    WriteCondition,
 };
 use cairn_disk::Environment;
 use cairn_remote::{Destination, Imports, Remotes, StartOptions};
@@ -113,7 +113,7 @@ impl Backend for Connection {
 }
 
 struct Gateway {
-    catalog: Arc<BackendCatalog<Connection>>,
+    catalog: Arc<Catalog<Connection>>,
     store: Arc<Store>,
     history: Arc<History>,
     imports: Arc<Imports>,
@@ -127,7 +127,7 @@ impl World {
         let environment = environment(&SimDisk::new(seed), Arc::new(SimClock::new()), seed);
         let catalog = InMemoryCatalog::in_memory(Limits::default(), environment.clock.clone());
         register_zones(&catalog, Incarnation(1)).await;
-        (&catalog as &dyn Catalog).raise_format(StoreFormat::CURRENT).await.unwrap();
+        catalog.raise_format(StoreFormat::CURRENT).await.unwrap();
         let source = TestStore::with_root(environment.clock.clone(), environment.random.clone(), StoreFormat::CURRENT).await;
         Arc::new(Self {
             catalog,
@@ -152,7 +152,7 @@ impl World {
         config.lifecycle.start_delay = Duration::ZERO;
         config.trash.keep_for = 3 * SECOND;
         config.trash.check_interval = 2 * SECOND;
-        let catalog = Arc::new(BackendCatalog::new(Connection { world: self.clone(), has_crashed: AtomicBool::new(false) }));
+        let catalog = Arc::new(Catalog::new(Connection { world: self.clone(), has_crashed: AtomicBool::new(false) }));
         let store = Store::start(StoreParts {
             catalog: catalog.clone(),
             zones: self.zones.clone(),

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use cairn_catalog::ListBlobs;
 use cairn_catalog::embedded::keyvalue::Table;
 use cairn_catalog::embedded::log::supervisor::ZonePhase;
-use cairn_catalog::prelude::*;
 use cairn_store::key_shares::{KeyShare, read_shares, recover};
 use cairn_testkit::catalog_invariants::violations;
 use cairn_testkit::sim_disk::SimDisk;

@@ -13,8 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
 use cairn_catalog::{
-    Backend, BackendCatalog, BucketSetting, Catalog, CatalogFuture, CatalogResult, ChangeVersion, ConfigureBucket, CreateUpload,
-    DeleteTarget, DeleteVersion, Fence, Limits, NewContent, PutVersion, SetVersioning, SharedRequester, WriteCondition,
+    Backend, BucketSetting, Catalog, CatalogFuture, CatalogResult, ChangeVersion, ConfigureBucket, CreateUpload, DeleteTarget,
+    DeleteVersion, Fence, Limits, NewContent, PutVersion, SetVersioning, SharedRequester, WriteCondition,
 };
 use cairn_disk::Clock;
 use cairn_engines::embedded::Engines;
@@ -63,7 +63,7 @@ struct Observed {
 }
 
 impl Observed {
-    fn catalog(&self) -> &dyn Catalog {
+    fn catalog(&self) -> &Catalog {
         &*self.engines.catalog
     }
 
@@ -135,7 +135,7 @@ struct Client {
 
 impl Client {
     async fn configure(&self, bucket: BucketId, setting: BucketSetting) -> CatalogResult<()> {
-        self.observed.catalog().configure_bucket(ConfigureBucket { bucket, setting }).await.map(drop)
+        self.observed.catalog().commits().configure_bucket(ConfigureBucket { bucket, setting }).await.map(drop)
     }
 
     async fn set_rules(&self, bucket: BucketId, rules: Vec<LifecycleRule>) -> CatalogResult<()> {
@@ -146,6 +146,7 @@ impl Client {
     async fn change(&self, bucket: BucketId, name: &str, id: Option<VersionId>, change: VersionChange) -> CatalogResult<()> {
         self.observed
             .catalog()
+            .commits()
             .change_version(ChangeVersion { bucket, key: key(name), version_id: id, change, expected: None })
             .await
             .map(drop)
@@ -175,13 +176,13 @@ impl Client {
                     attributes,
                     condition: WriteCondition::None,
                 };
-                catalog.put_version(request).await.map(drop)
+                catalog.commits().put_version(request).await.map(drop)
             }
             40..55 => {
                 let version_id = id.filter(|_| random.random());
                 let target =
                     DeleteTarget { key: key(name), version_id, condition: WriteCondition::None, bypasses_governance: false };
-                catalog.delete_version(DeleteVersion { bucket, target }).await.map(drop)
+                catalog.commits().delete_version(DeleteVersion { bucket, target }).await.map(drop)
             }
             55..72 => self.change(bucket, name, id, VersionChange::Tags(tags)).await,
             72..78 => self.change(bucket, name, id, VersionChange::LegalHold(random.random_bool(0.3))).await,
@@ -194,6 +195,7 @@ impl Client {
                 let initiator = self.account;
                 let attributes = UploadAttributes::default();
                 catalog
+                    .commits()
                     .create_upload(CreateUpload { bucket, key: key(name), initiator, nonce: [1; 8], attributes })
                     .await
                     .map(drop)
@@ -204,7 +206,7 @@ impl Client {
             }
             96 => {
                 let versioning = if random.random() { Versioning::Enabled } else { Versioning::Suspended };
-                catalog.set_versioning(SetVersioning { bucket, versioning }).await.map(drop)
+                catalog.commits().set_versioning(SetVersioning { bucket, versioning }).await.map(drop)
             }
             _ => {
                 // A clock that is wrong by up to ten years is usually corrected by the next jump.
@@ -309,7 +311,7 @@ async fn run_process(
     // Small pages end within keys, and a crash then leaves a cursor there.
     config.lifecycle =
         LifecycleConfig { check_interval: DAY, rows_max: 48, actions_max: 2, ..LifecycleConfig::with_day(Day::new(DAY)) };
-    let catalog = Arc::new(BackendCatalog::new(observed.clone()));
+    let catalog = Arc::new(Catalog::new(observed.clone()));
     let store = Store::start(StoreParts { catalog, zones: engines.zones(), random: environment.random.clone(), keys, config });
     let (account, plain, versioned) = set_up(&store).await.unwrap();
     observed.catalog().raise_format(StoreFormat::CURRENT).await.unwrap();

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
-use cairn_catalog::{Backend, BackendCatalog, Catalog, CatalogFuture, Fence, Generations, Limits, ListBlobs, SharedRequester};
+use cairn_catalog::{Backend, Catalog, CatalogFuture, Fence, Generations, Limits, ListBlobs, SharedRequester};
 use cairn_disk::Clock as _;
 use cairn_engines::embedded::Engines;
 use cairn_mutation::{Rule, disable_rule};
@@ -144,7 +144,7 @@ struct Process {
 }
 
 impl Process {
-    fn catalog(&self) -> &dyn Catalog {
+    fn catalog(&self) -> &Catalog {
         &*self.engines.catalog
     }
 
@@ -192,11 +192,8 @@ impl World {
             Arc::new(Engines::open(&environment, &settings::locations(), engine_settings).await.map_err(|it| it.to_string())?);
         let keys = cairn_engines::master_key::load_or_make(&engines).await.map_err(|error| error.to_string())?;
         confirm(&engines).await?;
-        let catalog = Arc::new(BackendCatalog::new(Faulty {
-            engines: engines.clone(),
-            disk: self.disk.clone(),
-            faults: self.faults.clone(),
-        }));
+        let catalog =
+            Arc::new(Catalog::new(Faulty { engines: engines.clone(), disk: self.disk.clone(), faults: self.faults.clone() }));
         let store =
             Store::start(StoreParts { catalog, zones: engines.zones(), random: environment.random.clone(), keys, config });
         let databases = Databases::new(&store, []);

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::MaintenanceCatalog;
 use cairn_disk::{Clock, Environment};
 use cairn_engines::embedded::Engines;
 use cairn_store::administration::Credentials;

@@ -44,7 +44,7 @@ fn keys_in(table: Table, value: &Bytes) -> Result<Vec<Bytes>, KeyValueError> {
 }
 
 impl LogMachine {
-    /// See [`crate::MaintenanceCatalog::inline_body`].
+    /// See [`crate::Catalog::inline_body`].
     pub(super) async fn read_in_every_zone(&self, id: InlineId) -> CatalogResult<QueryResult> {
         let reads = futures::future::join_all(ZoneIndex::ALL.map(|zone| self.read_in(zone, id))).await;
         if let Some(bytes) = reads.iter().flatten().flatten().flatten().next() {

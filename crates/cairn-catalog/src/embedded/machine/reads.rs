@@ -22,79 +22,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::permits::{PendingRead, PermitsByStore, Progress, ReadSettings, StorePermits};
 use crate::embedded::keyvalue::{KeyValue, KeyValueError, Snapshot, Table};
-use crate::state::Query;
 use crate::state::reader::{RowIterator, StateReader};
 use crate::{CatalogError, CatalogResult};
 
-/// The maximum number of keys in a query that counts as a point read.
-const POINTS_MAX: usize = 4;
 /// The blocking threads of [`PointReadPool::for_background`] in one zone.
 const BACKGROUND_READS_MAX: usize = 4;
-
-/// Whether a query reads only a few rows by key.
-pub(super) fn is_point_read(query: &Query) -> bool {
-    match query {
-        Query::GetVersion(_)
-        | Query::VersionExists(_)
-        | Query::Upload(_)
-        | Query::Note(_)
-        | Query::Zones(())
-        | Query::SettingsEpoch(())
-        | Query::StoreSetting(_)
-        | Query::Tenant(_)
-        | Query::TenantByName(_)
-        | Query::Account(_)
-        | Query::AccessKey(_)
-        | Query::Format(())
-        | Query::Generations(())
-        | Query::Bucket(_)
-        | Query::BucketByName(_)
-        | Query::Usage(_)
-        | Query::InlineBody(_)
-        | Query::AssignedNumbers(())
-        | Query::Time(()) => true,
-        Query::ImportedKeys((_, keys)) => keys.len() <= POINTS_MAX,
-        Query::Blobs(ids) => ids.len() <= POINTS_MAX,
-        Query::Sizes(buckets) => buckets.len() <= POINTS_MAX,
-        Query::AreReferenced(chunks) => chunks.len() <= POINTS_MAX,
-        Query::ManifestParts(request) => request.limit as usize <= POINTS_MAX,
-        Query::ListObjects(_)
-        | Query::ListVersions(_)
-        | Query::ListParts(_)
-        | Query::UploadForCompletion(_)
-        | Query::ListUploads(_)
-        | Query::LifecycleBuckets(_)
-        | Query::ScanLifecycle(_)
-        | Query::ListImportedKeys(_)
-        | Query::Imports(_)
-        | Query::ScanVersions(_)
-        | Query::Queues(_)
-        | Query::WaitingQueues(_)
-        | Query::Changes(_)
-        | Query::SetAside(_)
-        | Query::HistoryStart(_)
-        | Query::Meters(_)
-        | Query::BlobPage(_)
-        | Query::IncompleteBlobs(_)
-        | Query::BlobsPendingDeletion(_)
-        | Query::Sessions(())
-        | Query::Leases(())
-        | Query::NoteEntries(_)
-        | Query::ListStoreSettings(_)
-        | Query::ListTenants(_)
-        | Query::ListAccounts(_)
-        | Query::TenantAccounts(_)
-        | Query::Entities(_)
-        | Query::ListAccessKeys(_)
-        | Query::ListBuckets(_)
-        | Query::SearchTenants(_)
-        | Query::ScanAccessKeys(_)
-        | Query::ScanBuckets(_)
-        | Query::BucketIds(_)
-        | Query::Batch(_)
-        | Query::Rows(_) => false,
-    }
-}
 
 /// A snapshot that remembers whether its key-value store failed. An error in a row's contents does not count, because it is the
 /// same in every zone.

@@ -17,7 +17,7 @@ use crate::{CatalogResult, LifecycleScan, LifecycleTarget, ListScope, ScanLifecy
 /// The seek to a prefix counts as this many rows. On PostgreSQL it is a round trip.
 const SEEK_ROWS: u64 = 32;
 
-/// See [`crate::LifecycleCatalog::scan_lifecycle`].
+/// See [`crate::Catalog::scan_lifecycle`].
 pub(in crate::state) fn run(reader: &dyn StateReader, now: CatalogTime, request: &ScanLifecycle) -> CatalogResult<LifecycleScan> {
     let versioning = bucket_record(reader, request.bucket)?.versioning;
     let moment = Moment { now: Now { catalog: now, wall: request.wall.unwrap_or(WallTime(u64::MAX)) }, day: request.day };

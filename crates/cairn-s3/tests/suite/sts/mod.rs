@@ -6,7 +6,6 @@ mod world;
 
 use std::time::Duration;
 
-use cairn_catalog::prelude::*;
 use cairn_disk::{Clock as _, Environment};
 use cairn_store::administration::{AccessKeyChange, AdministrationError, Credentials};
 use cairn_store::api::{Author, StoreError};
@@ -281,7 +280,7 @@ async fn a_new_account_never_gets_a_number_that_is_in_use() {
     assert_eq!(twin.number(), derived.number());
     for (id, name) in [(twin, "twin".to_owned()), (AccountId([1; 32]), derived.number().to_string())] {
         #[allow(clippy::disallowed_methods, reason = "the test needs a row that the store would not write")]
-        world.catalog.create_account(cairn_catalog::CreateAccount { id, tenant: tenant.id, name }).await.unwrap();
+        world.catalog.commits().create_account(cairn_catalog::CreateAccount { id, tenant: tenant.id, name }).await.unwrap();
         let own = world.store.ensure_own_account(&tenant, "own").await.unwrap();
         assert_ne!(own.id.number(), derived.number());
         assert_eq!(world.store.ensure_own_account(&tenant, "own").await.unwrap(), own);

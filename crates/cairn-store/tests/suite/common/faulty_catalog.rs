@@ -5,9 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
-use cairn_catalog::{
-    Backend, BackendCatalog, CatalogError, CatalogFuture, Generations, InMemoryCatalog, Limits, SharedRequester,
-};
+use cairn_catalog::{Backend, Catalog, CatalogError, CatalogFuture, Generations, InMemoryCatalog, Limits, SharedRequester};
 use parking_lot::Mutex;
 
 /// An injected fault.
@@ -91,8 +89,8 @@ pub struct FaultyMachine {
     faults: Arc<Faults>,
 }
 
-pub fn wrap(inner: &Arc<InMemoryCatalog>, faults: &Arc<Faults>) -> BackendCatalog<FaultyMachine> {
-    BackendCatalog::new(FaultyMachine { inner: inner.clone(), faults: faults.clone() })
+pub fn wrap(inner: &Arc<InMemoryCatalog>, faults: &Arc<Faults>) -> Catalog<FaultyMachine> {
+    Catalog::new(FaultyMachine { inner: inner.clone(), faults: faults.clone() })
 }
 
 const LATE: Duration = Duration::from_millis(100);

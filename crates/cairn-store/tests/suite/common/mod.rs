@@ -10,7 +10,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::prelude::*;
 use cairn_catalog::{InMemoryCatalog, Limits, ListBlobs};
 use cairn_store::administration::Credentials;
 use cairn_store::api::{

@@ -90,7 +90,7 @@ impl ObjectBody for Ciphertext {
     }
 }
 
-async fn rows(catalog: &dyn Catalog) -> Vec<Bytes> {
+async fn rows(catalog: &Catalog) -> Vec<Bytes> {
     let mut values = Vec::new();
     for spec in tables::ALL.iter().filter(|spec| spec.migration == tables::Migration::Copied) {
         let page = catalog.rows(ListRows { table: spec.table, after: None, limit: 1000 }).await.unwrap();

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use cairn_catalog::prelude::*;
 use cairn_store::api::{Author, ObjectStore as _, StoreError};
 use cairn_store::metering::Metering;
 use cairn_types::{StoreFormat, TenantId};

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use cairn_catalog::prelude::*;
 use cairn_store::Store;
 use cairn_store::api::Author;
 use cairn_store::jobs::JobState;

@@ -71,7 +71,7 @@ pub struct Oracle {
     pub events: Vec<Event>,
 }
 
-async fn list(catalog: &dyn Catalog, bucket: BucketId) -> Vec<Row> {
+async fn list(catalog: &Catalog, bucket: BucketId) -> Vec<Row> {
     let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit: 1000 };
     let page = catalog.list_versions(ListVersions { scope, after: None }).await.unwrap();
     assert!(!page.is_truncated);
@@ -141,7 +141,7 @@ impl Oracle {
         self.buckets.insert(id, Watched { name, is_in_trash: false, rows: Vec::new() });
     }
 
-    pub async fn observe(&mut self, catalog: &dyn Catalog, commit: &Commit<'_>) {
+    pub async fn observe(&mut self, catalog: &Catalog, commit: &Commit<'_>) {
         for (&id, bucket) in &mut self.buckets {
             let found = catalog.bucket(id).await.unwrap();
             let rows = if found.is_some() { list(catalog, id).await } else { Vec::new() };

@@ -10,7 +10,7 @@ use cairn_admin_api as api;
 use cairn_catalog::notes::IMPORT;
 use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
 use cairn_catalog::{
-    Backend, BackendCatalog, CatalogError, CatalogFuture, Fence, Generations, InMemoryCatalog, Limits, SharedRequester,
+    Backend, Catalog, CatalogError, CatalogFuture, Fence, Generations, InMemoryCatalog, Limits, SharedRequester,
 };
 use cairn_disk::Environment;
 use cairn_s3_wire::client::Request;
@@ -76,7 +76,7 @@ impl Backend for Reviewable {
 /// A catalog database with its zones.
 struct Database {
     store: Arc<Store>,
-    catalog: Arc<BackendCatalog<Reviewable>>,
+    catalog: Arc<Catalog<Reviewable>>,
     zones: [Arc<dyn Zone>; 3],
 }
 
@@ -85,7 +85,7 @@ impl Database {
         let catalog = InMemoryCatalog::in_memory(Limits::default(), environment.clock.clone());
         register_zones(&catalog, Incarnation(1)).await;
         let catalog = Reviewable { catalog, needs_review: AtomicBool::new(false), refuses_changes: AtomicBool::new(false) };
-        let catalog = Arc::new(BackendCatalog::new(catalog));
+        let catalog = Arc::new(Catalog::new(catalog));
         let zones = ZoneIndex::ALL.map(|_| Arc::new(MemoryZone::new(Incarnation(1))) as Arc<dyn Zone>);
         let mut config = StoreConfig { database, runs_jobs: false, ..StoreConfig::default() };
         config.trash.keep_for = RETENTION;

@@ -39,13 +39,13 @@ fn items<T>(entries: Vec<ListEntry<T>>) -> impl Iterator<Item = T> {
     entries.into_iter().filter_map(|entry| if let ListEntry::Item(item) = entry { Some(item) } else { None })
 }
 
-pub async fn version_ids(catalog: &dyn Catalog, bucket: BucketId, key: &str) -> CatalogResult<Vec<VersionId>> {
+pub async fn version_ids(catalog: &Catalog, bucket: BucketId, key: &str) -> CatalogResult<Vec<VersionId>> {
     let page = catalog.list_versions(ListVersions { scope: scope(bucket, key), after: None }).await?;
     Ok(items(page.entries).map(|version| version.row.version_id()).collect())
 }
 
 impl Snapshot {
-    pub async fn read(catalog: &dyn Catalog, bucket: BucketId) -> CatalogResult<Self> {
+    pub async fn read(catalog: &Catalog, bucket: BucketId) -> CatalogResult<Self> {
         let found = catalog.bucket(bucket).await?.unwrap();
         let rules = found.config.get::<LifecycleRecord>()?.map(|record| record.rules.clone()).unwrap_or_default();
         let mut keys: BTreeMap<String, Vec<Row>> = BTreeMap::new();

@@ -160,7 +160,7 @@ impl Belongings {
     }
 
     /// The names of what exists. Versions are read last, because the deletion runs meanwhile and takes them first.
-    pub async fn inventory(&self, store: &Store, catalog: &dyn Catalog) -> Checked<BTreeSet<String>> {
+    pub async fn inventory(&self, store: &Store, catalog: &Catalog) -> Checked<BTreeSet<String>> {
         let id = self.tenant.id;
         let name = &self.tenant.name;
         let people = store.list_settings::<PersonRecord>(&PersonRecord::name(Some(id), ""), None, 1).await?;

@@ -173,7 +173,7 @@ impl Turn<'_> {
         client(self.gateway, bucket).put(key, &object).await.map_err(text)?;
         if bucket != self.ledger.expiring {
             let request = cairn_catalog::TrashBucket { bucket, period: store.config().trash.keep_for };
-            store.storage().catalog().trash_bucket(request).await.map_err(text)?;
+            store.storage().catalog().commits().trash_bucket(request).await.map_err(text)?;
         }
         self.ledger.add_doomed(bucket, key, object, since);
         Ok(())
