@@ -29,7 +29,7 @@ const OUTAGE: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct CommitQueue {
-    state: Mutex<State>,
+    state: Mutex<QueueState>,
     queue_times: Histogram,
     commit_times: Histogram,
 }
@@ -55,7 +55,7 @@ struct Waiter {
 }
 
 #[derive(Debug)]
-struct State {
+struct QueueState {
     limit: Limit,
     running: usize,
     lines: BTreeMap<LineId, Line>,
@@ -88,7 +88,7 @@ impl Limit {
     }
 }
 
-impl State {
+impl QueueState {
     fn fill_slots(&mut self) {
         while self.running <= self.limit.now {
             let is_full = self.running == self.limit.now;
@@ -150,7 +150,7 @@ impl CommitQueue {
         let max = running_max.max(1);
         let now = Instant::now();
         let limit = Limit { now: max, max, fast: 0, reduced: now };
-        let state = State { limit, running: 0, lines: BTreeMap::new(), responded: now, resumed: now };
+        let state = QueueState { limit, running: 0, lines: BTreeMap::new(), responded: now, resumed: now };
         Self { state: Mutex::new(state), queue_times: Histogram::of_times(), commit_times: Histogram::of_times() }
     }
 

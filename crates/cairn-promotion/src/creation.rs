@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cairn_catalog::postgres::gate::{Approval, Permit, Record, Report};
+use cairn_catalog::postgres::gate::{Approval, Permit, Record, WalReport};
 use cairn_catalog::postgres::gate_view::{OFF_KEY, RECORD_KEY, TAG};
 use http::Method;
 use serde_json::{Value, json};
@@ -130,10 +130,10 @@ async fn create(member: &Member, cluster: &Cluster, leader: &str) -> Result<(), 
 }
 
 /// Checks every catalog in a database, because the gateways' schema is configurable. An older catalog has no table of holds.
-async fn check_catalogs(member: &Member, cluster: &Cluster, primary: &Report<String>, database: &str) -> Result<(), String> {
+async fn check_catalogs(member: &Member, cluster: &Cluster, primary: &WalReport<String>, database: &str) -> Result<(), String> {
     let query =
         async |statement: &str| member.sql(cluster, &primary.server, database, &format!("{SEARCH_PATH}; {statement}")).await;
-    let Report { system, timeline, .. } = primary;
+    let WalReport { system, timeline, .. } = primary;
     for row in query(SCHEMAS).await? {
         let [schema, has_holds] = row.as_slice() else { return Err(format!("cannot list the schemas of {database}")) };
         let is_held =

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::postgres::etcd::encode;
-use cairn_catalog::postgres::gate::Report;
+use cairn_catalog::postgres::gate::WalReport;
 use cairn_catalog::postgres::{ReportSession, ServerLogin, TlsSettings};
 use cairn_http::{Client, Limits, Origin, Server};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
@@ -56,7 +56,7 @@ impl Member {
     }
 
     /// Falls back to the replication role, because the members' superuser passwords differ while an administrator rotates them.
-    pub async fn report(&self, cluster: &Cluster, name: &str) -> Result<Report<String>, String> {
+    pub async fn report(&self, cluster: &Cluster, name: &str) -> Result<WalReport<String>, String> {
         let query = async |login: &ServerLogin| connect(cluster, name, login.clone()).await?.report(name.to_owned()).await;
         in_time(async {
             match (query(&self.superuser).await, &self.replication) {

@@ -67,7 +67,7 @@ async fn execute(member: &Member, entry: &Entry, request: &Request) -> Result<()
     }
 }
 
-fn check(cluster: &Cluster, request: &Request, reports: &[gate::Report<String>]) -> Result<(), String> {
+fn check(cluster: &Cluster, request: &Request, reports: &[gate::WalReport<String>]) -> Result<(), String> {
     let record = cluster.record()?.ok_or("the gate has been turned off. Preview the promotion again")?;
     request.check(&record, reports, promote::now())?;
     if cluster.is_paused() {

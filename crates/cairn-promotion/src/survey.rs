@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cairn_catalog::postgres::gate::{Decision, Observation, Record, Report, decide};
+use cairn_catalog::postgres::gate::{Decision, Observation, Record, WalReport, decide};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
@@ -16,7 +16,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(200);
 /// The latest result of each server. All queries began after the read of one [`Cluster`].
 #[derive(Debug, Default)]
 pub struct Survey {
-    pub reports: Vec<Report<String>>,
+    pub reports: Vec<WalReport<String>>,
     /// The errors of the other servers.
     pub silent: BTreeMap<String, String>,
 }
@@ -55,7 +55,7 @@ impl Survey {
         survey
     }
 
-    fn note(&mut self, name: &str, result: Result<Report<String>, String>) {
+    fn note(&mut self, name: &str, result: Result<WalReport<String>, String>) {
         self.reports.retain(|report| report.server != name);
         self.silent.remove(name);
         // A server must not be its own second server.
@@ -69,7 +69,7 @@ impl Survey {
         }
     }
 
-    pub fn report(&self, name: &str) -> Option<&Report<String>> {
+    pub fn report(&self, name: &str) -> Option<&WalReport<String>> {
         self.reports.iter().find(|report| report.server == name)
     }
 

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::state::tables::{
-    CURRENT, INLINE, NONCURRENT, PARTS, UPLOADS, inline_key, part_key, read_current_key, read_noncurrent_key, read_part_key,
-    read_upload_key,
+    CURRENT, INLINE, NONCURRENT, NumberedKey, PARTS, UPLOADS, inline_key, part_key, read_current_key, read_noncurrent_key,
+    read_part_key, read_upload_key,
 };
 use cairn_catalog::state::{extents_of, upload_id};
 use cairn_catalog::{CatalogError, CatalogResult, FoundBlob, ImportRows, ImportedRow, InlineBody, ListRows};
@@ -144,8 +144,8 @@ struct Row {
 impl Row {
     /// `None` for a delete marker.
     fn decode(stage: Stage, row: &Bytes, value: &Bytes) -> CatalogResult<Option<Self>> {
-        let (bucket, key, number) = match stage {
-            Stage::Current => read_current_key(row).map(|(bucket, key)| (bucket, key.to_vec(), 0))?,
+        let NumberedKey { bucket, key, number } = match stage {
+            Stage::Current => read_current_key(row).map(|(bucket, key)| NumberedKey { bucket, key: key.to_vec(), number: 0 })?,
             Stage::Noncurrent => read_noncurrent_key(row)?,
             Stage::Uploads => read_upload_key(row)?,
         };

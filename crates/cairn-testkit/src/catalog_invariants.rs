@@ -91,7 +91,7 @@ impl Checker {
             checker.keys.entry((bucket, name.to_vec())).or_default().current = Some(row);
         }
         for (key, value) in rows(snapshot, tables::NONCURRENT) {
-            let (bucket, name, sequence) = tables::read_noncurrent_key(&key).expect("a key");
+            let tables::NumberedKey { bucket, key: name, number: sequence } = tables::read_noncurrent_key(&key).expect("a key");
             let row = VersionRow::decode(&value).expect("a version");
             checker.keys.entry((bucket, name)).or_default().noncurrent.insert(sequence, row);
         }
@@ -100,7 +100,7 @@ impl Checker {
             checker.keys.entry((bucket, name.to_vec())).or_default().null = Some(number(&value));
         }
         for (key, value) in rows(snapshot, tables::UPLOADS) {
-            let (bucket, name, upload) = tables::read_upload_key(&key).expect("a key");
+            let tables::NumberedKey { bucket, key: name, number: upload } = tables::read_upload_key(&key).expect("a key");
             let record = UploadRecord::decode(&value).expect("an upload");
             checker.counted.entry(bucket).or_default().text_bytes +=
                 name.len() as u64 + Size::attributes(&record.attributes.metadata, &record.attributes.tags);

@@ -16,8 +16,15 @@ const BUSY_SHARE_DIVISOR: u32 = 10;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CpuMonitor {
     thread: Option<u32>,
-    /// The call's duration and the thread's CPU time at the last sample.
-    last_sample: Option<(Duration, Duration)>,
+    last_sample: Option<CpuSample>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct CpuSample {
+    /// How long the call had run.
+    taken: Duration,
+    /// The thread's CPU time.
+    computed: Duration,
 }
 
 impl CpuMonitor {
@@ -33,8 +40,9 @@ impl CpuMonitor {
     /// Whether the thread is busy, in a call that has run for `taken` and would otherwise count as hung after `hangs_after`.
     pub(super) fn is_busy(&mut self, taken: Duration, hangs_after: Duration) -> bool {
         let Some((is_runnable, computed)) = self.thread.and_then(read_thread_stat) else { return false };
-        let has_computed = self.last_sample.replace((taken, computed)).is_some_and(|(taken_then, computed_then)| {
-            computed.saturating_sub(computed_then) > taken.saturating_sub(taken_then) / BUSY_SHARE_DIVISOR
+        let previous = self.last_sample.replace(CpuSample { taken, computed });
+        let has_computed = previous.is_some_and(|previous| {
+            computed.saturating_sub(previous.computed) > taken.saturating_sub(previous.taken) / BUSY_SHARE_DIVISOR
         });
         (is_runnable || has_computed) && taken < hangs_after * BUSY_TIMEOUT_FACTOR
     }

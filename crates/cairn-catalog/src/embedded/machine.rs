@@ -273,7 +273,9 @@ impl LogMachine {
         };
         match permit {
             None => self.wait_for(&state, self.points.start(&state, progress, scan), deadline, false).await,
-            Some(permit) => self.wait_for(&state, self.scans.start(permit, progress, scan), deadline, true).await,
+            Some((permits, permit)) => {
+                self.wait_for(&state, self.scans.start(permits, permit, progress, scan), deadline, true).await
+            }
         }
     }
 

@@ -64,7 +64,10 @@ pub(super) fn enum_number(field: &impl Field) -> i16 {
 
 fn decode<T: Field>(bytes: &[u8], what: &str) -> CatalogResult<T> {
     let mut from = Bytes::copy_from_slice(bytes);
-    T::read(&mut from).ok().filter(|_| from.is_empty()).ok_or_else(|| corrupt(what))
+    match T::read(&mut from) {
+        Ok(value) if from.is_empty() => Ok(value),
+        _ => Err(corrupt(what)),
+    }
 }
 
 /// A row of `current_versions` or `other_versions`, without its key.
@@ -245,8 +248,14 @@ impl VersionColumns {
     }
 }
 
-/// A blob's columns after its key: references, due, remaining, missing, content.
-pub(super) type BlobColumns = (i64, Option<i64>, Option<i16>, i16, Vec<u8>);
+/// A blob's columns after its key.
+pub(super) struct BlobColumns {
+    pub refs: i64,
+    pub due: Option<i64>,
+    pub remaining: Option<i16>,
+    pub missing: i16,
+    pub content: Vec<u8>,
+}
 
 pub(super) fn blob_columns(blob: BlobRecord) -> BlobColumns {
     let refs = blob.references;
@@ -254,13 +263,13 @@ pub(super) fn blob_columns(blob: BlobRecord) -> BlobColumns {
     let missing = blob.indexed_missing;
     // The columns are authoritative, so these fields are zeroed in the encoded record.
     let content = BlobRecord { references: 0, pending_deletion: None, indexed_missing: ZoneSet::EMPTY, content: blob.content };
-    (
-        signed(refs),
-        pending_deletion.map(|pending_deletion| signed(pending_deletion.due.0)),
-        pending_deletion.map(|pending_deletion| i16::from(pending_deletion.remaining.bits())),
-        i16::from(missing.bits()),
-        content.encode().to_vec(),
-    )
+    BlobColumns {
+        refs: signed(refs),
+        due: pending_deletion.map(|pending_deletion| signed(pending_deletion.due.0)),
+        remaining: pending_deletion.map(|pending_deletion| i16::from(pending_deletion.remaining.bits())),
+        missing: i16::from(missing.bits()),
+        content: content.encode().to_vec(),
+    }
 }
 
 /// Reads the [`BLOB`] columns, starting at column `first`.

@@ -423,7 +423,9 @@ pub(super) async fn resolve_targets(settings: &PostgresSettings, host: &Config) 
     let endpoint = endpoint_of(host);
     let with = |address: Option<IpAddr>| {
         let mut config = host.clone();
-        if let Some(address) = address.filter(|_| host.get_hostaddrs().is_empty()) {
+        if let Some(address) = address
+            && host.get_hostaddrs().is_empty()
+        {
             config.hostaddr(address);
         }
         Target {
@@ -461,7 +463,9 @@ pub(super) fn target_for(settings: &PostgresSettings, endpoint: &Endpoint) -> Re
         .into_iter()
         .find(has_endpoint)
         .ok_or_else(|| Failure::Unreachable("the host is not in the connection string".to_owned()))?;
-    if let Some(address) = endpoint.address.filter(|_| config.get_hostaddrs().is_empty()) {
+    if let Some(address) = endpoint.address
+        && config.get_hostaddrs().is_empty()
+    {
         config.hostaddr(address.ip());
     }
     Ok(Target { endpoint: endpoint.clone(), config })

@@ -102,14 +102,21 @@ struct FunctionCall {
     parameters: Parameters,
     bucket_key: Vec<u8>,
     /// The key in `current_versions`, and the key prefix in `other_versions`.
-    target: (Vec<u8>, Vec<u8>),
+    target: VersionKeys,
     /// The keys of a copy's source in `current_versions` and in `other_versions`.
-    source: (Vec<u8>, Vec<u8>),
+    source: VersionKeys,
     upload_key: Vec<u8>,
     new_attributes: Option<Vec<u8>>,
     is_encrypted: bool,
     /// The change that `log_change` adds after the function: the key, and for a new version its event and ETag.
     change: Option<(ObjectKey, Option<(Event, ETag)>)>,
+}
+
+/// Keys in the tables `current_versions` and `other_versions`.
+#[derive(Default)]
+struct VersionKeys {
+    current: Vec<u8>,
+    other: Vec<u8>,
 }
 
 impl FunctionCall {
@@ -120,10 +127,10 @@ impl FunctionCall {
         all.extend(parameters![allow_list::BUCKET_KINDS, allow_list::VERSION_KINDS, format]);
         all.extend(parameters![
             bucket_key.clone(),
-            target.0,
-            target.1,
-            source.0,
-            source.1,
+            target.current,
+            target.other,
+            source.current,
+            source.other,
             upload_key,
             new_attributes,
             is_encrypted
@@ -179,8 +186,15 @@ struct Content {
     extents: Vec<Extent>,
     /// The incarnations against which the blobs were validated.
     incarnations: Vec<i64>,
-    /// The columns `key`, `missing` and `content` of the blobs.
-    blobs: (Vec<Vec<u8>>, Vec<i16>, Vec<Vec<u8>>),
+    blobs: BlobArrays,
+}
+
+/// The columns `key`, `missing` and `content` of new blobs.
+#[derive(Default)]
+struct BlobArrays {
+    keys: Vec<Vec<u8>>,
+    missing: Vec<i16>,
+    contents: Vec<Vec<u8>>,
 }
 
 impl FastPath<'_> {
@@ -293,7 +307,7 @@ impl FastPath<'_> {
         let row = current_key(bucket, key.as_bytes()).to_vec();
         let others = rows_of_key(bucket, key.as_bytes()).to_vec();
         let bucket_key = bucket_key(bucket).to_vec();
-        let target = (row.clone(), others.clone());
+        let target = VersionKeys { current: row.clone(), other: others.clone() };
         let parameters = parameters![bucket_key.clone(), row, others, condition, etags, grace_ms, blobs_max, abandoned];
         Some(FunctionCall { parameters, bucket_key, target, change: Some((key.clone(), None)), ..FunctionCall::default() })
     }
@@ -306,7 +320,7 @@ impl FastPath<'_> {
         let extents = (!extents.is_empty()).then(|| encode(&extents));
         let mut all = self.session(session);
         all.extend(parameters![encode(etag), checksum, enum_number(storage_class), attributes(metadata, tags)]);
-        all.extend(parameters![kind, inline, incarnations, blobs.0, blobs.1, blobs.2, extents, signed(length)]);
+        all.extend(parameters![kind, inline, incarnations, blobs.keys, blobs.missing, blobs.contents, extents, signed(length)]);
         Some(all)
     }
 
@@ -344,9 +358,15 @@ impl FastPath<'_> {
         if has_id && id != version_id(bucket, key, sequence) {
             return None;
         }
-        call.source = (current_key(bucket, key).to_vec(), noncurrent_key(bucket, key, sequence).to_vec());
+        call.source =
+            VersionKeys { current: current_key(bucket, key).to_vec(), other: noncurrent_key(bucket, key, sequence).to_vec() };
         call.parameters.extend(self.version(*session, version, 3, Content::default())?);
-        call.parameters.extend(parameters![call.source.0.clone(), rows_of_key(bucket, key).to_vec(), signed(sequence), has_id]);
+        call.parameters.extend(parameters![
+            call.source.current.clone(),
+            rows_of_key(bucket, key).to_vec(),
+            signed(sequence),
+            has_id
+        ]);
         Some(call)
     }
 
@@ -364,7 +384,7 @@ impl FastPath<'_> {
         let part = part_content(*etag, *checksum, extents, salt);
         let mut parameters = parameters![bucket_key.clone(), upload_key.clone(), nonce.to_vec()];
         parameters.extend(self.session(*session));
-        parameters.extend(parameters![part_key, signed(length), part, incarnations, blobs.0, blobs.1, blobs.2]);
+        parameters.extend(parameters![part_key, signed(length), part, incarnations, blobs.keys, blobs.missing, blobs.contents]);
         Some(FunctionCall {
             function: "put_part",
             parameters,
@@ -399,9 +419,14 @@ impl FastPath<'_> {
                 let mut new =
                     Content { incarnations: incarnations.map(|number| signed(number.0)).to_vec(), ..Content::default() };
                 for blob @ NewBlob { id, content } in blobs {
-                    let record = new_record(self.limits, session, blob.clone(), &incarnations).ok();
-                    let (_, _, _, missing, encoded) = blob_columns(record.filter(|_| allow_list::allows_blob(content))?);
-                    new.blobs.extend([(blob_key(*id).to_vec(), missing, encoded)]);
+                    let record = new_record(self.limits, session, blob.clone(), &incarnations).ok()?;
+                    if !allow_list::allows_blob(content) {
+                        return None;
+                    }
+                    let columns = blob_columns(record);
+                    new.blobs.keys.push(blob_key(*id).to_vec());
+                    new.blobs.missing.push(columns.missing);
+                    new.blobs.contents.push(columns.content);
                     new.extents.push(Extent::Blob { id: *id, offset: 0, length: content.length() });
                     new.length = new.length.saturating_add(content.length());
                 }

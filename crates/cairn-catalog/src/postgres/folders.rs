@@ -12,11 +12,7 @@ use crate::state::tables::{self, Key};
 const ESCAPED_TAIL: i32 = 10;
 
 /// Returns `None` if the range has no folders. `columns` starts with the key.
-pub(super) fn statement(
-    scope: &ListScope,
-    range: &MissingRange,
-    (columns, table): (String, &str),
-) -> Option<(String, Parameters)> {
+pub(super) fn statement(scope: &ListScope, range: &MissingRange, columns: &str, table: &str) -> Option<(String, Parameters)> {
     let prefix = scope.prefix.as_bytes();
     let delimiter = scope.delimiter.as_deref().filter(|text| !text.is_empty())?.as_bytes();
     let (head, delimiter, tail) = match range.span.table {

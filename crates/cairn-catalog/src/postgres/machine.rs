@@ -42,10 +42,10 @@ const EXCLUSIVE_RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// [`Backend`] on PostgreSQL.
 pub struct PostgresMachine {
-    inner: Arc<Inner>,
+    inner: Arc<MachineInner>,
 }
 
-struct Inner {
+struct MachineInner {
     pool: Arc<Pool>,
     queries: Arc<Queries>,
     judged: JudgedBuckets,
@@ -74,7 +74,7 @@ impl PostgresMachine {
         let judged = JudgedBuckets::default();
         let sessions = Mutex::default();
         let running = Arc::default();
-        Self { inner: Arc::new(Inner { pool, queries, judged, limits, lock_seed, sessions, running }) }
+        Self { inner: Arc::new(MachineInner { pool, queries, judged, limits, lock_seed, sessions, running }) }
     }
 
     /// Starts the heartbeats of a closed backend.
@@ -111,7 +111,7 @@ impl PostgresMachine {
     /// replication is waived.
     pub fn standby_reads_disabled(&self) -> Option<String> {
         let is_required = self.inner.pool.settings().replication == Replication::Required;
-        self.inner.pool.monitor().standby_reads_disabled().filter(|_| is_required)
+        if is_required { self.inner.pool.monitor().standby_reads_disabled() } else { None }
     }
 
     /// The servers that need an administrator after an election (P11, P12).
@@ -344,7 +344,7 @@ enum Attempt {
     },
 }
 
-impl Inner {
+impl MachineInner {
     async fn run(self: &Arc<Self>, command: Command, caller: &Caller) -> CatalogResult<Outcome> {
         let until = Instant::now() + self.pool.settings().wait_max;
         if let Command::CloseSilentSessions(CloseSilentSessions { silent_for: Duration::ZERO }) = &command {

@@ -327,8 +327,10 @@ impl Pool {
                 // The idle connections that have not been used since this one was taken may share its network fault.
                 let mut suspects = self.idle.take_unused_since(connection.since);
                 suspects.push(connection.connection);
-                for suspect in suspects.into_iter().filter(|_| reason == NOT_PROVEN) {
-                    self.idle.put_after_lapse(suspect, self.monitor.clone(), self.settings.clone());
+                if reason == NOT_PROVEN {
+                    for suspect in suspects {
+                        self.idle.put_after_lapse(suspect, self.monitor.clone(), self.settings.clone());
+                    }
                 }
             }
         }

@@ -70,7 +70,8 @@ impl Prefetch {
     }
 
     /// Adds what an evaluation of a query has missed. A range is then fetched from its start, with the rows that follow.
-    pub fn add(&mut self, query: &Query, limits: &Limits, (points, ranges): Missing) {
+    pub fn add(&mut self, query: &Query, limits: &Limits, missing: Missing) {
+        let (points, ranges) = missing;
         for (table, key) in points {
             // Parts are nearly always numbered from 1 without a gap.
             if let (Query::GetVersion(GetVersion { part_number: Some(number), .. }), tables::MANIFESTS, Ok(owner)) =
@@ -108,8 +109,8 @@ impl Prefetch {
     }
 
     /// Adds the first page of a listing that reads the keys with `prefix` from `from` on.
-    fn listing(&mut self, table: Table, (prefix, from): (Bytes, Bytes), scope: &ListScope, limits: &Limits) {
-        let span = Span { table, from: from.to_vec(), to: tables::prefix_end(&prefix) };
+    fn listing(&mut self, table: Table, prefix: &[u8], from: &[u8], scope: &ListScope, limits: &Limits) {
+        let span = Span { table, from: from.to_vec(), to: tables::prefix_end(prefix) };
         self.ranges.push(MissingRange { span, from: from.to_vec(), limit: page_rows(scope, limits) });
     }
 
@@ -154,7 +155,7 @@ impl Prefetch {
         self.meta(tables::META_FORMAT);
         self.point(tables::TENANTS, tables::tenant_key(bucket.tenant));
         for resolution in [Resolution::Hours, Resolution::Days] {
-            self.point(tables::METERS, metering::meter_key(resolution, hour.day(), (bucket.tenant, bucket.id)));
+            self.point(tables::METERS, metering::meter_key(resolution, hour.day(), bucket.tenant, bucket.id));
         }
     }
 
@@ -491,17 +492,18 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
                 }
             };
             if let Some(from) = from {
-                let bounds =
-                    |key: fn(BucketId, &[u8]) -> Bytes| (key(scope.bucket, scope.prefix.as_bytes()), key(scope.bucket, &from));
-                all.listing(tables::CURRENT, bounds(tables::current_key), scope, limits);
-                all.listing(tables::NONCURRENT, bounds(tables::rows_from_key), scope, limits);
+                let prefix = scope.prefix.as_bytes();
+                let current = |key: &[u8]| tables::current_key(scope.bucket, key);
+                all.listing(tables::CURRENT, &current(prefix), &current(&from), scope, limits);
+                let noncurrent = |key: &[u8]| tables::rows_from_key(scope.bucket, key);
+                all.listing(tables::NONCURRENT, &noncurrent(prefix), &noncurrent(&from), scope, limits);
             }
         }
         Query::ListUploads(ListUploads { scope, after }) => {
             all.point(tables::BUCKETS, tables::bucket_key(scope.bucket));
             if after.is_none() {
                 let prefix = tables::rows_from_key(scope.bucket, scope.prefix.as_bytes());
-                all.listing(tables::UPLOADS, (prefix.clone(), prefix), scope, limits);
+                all.listing(tables::UPLOADS, &prefix, &prefix, scope, limits);
             }
         }
         Query::LifecycleBuckets(request) => {

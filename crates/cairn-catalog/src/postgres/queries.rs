@@ -68,8 +68,10 @@ impl Queries {
     }
 
     pub(super) async fn run(self: &Arc<Self>, query: Query) -> CatalogResult<QueryResult> {
-        let early = early_reads::applies_to(&query).then(|| query.clone());
-        let Some(early) = early else { return self.run_in_pool(query).await };
+        if !early_reads::applies_to(&query) {
+            return self.run_in_pool(query).await;
+        }
+        let early = query.clone();
         tokio::select! {
             biased;
             result = self.run_in_pool(query) => result,

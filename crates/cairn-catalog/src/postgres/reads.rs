@@ -36,7 +36,11 @@ pub(super) async fn fast_path(
     let result = match query {
         Query::GetVersion(request @ GetVersion { part_number: None, .. }) => {
             let found = get_versions(connection, std::slice::from_ref(request)).await?.pop();
-            return Ok(found.and_then(Result::transpose).map(|found| found.map(QueryResult::GetVersion)));
+            return Ok(match found {
+                Some(Ok(Some(version))) => Some(Ok(QueryResult::GetVersion(version))),
+                Some(Err(error)) => Some(Err(error)),
+                Some(Ok(None)) | None => None,
+            });
         }
         Query::ListObjects(request) => {
             list_objects(connection, request, limits.page_length_max).await.map(|page| Some(QueryResult::ListObjects(page)))
@@ -124,7 +128,10 @@ async fn list_objects(
     let limit = scope.limit.min(page_max) as usize;
     let bucket = bucket_key(scope.bucket);
     let head = current_key(scope.bucket, scope.prefix.as_bytes());
-    let from = first_key(scope, request.after.as_ref()).filter(|_| limit > 0).map(|from| current_key(scope.bucket, &from));
+    let from = match first_key(scope, request.after.as_ref()) {
+        Some(key) if limit > 0 => Some(current_key(scope.bucket, &key)),
+        _ => None,
+    };
     let head_bytes = head.as_ref();
     let to = prefix_end(&head).unwrap_or_default();
     // One extra row shows whether more follow.

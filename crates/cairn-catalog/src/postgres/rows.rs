@@ -126,7 +126,7 @@ pub(super) fn object_of(table: &str, row_key: &[u8]) -> CatalogResult<(cairn_typ
     if table == CURRENT {
         tables::read_current_key(row_key).map(|(bucket, key)| (bucket, key.to_vec()))
     } else {
-        tables::read_noncurrent_key(row_key).map(|(bucket, key, _)| (bucket, key))
+        tables::read_noncurrent_key(row_key).map(|parts| (parts.bucket, parts.key))
     }
 }
 
@@ -209,7 +209,8 @@ impl Fetches {
     pub(super) fn skipping_folders(mut self, scope: &ListScope) -> Self {
         for fetch in &mut self.0 {
             if let FetchTarget::Range(range) = &fetch.wanted
-                && let Some(statement) = super::folders::statement(scope, range, source(fetch.layout))
+                && let (columns, table) = source(fetch.layout)
+                && let Some(statement) = super::folders::statement(scope, range, &columns, table)
             {
                 (fetch.text, fetch.parameters) = statement;
             }

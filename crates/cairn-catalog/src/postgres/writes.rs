@@ -236,7 +236,8 @@ impl Statements {
     }
 
     fn put_blobs(&mut self, blobs: Vec<(Vec<u8>, BlobColumns)>) {
-        let columns = |(key, (refs, due, remaining, missing, content))| (key, refs, due, remaining, missing, content);
+        let columns =
+            |(key, BlobColumns { refs, due, remaining, missing, content })| (key, refs, due, remaining, missing, content);
         let (keys, refs, due, remaining, missing, content): (Vec<_>, Vec<_>, Vec<_>, Vec<_>, Vec<_>, Vec<_>) =
             blobs.into_iter().map(columns).collect();
         let text = format!(

@@ -62,8 +62,8 @@ pub(super) fn write_blob(
     after: Option<BlobRecord>,
 ) -> CatalogResult<()> {
     let indexed = |blob: &BlobRecord| match blob.pending_deletion {
-        None => (!blob.indexed_missing.is_empty())
-            .then(|| (INCOMPLETE, incomplete_key(IncompletePosition { missing: blob.indexed_missing, blob: id }))),
+        None if blob.indexed_missing.is_empty() => None,
+        None => Some((INCOMPLETE, incomplete_key(IncompletePosition { missing: blob.indexed_missing, blob: id }))),
         Some(PendingDeletion { due, remaining }) => {
             Some((PENDING_DELETION, pending_deletion_key(PendingDeletionPosition { remaining, due, blob: id })))
         }
@@ -507,8 +507,11 @@ pub(super) fn confirm_deletions(transaction: &mut Transaction<'_>, request: Conf
             continue;
         };
         let remaining = pending_deletion.remaining.difference(zones);
-        let after = (!remaining.is_empty())
-            .then(|| BlobRecord { pending_deletion: Some(PendingDeletion { remaining, ..pending_deletion }), ..before.clone() });
+        let after = if remaining.is_empty() {
+            None
+        } else {
+            Some(BlobRecord { pending_deletion: Some(PendingDeletion { remaining, ..pending_deletion }), ..before.clone() })
+        };
         write_blob(transaction, id, Some(&before), after)?;
     }
     Ok(())

@@ -21,9 +21,10 @@ const FORMAT_1_TABLES: [(u8, Table); OfBucket::FORMAT_1_KINDS as usize] = [
 
 pub(super) fn read(reader: &(impl StateReader + ?Sized), bucket: BucketId) -> CatalogResult<BucketConfig> {
     let key = bucket_key(bucket);
-    let old = FORMAT_1_TABLES
-        .into_iter()
-        .filter_map(|(kind, table)| reader.get(table, &key).map(|value| value.map(|value| (kind, value))).transpose());
+    let old = FORMAT_1_TABLES.into_iter().filter_map(|(kind, table)| {
+        let row = reader.get(table, &key).transpose()?;
+        Some(row.map(|value| (kind, value)))
+    });
     let new = rows_with_prefix(reader, BUCKET_CONFIG, &key).map(|row| {
         let (key, value) = row?;
         Ok((read_bucket_config_key(&key)?.1, value))
@@ -42,7 +43,9 @@ pub(super) fn write(transaction: &mut Transaction<'_>, bucket: BucketId, change:
     if kind.number == lifecycle::KIND {
         lifecycle::rules_change(transaction, bucket, value.as_ref())?;
     }
-    if let Some(import) = value.as_ref().filter(|_| kind.number == imports::KIND) {
+    if kind.number == imports::KIND
+        && let Some(import) = &value
+    {
         imports::record_changes(transaction, bucket, import)?;
     }
     match kind.number {

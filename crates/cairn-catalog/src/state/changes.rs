@@ -29,9 +29,14 @@ pub(crate) fn change_key(queue: u64, sequence: u64) -> Bytes {
     Key::number(queue).then_number(sequence).bytes()
 }
 
-fn read_change_key(key: &[u8]) -> CatalogResult<(u64, u64)> {
+struct ChangeKey {
+    queue: u64,
+    sequence: u64,
+}
+
+fn read_change_key(key: &[u8]) -> CatalogResult<ChangeKey> {
     let (queue, sequence) = key.split_at_checked(8).unwrap_or_default();
-    Ok((read_number(queue)?, read_number(sequence)?))
+    Ok(ChangeKey { queue: read_number(queue)?, sequence: read_number(sequence)? })
 }
 
 /// What a commit did to a key.
@@ -76,7 +81,7 @@ pub(super) fn log(
     let length = object.map_or(0, |version| version.length);
     let etag = object.map(|version| version.etag);
     let has_requester = transaction.requester.is_some() && format(transaction)? >= StoreFormat::V4;
-    let requester = transaction.requester.as_deref().filter(|_| has_requester).cloned();
+    let requester = if has_requester { transaction.requester.as_deref().cloned() } else { None };
     let row =
         ChangeRecord { event, version, time: transaction.now().wall, length, key: object_key(key)?, etag, requester }.encode();
     for queue in queues {
@@ -101,7 +106,7 @@ pub(super) fn save(transaction: &mut Transaction<'_>, id: u64, queue: &QueueReco
 fn after(reader: &(impl StateReader + ?Sized), queue: u64, sequence: u64) -> impl Iterator<Item = CatalogResult<Change>> {
     skip_within(reader, CHANGES, &number_value(queue), &change_key(queue, sequence.saturating_add(1))).map(|row| {
         let (key, value) = row?;
-        Ok(Change { sequence: read_change_key(&key)?.1, record: ChangeRecord::decode(&value)? })
+        Ok(Change { sequence: read_change_key(&key)?.sequence, record: ChangeRecord::decode(&value)? })
     })
 }
 
@@ -110,7 +115,10 @@ pub(super) fn has_delivered(reader: &impl StateReader, queue: u64, key: &[u8], s
     // The row comes first, because the commit that drops it also requests the comparison.
     let is_queued = reader.get(CHANGES, &change_key(queue, sequence))?.is_some();
     let found: Option<QueueRecord> = record(reader, QUEUES, &number_value(queue))?;
-    let Some(QueueRecord { state, .. }) = found.filter(|_| !is_queued) else { return Ok(!is_queued) };
+    if is_queued {
+        return Ok(false);
+    }
+    let Some(QueueRecord { state, .. }) = found else { return Ok(true) };
     Ok(!state.needs_comparison() && (state.checks.set_aside == 0 || !set_aside::contains(reader, queue, key, sequence)?))
 }
 
@@ -141,7 +149,7 @@ pub(super) fn waiting(reader: &dyn StateReader, mut after: u64) -> CatalogResult
     while entries.len() < SEEKS_MAX
         && let Some(row) = reader.skip_to(CHANGES, &number_value(after.saturating_add(1)), Bound::Unbounded).next()
     {
-        after = read_change_key(&row?.0)?.0;
+        after = read_change_key(&row?.0)?.queue;
         entries.push(after);
     }
     Ok(Page { is_truncated: entries.len() == SEEKS_MAX, entries })
@@ -184,15 +192,15 @@ pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) ->
         QueueUpdate::Report(backlog, error) => (state.backlog, state.error) = (backlog, error),
         QueueUpdate::Failed => state.failed += 1,
         QueueUpdate::Recovered => state.failed = state.failed.saturating_sub(1),
-        QueueUpdate::Reject(change, cause) => set_aside::reject(transaction, (id, &mut queue), &change, cause)?,
-        QueueUpdate::Hold(changes) => set_aside::hold(transaction, (id, &mut queue), &changes)?,
+        QueueUpdate::Reject(change, cause) => set_aside::reject(transaction, id, &mut queue, &change, cause)?,
+        QueueUpdate::Hold(changes) => set_aside::hold(transaction, id, &mut queue, &changes)?,
         QueueUpdate::Release(changes) => {
-            for (sequence, row) in set_aside::take(transaction, (id, &mut queue), &changes)? {
+            for (sequence, row) in set_aside::take(transaction, id, &mut queue, &changes)? {
                 transaction.put(CHANGES, change_key(id, sequence), row);
             }
         }
         QueueUpdate::Discard(changes) => {
-            let count = set_aside::take(transaction, (id, &mut queue), &changes)?.len();
+            let count = set_aside::take(transaction, id, &mut queue, &changes)?.len();
             queue.state.dropped += count as u64;
         }
         QueueUpdate::Retry(key) if is_replication => {
@@ -222,7 +230,9 @@ pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) ->
         QueueUpdate::Compared(request, position) if state.comparing.as_ref().is_some_and(|(running, _)| *running == request) => {
             if position.is_none() {
                 state.compared = request;
-                state.behind_since = state.behind_since.filter(|_| state.requested > request);
+                if state.requested <= request {
+                    state.behind_since = None;
+                }
             }
             state.comparing = position.map(|key| (request, Some(key)));
         }

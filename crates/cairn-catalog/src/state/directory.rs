@@ -492,8 +492,8 @@ pub(super) fn delete_bucket(transaction: &mut Transaction<'_>, request: DeleteBu
         return Err(CatalogError::BucketNotEmpty);
     }
     for (key, _) in uploads {
-        let (_, object, upload) = read_upload_key(&key)?;
-        abandon(transaction, id, &object, ManifestId(upload))?;
+        let upload = read_upload_key(&key)?;
+        abandon(transaction, id, &upload.key, ManifestId(upload.number))?;
     }
     transaction.delete(BUCKETS, bucket_key(id));
     transaction.delete(USAGE, bucket_key(id));

@@ -130,7 +130,10 @@ pub(super) fn of_key(
             return Err(CatalogError::Corrupt("a key's user, group or policy is missing".to_owned()));
         }
         all.extend(found);
-        let links = all.iter().filter(|_| follows_links).flat_map(|entity| &entity.record.links);
+        if !follows_links {
+            break;
+        }
+        let links = all.iter().flat_map(|entity| &entity.record.links);
         next = links.map(|(_, id)| *id).filter(|id| all.iter().all(|entity| entity.id != *id)).collect();
     }
     Ok(all)
@@ -155,8 +158,11 @@ fn write(
     is_added: bool,
 ) -> CatalogResult<()> {
     let targets = record.links.iter().map(|(_, target)| *target);
-    let names = targets.clone().map(Some).chain([None]).map(|target| index_row(tenant, record.kind, target, &record.name));
-    for key in names.chain([Key::of(&of_account(tenant, record.account)).then_number(id.0).bytes()]) {
+    let mut index_keys: Vec<_> =
+        targets.clone().map(|target| index_row(tenant, record.kind, Some(target), &record.name)).collect();
+    index_keys.push(index_row(tenant, record.kind, None, &record.name));
+    index_keys.push(Key::of(&of_account(tenant, record.account)).then_number(id.0).bytes());
+    for key in index_keys {
         if is_added {
             transaction.put(ENTITIES, key, number_value(id.0));
         } else {
@@ -166,8 +172,8 @@ fn write(
     for target in targets {
         count(transaction, row(tenant, Section::Count, target), is_added)?;
     }
-    if count(transaction, section(tenant, Section::Count).then(&[record.kind as u8]).bytes(), is_added)? > record.kind.count_max()
-    {
+    let count_of_kind = section(tenant, Section::Count).then(&[record.kind as u8]).bytes();
+    if count(transaction, count_of_kind, is_added)? > record.kind.count_max() {
         return Err(CatalogError::QuotaExceeded);
     }
     if is_added {

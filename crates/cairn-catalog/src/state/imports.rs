@@ -49,7 +49,7 @@ pub(super) fn record_changes(transaction: &mut Transaction<'_>, bucket: BucketId
         transaction.put_record(IMPORTS, bucket_key(bucket), &ImportProgress::default());
     }
     let rules = transaction.get(BUCKET_CONFIG, &bucket_config_key(bucket, lifecycle::KIND))?;
-    lifecycle::schedule(transaction, bucket, rules.as_ref().filter(|_| !is_active))
+    lifecycle::schedule(transaction, bucket, if is_active { None } else { rules.as_ref() })
 }
 
 /// See [`crate::Commits::import_key`].
@@ -69,7 +69,8 @@ pub(super) fn import_key(transaction: &mut Transaction<'_>, request: ImportKey) 
     let is_settled = |record: &Option<ImportedKeyRecord>| record.as_ref().is_some_and(|record| record.is_settled);
     let keeps_versions = remove.is_empty() && update.is_empty() && append.is_none();
     let appended = append.iter().filter_map(|version| version.object.as_ref()).map(|(_, attributes)| attributes);
-    let has_lock = appended.chain(update.iter().map(|(_, attributes)| attributes)).any(|attributes| attributes.lock.is_some());
+    let updated = update.iter().map(|(_, attributes)| attributes);
+    let has_lock = appended.chain(updated).any(|attributes| attributes.lock.is_some());
     let is_allowed = match read_phase {
         ImportPhase::Copying => !is_settled(&new) && !has_lock,
         ImportPhase::Switched => !is_settled(&old) || (keeps_versions && is_settled(&new)),
@@ -88,7 +89,7 @@ pub(super) fn import_key(transaction: &mut Transaction<'_>, request: ImportKey) 
     let updated: Vec<_> = update.into_iter().map(|(id, source)| update_version(transaction, bucket, &key, id, source)).collect();
     updated.into_iter().collect::<CatalogResult<()>>()?;
     if let Some(version) = append {
-        append_version(transaction, session, (bucket, &settings), &key, version)?;
+        append_version(transaction, session, bucket, &settings, &key, version)?;
     }
 
     if old.is_some_and(|old| old.is_reported()) {
@@ -126,7 +127,7 @@ fn update_version(
     versions::set_lock(transaction, bucket, &mut version, source.lock)?;
     if version != before {
         let replaced = versions::text_bytes(key.as_bytes(), &before.details);
-        versions::rewrite(transaction, (bucket, key.as_bytes()), version, is_current, replaced)?;
+        versions::rewrite(transaction, bucket, key.as_bytes(), version, is_current, replaced)?;
     }
     Ok(())
 }
@@ -134,7 +135,8 @@ fn update_version(
 fn append_version(
     transaction: &mut Transaction<'_>,
     session: SessionId,
-    (bucket, settings): (BucketId, &BucketRecord),
+    bucket: BucketId,
+    settings: &BucketRecord,
     key: &ObjectKey,
     ImportedVersion { id, last_modified, object }: ImportedVersion,
 ) -> CatalogResult<()> {

@@ -70,9 +70,15 @@ pub(super) fn scan_buckets(reader: &dyn StateReader, request: &ListAfter<BucketI
     let mut rows = reader.range(USAGE, after.as_deref().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
     let first = rows.next();
     let buckets = page(reader, BUCKETS, &[], after.as_deref(), request.limit, |key, value| Ok(Some((key, value))))?;
-    let is_on_page = |key: &Bytes| buckets.entries.last().is_some_and(|(last, _)| key <= last);
-    let rows = first.into_iter().chain(rows).take_while(|row| row.as_ref().map_or(true, |(key, _)| is_on_page(key)));
-    let usage = rows.collect::<CatalogResult<BTreeMap<_, _>>>()?;
+    let mut usage = BTreeMap::<Bytes, Bytes>::new();
+    for row in first.into_iter().chain(rows) {
+        let (key, value) = row?;
+        let is_on_page = buckets.entries.last().is_some_and(|(last, _)| key <= *last);
+        if !is_on_page {
+            break;
+        }
+        usage.insert(key, value);
+    }
     let entries = read_all(buckets.entries, |(key, value)| {
         Ok(UsedBucket {
             id: BucketId(read_number(&key)?),

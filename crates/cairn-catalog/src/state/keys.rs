@@ -147,16 +147,26 @@ pub fn foreign_id_key(bucket: BucketId, key: &[u8], id: VersionId) -> Bytes {
     Key::number(bucket.0).then_escaped(key).then(id.to_string().as_bytes()).bytes()
 }
 
+/// The parts of a key of `NONCURRENT` or `UPLOADS`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NumberedKey {
+    /// The bucket.
+    pub bucket: BucketId,
+    /// The object key.
+    pub key: Vec<u8>,
+    /// The sequence number of the version, or the number of the upload.
+    pub number: u64,
+}
+
 /// The inverse of [`noncurrent_key`].
-pub fn read_noncurrent_key(row: &[u8]) -> CatalogResult<(BucketId, Vec<u8>, u64)> {
+pub fn read_noncurrent_key(row: &[u8]) -> CatalogResult<NumberedKey> {
     let mut parts = Parts(row);
-    let read = || {
-        let bucket = parts.number()?;
+    let mut read = || {
+        let bucket = BucketId(parts.number()?);
         let key = parts.escaped()?;
-        let sequence = !parts.number()?;
-        parts.end((BucketId(bucket), key, sequence))
+        let number = !parts.number()?;
+        parts.end(NumberedKey { bucket, key, number })
     };
-    let mut read = read;
     read().ok_or_else(|| invalid_key("other versions"))
 }
 
@@ -167,9 +177,10 @@ pub fn upload_key(bucket: BucketId, key: &[u8], upload: u64) -> Bytes {
 }
 
 /// The inverse of [`upload_key`].
-pub fn read_upload_key(row: &[u8]) -> CatalogResult<(BucketId, Vec<u8>, u64)> {
+pub fn read_upload_key(row: &[u8]) -> CatalogResult<NumberedKey> {
     // Same layout as a noncurrent key, except that the number is not inverted.
-    read_noncurrent_key(row).map(|(bucket, key, number)| (bucket, key, !number)).map_err(|_| invalid_key("uploads"))
+    let parts = read_noncurrent_key(row).map_err(|_| invalid_key("uploads"))?;
+    Ok(NumberedKey { number: !parts.number, ..parts })
 }
 
 /// The prefix of an object key's rows in `NONCURRENT` or `UPLOADS`.

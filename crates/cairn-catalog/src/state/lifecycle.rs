@@ -43,7 +43,7 @@ pub(super) fn rules_change(transaction: &mut Transaction<'_>, bucket: BucketId, 
         return Ok(());
     }
     let is_importing = super::imports::phase(transaction, bucket)?.is_active();
-    schedule(transaction, bucket, rules.filter(|_| !is_importing))
+    schedule(transaction, bucket, if is_importing { None } else { rules })
 }
 
 /// Starts passes with these rules. Without an enabled rule, no action is applied to the bucket.

@@ -14,7 +14,7 @@ use cairn_types::{BucketId, ObjectKey, VersionId};
 use super::directory::bucket_record;
 use super::reader::{RowIterator, StateReader, skip_within};
 use super::tables::{
-    CURRENT, NONCURRENT, UPLOADS, current_key, noncurrent_key, prefix_end, read_current_key, read_noncurrent_key,
+    CURRENT, NONCURRENT, NumberedKey, UPLOADS, current_key, noncurrent_key, prefix_end, read_current_key, read_noncurrent_key,
     read_upload_key, rows_from_key, rows_of_key, upload_key,
 };
 use super::uploads::{found, read_upload_id};
@@ -77,7 +77,7 @@ fn page<'a, Row, T>(
 ) -> CatalogResult<Page<ListEntry<T>>> {
     let limit = scope.limit.min(limit_max) as usize;
     let mut entries = Vec::new();
-    let mut rest = first.filter(|_| limit > 0);
+    let mut rest = if limit > 0 { first } else { None };
     while let Some(mut here) = rest.take() {
         for row in here.by_ref() {
             let (key, row) = row?;
@@ -171,7 +171,7 @@ pub(super) fn both_tables<'a>(
     Box::new(BothTables {
         current: current_rows(reader, scope, from).peekable(),
         noncurrent: map_rows(skip_within(reader, NONCURRENT, &prefix, &rows_from_key(scope.bucket, from)), |key, value| {
-            Ok((read_noncurrent_key(key)?.1, value))
+            Ok((read_noncurrent_key(key)?.key, value))
         })
         .peekable(),
         key: None,
@@ -201,7 +201,7 @@ pub(super) fn older_rows<'a>(
     let end = prefix_end(&rows_of_key(bucket, key));
     let others = reader.range(NONCURRENT, Bound::Excluded(&from), end.as_deref().map_or(Bound::Unbounded, Bound::Excluded));
     let others = map_rows(others, move |key, row| {
-        let (_, key, sequence) = read_noncurrent_key(key)?;
+        let NumberedKey { key, number: sequence, .. } = read_noncurrent_key(key)?;
         Ok((key, VersionRowOfKey { is_latest: Some(sequence) == newest, row }))
     });
     Ok(Box::new(rows.into_iter().chain(others)))
@@ -288,8 +288,8 @@ pub(super) fn uploads(reader: &(impl StateReader + ?Sized), limit_max: u32, requ
     let prefix = rows_from_key(bucket, scope.prefix.as_bytes());
     let rows_from = |from: &[u8]| {
         map_rows(skip_within(reader, UPLOADS, &prefix, from), |key, value| {
-            let (_, object, upload) = read_upload_key(key)?;
-            Ok((object, (upload, value)))
+            let upload = read_upload_key(key)?;
+            Ok((upload.key, (upload.number, value)))
         })
     };
     let rows = |from: &[u8]| rows_from(&rows_from_key(bucket, from));

@@ -39,7 +39,7 @@ fn day_key(section: u8, day: u64) -> Key {
     Key::of(&[section]).then(&(day as u32).to_be_bytes())
 }
 
-pub(crate) fn meter_key(resolution: Resolution, day: u64, (tenant, bucket): MeterKey) -> Bytes {
+pub(crate) fn meter_key(resolution: Resolution, day: u64, tenant: TenantId, bucket: BucketId) -> Bytes {
     day_key(resolution as u8, day).then_number(tenant.0).then_number(bucket.0).bytes()
 }
 
@@ -54,7 +54,7 @@ fn update(
     hour: Hour,
     change: impl FnOnce(&mut MeterRecord, &mut MeterRecord),
 ) -> CatalogResult<()> {
-    let keys = [Resolution::Hours, Resolution::Days].map(|each| meter_key(each, hour.day(), (bucket.tenant, bucket.id)));
+    let keys = [Resolution::Hours, Resolution::Days].map(|each| meter_key(each, hour.day(), bucket.tenant, bucket.id));
     let mut records = [MeterRecord::default(), MeterRecord::default()];
     for (key, found) in keys.iter().zip(&mut records) {
         *found = record(transaction, METERS, key)?.unwrap_or_default();
@@ -149,7 +149,7 @@ pub(super) fn prune(transaction: &mut Transaction<'_>) -> CatalogResult<bool> {
 /// The key prefix of a listing, and the key after which it starts.
 pub(crate) fn range_of(request: &ListMeters) -> (Bytes, Option<Bytes>) {
     let prefix = request.tenant.iter().fold(day_key(request.resolution as u8, request.day), |key, id| key.then_number(id.0));
-    (prefix.bytes(), request.after.map(|after| meter_key(request.resolution, request.day, after)))
+    (prefix.bytes(), request.after.map(|(tenant, bucket)| meter_key(request.resolution, request.day, tenant, bucket)))
 }
 
 /// See [`crate::Catalog::meters`].

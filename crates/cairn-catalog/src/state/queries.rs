@@ -29,7 +29,7 @@ pub(super) fn version(reader: &(impl StateReader + ?Sized), request: &GetVersion
     let settings = bucket_record(reader, *bucket)?;
     let version = find_version(reader, *bucket, key.as_bytes(), *version_id)?;
     let part = part_number.map(|number| find_part(reader, &version, number)).transpose()?;
-    let content = with_content.then(|| content(reader, &version)).transpose()?;
+    let content = if *with_content { Some(content(reader, &version)?) } else { None };
     Ok(FoundVersion { version, versioning: settings.versioning, part, content })
 }
 

@@ -79,7 +79,7 @@ pub(super) fn list(reader: &dyn StateReader, limit_max: u32, request: &ListSetAs
 
 /// Moves a change out of its queue. An event that has already left it stays gone. A delete marker that a comparison has found was
 /// never in it.
-fn add(transaction: &mut Transaction<'_>, (id, queue): (u64, &mut QueueRecord), change: &Change) -> CatalogResult<bool> {
+fn add(transaction: &mut Transaction<'_>, id: u64, queue: &mut QueueRecord, change: &Change) -> CatalogResult<bool> {
     let queued = change_key(id, change.sequence);
     let key = change.record.key.as_bytes();
     let is_new = match queue.purpose {
@@ -97,27 +97,24 @@ fn add(transaction: &mut Transaction<'_>, (id, queue): (u64, &mut QueueRecord), 
 /// See [`crate::QueueUpdate::Reject`].
 pub(super) fn reject(
     transaction: &mut Transaction<'_>,
-    (id, queue): (u64, &mut QueueRecord),
+    id: u64,
+    queue: &mut QueueRecord,
     change: &Change,
     cause: String,
 ) -> CatalogResult<()> {
     let first = rejection(transaction, id, &change.record.key)?.map_or(u64::MAX, |known| known.first).min(change.sequence);
-    if add(transaction, (id, queue), change)? {
+    if add(transaction, id, queue, change)? {
         transaction.put_record(SET_ASIDE, row_key(id, change.record.key.as_bytes(), 0), &RejectionRecord { first, cause });
     }
     Ok(())
 }
 
 /// See [`crate::QueueUpdate::Hold`].
-pub(super) fn hold(
-    transaction: &mut Transaction<'_>,
-    (id, queue): (u64, &mut QueueRecord),
-    changes: &[Change],
-) -> CatalogResult<()> {
+pub(super) fn hold(transaction: &mut Transaction<'_>, id: u64, queue: &mut QueueRecord, changes: &[Change]) -> CatalogResult<()> {
     all(changes.iter().map(|change| transaction.get(CHANGES, &change_key(id, change.sequence))))?;
     let held = held(transaction, id, changes)?;
     for change in changes.iter().filter(|change| held.contains(&change.sequence)) {
-        add(transaction, (id, queue), change)?;
+        add(transaction, id, queue, change)?;
     }
     Ok(())
 }
@@ -125,7 +122,8 @@ pub(super) fn hold(
 /// Removes changes that are set aside. Returns the sequence number and the encoded record of each that was there.
 pub(super) fn take(
     transaction: &mut Transaction<'_>,
-    (id, queue): (u64, &mut QueueRecord),
+    id: u64,
+    queue: &mut QueueRecord,
     changes: &[ChangeId],
 ) -> CatalogResult<Vec<(u64, Bytes)>> {
     let changes: BTreeMap<_, _> =
@@ -134,19 +132,23 @@ pub(super) fn take(
     let mut taken = Vec::new();
     let mut keys = BTreeSet::new();
     for ((row_key, (key, sequence)), row) in changes.into_iter().zip(rows) {
-        if let Some(row) = row.filter(|_| sequence != 0) {
+        if sequence != 0
+            && let Some(row) = row
+        {
             transaction.delete(SET_ASIDE, row_key);
             keys.insert(key);
             taken.push((sequence, row));
         }
     }
+    // The rejection of each key now starts at its first remaining change, if it has one.
     let rests = all(keys.iter().map(|key| {
         let from = row_key(id, key.as_bytes(), 1);
         let to = prefix_end(&rows_of(id, key.as_bytes()).bytes());
         let next = transaction.skip_to(SET_ASIDE, &from, to.as_deref().map_or(Bound::Unbounded, Bound::Excluded)).next();
         let rejection = rejection(transaction, id, key);
         let first = next.map(|row| sequence_of(&row?.0)).transpose()?;
-        Ok(rejection?.zip(first).map(|(rejection, first)| RejectionRecord { first, ..rejection }))
+        let Some(rejection) = rejection? else { return Ok(None) };
+        Ok(first.map(|first| RejectionRecord { first, ..rejection }))
     }))?;
     for (key, rest) in keys.into_iter().zip(rests) {
         match rest {

@@ -95,8 +95,10 @@ pub(super) fn notifications_change(
     let mut subscribers = Subscribers::read(transaction, bucket)?;
     let mut unused = subscribers.take(|purpose| matches!(purpose, Purpose::Notifications(_)));
     let mut by_remote: BTreeMap<String, Vec<NotificationRule>> = BTreeMap::new();
-    for rule in value.map(NotificationRecord::decode).transpose()?.into_iter().flat_map(|record| record.rules) {
-        by_remote.entry(rule.remote.clone()).or_default().push(rule);
+    if let Some(value) = value {
+        for rule in NotificationRecord::decode(value)?.rules {
+            by_remote.entry(rule.remote.clone()).or_default().push(rule);
+        }
     }
     for (remote, rules) in by_remote {
         let existing = unused.iter().find(|(_, queue)| queue.remote == remote).map(|(id, _)| *id);

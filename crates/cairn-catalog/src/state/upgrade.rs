@@ -48,7 +48,10 @@ pub(crate) fn newest_kind(command: &Command) -> Option<Kind> {
         Command::CreateAccessKey(request) if request.details.origin != KeyOrigin::default() => Some(EntityRecord::KIND),
         Command::UpdateAccessKey(request) if request.is_by_owner => Some(EntityRecord::KIND),
         Command::CreateAccessKey(request) if !request.details.is_empty() => Some(KeyDetails::KIND),
-        Command::UpdateAccessKey(request) => request.expires_wall.flatten().or(request.last_used).map(|_| KeyDetails::KIND),
+        Command::UpdateAccessKey(request) => {
+            let has_details = request.expires_wall.flatten().is_some() || request.last_used.is_some();
+            has_details.then_some(KeyDetails::KIND)
+        }
         Command::CreateBucket(request) => request.config.iter().map(|change| change.kind).max_by_key(|kind| kind.since),
         Command::CreateUpload(request) => request.attributes.metadata.attributes.newest_added_kind(),
         Command::ChangeVersion(ChangeVersion { change: VersionChange::Attribute(change), .. }) => {

@@ -121,7 +121,7 @@ pub(super) fn newest_noncurrent(
         None => Ok(None),
         Some(row) => {
             let (row_key, row) = row?;
-            Ok(Some((read_noncurrent_key(&row_key)?.2, row)))
+            Ok(Some((read_noncurrent_key(&row_key)?.number, row)))
         }
     }
 }
@@ -347,7 +347,8 @@ pub(super) fn insert_marker(
 /// Stores a changed version in its place. `replaced` is its [`text_bytes`] before the change.
 pub(super) fn rewrite(
     transaction: &mut Transaction<'_>,
-    (bucket, key): (BucketId, &[u8]),
+    bucket: BucketId,
+    key: &[u8],
     version: VersionRecord,
     is_current: bool,
     replaced: u64,
@@ -548,7 +549,7 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeVersion) 
         log(transaction, bucket, key, event, changes::Subject::Changed(&version.summary))?;
     }
     let id = version.summary.id;
-    rewrite(transaction, (bucket, key), version, is_current, replaced)?;
+    rewrite(transaction, bucket, key, version, is_current, replaced)?;
     Ok(Changed { version_id: id, versioning: settings.versioning })
 }
 

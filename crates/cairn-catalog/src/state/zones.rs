@@ -95,7 +95,11 @@ pub(super) fn advance(transaction: &mut Transaction<'_>, request: AdvanceRebuild
         }
     }
     // The scan stopped at `to`, which need not be the last blob.
-    let next = next.or_else(|| request.to.and_then(successor).map(|next| next.max(cursor.next)));
+    if next.is_none()
+        && let Some(after_range) = request.to.and_then(successor)
+    {
+        next = Some(after_range.max(cursor.next));
+    }
     progress.finished = next.is_none();
     let rebuild = next.map(|next| RebuildCursor { next, since: cursor.since });
     let record = ZoneRecord { incarnation: zone.incarnation, rebuild };

@@ -8,7 +8,7 @@ use crate::oracle::Election;
 use crate::repairs::Primary;
 use crate::scenario::{Event, Rule, Scenario};
 use crate::servers::Name;
-use crate::state::{Action, State, require};
+use crate::state::{Action, ClusterState, require};
 use crate::wal::Position;
 
 /// The content of a [`FailoverRecord`], in a form that is cheap to copy and hash.
@@ -120,7 +120,7 @@ impl Cluster {
         handovers.find(|handover| handover.timeline == timeline(primary.timeline - 1)).map(|handover| handover.position)
     }
 
-    pub fn offer(&self, scenario: &Scenario, state: &State, actions: &mut Vec<Action>) {
+    pub fn offer(&self, scenario: &Scenario, state: &ClusterState, actions: &mut Vec<Action>) {
         let mut offer_if = |is_possible: bool, step| {
             if is_possible {
                 actions.push(Action::CloudNativePg(step));
@@ -155,7 +155,7 @@ impl Cluster {
         }
     }
 
-    pub fn take(mut self, scenario: &Scenario, state: &mut State, step: Step) -> Option<Self> {
+    pub fn take(mut self, scenario: &Scenario, state: &mut ClusterState, step: Step) -> Option<Self> {
         match step {
             Step::PrepareVote => {
                 let timeline = state[self.current].wal.timeline;
@@ -195,7 +195,7 @@ impl Cluster {
     }
 
     /// A primary comes first, and then the highest position of any timeline. Either instance can win a tie.
-    fn elect(&self, state: &State, winner: Name, restarted: Option<Name>) -> Option<Election> {
+    fn elect(&self, state: &ClusterState, winner: Name, restarted: Option<Name>) -> Option<Election> {
         let loser = self.current.others_but(Some(winner)).next()?;
         let is_behind = !state[winner].is_primary && state[winner].wal.end() < state[loser].wal.end();
         require(!state[loser].is_primary && is_behind == restarted.is_some())?;
@@ -211,7 +211,7 @@ impl Cluster {
     }
 
     /// Cairn's operator removes the votes from a Cluster that is not healthy.
-    fn choose(&mut self, state: &mut State, choice: Choice) {
+    fn choose(&mut self, state: &mut ClusterState, choice: Choice) {
         state.used.elections += 1;
         self.choice = Some(choice);
         self.votes.take_if(|votes| !votes.is_fence);

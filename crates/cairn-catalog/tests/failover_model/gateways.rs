@@ -4,7 +4,7 @@ use cairn_catalog::postgres::decisions::{self, History, Hold, LeaseDecision, Pro
 
 use crate::scenario::{Event, Rule, Scenario};
 use crate::servers::{NAMES, Name};
-use crate::state::{Action, ManagerState, State, WRITES_MAX, require};
+use crate::state::{Action, ClusterState, ManagerState, WRITES_MAX, require};
 use crate::wal::{Content, Position, Term, Write};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -40,7 +40,7 @@ pub enum Step {
     Restart,
 }
 
-pub fn offer(scenario: &Scenario, state: &State, actions: &mut Vec<Action>) {
+pub fn offer(scenario: &Scenario, state: &ClusterState, actions: &mut Vec<Action>) {
     for (index, gateway) in state.gateways[..scenario.gateways].iter().enumerate() {
         let mut offer = |step| actions.push(Action::Gateway(index, step));
         for primary in state.primaries().filter(|primary| state.leader() == Some(*primary) || !scenario.has(Rule::Witness)) {
@@ -66,7 +66,7 @@ pub fn offer(scenario: &Scenario, state: &State, actions: &mut Vec<Action>) {
     }
 }
 
-pub fn take(scenario: &Scenario, state: &mut State, index: usize, step: Step) -> Option<()> {
+pub fn take(scenario: &Scenario, state: &mut ClusterState, index: usize, step: Step) -> Option<()> {
     let gateway = state.gateways[index];
     match step {
         Step::Heartbeat { primary, silent } => Heartbeat { scenario, index, primary, silent }.send(state),
@@ -97,7 +97,7 @@ pub fn take(scenario: &Scenario, state: &mut State, index: usize, step: Step) ->
 }
 
 /// P6.
-fn standby_reader(scenario: &Scenario, state: &State, last: LastHeartbeat) -> Option<Name> {
+fn standby_reader(scenario: &Scenario, state: &ClusterState, last: LastHeartbeat) -> Option<Name> {
     require(state.is_quiescent() || !scenario.has(Rule::Quiescence))?;
     let standbys = last.primary.others();
     require(!standbys.iter().any(|name| state[*name].is_primary && state[*name].wal.has_row(state[*name].wal.term())))?;
@@ -110,7 +110,7 @@ fn standby_reader(scenario: &Scenario, state: &State, last: LastHeartbeat) -> Op
         ManagerState::CloudNativePg(cluster) => !cluster.has_fence(),
     };
     let is_durable = (state.leader() == Some(last.primary) && will_consult_both) || !scenario.has(Rule::DurableRead);
-    let durable = decisions::at_risk(&progress, None).filter(|_| is_durable);
+    let durable = if is_durable { decisions::at_risk(&progress, None) } else { None };
     let reader = standbys[decisions::reader(&progress, durable)?];
     let shows_heartbeat = state[reader].wal.has_row(last.term) && !last.had_diverged[reader as usize];
     (shows_heartbeat || !scenario.has(Rule::ReaderShowsHeartbeat)).then_some(reader)
@@ -124,7 +124,7 @@ struct Heartbeat<'a> {
 }
 
 impl Heartbeat<'_> {
-    fn send(&self, state: &mut State) {
+    fn send(&self, state: &mut ClusterState) {
         let Self { scenario, index, primary, silent } = *self;
         let is_successor = |other: Name| state[other].is_primary && state[other].wal.timeline > state[primary].wal.timeline;
         let is_replaced = primary.others_but(silent).any(is_successor);
@@ -164,7 +164,7 @@ impl Heartbeat<'_> {
     }
 
     /// P11 and P12.
-    fn compare(&self, state: &mut State, may_fill: bool) {
+    fn compare(&self, state: &mut ClusterState, may_fill: bool) {
         let others: Vec<History> = self.primary.others_but(self.silent).map(|other| history(state, other)).collect();
         let own: Vec<Receipt> = state.gateways[self.index].receipts().map(receipt).collect();
         let mut on_primary = history(state, self.primary);
@@ -182,13 +182,16 @@ impl Heartbeat<'_> {
                 wal.append(Content::HoldRemoved(name));
             }
         }
-        if let Some(rival) = comparison.overtake.filter(|_| may_fill && self.scenario.has(Rule::Overtake)) {
+        if let Some(rival) = comparison.overtake
+            && may_fill
+            && self.scenario.has(Rule::Overtake)
+        {
             wal.overtake(Position::try_from(rival).unwrap());
         }
     }
 
     /// The SQL functions `beat` and `store_receipts`. A heartbeat has no record of its own, unless it breaks a tie.
-    fn write(&self, state: &mut State) {
+    fn write(&self, state: &mut ClusterState) {
         let mut wal = state[self.primary].wal;
         if !wal.has_row(wal.term()) {
             if self.scenario.has(Rule::LeaveFork) {
@@ -208,7 +211,7 @@ impl Heartbeat<'_> {
     }
 
     /// Whether the heartbeat commits, and passes `was_awaited` (P3).
-    fn is_proven(&self, state: &State) -> bool {
+    fn is_proven(&self, state: &ClusterState) -> bool {
         let primary = &state[self.primary];
         let proves = |standby: Name| {
             let server = &state[standby];
@@ -226,7 +229,7 @@ impl Heartbeat<'_> {
         primary.released >= primary.wal.end() && (is_awaited || !self.scenario.has(Rule::Proof))
     }
 
-    fn readmit(&self, state: &mut State) -> bool {
+    fn readmit(&self, state: &mut ClusterState) -> bool {
         let timeline = state[self.primary].wal.timeline;
         let is_admitted = match &mut state.manager {
             ManagerState::Patroni(patroni) => patroni.readmits(self.scenario, timeline),
@@ -247,7 +250,7 @@ fn receipt(write: Write) -> Receipt {
     Receipt { lane: write.into(), number: 1, ..Receipt::default() }
 }
 
-fn history(state: &State, name: Name) -> History {
+fn history(state: &ClusterState, name: Name) -> History {
     let wal = &state[name].wal;
     let mut history = History {
         server: name.text().to_owned(),
@@ -280,7 +283,7 @@ impl Gateway {
     }
 }
 
-impl State {
+impl ClusterState {
     pub fn writes(&self) -> std::ops::Range<Write> {
         0..self.used.writes
     }

@@ -3,7 +3,7 @@
 //! No decision reads the oracle, and the oracle calls no function of the product.
 
 use crate::servers::{NAMES, Name};
-use crate::state::{ManagerState, State, WRITES_MAX};
+use crate::state::{ClusterState, ManagerState, WRITES_MAX};
 use crate::wal::{Term, Write};
 
 /// The circumstances of an election.
@@ -143,7 +143,7 @@ impl Oracle {
     }
 }
 
-impl State {
+impl ClusterState {
     fn holders(&self, write: Write) -> impl Iterator<Item = Name> {
         NAMES.into_iter().filter(move |name| self[*name].wal.has(write))
     }
@@ -251,7 +251,10 @@ impl State {
         self.oracle.has_repaired = true;
         for write in self.writes() {
             let is_unique = self[standby].wal.has(write) && !self[primary].wal.has(write);
-            let Some(promise) = self.oracle.promises[usize::from(write)].filter(|_| is_unique) else { continue };
+            if !is_unique {
+                continue;
+            }
+            let Some(promise) = self.oracle.promises[usize::from(write)] else { continue };
             self.oracle.report(write, Exposure::NoReceipt);
             if promise.is_acknowledged {
                 self.oracle.incidents[usize::from(write)] = Some(Incident::Discard);

@@ -3,7 +3,7 @@
 use crate::oracle::Election;
 use crate::scenario::{Event, Rule, Scenario};
 use crate::servers::{NAMES, Name};
-use crate::state::{Action, State, require};
+use crate::state::{Action, ClusterState, require};
 use crate::wal::Position;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -90,7 +90,7 @@ impl Patroni {
         !is_fenced && (!awaits_history || self.has_published || self.timeline() >= timeline)
     }
 
-    pub fn offer(&self, scenario: &Scenario, state: &State, actions: &mut Vec<Action>) {
+    pub fn offer(&self, scenario: &Scenario, state: &ClusterState, actions: &mut Vec<Action>) {
         let mut offer_if = |is_possible: bool, step| {
             if is_possible {
                 actions.push(Action::Patroni(step));
@@ -134,7 +134,7 @@ impl Patroni {
         }
     }
 
-    pub fn take(mut self, scenario: &Scenario, state: &mut State, step: Step) -> Option<Self> {
+    pub fn take(mut self, scenario: &Scenario, state: &mut ClusterState, step: Step) -> Option<Self> {
         match step {
             Step::LockExpires | Step::ReleaseLock => self.unlock(state),
             Step::TwoZonesVote => self.votes = Votes::Fence,
@@ -175,13 +175,14 @@ impl Patroni {
                 state.promote(primary, Election::Resumed);
                 self.lock = Some(primary);
                 self.excluded.take_if(|excluded| *excluded == primary);
-                let paused = self.candidate.filter(|_| scenario.allows(Event::CandidatePause));
+                let paused = if scenario.allows(Event::CandidatePause) { self.candidate } else { None };
                 self.candidate = paused.map(|candidate| Candidate { election: Election::Delayed, ..candidate });
             }
             Step::Publish => {
                 self.sync_leader = self.lock?;
                 let wal = &state[self.sync_leader].wal;
-                self.history = [1, 2, 3].map(|timeline| wal.end_of_timeline(timeline).filter(|_| timeline < wal.timeline));
+                self.history =
+                    [1, 2, 3].map(|timeline| if timeline < wal.timeline { wal.end_of_timeline(timeline) } else { None });
                 self.has_published = true;
             }
             Step::Demote(primary) => state.restart_as_standby(primary),
@@ -192,7 +193,7 @@ impl Patroni {
         Some(self)
     }
 
-    fn unlock(&mut self, state: &mut State) {
+    fn unlock(&mut self, state: &mut ClusterState) {
         state.used.elections += 1;
         self.lock = None;
         self.has_published = false;
@@ -200,7 +201,7 @@ impl Patroni {
     }
 
     /// The decision of Patroni's `_is_healthiest_node`.
-    fn is_healthiest(&self, scenario: &Scenario, state: &State, candidate: Name, silent: Option<Name>) -> bool {
+    fn is_healthiest(&self, scenario: &Scenario, state: &ClusterState, candidate: Name, silent: Option<Name>) -> bool {
         let is_outdated = |name: Name| scenario.has(Rule::CheckTimeline) && state[name].wal.timeline < self.timeline();
         let mut has_vote = false;
         for other in candidate.others_but(silent).filter(|other| self.excluded != Some(*other)) {

@@ -6,7 +6,7 @@ use crate::cloudnativepg::Cluster;
 use crate::rejoin::{self, Case, Comparison, Fault, Remedy, Succession};
 use crate::scenario::{Event, Rule, Scenario};
 use crate::servers::{Name, Server};
-use crate::state::{Action, ManagerState, State, require};
+use crate::state::{Action, ClusterState, ManagerState, require};
 use crate::wal::{Content, Term};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -47,8 +47,11 @@ fn possible_views(server: &Server) -> &'static [View] {
     }
 }
 
-pub fn offer(scenario: &Scenario, state: &State, actions: &mut Vec<Action>) {
-    let Some(primary) = state.leader().filter(|_| scenario.allows(Event::Repair) && state.term > 0) else { return };
+pub fn offer(scenario: &Scenario, state: &ClusterState, actions: &mut Vec<Action>) {
+    let Some(primary) = state.leader() else { return };
+    if !scenario.allows(Event::Repair) || state.term == 0 {
+        return;
+    }
     let [first, second] = primary.others();
     let is_stuck = |other: &Name| !state[*other].is_primary && state.has_diverged(*other, primary);
     let mut views = [View::Running; 3];
@@ -64,7 +67,7 @@ pub fn offer(scenario: &Scenario, state: &State, actions: &mut Vec<Action>) {
     }
 }
 
-pub fn take(scenario: &Scenario, state: &mut State, mut cluster: Cluster, step: Step) -> Option<()> {
+pub fn take(scenario: &Scenario, state: &mut ClusterState, mut cluster: Cluster, step: Step) -> Option<()> {
     let name = cluster.leader()?;
     let wal = state[name].wal;
     let primary = Primary { name, term: wal.term(), timeline: wal.timeline };
@@ -83,7 +86,7 @@ pub fn take(scenario: &Scenario, state: &mut State, mut cluster: Cluster, step: 
     let comparison = (view == View::Running).then(|| Comparison {
         is_replayed: true,
         replayed: own.end().into(),
-        shared_until: wal.end_of_term(last_row).filter(|_| wal.has_row(last_row)).map(i64::from),
+        shared_until: if wal.has_row(last_row) { wal.end_of_term(last_row).map(i64::from) } else { None },
         are_commits_shared: state.writes().all(|write| !own.has(write) || state.shows(name, write)),
     });
     let is_proven = is_complete || comparison.is_some_and(rejoin::is_contained);
@@ -110,7 +113,7 @@ pub fn take(scenario: &Scenario, state: &mut State, mut cluster: Cluster, step: 
     Some(())
 }
 
-pub fn can_repair_parked(scenario: &Scenario, state: &State) -> bool {
+pub fn can_repair_parked(scenario: &Scenario, state: &ClusterState) -> bool {
     let mut actions = Vec::new();
     offer(scenario, state, &mut actions);
     actions.into_iter().any(|action| {
@@ -119,7 +122,7 @@ pub fn can_repair_parked(scenario: &Scenario, state: &State) -> bool {
     })
 }
 
-fn succession(state: &State, cluster: &Cluster, primary: Primary, views: Views) -> Succession {
+fn succession(state: &ClusterState, cluster: &Cluster, primary: Primary, views: Views) -> Succession {
     let wal = &state[primary.name].wal;
     let is_unconfirmed = |other: &Name| views[*other as usize] != View::Running || !state[*other].wal.has_row(primary.term);
     let unconfirmed: Vec<Name> = primary.name.others().into_iter().filter(is_unconfirmed).collect();

@@ -6,15 +6,15 @@ use crate::oracle::Incident;
 use crate::risks::Risk;
 use crate::scenario::{Event, Scenario};
 use crate::servers::NAMES;
-use crate::state::{Action, State};
+use crate::state::{Action, ClusterState};
 
-pub type Condition = fn(&Scenario, &State) -> bool;
+pub type Condition = fn(&Scenario, &ClusterState) -> bool;
 
-pub fn incidents(state: &State) -> impl Iterator<Item = Incident> {
+pub fn incidents(state: &ClusterState) -> impl Iterator<Item = Incident> {
     state.oracle.incidents.into_iter().flatten()
 }
 
-pub fn is_violation(scenario: &Scenario, state: &State) -> bool {
+pub fn is_violation(scenario: &Scenario, state: &ClusterState) -> bool {
     incidents(state).any(|incident| Risk::of(scenario, incident).is_none())
 }
 
@@ -79,7 +79,7 @@ impl Scenario {
 }
 
 /// Each step, followed by the WAL that it has changed and by its incidents.
-fn describe(path: Path<State, Action>) -> String {
+fn describe(path: Path<ClusterState, Action>) -> String {
     let path = path.into_vec();
     let mut lines = Vec::new();
     for ((before, action), (after, _)) in path.iter().zip(&path[1..]) {

@@ -4,7 +4,7 @@ use std::ops::{Index, IndexMut};
 
 use crate::oracle::Election;
 use crate::scenario::{Event, Scenario};
-use crate::state::{Action, State, require};
+use crate::state::{Action, ClusterState, require};
 use crate::wal::{Position, SEGMENT, Wal, segment_start};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -67,7 +67,7 @@ impl Server {
     }
 }
 
-impl Index<Name> for State {
+impl Index<Name> for ClusterState {
     type Output = Server;
 
     fn index(&self, name: Name) -> &Server {
@@ -75,7 +75,7 @@ impl Index<Name> for State {
     }
 }
 
-impl IndexMut<Name> for State {
+impl IndexMut<Name> for ClusterState {
     fn index_mut(&mut self, name: Name) -> &mut Server {
         &mut self.servers[name as usize]
     }
@@ -91,7 +91,7 @@ pub enum Step {
     StopWaiting(Name),
 }
 
-pub fn offer(scenario: &Scenario, state: &State, actions: &mut Vec<Action>) {
+pub fn offer(scenario: &Scenario, state: &ClusterState, actions: &mut Vec<Action>) {
     let mut offer = |step| actions.push(Action::PostgreSql(step));
     for primary in state.primaries() {
         let is_leader = state.leader() == Some(primary);
@@ -111,7 +111,7 @@ pub fn offer(scenario: &Scenario, state: &State, actions: &mut Vec<Action>) {
     }
 }
 
-pub fn take(state: &mut State, step: Step) -> Option<()> {
+pub fn take(state: &mut ClusterState, step: Step) -> Option<()> {
     match step {
         Step::Replicate { standby, primary } => state.replicate(standby, primary)?,
         Step::Vacuum { primary, segments } => {
@@ -124,7 +124,7 @@ pub fn take(state: &mut State, step: Step) -> Option<()> {
     Some(())
 }
 
-impl State {
+impl ClusterState {
     pub fn primaries(&self) -> impl Iterator<Item = Name> {
         NAMES.into_iter().filter(|name| self[*name].is_primary)
     }

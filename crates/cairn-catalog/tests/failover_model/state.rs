@@ -23,7 +23,7 @@ pub enum ManagerState {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct State {
+pub struct ClusterState {
     pub servers: [Server; 3],
     pub gateways: [Gateway; 2],
     pub manager: ManagerState,
@@ -48,7 +48,7 @@ pub fn require(condition: bool) -> Option<()> {
     condition.then_some(())
 }
 
-impl State {
+impl ClusterState {
     /// The primary that the witness confirms, and that the manager sends the standbys to.
     pub fn leader(&self) -> Option<Name> {
         match &self.manager {
@@ -68,11 +68,11 @@ impl State {
 }
 
 impl Model for Scenario {
-    type State = State;
+    type State = ClusterState;
     type Action = Action;
 
-    fn init_states(&self) -> Vec<State> {
-        vec![State {
+    fn init_states(&self) -> Vec<ClusterState> {
+        vec![ClusterState {
             servers: NAMES.map(Server::new),
             gateways: Default::default(),
             manager: match self.manager {
@@ -86,7 +86,7 @@ impl Model for Scenario {
         }]
     }
 
-    fn actions(&self, state: &State, actions: &mut Vec<Action>) {
+    fn actions(&self, state: &ClusterState, actions: &mut Vec<Action>) {
         servers::offer(self, state, actions);
         gateways::offer(self, state, actions);
         match &state.manager {
@@ -98,7 +98,7 @@ impl Model for Scenario {
         }
     }
 
-    fn next_state(&self, before: &State, action: Action) -> Option<State> {
+    fn next_state(&self, before: &ClusterState, action: Action) -> Option<ClusterState> {
         let mut state = *before;
         state.oracle.incidents = [None; WRITES_MAX];
         state.oracle.has_repaired = false;

@@ -154,8 +154,8 @@ async fn random_restore(seed: u64) -> Result<(), String> {
         }
     };
     recovers(&mut world).await?;
-    for zone in replaced.iter().filter(|_| appends_to_copy > 0) {
-        if !is_kept(&world, *zone, &copy.disk.backup(&path(*zone))).await {
+    for zone in replaced {
+        if appends_to_copy > 0 && !is_kept(&world, *zone, &copy.disk.backup(&path(*zone))).await {
             return Err(format!("the copy's catalog in zone {zone} is gone"));
         }
     }
@@ -318,8 +318,10 @@ fn an_interrupted_choice_or_rebuild_loses_neither_history() {
                 assert!(error.contains("nothing to choose"), "after {operations} operations: {error}");
             }
             recovers(&mut world).await.unwrap_or_else(|reason| panic!("after {operations} operations: {reason}"));
-            for zone in restored.iter().filter(|_| is_killed) {
-                assert!(is_kept(&world, *zone, &copy.disk.backup(&path(*zone))).await, "after {operations} operations");
+            if is_killed {
+                for zone in restored {
+                    assert!(is_kept(&world, *zone, &copy.disk.backup(&path(*zone))).await, "after {operations} operations");
+                }
             }
         }
     });

@@ -197,7 +197,7 @@ impl World {
             // Any one zone may be offline at startup. If another zone has lost its data, the startup must be refused.
             let offline = self.random.random_bool(0.4).then(|| self.random.random_range(0..3));
             // An undetectable loss while the zone with the other copy is offline would be a loss of two zones.
-            let offline = offline.filter(|_| !self.tail_corrupted);
+            let offline = if self.tail_corrupted { None } else { offline };
             let fault = offline.map(|zone| self.take_offline(zone));
             let started = self.start().await;
             let current = match started {

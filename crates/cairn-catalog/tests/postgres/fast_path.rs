@@ -66,7 +66,8 @@ impl Twins {
             let third = world.in_bucket(world.make_bucket("third", Versioning::Enabled).await);
             [world, second, third]
         };
-        let (worlds, _) = (populate(&self.fast).await, populate(&self.reference).await);
+        let worlds = populate(&self.fast).await;
+        populate(&self.reference).await;
         let blob = || NewContent::Blobs(vec![worlds[0].blob(&[1], &[0, 1, 2])]);
         until("a heartbeat", async || self.is_accepted(Command::PutVersion(worlds[0].put_request("blob", 1, blob()))).await)
             .await;

@@ -27,7 +27,7 @@ pub enum Cut {
     Late,
 }
 
-struct State {
+struct ProxyState {
     server: Mutex<PathBuf>,
     /// The number of gateway messages that pass before the next cut; negative for none.
     left: AtomicI64,
@@ -45,7 +45,7 @@ struct State {
 /// A Unix socket that forwards to a server's socket.
 pub struct Proxy {
     directory: tempfile::TempDir,
-    state: Arc<State>,
+    state: Arc<ProxyState>,
 }
 
 impl Proxy {
@@ -58,7 +58,7 @@ impl Proxy {
     pub fn far(server: PathBuf, delay: Duration) -> Self {
         let directory = tempfile::Builder::new().prefix("cairn-way-").tempdir().expect("a directory");
         let listener = UnixListener::bind(directory.path().join(".s.PGSQL.5432")).expect("a socket");
-        let state = Arc::new(State {
+        let state = Arc::new(ProxyState {
             server: Mutex::new(server),
             left: AtomicI64::new(-1),
             kind: Mutex::new(Cut::Request),
@@ -147,7 +147,7 @@ impl Proxy {
     }
 }
 
-async fn forward(client: UnixStream, state: Arc<State>) {
+async fn forward(client: UnixStream, state: Arc<ProxyState>) {
     let server = state.server.lock().expect("a lock").clone();
     let Ok(server) = UnixStream::connect(&server).await else { return };
     let (mut from_client, mut to_client) = client.into_split();

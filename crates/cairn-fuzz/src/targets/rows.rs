@@ -25,8 +25,8 @@ fn keys(input: &[u8]) {
     let Some((table, row)) = input.split_first() else { return };
     let again = match table % 9 {
         0 => tables::read_current_key(row).map(|(bucket, key)| tables::current_key(bucket, key)),
-        1 => tables::read_noncurrent_key(row).map(|(bucket, key, sequence)| tables::noncurrent_key(bucket, &key, sequence)),
-        2 => tables::read_upload_key(row).map(|(bucket, key, upload)| tables::upload_key(bucket, &key, upload)),
+        1 => tables::read_noncurrent_key(row).map(|parts| tables::noncurrent_key(parts.bucket, &parts.key, parts.number)),
+        2 => tables::read_upload_key(row).map(|parts| tables::upload_key(parts.bucket, &parts.key, parts.number)),
         3 => tables::read_blob_key(row).map(tables::blob_key),
         4 => tables::read_incomplete_key(row).map(tables::incomplete_key),
         5 => tables::read_pending_deletion_key(row).map(tables::pending_deletion_key),

@@ -176,7 +176,7 @@ impl Search {
                 }
             }
             tables::UPLOADS => {
-                let (bucket, key, number) = tables::read_upload_key(key)?;
+                let tables::NumberedKey { bucket, key, number } = tables::read_upload_key(key)?;
                 if let Some(data) = self.parts.get(&ManifestId(number)).cloned() {
                     let upload_id = Some(upload_id(UploadRecord::decode(value)?.nonce, number).to_string());
                     self.found.push(Need { object: NamedObject { upload_id, ..self.name(bucket, &key) }, data });
@@ -187,7 +187,7 @@ impl Search {
                 self.add_version(bucket, key, value)?;
             }
             tables::NONCURRENT => {
-                let (bucket, key, _) = tables::read_noncurrent_key(key)?;
+                let tables::NumberedKey { bucket, key, .. } = tables::read_noncurrent_key(key)?;
                 self.add_version(bucket, &key, value)?;
             }
             _ => {}

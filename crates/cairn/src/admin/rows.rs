@@ -29,7 +29,7 @@ pub fn versions(rows: &Rows) -> impl Iterator<Item = Result<Version>> {
         let (bucket, key) = if table == CURRENT {
             tables::read_current_key(key).map(|(bucket, key)| (bucket, key.to_vec()))?
         } else {
-            tables::read_noncurrent_key(key).map(|(bucket, key, _)| (bucket, key))?
+            tables::read_noncurrent_key(key).map(|parts| (parts.bucket, parts.key))?
         };
         Ok(Some(Version { bucket, key, record, is_current: table == CURRENT }))
     };

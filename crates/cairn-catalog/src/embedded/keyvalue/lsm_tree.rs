@@ -169,7 +169,7 @@ struct Views {
 /// State that only the holder of the apply lock changes.
 struct Writer {
     /// The tree's active memtable. Inserting through the tree would take its manifest lock for each row, and that lock is held
-    /// during the syncs of a flush or compaction. Only [`Inner::seal`] replaces the memtable.
+    /// during the syncs of a flush or compaction. Only [`StoreInner::seal`] replaces the memtable.
     memtable: Arc<Memtable>,
     /// The position of the last batch in the tree.
     applied: Option<Position>,
@@ -188,7 +188,7 @@ struct Background {
     failure: Option<background::Failure>,
 }
 
-struct Inner {
+struct StoreInner {
     /// The tree's directory, inside the store's directory.
     directory: PathBuf,
     options: LsmTreeOptions,
@@ -215,14 +215,14 @@ struct Inner {
 
 /// A store of this engine. Dropping it stops the background threads but persists nothing.
 pub struct LsmTreeStore {
-    inner: Arc<Inner>,
+    inner: Arc<StoreInner>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl LsmTreeStore {
     fn open(engine: &LsmTreeEngine, directory: &Path) -> Result<Self, KeyValueError> {
         let mut store = Self::without_threads(engine, directory)?;
-        for (name, work) in [("keyvalue-merge", Inner::work as fn(&Inner)), ("keyvalue-scrub", Inner::scrub)] {
+        for (name, work) in [("keyvalue-merge", StoreInner::work as fn(&StoreInner)), ("keyvalue-scrub", StoreInner::scrub)] {
             let inner = store.inner.clone();
             let thread = cairn_jobs::spawn_essential_thread(name, move || work(&inner));
             store.threads.push(thread.map_err(|source| KeyValueError::io(directory, source))?);
@@ -270,7 +270,7 @@ impl LsmTreeStore {
         sync_directory(directory)?;
 
         let memtable = tree.active_memtable();
-        let inner = Arc::new(Inner {
+        let inner = Arc::new(StoreInner {
             directory: tree_directory,
             options: engine.options.clone(),
             tree,
@@ -367,7 +367,7 @@ fn to_bytes(value: Slice) -> Bytes {
     if value.len() < COPY_BELOW { Bytes::copy_from_slice(&value) } else { Bytes::from_owner(value) }
 }
 
-impl Inner {
+impl StoreInner {
     /// Registers a reader at the current visible sequence number.
     fn open_view(&self) -> (u64, Option<Position>) {
         let mut views = self.views.lock();
@@ -522,9 +522,10 @@ impl KeyValue for LsmTreeStore {
     }
 
     fn trouble(&self) -> Option<KeyValueError> {
-        self.inner
-            .repairable_corruption()
-            .or_else(|| self.inner.compaction_limit.has_changed().then_some(KeyValueError::FreeSpaceChanged))
+        if let Some(corruption) = self.inner.repairable_corruption() {
+            return Some(corruption);
+        }
+        self.inner.compaction_limit.has_changed().then_some(KeyValueError::FreeSpaceChanged)
     }
 
     fn is_corrupt(&self) -> bool {
@@ -537,7 +538,7 @@ impl KeyValue for LsmTreeStore {
 }
 
 struct LsmTreeSnapshot {
-    inner: Arc<Inner>,
+    inner: Arc<StoreInner>,
     visible: u64,
     applied: Option<Position>,
 }
@@ -654,7 +655,7 @@ impl Snapshot for LsmTreeSnapshot {
 type LibraryRows = Box<dyn DoubleEndedIterator<Item = ::lsm_tree::IterGuardImpl> + Send>;
 
 struct RangeRows<'a> {
-    inner: &'a Inner,
+    inner: &'a StoreInner,
     /// `None` after an error, because the library's iterator cannot continue.
     rows: Option<LibraryRows>,
     /// The key of the sentinel row that ends the iteration.

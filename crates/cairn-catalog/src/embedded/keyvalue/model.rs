@@ -21,12 +21,12 @@ type Map = BTreeMap<(Table, Bytes), Bytes>;
 
 /// Rows and the position they belong to.
 #[derive(Clone, Debug, Default)]
-struct State {
+struct ModelState {
     rows: Arc<Map>,
     applied: Option<Position>,
 }
 
-impl State {
+impl ModelState {
     fn apply(&mut self, writes: &[Write], applied: Position) {
         // Copies the rows only if a snapshot still holds them.
         let rows = Arc::make_mut(&mut self.rows);
@@ -47,14 +47,14 @@ impl State {
 /// The persisted state, and the batches that a crash may lose.
 #[derive(Debug, Default)]
 struct Medium {
-    persisted: State,
+    persisted: ModelState,
     pending: Vec<(Vec<Write>, Position)>,
 }
 
 #[derive(Debug, Default)]
 struct Contents {
     medium: Medium,
-    current: State,
+    current: ModelState,
 }
 
 /// The in-memory engine. Each engine has its own directories, which its clones share.
@@ -110,7 +110,7 @@ pub struct Model {
 }
 
 impl Model {
-    fn persisted(state: State) -> Arc<Self> {
+    fn persisted(state: ModelState) -> Arc<Self> {
         let contents = Contents { medium: Medium { persisted: state.clone(), pending: Vec::new() }, current: state };
         Arc::new(Self { contents: RwLock::new(contents) })
     }
@@ -151,19 +151,19 @@ impl KeyValue for Model {
     }
 }
 
-impl State {
+impl ModelState {
     fn get(&self, table: Table, key: &[u8]) -> Option<Bytes> {
         self.rows.get(&(table, Bytes::copy_from_slice(key))).cloned()
     }
 }
 
-impl Snapshot for State {
+impl Snapshot for ModelState {
     fn applied(&self) -> Option<Position> {
         self.applied
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KeyValueError> {
-        Ok(State::get(self, table, key))
+        Ok(ModelState::get(self, table, key))
     }
 
     fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Rows<'_> {

@@ -96,7 +96,7 @@ impl Candidates {
             let moves = |name: &str| !(is_alone && name.starts_with(zone_directory::KEY_SHARE));
             kept.extend(zone_directory::set_aside(&*location.environment.disk, &location.path, &label, moves).await?);
         }
-        if let Some((location, probed)) = winners.pop().filter(|_| is_alone) {
+        if is_alone && let Some((location, probed)) = winners.pop() {
             spread(&location, probed, losers).await?;
         }
         Ok(kept)

@@ -81,8 +81,11 @@ impl Copies {
     #[must_use]
     pub fn read_only_outage(&self) -> Option<&'static str> {
         let has_read_only = self.read_only.iter().any(|state| state.lock().is_some());
-        (has_read_only && self.linked.iter().filter(|state| state.lock().is_some()).count() < 2)
-            .then_some("a disk is read-only and fewer than two zones can be written, so the store serves only reads")
+        if !has_read_only {
+            return None;
+        }
+        let writable = self.linked.iter().filter(|state| state.lock().is_some()).count();
+        (writable < 2).then_some("a disk is read-only and fewer than two zones can be written, so the store serves only reads")
     }
 
     pub(super) fn set_corrupt(&self, zone: ZoneIndex, is_corrupt: bool) {

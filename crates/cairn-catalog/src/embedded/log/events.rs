@@ -17,7 +17,7 @@ use super::copies::Copies;
 use super::ended::Ended;
 use super::outline::{Change, any_write};
 use super::statistics::Statistics;
-use super::worker::{LogWorker, Report};
+use super::worker::{LogReport, LogWorker};
 use super::zone_log::Base;
 use crate::embedded::keyvalue::{KeyValue, KeyValueError, Snapshot, Table, Write};
 
@@ -183,7 +183,7 @@ pub(super) struct History {
 pub(super) enum Event<M: Machine> {
     Command(M::Command, Reply<Result<M::Outcome, Unavailable>>),
     Retire(ZoneIndex, Incarnation, Reply<Result<Incarnation, Unavailable>>),
-    Report(ZoneIndex, u64, Report),
+    Report(ZoneIndex, u64, LogReport),
     History(Reply<History>),
     /// Whether the two other zones vote.
     CanSpare(ZoneIndex, Reply<bool>),
@@ -200,6 +200,15 @@ pub(super) enum Event<M: Machine> {
     Stop(Reply<()>),
     /// Stop immediately. Commands in flight have an unknown outcome.
     Abandon,
+}
+
+/// The part of their logs that the other zones retain for an unlinked zone.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LogHold {
+    /// They retain the batches after this index.
+    pub after: u64,
+    /// The bytes that the sequencer had appended when the hold began.
+    pub since_bytes: u64,
 }
 
 /// State that the sequencer shares with other tasks.

@@ -99,6 +99,8 @@ pub(super) fn behind_mark(identity: &Identity, member: Option<&Member>, mark: Zo
     }
     let has = member?.last.index;
     let had = mark.log_index;
-    (had > has)
-        .then(|| format!("its log ends with batch {has}, but {witness} recorded batch {had} for it; it may be an old copy"))
+    if had <= has {
+        return None;
+    }
+    Some(format!("its log ends with batch {has}, but {witness} recorded batch {had} for it; it may be an old copy"))
 }

@@ -48,7 +48,7 @@ pub async fn recording<T>(
             let wanted = Identity {
                 mount_points: *known.borrow_and_update(),
                 format: format.borrow_and_update().0.max(stored.format),
-                origin: is_in_place.borrow_and_update().then(|| directory.origin()).or_else(|| stored.origin.clone()),
+                origin: if *is_in_place.borrow_and_update() { Some(directory.origin()) } else { stored.origin.clone() },
                 ..stored.clone()
             };
             if stored == wanted {

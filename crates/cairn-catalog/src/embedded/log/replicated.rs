@@ -140,7 +140,7 @@ impl<M: Machine> Replicated<M> {
             statistics: Arc::new(Statistics::starting_at(history.position.index)),
         });
         let (commands, events) =
-            Sequencer::spawn(environment, machine, settings.sequencer.clone(), shared.clone(), (store, epoch), history);
+            Sequencer::spawn(environment, machine, settings.sequencer.clone(), shared.clone(), store, epoch, history);
         let mount_points = watch::Sender::new(mount_points);
         let statuses = [(); ZONE_COUNT].map(|()| watch::Sender::new(ZoneStatus { phase: ZonePhase::Opening, directory: None }));
         let zones = statuses.each_ref().map(watch::Sender::subscribe);
@@ -203,7 +203,7 @@ impl<M: Machine> Replicated<M> {
                 }
                 _ => (source_waits_since.elapsed() >= stuck_after).then(|| "it does not respond".to_owned()),
             };
-            if let Some(reason) = stuck.filter(|_| others_can) {
+            if others_can && let Some(reason) = stuck {
                 return Established::WithoutSource(reason);
             }
             if progressed_at.elapsed() >= ESTABLISH_TIMEOUT {

@@ -33,9 +33,9 @@ use super::batch::{Batch, Marks, Position};
 use super::catalog_time::CatalogTime;
 use super::ended::Ended;
 pub use super::events::{Context, Machine, SequencerSettings, Unavailable};
-use super::events::{CopyFrom, Copyable, Event, History, IncarnationState, Linked, Linking, Reply, Shared};
+use super::events::{CopyFrom, Copyable, Event, History, IncarnationState, Linked, Linking, LogHold, Reply, Shared};
 use super::watchdog::{Done, Evaluate, Evaluated, Slot, Work, watch};
-use super::worker::{LogWorker, Report};
+use super::worker::{LogReport, LogWorker};
 use super::zone_log::Base;
 use crate::embedded::keyvalue::{KeyValue, Write};
 
@@ -108,8 +108,8 @@ pub(super) struct Sequencer<M: Machine> {
     /// Total bytes appended by this process, for the appliers' checkpoints.
     appended_bytes: u64,
     links: [Option<Link>; ZONE_COUNT],
-    /// For each unlinked zone: the index after which the other zones retain their logs, and `appended_bytes` when that began.
-    holds: [Option<(u64, u64)>; ZONE_COUNT],
+    /// What the other zones retain for each unlinked zone.
+    holds: [Option<LogHold>; ZONE_COUNT],
     recent: VecDeque<Arc<Batch>>,
     recent_bytes: u64,
     in_flight: Option<InFlight>,
@@ -141,7 +141,8 @@ impl<M: Machine> Sequencer<M> {
         machine: Arc<M>,
         settings: SequencerSettings,
         shared: Arc<Shared>,
-        (store, epoch): (StoreId, u64),
+        store: StoreId,
+        epoch: u64,
         history: Base,
     ) -> (mpsc::Sender<Event<M>>, mpsc::UnboundedSender<Event<M>>) {
         let (command_sender, commands) = mpsc::channel(QUEUE_LENGTH);
@@ -170,7 +171,7 @@ impl<M: Machine> Sequencer<M> {
             last_time_ms: history.time_ms,
             appended_bytes: 0,
             links: [const { None }; ZONE_COUNT],
-            holds: history.marks.map(|mark| Some((mark.log_index, 0))),
+            holds: history.marks.map(|mark| Some(LogHold { after: mark.log_index, since_bytes: 0 })),
             recent: VecDeque::new(),
             recent_bytes: 0,
             in_flight: None,
@@ -302,7 +303,7 @@ impl<M: Machine> Sequencer<M> {
             Event::ReadElsewhere(state) => self.read_elsewhere(&state),
             Event::Snapshot(source, reply) => self.snapshots.push_back((source, reply)),
             Event::Hold(zone, index) => {
-                self.holds[zone.get()] = index.map(|index| (index, self.appended_bytes));
+                self.holds[zone.get()] = index.map(|after| LogHold { after, since_bytes: self.appended_bytes });
                 self.publish_trim_floor();
             }
             Event::Stop(reply) => self.stopping = Some(reply),
@@ -372,7 +373,7 @@ impl<M: Machine> Sequencer<M> {
         if matches!(reason, Ended::StateLost(_)) {
             self.shared.copies.set_corrupt(zone, true);
         }
-        self.holds[zone.get()] = Some((link.durable, self.appended_bytes));
+        self.holds[zone.get()] = Some(LogHold { after: link.durable, since_bytes: self.appended_bytes });
         let _ = link.ended.send(reason);
         if matches!(self.primary, Primary::Ready(primary) | Primary::TakingOver(primary, ..) if primary == zone) {
             self.primary = Primary::None;
@@ -406,12 +407,12 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
-    fn handle_report(&mut self, zone: ZoneIndex, number: u64, report: Report) {
+    fn handle_report(&mut self, zone: ZoneIndex, number: u64, report: LogReport) {
         let Some(link) = self.links[zone.get()].as_mut().filter(|link| link.number == number) else {
             return;
         };
         match report {
-            Report::Durable(index) => {
+            LogReport::Durable(index) => {
                 link.durable = index;
                 link.waiting_since = (index < self.last.index).then(Instant::now);
                 self.marks[zone.get()].log_index = index;
@@ -419,7 +420,7 @@ impl<M: Machine> Sequencer<M> {
                 self.count();
                 self.publish_trim_floor();
             }
-            Report::Failed(reason) => self.unlink(zone, Ended::Offline(reason)),
+            LogReport::Failed(reason) => self.unlink(zone, Ended::Offline(reason)),
         }
     }
 
@@ -782,9 +783,9 @@ impl<M: Machine> Sequencer<M> {
         let appended = self.appended_bytes;
         let bound = self.settings.offline_bytes_max;
         for hold in &mut self.holds {
-            *hold = hold.filter(|(_, since)| appended - since <= bound);
+            *hold = hold.filter(|hold| appended - hold.since_bytes <= bound);
         }
-        let held = self.holds.iter().flatten().map(|(index, _)| *index).min().unwrap_or(u64::MAX);
+        let held = self.holds.iter().flatten().map(|hold| hold.after).min().unwrap_or(u64::MAX);
         self.shared.trim_floor.store(linked.min(held), Ordering::Release);
     }
 

@@ -98,10 +98,13 @@ impl Spares {
     pub(super) async fn recycle(&self, file: &Path, generation: Option<u64>) -> io::Result<()> {
         let target = {
             let mut ready = self.ready.lock();
-            generation.filter(|_| ready.files.len() < self.files_max).map(|generation| {
-                ready.number_next = ready.number_next.max(generation);
-                self.name(&mut ready)
-            })
+            match generation {
+                Some(generation) if ready.files.len() < self.files_max => {
+                    ready.number_next = ready.number_next.max(generation);
+                    Some(self.name(&mut ready))
+                }
+                _ => None,
+            }
         };
         let Some(target) = target else {
             return self.disk.remove_file(file).await;

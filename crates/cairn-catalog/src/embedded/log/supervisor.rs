@@ -34,7 +34,7 @@ use super::events::{Event, History, Linked, Linking, Machine, Reply, Shared};
 use super::found::{Found, behind_mark};
 use super::location::{Location, Probed};
 use super::mounts;
-use super::worker::{LogWorker, Report};
+use super::worker::{LogReport, LogWorker};
 use super::zone_log::{OpenError, ZoneLog};
 use crate::embedded::keyvalue::{KeyValue, KeyValueEngine, KeyValueError};
 
@@ -221,7 +221,7 @@ impl<M: Machine> Supervisor<M> {
             && holds(Rule::L12)
         {
             let is_in_place = *self.shared.is_in_place.borrow();
-            match check_history(&history, member, (mark, lost.is_some()), is_in_place, self.settings.source_timeout).await {
+            match check_history(&history, member, mark, lost.is_some(), is_in_place, self.settings.source_timeout).await {
                 Ok(None) => self.committed_index = member.outline.committed().index,
                 Ok(Some(task)) => return task,
                 Err(_) => return Task::Reprobe(ZonePhase::Offline(NO_LOG_TO_COMPARE.to_owned())),
@@ -355,8 +355,8 @@ impl<M: Machine> Supervisor<M> {
         let spares = log.spares();
         let (durable_sender, mut durable) = watch::channel(last.index);
         let events = self.events.clone();
-        let (worker, running) = LogWorker::new(log, (self.shared.statistics.clone(), zone), move |report| {
-            if let Report::Durable(index) = report {
+        let (worker, running) = LogWorker::new(log, self.shared.statistics.clone(), zone, move |report| {
+            if let LogReport::Durable(index) = report {
                 durable_sender.send_replace(index);
             }
             let _ = events.send(Event::Report(zone, number, report));

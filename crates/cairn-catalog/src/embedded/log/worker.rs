@@ -22,7 +22,7 @@ enum Request {
 
 /// A worker's report on its log.
 #[derive(Debug)]
-pub enum Report {
+pub enum LogReport {
     /// Everything up to this index is durable.
     Durable(u64),
     /// The log is unusable, and the worker is stopping.
@@ -45,14 +45,15 @@ impl LogWorker {
     /// unlinks a zone that lags too far.
     pub fn new(
         log: ZoneLog,
-        statistics: (Arc<Statistics>, ZoneIndex),
-        report: impl Fn(Report) + Send + 'static,
+        statistics: Arc<Statistics>,
+        zone: ZoneIndex,
+        report: impl Fn(LogReport) + Send + 'static,
     ) -> (Self, impl Future<Output = ()> + Send) {
         let (requests, receiver) = mpsc::unbounded_channel();
-        (Self { requests }, run(log, statistics, receiver, report))
+        (Self { requests }, run(log, statistics, zone, receiver, report))
     }
 
-    /// Appends and syncs batches. The result arrives as a [`Report`].
+    /// Appends and syncs batches. The result arrives as a [`LogReport`].
     pub fn append(&self, batches: Vec<Arc<Batch>>) -> Result<(), Closed> {
         self.requests.send(Request::Append(batches)).map_err(|_| Closed)
     }
@@ -98,9 +99,10 @@ impl LogWorker {
 
 async fn run(
     mut log: ZoneLog,
-    (statistics, zone): (Arc<Statistics>, ZoneIndex),
+    statistics: Arc<Statistics>,
+    zone: ZoneIndex,
     mut requests: mpsc::UnboundedReceiver<Request>,
-    report: impl Fn(Report) + Send,
+    report: impl Fn(LogReport) + Send,
 ) {
     let mut next = requests.recv().await;
     while let Some(request) = next {
@@ -127,9 +129,9 @@ async fn run(
                 match synced {
                     Ok(index) => {
                         statistics.synced(zone, before.elapsed());
-                        report(Report::Durable(index));
+                        report(LogReport::Durable(index));
                     }
-                    Err(error) => return report(Report::Failed(error.to_string())),
+                    Err(error) => return report(LogReport::Failed(error.to_string())),
                 }
             }
             Request::Read { from, bytes_max, reply } => {
@@ -146,13 +148,13 @@ async fn run(
                 let failed = result.as_ref().err().map(ToString::to_string);
                 let _ = reply.send(result);
                 if let Some(reason) = failed {
-                    return report(Report::Failed(reason));
+                    return report(LogReport::Failed(reason));
                 }
             }
             Request::Close => return,
             Request::Trim { index } => {
                 if let Err(error) = log.trim(index).await {
-                    return report(Report::Failed(error.to_string()));
+                    return report(LogReport::Failed(error.to_string()));
                 }
             }
         }

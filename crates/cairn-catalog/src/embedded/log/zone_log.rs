@@ -258,7 +258,7 @@ impl ZoneLog {
         let mut obsolete: Vec<String> =
             names.into_iter().filter(|name| name.strip_suffix(".new").and_then(generation_of).is_some()).collect();
         let generation_next = generations.last().map_or(1, |generation| generation.saturating_add(1));
-        let mut scans: Vec<Scan> = Vec::new();
+        let mut scans: Vec<FileScan> = Vec::new();
         for generation in generations.iter().copied() {
             let name = file_name(generation);
             let file = disk.open(&path.join(&name), OpenMode::Write).await?;
@@ -289,7 +289,7 @@ impl ZoneLog {
         if let Some(foreign) = scans.iter().find(|scan| scan.file.header.store != store) {
             return Err(corruption(&foreign.file.name, 0, "the file belongs to another store").into());
         }
-        let Scan { end, stale_follows: stale, recorded_sync_index, .. } = *last_scan;
+        let FileScan { end, stale_follows: stale, recorded_sync_index, .. } = *last_scan;
         let (files, outlines): (_, Vec<_>) = scans.into_iter().map(|scan| (scan.file, scan.outline)).unzip();
         let found = LogFound { path, files, end, stale, recorded_sync_index, generation_next, obsolete };
         Ok((found, outlines.into_iter().reduce(Outline::followed_by).unwrap_or_default()))
@@ -673,7 +673,7 @@ async fn new_file(
 }
 
 /// The result of scanning one file.
-struct Scan {
+struct FileScan {
     file: LogFile,
     outline: Outline,
     end: Base,
@@ -693,7 +693,7 @@ async fn scan_file(
     generation: u64,
     find_change: FindChange,
     progress: &AtomicU64,
-) -> Result<Scan, OpenError> {
+) -> Result<FileScan, OpenError> {
     let length = file.metadata().await?.length;
     let header =
         FileHeader::decode(&file.read_at(0, FILE_HEADER_LENGTH as usize).await?).filter(|header| header.generation == generation);
@@ -706,7 +706,7 @@ async fn scan_file(
             corruption(&name, 0, &format!("the generation or the base index {} is out of range", header.base.index)).into()
         );
     }
-    let mut scan = Scan {
+    let mut scan = FileScan {
         file: LogFile { name, header, file: file.clone(), starts: Vec::new(), end: FILE_HEADER_LENGTH, length },
         outline: Outline::new(header.base),
         end: Base::of_file(&header),

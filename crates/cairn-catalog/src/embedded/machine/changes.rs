@@ -9,8 +9,10 @@ use crate::state::tables;
 
 /// The change in a batch with this catalog time, if it has one.
 pub(super) fn find(writes: &[Write], time_ms: u64) -> Option<Change> {
-    let created = writes.iter().rev().find_map(|write| created_object(write, time_ms));
-    created.or_else(|| writes.iter().any(|write| !is_housekeeping(write)).then_some(Change { time_ms, object: None }))
+    if let Some(created) = writes.iter().rev().find_map(|write| created_object(write, time_ms)) {
+        return Some(created);
+    }
+    if writes.iter().all(is_housekeeping) { None } else { Some(Change { time_ms, object: None }) }
 }
 
 fn created_object(write: &Write, time_ms: u64) -> Option<Change> {

@@ -47,8 +47,10 @@ impl LogMachine {
     /// See [`crate::Catalog::inline_body`].
     pub(super) async fn read_in_every_zone(&self, id: InlineId) -> CatalogResult<QueryResult> {
         let reads = futures::future::join_all(ZoneIndex::ALL.map(|zone| self.read_in(zone, id))).await;
-        if let Some(bytes) = reads.iter().flatten().flatten().flatten().next() {
-            return Ok(QueryResult::InlineBody(InlineBody::Intact(bytes.clone())));
+        for read in &reads {
+            if let Some(Ok(Some(bytes))) = read {
+                return Ok(QueryResult::InlineBody(InlineBody::Intact(bytes.clone())));
+            }
         }
         if reads.iter().all(|read| matches!(read, Some(Err(KeyValueError::Corrupt { .. })))) {
             return Err(CatalogError::Corrupt(format!("inline body {} is corrupt in all three zones", id.0)));

@@ -37,8 +37,10 @@ impl Default for ReadSettings {
 }
 
 impl ReadSettings {
-    /// The range of [`ReadSettings::hangs_after`].
-    pub const HANGS_AFTER: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(60));
+    /// The lower limit of [`ReadSettings::hangs_after`].
+    pub const HANGS_AFTER_MIN: Duration = Duration::from_millis(10);
+    /// The upper limit of [`ReadSettings::hangs_after`].
+    pub const HANGS_AFTER_MAX: Duration = Duration::from_secs(60);
     /// The upper limit of [`ReadSettings::scans_max`]. The permits of three stores and the zones' own reads together stay below
     /// the runtime's 512 blocking threads.
     pub const SCANS_MAX: usize = 32;
@@ -47,9 +49,8 @@ impl ReadSettings {
 
     /// Clamps each setting to its range.
     pub(super) fn clamped(self) -> Self {
-        let (shortest, longest) = Self::HANGS_AFTER;
         Self {
-            hangs_after: self.hangs_after.clamp(shortest, longest),
+            hangs_after: self.hangs_after.clamp(Self::HANGS_AFTER_MIN, Self::HANGS_AFTER_MAX),
             scans_max: self.scans_max.clamp(1, Self::SCANS_MAX),
             blocking_reads_max: self.blocking_reads_max.clamp(1, Self::BLOCKING_READS_MAX),
         }

@@ -172,7 +172,8 @@ impl ScanPool {
     /// Starts a scan on a blocking thread. The permit is released when the scan ends.
     pub(super) fn start<T: Send + 'static>(
         &self,
-        (permits, permit): (Arc<StorePermits>, OwnedSemaphorePermit),
+        permits: Arc<StorePermits>,
+        permit: OwnedSemaphorePermit,
         progress: Arc<Progress>,
         scan: impl FnOnce() -> T + Send + 'static,
     ) -> PendingRead<T> {

@@ -25,7 +25,7 @@ async fn scan<T: Send + 'static>(
 ) -> PendingRead<T> {
     let permits = pool.permits(state);
     let permit = permits.free.clone().acquire_owned().await.expect("a permit");
-    pool.start((permits, permit), Arc::default(), scan)
+    pool.start(permits, permit, Arc::default(), scan)
 }
 
 const LONG: Duration = Duration::from_secs(60);
@@ -91,7 +91,7 @@ async fn a_scan_without_progress_is_hung() {
     let (release, released) = std::sync::mpsc::channel::<()>();
     let permits = pool.permits(&state);
     let permit = permits.free.clone().acquire_owned().await.expect("a permit");
-    let mut reading = pool.start((permits.clone(), permit), progress.clone(), move || {
+    let mut reading = pool.start(permits.clone(), permit, progress.clone(), move || {
         let _ = released.recv();
     });
     let mut waiting = super::permits::HangDetector::new(None, permits, settings.hangs_after);

@@ -25,11 +25,18 @@ pub(super) struct AckedCommits {
     time_ms: u64,
 }
 
+/// Identifies a commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct LaneCommit {
+    pub lane: i64,
+    /// Its number within the lane.
+    pub number: i64,
+}
+
 /// The commits that one heartbeat asks the server to verify.
 #[derive(Debug, Clone)]
 pub(super) struct Snapshot {
-    /// Lane ids and commit numbers.
-    pub commits: Vec<(i64, i64)>,
+    pub commits: Vec<LaneCommit>,
     /// Catalog time, in milliseconds.
     pub time_ms: u64,
     /// The server that acknowledged the last heartbeat.
@@ -37,6 +44,11 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
+    /// The lanes and the numbers of the commits, as arrays for SQL.
+    pub(super) fn lanes_and_numbers(&self) -> (Vec<i64>, Vec<i64>) {
+        self.commits.iter().map(|commit| (commit.lane, commit.number)).unzip()
+    }
+
     /// The timeline of the last acknowledged heartbeat, if that went to this cluster.
     pub(super) fn timeline_of(&self, system: i64) -> Option<i64> {
         self.instance.filter(|instance| instance.system == system).map(|instance| instance.timeline)
@@ -58,7 +70,7 @@ impl AckedCommits {
         if self.commits.is_empty() {
             self.instance = None;
         }
-        let commits = self.commits.iter().map(|(lane, (number, _))| (*lane, *number)).collect();
+        let commits = self.commits.iter().map(|(&lane, &(number, _))| LaneCommit { lane, number }).collect();
         Snapshot { commits, time_ms: self.time_ms, instance: self.instance }
     }
 
@@ -66,17 +78,17 @@ impl AckedCommits {
     pub(super) fn beat(
         &mut self,
         acked: &Snapshot,
-        (lane, number): (i64, i64),
+        heartbeat: LaneCommit,
         instance: ServerInstance,
         time_ms: u64,
         sent: Instant,
     ) {
-        for (lane, number) in &acked.commits {
+        for LaneCommit { lane, number } in &acked.commits {
             if self.commits.get(lane).is_some_and(|(known, _)| known <= number) {
                 self.commits.remove(lane);
             }
         }
-        self.acknowledged(lane, number, sent);
+        self.acknowledged(heartbeat.lane, heartbeat.number, sent);
         self.instance = Some(instance);
         self.time_ms = self.time_ms.max(time_ms);
     }
@@ -85,6 +97,10 @@ impl AckedCommits {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn commit(lane: i64, number: i64) -> LaneCommit {
+        LaneCommit { lane, number }
+    }
 
     #[test]
     fn a_heartbeat_replaces_only_the_commits_that_it_verified() {
@@ -96,15 +112,15 @@ mod tests {
         acked.acknowledged(7, 2, now);
         acked.acknowledged(8, 1, now);
         let taken = acked.snapshot(now);
-        assert_eq!(taken.commits, [(7, 2), (8, 1)]);
+        assert_eq!(taken.commits, [commit(7, 2), commit(8, 1)]);
         // Acknowledged while the heartbeat was in flight.
         acked.acknowledged(8, 2, now);
-        acked.beat(&taken, (9, 4), instance, 10, now);
+        acked.beat(&taken, commit(9, 4), instance, 10, now);
         let next = acked.snapshot(now);
-        assert_eq!((next.commits.as_slice(), next.time_ms), ([(8, 2), (9, 4)].as_slice(), 10));
+        assert_eq!((next.commits.as_slice(), next.time_ms), ([commit(8, 2), commit(9, 4)].as_slice(), 10));
         assert_eq!((next.timeline_of(1), next.timeline_of(2)), (Some(3), None), "another cluster's timeline is unknown");
         // A lagging server does not lower the recorded time.
-        acked.beat(&next, (9, 5), instance, 9, now);
+        acked.beat(&next, commit(9, 5), instance, 9, now);
         assert_eq!(acked.snapshot(now).time_ms, 10);
         let later = acked.snapshot(now + RETENTION);
         assert_eq!((later.commits.len(), later.timeline_of(1)), (0, None), "the lanes may have expired");

@@ -123,16 +123,18 @@ pub struct Comparison {
 /// queried last, so that it shows everything that its own standbys do. `own` are the receipts in the gateway's memory.
 pub fn compare(primary: &History, others: &[History], listed: usize, own: &[Receipt]) -> Comparison {
     let mut comparison = find_holds(primary, others, listed, own);
-    if comparison.holds.is_empty() {
-        let reach = primary.position + 1..=primary.position + OVERTAKE_MAX;
-        let positions = others.iter().map(|other| other.position).chain([primary.claimed]);
-        // With a reused timeline number, a standby also acknowledges WAL just beyond its own. The primary leaves that segment.
-        let foreign = others.iter().filter(|other| other.opened_ms != primary.opened_ms).filter_map(|other| other.replayed);
-        let behind = foreign.filter(|replayed| *replayed <= primary.position);
-        comparison.overtake = positions.filter(|position| reach.contains(position)).chain(behind).max();
-        comparison.too_far_ahead =
-            others.iter().filter(|other| other.position > *reach.end()).map(|other| other.server.clone()).collect();
+    if !comparison.holds.is_empty() {
+        return comparison;
     }
+    let reach = primary.position + 1..=primary.position + OVERTAKE_MAX;
+    let positions = others.iter().map(|other| other.position).chain([primary.claimed]);
+    let ahead = positions.filter(|position| reach.contains(position));
+    // With a reused timeline number, a standby also acknowledges WAL just beyond its own. The primary leaves that segment.
+    let foreign = others.iter().filter(|other| other.opened_ms != primary.opened_ms).filter_map(|other| other.replayed);
+    let behind = foreign.filter(|replayed| *replayed <= primary.position);
+    comparison.overtake = ahead.chain(behind).max();
+    let out_of_reach = others.iter().filter(|other| other.position > *reach.end());
+    comparison.too_far_ahead = out_of_reach.map(|other| other.server.clone()).collect();
     comparison
 }
 

@@ -116,7 +116,10 @@ impl EarlyReads {
 pub(super) async fn keep_connections_ready(monitor: &PrimaryMonitor, settings: &PostgresSettings) {
     loop {
         sleep(HEARTBEAT_INTERVAL).await;
-        let Some((_, standbys)) = monitor.standbys(Duration::ZERO).filter(|_| monitor.has_recent_heartbeat()) else { continue };
+        let Some((_, standbys)) = monitor.standbys(Duration::ZERO) else { continue };
+        if !monitor.has_recent_heartbeat() {
+            continue;
+        }
         let missing: Vec<_> = {
             let leads_to =
                 |connection: &Connection, standby: &Standby<Link>| connection.server.instance == standby.status.instance;
@@ -189,7 +192,7 @@ async fn is_settled(connection: &Connection, query: &Query, result: &QueryResult
     let format = cairn_types::StoreFormat::CURRENT.0.cast_signed();
     let row = connection
         .client()
-        .query_one(&statement, &[&current, &sequence, &other, &format, &mark.commit.0, &mark.commit.1])
+        .query_one(&statement, &[&current, &sequence, &other, &format, &mark.commit.lane, &mark.commit.number])
         .await
         .ok()?;
     let is_old = |column: usize| row.get::<_, Option<i64>>(column).is_some_and(|writer| mark.covers(writer, row.get(2)));

@@ -106,7 +106,7 @@ impl Comparisons {
 
     /// The primary that is held, if there is one.
     pub(super) fn held(&self) -> Option<&Primary> {
-        self.compared.as_ref().filter(|_| !self.divergence.holders.is_empty())
+        if self.divergence.holders.is_empty() { None } else { self.compared.as_ref() }
     }
 
     fn due(&self, primary: &Primary) -> Option<Scope> {
@@ -193,7 +193,9 @@ pub(super) async fn check(
     if is_held {
         monitor.revoke(primary.instance);
     }
-    comparison.overtake = comparison.overtake.filter(|_| filler == Filler::Allowed);
+    if filler != Filler::Allowed {
+        comparison.overtake = None;
+    }
     comparison.holds.retain(|hold| !on_primary.holds.contains(hold));
     timeout(LEASE_DURATION, apply(settings, primary, &comparison)).await.map_err(timed_out)??;
     if is_held {

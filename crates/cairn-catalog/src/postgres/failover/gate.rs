@@ -30,7 +30,7 @@ pub enum Permit {
 }
 
 impl Permit {
-    fn excludes<Name>(self, report: &Report<Name>) -> bool {
+    fn excludes<Name>(self, report: &WalReport<Name>) -> bool {
         matches!(self, Self::Only(incarnation) if incarnation != report.incarnation)
     }
 }
@@ -88,7 +88,7 @@ impl<Name: PartialEq> Record<Name> {
 /// A server's response. The server keeps running during the queries, so a driver must read the fields in this order. One SQL
 /// session must last for the whole report, because a backend's crash restarts recovery within the same incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Report<Name> {
+pub struct WalReport<Name> {
     /// The server.
     pub server: Name,
     /// Its incarnation.
@@ -109,7 +109,7 @@ pub struct Report<Name> {
     pub newest_timeline: i64,
 }
 
-impl<Name> Report<Name> {
+impl<Name> WalReport<Name> {
     fn wal_end(&self) -> Lsn {
         self.replayed.max(self.received.unwrap_or(0))
     }
@@ -144,15 +144,15 @@ pub struct Observation<'a, Name> {
     /// The driver approves by [`Permit::Standing`].
     pub has_standing_permits: bool,
     /// The reports of the servers that have responded. The cluster has three servers, of which two have each commit (P3).
-    pub reports: &'a [Report<Name>],
+    pub reports: &'a [WalReport<Name>],
 }
 
 impl<Name: PartialEq> Observation<'_, Name> {
-    fn report(&self, server: &Name) -> Option<&Report<Name>> {
+    fn report(&self, server: &Name) -> Option<&WalReport<Name>> {
         self.reports.iter().find(|report| report.server == *server)
     }
 
-    fn permit(&self, candidate: &Report<Name>) -> Permit {
+    fn permit(&self, candidate: &WalReport<Name>) -> Permit {
         if self.has_standing_permits { Permit::Standing } else { Permit::Only(candidate.incarnation) }
     }
 }
@@ -255,7 +255,7 @@ pub fn decide_override<Name: Clone + PartialEq>(observation: &Observation<'_, Na
 fn approve<Name: Clone + PartialEq>(
     record: &Record<Name>,
     observation: &Observation<'_, Name>,
-    candidate: &Report<Name>,
+    candidate: &WalReport<Name>,
 ) -> Decision<Name> {
     if !observation.is_fenced {
         return Decision::Refuse(Refusal::NotFenced);

@@ -1,4 +1,4 @@
-//! Queries one server's [`Report`] for the promotion gate (ADR 108).
+//! Queries one server's [`WalReport`] for the promotion gate (ADR 108).
 //!
 //! Only `IDENTIFY_SYSTEM` tells which timeline a standby replays. A session with `replication=database` accepts that command as
 //! well as SQL, in the simple query protocol. tokio-postgres cannot set that parameter, so this module negotiates TLS and sends
@@ -16,7 +16,7 @@ use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use super::gate::Report;
+use super::gate::WalReport;
 use crate::postgres::tls::TlsSettings;
 
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
@@ -117,8 +117,8 @@ impl ReportSession {
         Ok(rows.collect())
     }
 
-    /// Reads the fields in the order that [`Report`] requires.
-    pub async fn report<Name>(&self, server: Name) -> Result<Report<Name>, String> {
+    /// Reads the fields in the order that [`WalReport`] requires.
+    pub async fn report<Name>(&self, server: Name) -> Result<WalReport<Name>, String> {
         let state = self.rows(STATE).await?;
         let is_primary = field(&state, 1, 0)? == "f";
         let wal_files = WAL_FILES[usize::from(field(&state, 0, 1)? == "f")];
@@ -130,14 +130,17 @@ impl ReportSession {
             self.rows(&histories)
         )?;
         let newest = field(&newest, 0, 0).map_or("1", |name| name.trim_end_matches(".history"));
-        Ok(Report {
+        Ok(WalReport {
             server,
             incarnation: number(field(&state, 0, 0)?)?,
             // `pg_control_system()` shows the same bits as a signed number.
             system: number::<u64>(field(&identity, 0, 0)?)?.cast_signed(),
             is_primary,
             is_waiting_for_wal: field(&state, 2, 0)? == "t",
-            received: field(&state, 3, 0).ok().filter(|_| !is_primary).map(number).transpose()?,
+            received: match field(&state, 3, 0) {
+                Ok(received) if !is_primary => Some(number(received)?),
+                _ => None,
+            },
             replayed: number(field(&replayed, 0, 0)?)?,
             timeline: number(field(&identity, 0, 1)?)?,
             newest_timeline: i64::from_str_radix(newest, 16).map_err(|_| format!("{newest} is not a timeline"))?,

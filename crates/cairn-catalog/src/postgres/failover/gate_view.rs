@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::gate::Report;
+use super::gate::WalReport;
 
 /// The [`Record`](super::gate::Record), in JSON. The gate is on while this key exists.
 pub const RECORD_KEY: &str = "cairn-approval";
@@ -28,7 +28,7 @@ pub struct GateView {
     /// The servers that the store waits for.
     pub waits_for: Vec<String>,
     /// The reports of the servers that responded.
-    pub reports: Vec<Report<String>>,
+    pub reports: Vec<WalReport<String>>,
     /// Every other server, with the error of its query.
     pub silent: BTreeMap<String, String>,
     /// When each of those last responded to this member, if it has since the member's watcher started.

@@ -158,7 +158,7 @@ impl Heartbeats {
         if self.beats.len() >= IN_FLIGHT_MAX {
             return;
         }
-        let slow_primary = self.monitor.verified_primary().filter(|_| !self.beats.is_empty());
+        let slow_primary = if self.beats.is_empty() { None } else { self.monitor.verified_primary() };
         for (index, host) in self.hosts.iter().enumerate() {
             let Endpoint { host: name, port, .. } = endpoint_of(host);
             let is_standby = slow_primary.as_ref().is_some_and(|slow| slow.endpoint.host != name || slow.endpoint.port != port);

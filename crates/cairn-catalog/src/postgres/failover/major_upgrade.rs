@@ -19,7 +19,7 @@ const ATTEST: &str = "WITH upgraded AS (UPDATE identity i SET system = $1 FROM c
 pub(super) async fn attest(connection: &Connection, acked: &Snapshot) -> Result<(), Failure> {
     let system = connection.server.instance.system;
     let Some(old) = acked.instance.filter(|old| old.system != system) else { return Ok(()) };
-    let (lanes, numbers): (Vec<i64>, Vec<i64>) = acked.commits.iter().copied().unzip();
+    let (lanes, numbers) = acked.lanes_and_numbers();
     let time_ms = acked.time_ms.cast_signed();
     if connection.client().execute(ATTEST, &[&system, &old.system, &old.timeline, &time_ms, &lanes, &numbers]).await? > 0 {
         tracing::info!("the catalog database was upgraded, and has every commit that this gateway knows");

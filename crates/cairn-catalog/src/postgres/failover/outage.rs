@@ -32,10 +32,12 @@ pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: &Postgres
     Registration::watcher("catalog-failover", move |_| {
         let handling = is_probed.then(|| handle_outages(monitor.clone(), witness.clone()));
         let reporting = is_replicated.then(|| report_readiness(monitor.clone()));
-        let maintaining = witness
-            .clone()
-            .filter(|_| is_replicated)
-            .map(|witness| join(maintain(monitor.clone(), witness.clone()), repair_standbys(monitor.clone(), witness)));
+        let maintaining = match witness.clone() {
+            Some(witness) if is_replicated => {
+                Some(join(maintain(monitor.clone(), witness.clone()), repair_standbys(monitor.clone(), witness)))
+            }
+            _ => None,
+        };
         let gate = protection::watch(monitor.clone(), settings.clone());
         join4(OptionFuture::from(handling), OptionFuture::from(reporting), OptionFuture::from(maintaining), gate).map(drop)
     })
@@ -91,7 +93,8 @@ async fn handle_outages(monitor: Arc<PrimaryMonitor>, witness: Option<Arc<dyn Wi
         sleep(POLL_INTERVAL).await;
         let outage = monitor.standbys(OVERDUE);
         if let (Some(witness), Some((primary, standbys))) = (&witness, &outage)
-            && let Some(position) = standbys.awaiting_witness().filter(|_| Instant::now() >= next_confirmation)
+            && let Some(position) = standbys.awaiting_witness()
+            && Instant::now() >= next_confirmation
         {
             let confirmation = witness.next_election_consults(primary.clone(), standbys.all.len());
             if timeout(LEASE_DURATION, confirmation).await == Ok(true) {

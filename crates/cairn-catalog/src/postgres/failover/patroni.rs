@@ -214,7 +214,10 @@ impl Patroni {
             };
             let state = self.state().await?;
             *self.lease.lock() = Some(state.lease.clone());
-            let Some(ttl) = ttl.filter(|_| known.as_ref() == Some(&state.lease)) else { continue };
+            let Some(ttl) = ttl else { continue };
+            if known.as_ref() != Some(&state.lease) {
+                continue;
+            }
             let term = text(&ttl, "/header/raft_term")?;
             let seconds = text(&ttl, "/TTL")?;
             if term != state.term {

@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::acked_commits::AckedCommits;
+use super::acked_commits::{AckedCommits, LaneCommit};
 use super::approvals;
 use super::decisions::{self, LeaseDecision, ProvenHeartbeat, Receipt};
 use super::election::{Comparisons, Divergence};
@@ -247,14 +247,16 @@ impl PrimaryMonitor {
         let acked = self.acked.lock().snapshot(sent);
         super::major_upgrade::attest(connection, &acked).await?;
         let confirmed = self.gate.lock().record.clone();
-        if let Some(record) = confirmed.filter(|_| !self.has_lease(primary.instance, false)) {
+        if let Some(record) = confirmed
+            && !self.has_lease(primary.instance, false)
+        {
             approvals::note_break(settings, connection, &record).await?;
         }
         let known_ms = acked.time_ms.cast_signed();
         let known_timeline = acked.timeline_of(primary.instance.system);
-        let (lanes, numbers): (Vec<i64>, Vec<i64>) = acked.commits.iter().map(|(lane, number)| (*lane, *number)).unzip();
+        let (lanes, numbers) = acked.lanes_and_numbers();
         let lock = crate::postgres::locks::new_session(settings);
-        let receipts = self.receipts.lock().to_store().filter(|_| is_required);
+        let receipts = if is_required { self.receipts.lock().to_store() } else { None };
         let column = |field: fn(&Receipt) -> i64| receipts.as_ref().map(|all| all.iter().map(field).collect::<Vec<_>>());
         let parameters: [&(dyn tokio_postgres::types::ToSql + Sync); 11] = [
             &connection.lane,
@@ -310,7 +312,7 @@ impl PrimaryMonitor {
         let time = CatalogTime(time_ms);
         self.observe(&primary.endpoint, Some(primary.instance));
         let writes_from = self.writes_from(primary, age, sent);
-        let mark = Mark { oldest_running: row.get("oldest_running"), commit: (connection.lane, number), sent };
+        let mark = Mark { oldest_running: row.get("oldest_running"), commit: LaneCommit { lane: connection.lane, number }, sent };
         let mut beat = Beat {
             sent,
             primary: primary.clone(),
@@ -336,7 +338,7 @@ impl PrimaryMonitor {
             self.grant(&beat, false)?;
         }
         // From now on, a server that lacks this heartbeat or anything before it has lost commits.
-        self.acked.lock().beat(&acked, (connection.lane, number), primary.instance, time_ms, sent);
+        self.acked.lock().beat(&acked, LaneCommit { lane: connection.lane, number }, primary.instance, time_ms, sent);
         if let Some(receipts) = &receipts {
             self.receipts.lock().note_stored(receipts);
         }
@@ -416,7 +418,8 @@ impl PrimaryMonitor {
     /// All standbys and the last heartbeat's mark, while the primary has been silent for a short time (P10).
     pub(super) fn early_standbys(&self) -> Option<(Standbys<Link>, Mark)> {
         let beat = self.last.borrow().as_ref().filter(|beat| beat.sent.elapsed() >= SILENT_AFTER && !beat.is_revoked).cloned()?;
-        Some((self.standbys_at(&beat).filter(|_| beat.mark.is_recent())?, beat.mark))
+        let standbys = self.standbys_at(&beat)?;
+        if beat.mark.is_recent() { Some((standbys, beat.mark)) } else { None }
     }
 
     pub(super) fn has_recent_heartbeat(&self) -> bool {
@@ -424,7 +427,10 @@ impl PrimaryMonitor {
     }
 
     fn standbys_at(&self, beat: &Beat) -> Option<Standbys<Link>> {
-        let membership = beat.membership.filter(|_| !beat.has_excluded && !self.has_no_standby.load(Ordering::Acquire))?;
+        let membership = beat.membership?;
+        if beat.has_excluded || self.has_no_standby.load(Ordering::Acquire) {
+            return None;
+        }
         let standbys = self.servers.lock().standbys(&beat.primary, membership, beat.sent).ok()?;
         // A successor that is none of these standbys may be committing.
         (!beat.is_revoked || standbys.promoted().next().is_some()).then_some(standbys)
@@ -669,7 +675,7 @@ impl PrimaryMonitor {
                 wake_at = beat.writes_from.min(until);
             } else if let Some(error) = self.refused.lock().clone() {
                 return Err(error);
-            } else if let Some(cause) = self.outage_cause().filter(|_| for_writing) {
+            } else if for_writing && let Some(cause) = self.outage_cause() {
                 // The store retries until its deadline, and then reports this cause instead of a timeout.
                 return Err(CatalogError::Unavailable(cause.to_owned()));
             }

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_postgres::{Config, Row};
 
+use super::acked_commits::LaneCommit;
 use super::decisions::Lsn;
 use super::early_reads::keep_connections_ready;
 use super::election::{self, Sighting};
@@ -162,7 +163,7 @@ pub(super) async fn readable_status(link: &Link) -> Option<StandbyStatus> {
 /// last heartbeat.
 pub(in crate::postgres) async fn confirm_read(monitor: &PrimaryMonitor, standbys: &Standbys<Link>, reader: &Primary) -> bool {
     let heartbeat = async {
-        let (lane, number) = monitor.last_mark()?.commit;
+        let LaneCommit { lane, number } = monitor.last_mark()?.commit;
         let link = &standbys.all.iter().find(|standby| standby.status.instance == reader.instance)?.link;
         let query = format!("SELECT FROM lanes WHERE id = {lane} AND committed >= {number}");
         timeout(LEASE_DURATION, link.client().query_typed_one(&query, &[])).await.ok()?.ok()

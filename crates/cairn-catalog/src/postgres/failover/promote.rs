@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::assessment::{Assessment, Step};
 use super::decisions::Lsn;
-use super::gate::{self, Decision, Observation, Record, Report};
+use super::gate::{self, Decision, Observation, Record, WalReport};
 
 /// The [`Request`] in etcd, beside Patroni's leader key.
 pub const REQUEST_KEY: &str = "cairn-override";
@@ -39,7 +39,7 @@ pub struct Situation {
     /// All servers, including the silent ones.
     pub servers: Vec<Server>,
     /// The current reports that a driver has published, if it publishes any.
-    pub reports: Vec<Report<String>>,
+    pub reports: Vec<WalReport<String>>,
     /// A sentence that says how an administrator stops a server together with its cluster manager.
     pub how_to_stop: &'static str,
 }
@@ -99,7 +99,7 @@ pub fn is_overridden_for(record: &Record<String>, server: &str) -> bool {
 }
 
 /// Whether the gate would let this server be the primary once the old leases have ended.
-fn is_approvable(record: &Record<String>, candidate: &String, reports: &[Report<String>]) -> bool {
+fn is_approvable(record: &Record<String>, candidate: &String, reports: &[WalReport<String>]) -> bool {
     let observation = Observation { candidate, is_fenced: true, has_standing_permits: false, reports };
     matches!(gate::decide(record, &observation), Decision::Keep | Decision::Approve(_))
 }
@@ -119,7 +119,7 @@ impl Request {
     }
 
     /// Fails with the refusal, unless the driver may execute the request. `reports` are those of all servers that respond.
-    pub fn check(&self, record: &Record<String>, reports: &[Report<String>], now: u64) -> Result<(), String> {
+    pub fn check(&self, record: &Record<String>, reports: &[WalReport<String>], now: u64) -> Result<(), String> {
         let server = &self.server;
         if let Some(refusal) = &self.refusal {
             return Err(refusal.clone());

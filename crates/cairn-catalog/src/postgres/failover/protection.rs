@@ -146,6 +146,6 @@ impl GateView {
     /// A published refusal can outlast the outage by a few seconds, so it does not count while the gateway `has_lease`.
     pub(super) fn protection(&self, has_lease: bool) -> Protection {
         let protection = Protection::of(self.state.clone(), self.has_ungated_sessions);
-        Protection { blocked: protection.blocked.filter(|_| !has_lease), ..protection }
+        if has_lease { Protection { blocked: None, ..protection } } else { protection }
     }
 }

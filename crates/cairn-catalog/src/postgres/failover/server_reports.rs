@@ -58,7 +58,7 @@ fn of_host(pool: &Pool, host: &Config) -> Vec<ServerReport> {
     }
     let mut reports = Vec::new();
     for (endpoint, outcome) in &probed {
-        let ip = endpoint.address.filter(|_| probed.len() > 1).map(|socket| socket.ip());
+        let ip = if probed.len() > 1 { endpoint.address.map(|socket| socket.ip()) } else { None };
         let socket = endpoint.to_string();
         let (role, error) = match outcome {
             Some(Ok(role)) if divergence.holders.contains(&socket) => (Some(*role), Some(HAS_CHANGES.to_owned())),

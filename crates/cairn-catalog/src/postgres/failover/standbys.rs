@@ -10,6 +10,7 @@ use std::time::Duration;
 use cairn_types::StoreFormat;
 use tokio::time::Instant;
 
+use super::acked_commits::LaneCommit;
 use super::decisions::{self, Lsn, Progress, STANDBYS_MIN};
 use super::server_reports::{ProbeFailure, ServerRole};
 use crate::postgres::settings::{Endpoint, LEASE_DURATION, Primary, ServerInstance};
@@ -51,7 +52,7 @@ pub(super) struct Mark {
     /// Every earlier transaction had ended. It has 64 bits.
     pub oldest_running: i64,
     /// The lane and the number of the heartbeat's commit. A standby that lacks it may follow another timeline.
-    pub commit: (i64, i64),
+    pub commit: LaneCommit,
     /// When the heartbeat was sent.
     pub sent: Instant,
 }
@@ -180,7 +181,8 @@ impl<Link: Clone> Servers<Link> {
         let Some(server) = self.all.get_mut(endpoint) else { return };
         server.restarting_since = match &outcome {
             Ok(_) => None,
-            Err(failure) => server.restarting_since.or(failure.is_restart.then_some(now)),
+            Err(failure) if failure.is_restart => server.restarting_since.or(Some(now)),
+            Err(_) => server.restarting_since,
         };
         server.outcome = Some(outcome.map_err(|failure| failure.error));
     }
@@ -214,8 +216,10 @@ impl<Link: Clone> Servers<Link> {
         let mut all = Vec::new();
         let mut processes = BTreeSet::new();
         for (endpoint, server) in self.all.iter().filter(|(endpoint, _)| **endpoint != primary.endpoint) {
-            let standby = server.standby.as_ref().filter(|_| server.is_current);
-            let standby = standby.ok_or_else(|| Obstacle::NotStreaming(endpoint.clone()))?;
+            let standby = match &server.standby {
+                Some(standby) if server.is_current => standby,
+                _ => return Err(Obstacle::NotStreaming(endpoint.clone())),
+            };
             // A later process may have been rebuilt from a backup, or may have been a primary in between.
             if standby.first_seen > heartbeat || standby.status.instance.system != primary.instance.system {
                 return Err(Obstacle::Replaced(endpoint.clone()));
@@ -246,7 +250,8 @@ impl<Link> Standbys<Link> {
 
     /// The standby that serves reads, under the same condition.
     pub(super) fn reader(&self, now: Instant) -> Option<&Standby<Link>> {
-        self.all.get(decisions::reader(&self.progress(), self.durable)?).filter(|_| self.are_quiescent(now))
+        let index = decisions::reader(&self.progress(), self.durable)?;
+        if self.are_quiescent(now) { self.all.get(index) } else { None }
     }
 
     pub(super) fn promoted(&self) -> impl Iterator<Item = &Standby<Link>> {
@@ -255,7 +260,10 @@ impl<Link> Standbys<Link> {
 
     /// The position that reads wait for the witness to confirm as durable.
     pub(super) fn awaiting_witness(&self) -> Option<Lsn> {
-        decisions::at_risk(&self.progress(), self.durable).filter(|_| self.is_any_sufficient && self.promoted().next().is_none())
+        if !self.is_any_sufficient || self.promoted().next().is_some() {
+            return None;
+        }
+        decisions::at_risk(&self.progress(), self.durable)
     }
 
     fn progress(&self) -> Vec<Progress> {

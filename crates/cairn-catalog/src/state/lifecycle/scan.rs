@@ -10,7 +10,7 @@ use super::{count, is_locked};
 use crate::state::directory::bucket_record;
 use crate::state::listing::{VersionRowOfKey, both_tables, next_key, object_key, older_rows, text};
 use crate::state::reader::{StateReader, skip_within};
-use crate::state::tables::{UPLOADS, prefix_end, read_upload_key, rows_from_key};
+use crate::state::tables::{NumberedKey, UPLOADS, prefix_end, read_upload_key, rows_from_key};
 use crate::state::uploads::upload_id;
 use crate::{CatalogResult, LifecycleScan, LifecycleTarget, ListScope, ScanLifecycle};
 
@@ -71,7 +71,10 @@ impl Scanner<'_> {
             }
             let scope = ListScope { bucket: request.bucket, prefix: text(prefix)?, delimiter: None, limit: 0 };
             // The key whose rows are being examined.
-            let mut open = within.clone().filter(|_| from.starts_with(prefix)).map(|state| (from.to_vec(), state));
+            let mut open = match within.clone() {
+                Some(state) if from.starts_with(prefix) => Some((from.to_vec(), state)),
+                _ => None,
+            };
             let rows = match &open {
                 Some((key, state)) => {
                     let rest = older_rows(reader, request.bucket, key, state.position)?;
@@ -89,7 +92,8 @@ impl Scanner<'_> {
                     return Ok(at(&key, state));
                 }
                 // A resumed key starts afresh if its newer rows have been deleted since.
-                let state = self.examine(&key, &VersionRow::decode(&row)?, state.filter(|_| !is_latest))?;
+                let previous = if is_latest { None } else { state };
+                let state = self.examine(&key, &VersionRow::decode(&row)?, previous)?;
                 open = Some((key, state));
             }
             if let Some((ended, state)) = open {
@@ -170,7 +174,7 @@ impl Scanner<'_> {
                     return Ok(at(row_key));
                 }
                 self.found.counts.examined += 1;
-                let (_, key, number) = read_upload_key(&row_key)?;
+                let NumberedKey { key, number, .. } = read_upload_key(&row_key)?;
                 let upload = UploadRecord::decode(&value)?;
                 if request.rules.aborts(&key, upload.initiated, self.moment) {
                     self.found.counts.uploads_aborted += 1;

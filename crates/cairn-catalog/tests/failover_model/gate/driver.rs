@@ -3,11 +3,11 @@
 //! One run at a time is enough. Of concurrent runs, only the first compare-and-swap succeeds, and a refusal changes nothing. For
 //! the same reason, the model drops a run when the witness changes, and needs no revision numbers.
 
-use cairn_catalog::postgres::gate::{Decision, Observation, Permit, Record, Report, decide, decide_override};
+use cairn_catalog::postgres::gate::{Decision, Observation, Permit, Record, WalReport, decide, decide_override};
 
 use super::scenario::{Condition, Scenario};
 use super::server::{ENDED, RUNNING, Role, Server};
-use super::state::{Action, State};
+use super::state::{Action, GateModelState};
 use crate::scenario::Manager;
 use crate::servers::{NAMES, Name};
 use crate::state::require;
@@ -15,7 +15,7 @@ use crate::state::require;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Run {
     /// It has read the witness, and has one server's report.
-    Querying { is_fenced: bool, first: Report<Name> },
+    Querying { is_fenced: bool, first: WalReport<Name> },
     /// It has decided. With `is_approval`, a successful write lets the candidate promote.
     Writing { record: Record<Name>, is_approval: bool },
 }
@@ -36,7 +36,7 @@ pub enum Step {
     },
 }
 
-pub fn offer(scenario: &Scenario, state: &State, actions: &mut Vec<Action>) {
+pub fn offer(scenario: &Scenario, state: &GateModelState, actions: &mut Vec<Action>) {
     let mut offer = |step| actions.push(Action::Driver(step));
     for name in NAMES {
         match state.run {
@@ -56,7 +56,7 @@ pub fn offer(scenario: &Scenario, state: &State, actions: &mut Vec<Action>) {
     offer(Step::CompareAndSwap);
 }
 
-pub fn take(scenario: &Scenario, state: &mut State, step: Step) -> Option<()> {
+pub fn take(scenario: &Scenario, state: &mut GateModelState, step: Step) -> Option<()> {
     match (step, state.run) {
         (Step::Begin(name), None) => {
             state.run = Some(Run::Querying { is_fenced: !state.has_lease(), first: state[name].report(name) });
@@ -97,7 +97,7 @@ pub fn to_write(decision: Decision<Name>) -> Option<(Record<Name>, bool)> {
 }
 
 /// `pre_promote` lets only the incarnation that ran it promote. A standing permit takes effect in [`Action::Admit`].
-pub fn write(state: &mut State, record: Record<Name>, is_approval: bool) {
+pub fn write(state: &mut GateModelState, record: Record<Name>, is_approval: bool) {
     state.record = record;
     let server = &mut state[record.approved.server];
     if is_approval && record.approved.permit == Permit::Only(RUNNING) && server.role == Role::Standby {
@@ -111,12 +111,12 @@ pub fn ask(
     mut record: Record<Name>,
     candidate: Name,
     is_fenced: bool,
-    mut reports: Vec<Report<Name>>,
+    mut reports: Vec<WalReport<Name>>,
 ) -> Decision<Name> {
     let approved = record.approved;
     let excluded = record.excluded;
-    let absent = |name: Name| Report { incarnation: ENDED + 1, ..Server::new(Role::Standby).report(name) };
-    let is_silent = |reports: &[Report<Name>], name| reports.iter().all(|report| report.server != name);
+    let absent = |name: Name| WalReport { incarnation: ENDED + 1, ..Server::new(Role::Standby).report(name) };
+    let is_silent = |reports: &[WalReport<Name>], name| reports.iter().all(|report| report.server != name);
     match scenario.removed {
         Some(Condition::SecondServer) if reports.len() == 1 => reports.push(absent(reports[0].server.others()[0])),
         Some(Condition::ApprovedResponds) if is_silent(&reports, approved.server) => reports.push(absent(approved.server)),
@@ -153,14 +153,14 @@ pub fn ask(
 }
 
 /// The record of an override. Under Patroni, the chosen server must still pass `pre_promote`.
-pub fn ask_override(scenario: &Scenario, chosen: Report<Name>, is_fenced: bool) -> Option<Record<Name>> {
+pub fn ask_override(scenario: &Scenario, chosen: WalReport<Name>, is_fenced: bool) -> Option<Record<Name>> {
     let has_standing_permits = scenario.manager == Manager::CloudNativePg;
     let observation = Observation { candidate: &chosen.server, is_fenced, has_standing_permits, reports: &[chosen] };
     to_write(decide_override(&observation, chosen.server.others())).map(|(record, _)| record)
 }
 
 /// Marks every stored copy of a server's incarnation as ended. Two copies that differed must still differ.
-pub fn end_incarnation(state: &mut State, name: Name) {
+pub fn end_incarnation(state: &mut GateModelState, name: Name) {
     let was_ended = state.record.approved.server == name && state.record.approved.permit == Permit::Only(ENDED);
     end_permits(&mut state.record, name);
     match &mut state.run {
@@ -180,7 +180,7 @@ fn end_permits(record: &mut Record<Name>, name: Name) {
     }
 }
 
-impl State {
+impl GateModelState {
     /// Makes the compare-and-swap of the current run fail.
     pub fn lift_fence(&mut self, scenario: &Scenario) {
         if !scenario.lacks(Condition::SameFence) {

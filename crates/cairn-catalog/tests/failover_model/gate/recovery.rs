@@ -9,7 +9,7 @@ use cairn_catalog::postgres::gate::Decision;
 use super::driver;
 use super::scenario::Scenario;
 use super::server::Role;
-use super::state::{Action, State};
+use super::state::{Action, GateModelState};
 use crate::scenario::Manager;
 use crate::servers::{NAMES, Name};
 
@@ -17,12 +17,12 @@ use crate::servers::{NAMES, Name};
 const DECISIONS_MAX: usize = 4;
 
 /// A stalled driver either ends or writes, and the search visits both results without a run.
-pub fn resumes(scenario: &Scenario, state: &State) -> bool {
+pub fn resumes(scenario: &Scenario, state: &GateModelState) -> bool {
     state.run.is_some() || resumes_with(scenario, state, &NAMES) || resumes_after_second_override(scenario, state)
 }
 
 /// An excluded server's history file can make another server skip the approved timeline. Nothing else may need a second override.
-fn resumes_after_second_override(scenario: &Scenario, start: &State) -> bool {
+fn resumes_after_second_override(scenario: &Scenario, start: &GateModelState) -> bool {
     let mut state = *start;
     for name in NAMES {
         state[name].is_leased = false;
@@ -33,7 +33,7 @@ fn resumes_after_second_override(scenario: &Scenario, start: &State) -> bool {
 }
 
 /// A cluster manager holds no election while its primary runs. If no successor has started, that primary must serve again.
-pub fn keeps_running_primary(scenario: &Scenario, start: &State) -> bool {
+pub fn keeps_running_primary(scenario: &Scenario, start: &GateModelState) -> bool {
     let newest = NAMES.map(|name| start[name].newest_timeline).into_iter().max();
     let primary = NAMES.into_iter().find(|name| start[*name].is_primary() && Some(start[*name].newest_timeline) == newest);
     let mut state = *start;
@@ -43,12 +43,12 @@ pub fn keeps_running_primary(scenario: &Scenario, start: &State) -> bool {
 }
 
 /// While a gateway has a lease and no server is excluded, any two servers can continue without the third.
-pub fn survives_any_loss(scenario: &Scenario, state: &State) -> bool {
+pub fn survives_any_loss(scenario: &Scenario, state: &GateModelState) -> bool {
     let is_healthy = state.has_lease() && state.record.excluded == [None; 2] && !state.has_followed_excluded;
     state.run.is_some() || !is_healthy || NAMES.into_iter().all(|lost| resumes_with(scenario, state, &lost.others()))
 }
 
-fn resumes_with(scenario: &Scenario, start: &State, running: &[Name]) -> bool {
+fn resumes_with(scenario: &Scenario, start: &GateModelState, running: &[Name]) -> bool {
     (0..running.len()).all(|first| {
         let mut state = *start;
         for name in NAMES {
@@ -60,7 +60,7 @@ fn resumes_with(scenario: &Scenario, start: &State, running: &[Name]) -> bool {
 }
 
 /// Follows the gate's decisions on one candidate. Returns whether a gateway gets a lease.
-fn elect(scenario: &Scenario, state: &mut State, running: &[Name], candidate: Name) -> bool {
+fn elect(scenario: &Scenario, state: &mut GateModelState, running: &[Name], candidate: Name) -> bool {
     for _ in 0..DECISIONS_MAX {
         for &name in running {
             if state[name].role == Role::Promoting {
@@ -94,7 +94,7 @@ fn elect(scenario: &Scenario, state: &mut State, running: &[Name], candidate: Na
 }
 
 /// Every running server must be able to follow the primary.
-fn serve(scenario: &Scenario, state: &mut State, running: &[Name], primary: Name) -> bool {
+fn serve(scenario: &Scenario, state: &mut GateModelState, running: &[Name], primary: Name) -> bool {
     for &standby in running.iter().filter(|name| **name != primary) {
         if state.record.excludes(&standby) {
             state.take(scenario, Action::Copy { target: standby, source: primary });

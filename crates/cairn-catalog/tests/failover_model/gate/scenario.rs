@@ -3,7 +3,7 @@
 use stateright::{Checker, Expectation, HasDiscoveries, Model, Path, Property};
 
 use super::recovery;
-use super::state::{Action, State};
+use super::state::{Action, GateModelState};
 use crate::scenario::Manager;
 use crate::servers::NAMES;
 
@@ -136,7 +136,7 @@ impl Scenario {
     }
 
     /// Searches until a state meets the goal, and prints the way there.
-    pub fn find(mut self, goal: fn(&Self, &State) -> bool) {
+    pub fn find(mut self, goal: fn(&Self, &GateModelState) -> bool) {
         self.properties = vec![Property::sometimes("goal", goal)];
         let checker = self.checker().spawn_bfs().join();
         let path = checker.discovery("goal").expect("no counterexample within the bounds");
@@ -145,18 +145,18 @@ impl Scenario {
 }
 
 impl Model for Scenario {
-    type State = State;
+    type State = GateModelState;
     type Action = Action;
 
-    fn init_states(&self) -> Vec<State> {
-        vec![State::new(self)]
+    fn init_states(&self) -> Vec<GateModelState> {
+        vec![GateModelState::new(self)]
     }
 
-    fn actions(&self, state: &State, actions: &mut Vec<Action>) {
+    fn actions(&self, state: &GateModelState, actions: &mut Vec<Action>) {
         state.offer(self, actions);
     }
 
-    fn next_state(&self, before: &State, action: Action) -> Option<State> {
+    fn next_state(&self, before: &GateModelState, action: Action) -> Option<GateModelState> {
         let mut state = *before;
         state.take(self, action)?;
         (state != *before).then_some(state)
@@ -168,7 +168,7 @@ impl Model for Scenario {
 }
 
 /// Each step, followed by the WAL and the approval that it has changed.
-fn describe(path: Path<State, Action>) -> String {
+fn describe(path: Path<GateModelState, Action>) -> String {
     let steps = path.into_vec();
     let mut lines = Vec::new();
     for pair in steps.windows(2) {

@@ -1,6 +1,6 @@
 //! One PostgreSQL server: its WAL, its replay and what it reports.
 
-use cairn_catalog::postgres::gate::{Incarnation, Report};
+use cairn_catalog::postgres::gate::{Incarnation, WalReport};
 
 use crate::servers::Name;
 use crate::state::require;
@@ -160,9 +160,9 @@ impl Server {
     }
 
     /// A standby that has received nothing since its start has no receive position, and waits for WAL instead.
-    pub fn report(&self, server: Name) -> Report<Name> {
+    pub fn report(&self, server: Name) -> WalReport<Name> {
         let has_backlog = !self.is_starting && self.replayed < self.wal.end;
-        Report {
+        WalReport {
             server,
             incarnation: RUNNING,
             system: SYSTEM,

@@ -16,7 +16,7 @@ use crate::servers::{NAMES, Name};
 use crate::state::require;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct State {
+pub struct GateModelState {
     servers: [Server; 3],
     pub record: Record<Name>,
     pub run: Option<Run>,
@@ -64,7 +64,7 @@ pub enum Action {
     Driver(driver::Step),
 }
 
-impl Index<Name> for State {
+impl Index<Name> for GateModelState {
     type Output = Server;
 
     fn index(&self, name: Name) -> &Server {
@@ -72,13 +72,13 @@ impl Index<Name> for State {
     }
 }
 
-impl IndexMut<Name> for State {
+impl IndexMut<Name> for GateModelState {
     fn index_mut(&mut self, name: Name) -> &mut Server {
         &mut self.servers[name as usize]
     }
 }
 
-impl State {
+impl GateModelState {
     pub fn new(scenario: &Scenario) -> Self {
         let permit = if scenario.manager == Manager::Patroni { Permit::Only(ENDED) } else { Permit::Standing };
         let approved = Approval { server: Name::A, timeline: 1, permit };

@@ -1,6 +1,8 @@
 //! What the searches cannot reach: the record's encoding, the reasons for refusals, and servers that break the assumptions.
 
-use cairn_catalog::postgres::gate::{Approval, Decision, Observation, Permit, Record, Refusal, Report, decide, decide_override};
+use cairn_catalog::postgres::gate::{
+    Approval, Decision, Observation, Permit, Record, Refusal, WalReport, decide, decide_override,
+};
 
 use super::server::{Entry, RUNNING, Role, SYSTEM, Server};
 use crate::servers::Name::{self, A, B, C};
@@ -10,11 +12,11 @@ const SERVING: Record<Name> = Record { system: SYSTEM, first_timeline: 1, approv
 const PENDING: Record<Name> =
     Record { approved: Approval { server: B, timeline: 2, permit: Permit::Only(RUNNING) }, previous: Some(FIRST), ..SERVING };
 
-fn standby(name: Name) -> Report<Name> {
+fn standby(name: Name) -> WalReport<Name> {
     Server::new(Role::Standby).report(name)
 }
 
-fn refusal(record: &Record<Name>, candidate: Name, reports: &[Report<Name>]) -> Refusal<Name> {
+fn refusal(record: &Record<Name>, candidate: Name, reports: &[WalReport<Name>]) -> Refusal<Name> {
     match decide(record, &Observation { candidate: &candidate, is_fenced: true, has_standing_permits: false, reports }) {
         Decision::Refuse(refusal) => refusal,
         decision => panic!("not a refusal: {decision:?}"),
@@ -32,22 +34,22 @@ fn a_refusal_names_the_server_that_the_store_needs() {
 
 #[test]
 fn a_wrong_timeline_names_a_server_to_propose() {
-    let on_second = |name, replayed| Report { timeline: 2, newest_timeline: 2, replayed, ..standby(name) };
-    let resumed = Report { is_primary: true, replayed: 9, ..standby(A) };
+    let on_second = |name, replayed| WalReport { timeline: 2, newest_timeline: 2, replayed, ..standby(name) };
+    let resumed = WalReport { is_primary: true, replayed: 9, ..standby(A) };
     assert_eq!(refusal(&PENDING, A, &[resumed, on_second(B, 1), on_second(C, 1)]), Refusal::WrongTimeline(B));
     assert_eq!(refusal(&PENDING, A, &[resumed, on_second(C, 1)]), Refusal::WrongTimeline(C));
-    assert_eq!(refusal(&PENDING, A, &[resumed, Report { newest_timeline: 2, ..standby(C) }]), Refusal::Silent(B));
+    assert_eq!(refusal(&PENDING, A, &[resumed, WalReport { newest_timeline: 2, ..standby(C) }]), Refusal::Silent(B));
 
     let overridden = Record { previous: None, excluded: [Some(A), Some(C)], ..PENDING };
     assert_eq!(refusal(&overridden, C, &[standby(B), on_second(C, 9)]), Refusal::WrongTimeline(B));
     assert_eq!(refusal(&overridden, C, &[standby(A), on_second(C, 9)]), Refusal::Silent(B));
-    assert_eq!(refusal(&overridden, B, &[Report { is_primary: true, ..standby(B) }]), Refusal::Unapproved(B));
+    assert_eq!(refusal(&overridden, B, &[WalReport { is_primary: true, ..standby(B) }]), Refusal::Unapproved(B));
 }
 
 #[test]
 fn an_override_needs_a_fence_and_a_standby_that_responds() {
     let fenced = Observation { candidate: &C, is_fenced: true, has_standing_permits: false, reports: &[standby(C)] };
-    let primary = [Report { is_primary: true, ..standby(C) }];
+    let primary = [WalReport { is_primary: true, ..standby(C) }];
     let decision = |observation| decide_override(&observation, [A, B]);
     assert_eq!(decision(Observation { is_fenced: false, ..fenced }), Decision::Refuse(Refusal::NotFenced));
     assert_eq!(decision(Observation { reports: &[], ..fenced }), Decision::Refuse(Refusal::Silent(C)));
@@ -64,14 +66,14 @@ fn two_reports_of_the_candidate_are_no_second_server() {
 
 #[test]
 fn another_cluster_is_refused() {
-    assert_eq!(refusal(&SERVING, B, &[standby(B), Report { system: SYSTEM + 1, ..standby(C) }]), Refusal::Unapproved(C));
+    assert_eq!(refusal(&SERVING, B, &[standby(B), WalReport { system: SYSTEM + 1, ..standby(C) }]), Refusal::Unapproved(C));
     assert!(SERVING.permits(SYSTEM, &A, 1));
     assert!(!SERVING.permits(SYSTEM + 1, &A, 1));
 }
 
 #[test]
 fn a_promotion_that_bypassed_the_gate_stops_elections() {
-    let promoted = Report { is_primary: true, timeline: 2, newest_timeline: 2, ..standby(C) };
+    let promoted = WalReport { is_primary: true, timeline: 2, newest_timeline: 2, ..standby(C) };
     assert_eq!(refusal(&SERVING, B, &[standby(A), standby(B), promoted]), Refusal::Unapproved(C));
     assert!(!PENDING.permits(SYSTEM, &C, 2));
     assert!(!PENDING.permits(SYSTEM, &B, 3));
@@ -79,7 +81,7 @@ fn a_promotion_that_bypassed_the_gate_stops_elections() {
 
 #[test]
 fn a_second_primary_of_the_previous_timeline_keeps_its_approval() {
-    let crashed = Report { is_primary: true, incarnation: RUNNING + 1, ..standby(B) };
+    let crashed = WalReport { is_primary: true, incarnation: RUNNING + 1, ..standby(B) };
     assert_eq!(refusal(&PENDING, C, &[crashed, standby(C)]), Refusal::Unapproved(B));
 }
 

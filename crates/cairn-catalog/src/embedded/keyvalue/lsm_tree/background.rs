@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use ::lsm_tree::{AbstractTree, compaction::CompactionStrategy};
 use cairn_types::Backoff;
 
-use super::{Inner, WAIT, guarded, tombstones::Strategies};
+use super::{StoreInner, WAIT, guarded, tombstones::Strategies};
 use crate::embedded::keyvalue::KeyValueError;
 
 /// The backoff while errors persist and nothing needs flushing. A failing compaction may fill the disk or read the whole store on
@@ -24,7 +24,7 @@ impl From<&KeyValueError> for Failure {
     }
 }
 
-impl Inner {
+impl StoreInner {
     pub(super) fn wake_background(&self) {
         self.background.lock().wanted = true;
         self.changed.notify_all();
@@ -43,8 +43,10 @@ impl Inner {
             let mut background = self.background.lock();
             if let Some(Failure { detail, is_corruption }) = &background.failure {
                 // Report corruption as such, because reopening the store would not help.
-                let corruption = self.repairable_corruption().filter(|_| *is_corruption);
-                return Err(corruption.unwrap_or_else(|| KeyValueError::Stalled { detail: detail.clone() }));
+                return Err(match self.repairable_corruption() {
+                    Some(corruption) if *is_corruption => corruption,
+                    _ => KeyValueError::Stalled { detail: detail.clone() },
+                });
             }
             background.wanted = true;
             self.changed.notify_all();

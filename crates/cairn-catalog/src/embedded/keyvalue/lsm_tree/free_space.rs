@@ -17,7 +17,7 @@ use std::{
     },
 };
 
-use super::{Inner, LsmTreeEngine, LsmTreeOptions};
+use super::{LsmTreeEngine, LsmTreeOptions, StoreInner};
 use crate::embedded::keyvalue::{KeyValueError, manifest};
 
 /// All of the files, in thousandths.
@@ -83,7 +83,7 @@ fn fitting_into(free_bytes: u64, directory: &Path) -> u16 {
     fitting.and_then(|fitting| u16::try_from(fitting).ok()).map_or(ALL, |fitting| fitting.min(ALL))
 }
 
-impl Inner {
+impl StoreInner {
     /// Whether this many bytes of rows can be compacted now, together with the rewritten values, of which at most three quarters
     /// are live.
     pub(super) fn space_to_compact(&self, row_bytes: u64) -> Fit {

@@ -14,14 +14,14 @@ use ::lsm_tree::{
     compaction::{MoveDown, PullDown},
 };
 
-use super::{DELETION_RESERVE_BYTES, Inner, guarded, tombstones::Strategies};
+use super::{DELETION_RESERVE_BYTES, StoreInner, guarded, tombstones::Strategies};
 use crate::embedded::keyvalue::KeyValueError;
 
 /// The upper levels are merged into the last one when they reach its size divided by this. Write amplification from idle
 /// compaction is therefore at most this plus one.
 pub(super) const MERGE_RATIO: u64 = 16;
 
-impl Inner {
+impl StoreInner {
     /// Merges sorted runs if that is worthwhile, until other work is requested.
     pub(super) fn compact_idle(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
         let _merging = self.merging.lock();
@@ -62,9 +62,12 @@ impl Inner {
             // older ones.
             let [higher @ .., to, _] = runs.as_slice() else { return Ok(merged) };
             let is_several = higher.iter().sum::<usize>() + to > 1;
-            let from = higher.iter().rposition(|runs| *runs > 0).filter(|_| is_several && !self.is_wanted());
-            let levels = from.and_then(|from| Some((u8::try_from(from).ok()?, u8::try_from(higher.len()).ok()?)));
-            let Some((from, to)) = levels else { return Ok(merged) };
+            let Some(from) = higher.iter().rposition(|runs| *runs > 0) else { return Ok(merged) };
+            if !is_several || self.is_wanted() {
+                return Ok(merged);
+            }
+            let Ok(from) = u8::try_from(from) else { return Ok(merged) };
+            let Ok(to) = u8::try_from(higher.len()) else { return Ok(merged) };
             if !self.compact(&Arc::new(PullDown(from, to)))? {
                 return Ok(merged);
             }

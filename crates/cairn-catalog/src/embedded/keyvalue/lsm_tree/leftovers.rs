@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering;
 
 use ::lsm_tree::AbstractTree;
 
-use super::{Inner, guarded};
+use super::{StoreInner, guarded};
 use crate::embedded::keyvalue::{KeyValueError, manifest};
 
-impl Inner {
+impl StoreInner {
     /// Calls a library function that creates files. Files of a corrupt store are never deleted.
     pub(super) fn writing_files<Output>(
         &self,

@@ -6,7 +6,7 @@
 
 use ::lsm_tree::AbstractTree;
 
-use super::{Inner, free_space::Fit, guarded, idle_compaction::MERGE_RATIO, tombstones::Strategies};
+use super::{StoreInner, free_space::Fit, guarded, idle_compaction::MERGE_RATIO, tombstones::Strategies};
 use crate::embedded::keyvalue::KeyValueError;
 
 /// Totals from the files' metadata.
@@ -19,7 +19,7 @@ struct FileTotals {
     dead_bytes: u64,
 }
 
-impl Inner {
+impl StoreInner {
     /// The caller must hold the compaction lock.
     pub(super) fn reclaim(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
         let mut before = None;

@@ -9,7 +9,7 @@ use std::{path::PathBuf, time::Duration};
 use ::lsm_tree::AbstractTree;
 use rustix::io::Errno;
 
-use super::{Inner, caught, guarded, located};
+use super::{StoreInner, caught, guarded, located};
 use crate::embedded::keyvalue::{
     KeyValueError,
     manifest::{self, Entry},
@@ -29,7 +29,7 @@ impl Corruption {
     }
 }
 
-impl Inner {
+impl StoreInner {
     /// Reads through the library and records corruption. Only the first reader to hit it searches for the file; otherwise every
     /// request for a corrupt row would read the whole store.
     pub(super) fn reading<Output>(
@@ -38,7 +38,7 @@ impl Inner {
     ) -> Result<Output, KeyValueError> {
         caught(&self.directory, call).map_err(|error| {
             let is_suspect = matches!(error, KeyValueError::Corrupt { .. }) || is_unreadable(&error);
-            let known = self.corruption.lock().as_ref().filter(|_| is_suspect).map(Corruption::error);
+            let known = if is_suspect { self.corruption.lock().as_ref().map(Corruption::error) } else { None };
             let error = known.unwrap_or_else(|| self.with_bad_sector_found(located(&self.directory, error)));
             self.record_corruption(&error);
             error

@@ -15,7 +15,7 @@ use ::lsm_tree::{
     compaction::{Leveled, MoveDown, PullDown},
 };
 
-use super::{Inner, LsmTreeOptions, guarded};
+use super::{LsmTreeOptions, StoreInner, guarded};
 use crate::embedded::keyvalue::KeyValueError;
 
 /// One tombstone is tolerated for this many rows.
@@ -49,7 +49,7 @@ pub(super) struct RowCounts {
     pub(super) tombstones_above: u64,
 }
 
-impl Inner {
+impl StoreInner {
     pub(super) fn row_counts(&self) -> Result<RowCounts, KeyValueError> {
         guarded(&self.directory, || {
             let version = self.tree.current_version();

@@ -29,10 +29,10 @@ impl Candidates {
 
     /// The rows at the end of a history. `scratch` is an empty directory that outlives the result.
     pub async fn rows(&self, history: &History, scratch: &Path) -> Result<Arc<dyn KeyValue>, Failure> {
-        let (_, _, log) = self.member(history.zones.first())?;
+        let log = self.member(history.zones.first())?.log;
         let mut result = Err("the history has no zone".into());
         for zone in &history.zones {
-            let (path, member, _) = self.member(Some(zone))?;
+            let MemberLog { path, member, .. } = self.member(Some(zone))?;
             let replayed = async {
                 let checkpoint = path.join(format!("checkpoint-{}", member.identity.catalog));
                 let rows = LsmTreeEngine::open_view(&checkpoint, &scratch.join(zone.as_str()))?;
@@ -51,8 +51,8 @@ impl Candidates {
     /// The highest sequence number up to which `chosen` has seen the versions of `other`. If it lacks one of those, it has
     /// deleted it. 0 if the logs no longer show where the histories part.
     pub async fn shared_sequence(&self, chosen: &History, other: &History) -> Result<u64, Failure> {
-        let (_, chosen, _) = self.member(chosen.zones.first())?;
-        let (_, _, log) = self.member(other.zones.first())?;
+        let chosen = self.member(chosen.zones.first())?.member;
+        let log = self.member(other.zones.first())?.log;
         let mut assigned = 0;
         let mut shared = None;
         let visit = |writes: &[Write], position| {
@@ -72,13 +72,20 @@ impl Candidates {
         Ok(if shared == Some(assigned) { u64::MAX } else { shared.unwrap_or(0) })
     }
 
-    fn member(&self, zone: Option<&ZoneName>) -> Result<(&Path, &Member, &LogFound), Failure> {
+    fn member(&self, zone: Option<&ZoneName>) -> Result<MemberLog<'_>, Failure> {
         let found = self.locations.iter().zip(&self.probed).find(|(location, _)| Some(location.name()) == zone);
         match found.map(|(location, probed)| (location, &probed.found, &probed.log)) {
-            Some((location, Found::Member(member), Some(log))) => Ok((&location.path, member, log)),
+            Some((location, Found::Member(member), Some(log))) => Ok(MemberLog { path: &location.path, member, log }),
             _ => Err("a zone of the history has no log".into()),
         }
     }
+}
+
+/// A zone of a history.
+struct MemberLog<'a> {
+    path: &'a Path,
+    member: &'a Member,
+    log: &'a LogFound,
 }
 
 /// Visits the batches that follow the index `after`.

@@ -78,11 +78,19 @@ impl<M: Machine> Sequencer<M> {
 
     /// Why the zone's store should be closed, if the other two zones vote.
     fn trouble(&self, zone: ZoneIndex) -> Option<KeyValueError> {
-        let state = &self.links[zone.get()].as_ref().filter(|link| link.votes && self.can_spare(zone))?.state;
+        let link = self.links[zone.get()].as_ref()?;
+        if !link.votes || !self.can_spare(zone) {
+            return None;
+        }
+        let state = &link.state;
         // A store that knows of its corruption reports it only if its disk has space for a copy.
         let is_unaware = self.shared.copies.is_corrupt(zone) && !state.is_corrupt();
-        let earlier = || KeyValueError::Corrupt { file: "the checkpoint".into(), detail: "a read of it has failed".to_owned() };
-        state.trouble().or_else(|| is_unaware.then(earlier))
+        match state.trouble() {
+            None if is_unaware => {
+                Some(KeyValueError::Corrupt { file: "the checkpoint".into(), detail: "a read of it has failed".to_owned() })
+            }
+            trouble => trouble,
+        }
     }
 
     fn may_copy(&self, zone: ZoneIndex) -> bool {

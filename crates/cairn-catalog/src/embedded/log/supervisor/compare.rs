@@ -19,7 +19,8 @@ const NEEDS_CHOICE: &str = "it may hold writes that the other zones do not have.
 pub(super) async fn check_history(
     history: &History,
     member: &Member,
-    (mark, is_behind): (ZoneMark, bool),
+    mark: ZoneMark,
+    is_behind: bool,
     quorum_is_in_place: bool,
     timeout: Duration,
 ) -> Result<Option<Task>, Failure> {

@@ -137,7 +137,10 @@ impl CloudNativePg {
         let standbys = status.standbys(address.ip());
         let is_candidate = status.verdict(address.ip()) == Verdict::Confirmed && standbys.len() == status.standby_count();
         let voted = stored.record.with_vote(zone, &status.current_primary, address.ip(), timeline(primary));
-        let Some(mut voted) = voted.filter(|_| is_candidate) else { return Ok(false) };
+        let Some(mut voted) = voted else { return Ok(false) };
+        if !is_candidate {
+            return Ok(false);
+        }
         // The order matters: the earlier vote, then the receivers, and last the proof that every lease has lapsed.
         let are_stopped = self.receivers.query(&standbys, primary).all(|receiver| ready(receiver == Receiver::Stopped)).await;
         // That proof also finds these positions unchanged, so no acknowledged commit lies beyond them (P13).

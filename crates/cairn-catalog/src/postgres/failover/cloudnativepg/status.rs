@@ -120,7 +120,7 @@ impl ClusterStatus {
 
     /// The address of the primary, unless CloudNativePG is replacing it.
     pub(super) fn settled_primary(&self) -> Option<IpAddr> {
-        self.address_of(&self.current_primary).filter(|_| self.target_primary == self.current_primary)
+        if self.target_primary == self.current_primary { self.address_of(&self.current_primary) } else { None }
     }
 
     /// Whether two of exactly three instances have each commit, as the promotion gate assumes.

@@ -79,7 +79,8 @@ impl Keys {
                 wal_end: Some(report.replayed.max(report.received.unwrap_or(0))),
             });
             // Patroni's record of a lost member stays unchanged until it expires.
-            let published = (member["state"] == "running" && !newest.silent.contains_key(name)).then(|| Position {
+            let is_record_current = member["state"] == "running" && !newest.silent.contains_key(name);
+            let published = is_record_current.then(|| Position {
                 is_primary: member["role"] == "primary",
                 timeline: member["timeline"].as_i64(),
                 wal_end: member["xlog_location"].as_i64(),
@@ -92,7 +93,7 @@ impl Keys {
                 address: url.and_then(|url| url.parse::<Config>().ok()).as_ref().map(address),
                 is_running: !member.is_null(),
                 position,
-                silent_since: responded_ms.filter(|_| position.is_none()).map(|time| time / 1000),
+                silent_since: if position.is_none() { responded_ms.map(|time| time / 1000) } else { None },
             }
         };
         Ok(Situation {

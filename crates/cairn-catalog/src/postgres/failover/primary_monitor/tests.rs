@@ -22,7 +22,7 @@ fn beat(sent: Instant, instance: ServerInstance) -> Beat {
         time,
         membership: None,
         has_excluded: false,
-        mark: Mark { oldest_running: 0, commit: (0, 0), sent },
+        mark: Mark { oldest_running: 0, commit: LaneCommit { lane: 0, number: 0 }, sent },
         is_revoked: false,
     }
 }

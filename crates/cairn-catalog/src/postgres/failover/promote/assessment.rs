@@ -72,7 +72,10 @@ impl Assessment {
 
     /// The primary that gateways may use, provided that it has a standby.
     pub fn primary(&self) -> Option<&str> {
-        let leader = self.situation.leader.as_ref().filter(|_| self.held.is_none())?;
+        if self.held.is_some() {
+            return None;
+        }
+        let leader = self.situation.leader.as_ref()?;
         // The witness can lag behind a promotion and behind a crash, so the gateway's own queries decide.
         let mut primaries = self.sightings.iter().map(|sighting| sighting.instance).filter(ServerInstance::is_primary);
         let record = self.situation.record.as_ref();
@@ -160,14 +163,14 @@ impl Assessment {
 async fn sightings(settings: &PostgresSettings) -> Vec<Sighting> {
     let hosts = hosts(settings).unwrap_or_default();
     let targets = join_all(hosts.iter().map(|host| resolve_targets(settings, host))).await;
-    let queries = targets.into_iter().flatten().flatten().map(|target| {
+    let queries = targets.into_iter().filter_map(Result::ok).flatten().map(|target| {
         timeout(settings.connect_wait_max, async move {
             let connection = RawConnection::open_in_any_role(settings, &target).await.ok()?;
             let row = connection.client().query_typed_one(&format!("SELECT {INSTANCE}"), &[]).await.ok()?;
             let instance = ServerInstance::of(&row);
             // The schema of release 0.5.0 lacks the table.
             let holds = connection.client().query_typed(HOLDERS, &[]).await.unwrap_or_default();
-            let holders = holds.iter().filter(|_| instance.is_primary()).map(|row| row.get(0)).collect();
+            let holders = if instance.is_primary() { holds.iter().map(|row| row.get(0)).collect() } else { Vec::new() };
             Some(Sighting { endpoint: target.endpoint, instance, holders })
         })
     });

@@ -11,8 +11,8 @@ fn record() -> Record<String> {
     Record { system: 7, first_timeline: 1, approved, previous: None, excluded: [None, None] }
 }
 
-fn standby(name: &str, timeline: i64) -> Report<String> {
-    Report {
+fn standby(name: &str, timeline: i64) -> WalReport<String> {
+    WalReport {
         server: name.to_owned(),
         incarnation: 1,
         system: 7,
@@ -25,13 +25,13 @@ fn standby(name: &str, timeline: i64) -> Report<String> {
     }
 }
 
-fn assessment(record: Option<Record<String>>, reports: &[Report<String>]) -> Assessment {
+fn assessment(record: Option<Record<String>>, reports: &[WalReport<String>]) -> Assessment {
     let server = |name: &str| {
         let report = reports.iter().find(|report| report.server == name);
         let position = report.map(|report| Position { is_primary: report.is_primary, ..Position::default() });
         Server { name: name.to_owned(), is_running: report.is_some(), position, ..Server::default() }
     };
-    let sighting = |report: &Report<String>| Sighting {
+    let sighting = |report: &WalReport<String>| Sighting {
         endpoint: Endpoint { host: report.server.clone(), port: 5432, address: None },
         instance: ServerInstance { system: 7, timeline: if report.is_primary { report.timeline } else { 0 }, started_us: 1 },
         holders: Vec::new(),
@@ -54,8 +54,8 @@ fn assert_refused<T: std::fmt::Debug>(outcome: Result<T, String>, words: &str) {
 
 #[test]
 fn a_server_is_promoted_only_if_it_runs_alone_and_nothing_else_helps() {
-    let gated = |reports: &[Report<String>]| assessment(Some(record()), reports);
-    let primary = Report { is_primary: true, ..standby("a", 2) };
+    let gated = |reports: &[WalReport<String>]| assessment(Some(record()), reports);
+    let primary = WalReport { is_primary: true, ..standby("a", 2) };
     for name in ["a", "b"] {
         assert_refused(step(&gated(&[primary.clone(), standby("b", 2)]), name), "a is the primary");
     }
@@ -67,12 +67,12 @@ fn a_server_is_promoted_only_if_it_runs_alone_and_nothing_else_helps() {
     // The cluster manager of `c` has stopped, and has left its PostgreSQL running.
     alone.sightings.extend(gated(&[standby("c", 1)]).sightings);
     assert_refused(step(&alone, "b"), "b:5432 and c:5432");
-    assert_eq!(step(&gated(&[Report { is_primary: true, ..standby("b", 3) }]), "b"), Ok(Step::Promote));
+    assert_eq!(step(&gated(&[WalReport { is_primary: true, ..standby("b", 3) }]), "b"), Ok(Step::Promote));
 }
 
 #[test]
 fn either_side_of_a_hold_can_be_chosen() {
-    let reports = [Report { is_primary: true, ..standby("a", 2) }, standby("b", 1)];
+    let reports = [WalReport { is_primary: true, ..standby("a", 2) }, standby("b", 1)];
     let held = Assessment { held: Some("a".to_owned()), ..assessment(None, &reports) };
     assert_eq!(step(&held, "a"), Ok(Step::EndHold));
     assert_refused(step(&held, "b"), "a must be stopped");
@@ -96,6 +96,6 @@ fn a_request_takes_effect_once_and_only_in_its_own_situation() {
     let observation = Observation { candidate: &name, is_fenced: true, has_standing_permits: false, reports: &reports };
     let Decision::Approve(overridden) = gate::decide_override(&observation, request.others.clone()) else { panic!("refused") };
     assert_refused(request.check(&overridden, &reports, time), FULFILLED);
-    let promoted = assessment(Some(overridden), &[Report { is_primary: true, ..standby("b", 2) }]);
+    let promoted = assessment(Some(overridden), &[WalReport { is_primary: true, ..standby("b", 2) }]);
     assert_eq!(step(&promoted, "b"), Ok(Step::Nothing));
 }

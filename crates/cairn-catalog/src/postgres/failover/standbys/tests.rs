@@ -148,7 +148,7 @@ fn reads_outlast_a_promotion_only_if_the_new_primary_has_everything() {
 fn a_mark_covers_only_earlier_transactions_when_their_ids_wrap() {
     const WRAP: i64 = 1 << 32;
     for oldest_running in [1000, WRAP - 5, WRAP + 4, 7 * WRAP - 1] {
-        let mark = Mark { oldest_running, commit: (1, 1), sent: Instant::now() };
+        let mark = Mark { oldest_running, commit: LaneCommit { lane: 1, number: 1 }, sent: Instant::now() };
         let next = oldest_running + 20;
         assert!(!mark.covers(3, oldest_running), "a standby that lacks the heartbeat");
         for distance in [-(3 << 30), -500, -1, 0, 1, 19] {

@@ -22,7 +22,7 @@ use super::super::status::ClusterStatus;
 use super::GateDriver;
 use crate::postgres::decisions::Lsn;
 use crate::postgres::failure::describe;
-use crate::postgres::gate::{Incarnation, Report};
+use crate::postgres::gate::{Incarnation, WalReport};
 use crate::postgres::settings::LEASE_DURATION;
 use crate::postgres::tls::TlsSettings;
 use crate::postgres::{ReportSession, ServerLogin};
@@ -37,7 +37,7 @@ const IS_SETTLED: &str = "SELECT NOT cairn.is_held() AND cairn.may_lack() = 0";
 pub(super) struct Survey {
     started: Instant,
     ended: Instant,
-    pub reports: Vec<Report<String>>,
+    pub reports: Vec<WalReport<String>>,
     /// The instances that have failed to respond, with the error.
     pub silent: BTreeMap<String, String>,
     /// The instances whose pod is not being deleted.
@@ -47,11 +47,11 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    pub(super) fn standbys(&self) -> impl Iterator<Item = &Report<String>> {
+    pub(super) fn standbys(&self) -> impl Iterator<Item = &WalReport<String>> {
         self.reports.iter().filter(|report| !report.is_primary)
     }
 
-    pub(super) fn report(&self, server: &str) -> Option<&Report<String>> {
+    pub(super) fn report(&self, server: &str) -> Option<&WalReport<String>> {
         self.reports.iter().find(|report| report.server == server)
     }
 }
@@ -104,7 +104,8 @@ impl GateDriver {
             .map(|name| async move {
                 let address = pods.get(&name).and_then(|pod| pod.address);
                 // A pod's status can show an address that another pod has by now.
-                let address = address.filter(|_| pods.values().filter(|pod| pod.address == address).count() == 1);
+                let is_unique = pods.values().filter(|pod| pod.address == address).count() == 1;
+                let address = if is_unique { address } else { None };
                 let result = timeout(TIMEOUT, query(login, &name, address)).await;
                 (name, result.unwrap_or_else(|_| Err("it does not respond".to_owned())))
             })
@@ -116,7 +117,9 @@ impl GateDriver {
             match result {
                 Ok((report, is_receiving)) => {
                     survey.reports.push(report);
-                    survey.receiving.extend(is_receiving.then_some(name));
+                    if is_receiving {
+                        survey.receiving.insert(name);
+                    }
                 }
                 Err(error) => drop(survey.silent.insert(name, error)),
             }
@@ -180,7 +183,7 @@ fn identity(certificate: &[u8], key: &[u8], config: &ClientConfig) -> Option<Sin
 }
 
 /// Returns the report, and whether a WAL receiver was connected before it.
-async fn query(login: &ServerLogin, name: &str, address: Option<IpAddr>) -> Result<(Report<String>, bool), String> {
+async fn query(login: &ServerLogin, name: &str, address: Option<IpAddr>) -> Result<(WalReport<String>, bool), String> {
     let session = ReportSession::connect_at(login, &address.ok_or("it has no running pod")?.to_string()).await?;
     let is_receiving = !session.rows(RECEIVERS).await?.is_empty();
     Ok((session.report(name.to_owned()).await?, is_receiving))
@@ -192,7 +195,7 @@ mod tests {
 
     /// Two standbys at this position, queried from `second` on for half a second.
     fn survey(origin: Instant, second: u64, received: Lsn, receiving: &[&str]) -> Survey {
-        let report = |server: &str| Report {
+        let report = |server: &str| WalReport {
             server: server.to_owned(),
             incarnation: 1,
             system: 7,

@@ -120,7 +120,10 @@ impl GateDriver {
             return Err("the Cluster must have three instances, and the chart's postgresql.synchronous".to_owned());
         }
         let name = &status.current_primary;
-        let address = status.settled_primary().filter(|_| lease.holder() == Some(name)).ok_or("the Cluster has no primary")?;
+        let address = match status.settled_primary() {
+            Some(address) if lease.holder() == Some(name) => address,
+            _ => return Err("the Cluster has no primary".to_owned()),
+        };
         let timeline = lease.timeline().ok_or("the gate needs CloudNativePG 1.31 or later")?;
         let survey = self.survey(status, None).await?;
         if let Some((server, error)) = survey.silent.first_key_value() {
