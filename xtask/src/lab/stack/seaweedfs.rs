@@ -32,8 +32,14 @@ pub fn volume_servers(shape: &Shape) -> impl Iterator<Item = (String, u16)> + us
 
 /// The master and the volume servers of a zone.
 pub fn components(generated: &Generated<'_>, shape: &Shape, zone: Zone) -> anyhow::Result<Vec<Component>> {
-    let data = ("/var/lib/cairn-master", "data");
-    let master = Unit { name: "cairn-master", configuration: "seaweedfs", data, component: MASTER, phase: 1 };
+    let master = Unit {
+        name: "cairn-master",
+        configuration: "seaweedfs",
+        data_on_host: "/var/lib/cairn-master",
+        data_in_lab: "data",
+        component: MASTER,
+        phase: 1,
+    };
     let mut components = vec![generated.component(zone, &master)?];
     for (number, (component, _)) in (1..).zip(volume_servers(shape)) {
         let name = format!("cairn-volume-{number}");
