@@ -95,7 +95,8 @@ class Gateway:
         if self.process.poll() is None:
             # The audit log records the refusal, and all logs share one queue.
             missing_key = secrets.token_hex(10).upper()
-            self.run(f"key delete {missing_key}")
+            refusal = self.run(f"key delete {missing_key}").stderr
+            assert missing_key in refusal, refusal
             self.wait_for_log(missing_key)
         return self.output()
 

@@ -173,7 +173,7 @@ class ImportUsers(unittest.TestCase):
         cls.sandbox = Sandbox("ImportUsers")
         cls.addClassCleanup(cls.sandbox.close)
         cls.directory, minio = cls.sandbox.directory, Minio(cls.sandbox, key=ROOT)
-        cls.gateway = Gateway(cls.sandbox, "cairn", "cairn serve", key=ROOT)
+        cls.gateway = Gateway(cls.sandbox, "cairn-data", "cairn serve", key=ROOT)
         cls.sandbox.environment["MC_HOST_old"] = minio.address_for_mc()
         cls.minio, cls.cairn = Server(minio.port), Server(cls.gateway.port)
         cls.create_users()
