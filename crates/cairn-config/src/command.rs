@@ -77,9 +77,14 @@ impl Target {
 
     fn options(&self, words: &[&str]) -> String {
         let has = |name: &str| words.iter().any(|word| word.split('=').next() == Some(name));
-        let path = |name: &str, path: Option<&Path>| path.filter(|_| !has(name)).map(|path| path_option(name, path));
-        let local = [path("--config", self.config.as_deref()), path("--data", self.data.as_deref())];
-        let mut local: String = local.into_iter().flatten().collect();
+        let mut local = String::new();
+        for (name, path) in [("--config", &self.config), ("--data", &self.data)] {
+            if !has(name)
+                && let Some(path) = path
+            {
+                local += &path_option(name, path);
+            }
+        }
         let opens_zones =
             matches!(words[1..], ["serve" | "doctor", ..] | ["admin", "zone", "adopt-directory" | "choose-history", ..]);
         if opens_zones && !has("--zone") {
@@ -94,8 +99,12 @@ impl Target {
             (["admin" | "status" | "backup" | "doctor", ..], None) => local,
             _ => String::new(),
         };
-        let tenant = self.tenant.as_ref().filter(|_| !has("--tenant") && self.takes_tenant.is_some_and(|takes| takes(words)));
-        tenant.map(|tenant| option("--tenant", tenant)).unwrap_or_default() + &store
+        match &self.tenant {
+            Some(tenant) if !has("--tenant") && self.takes_tenant.is_some_and(|takes| takes(words)) => {
+                option("--tenant", tenant) + &store
+            }
+            _ => store,
+        }
     }
 }
 
@@ -125,7 +134,11 @@ pub fn find(line: &str) -> Option<Found<'_>> {
     line.match_indices("cairn ").find_map(|(start, _)| {
         let before = &line[..start];
         let is_command = before.ends_with('`') || before.ends_with(": ") || before == "  ";
-        is_command.then(|| split(line, start)).filter(|found| found.words.len() > 1)
+        if !is_command {
+            return None;
+        }
+        let found = split(line, start);
+        (found.words.len() > 1).then_some(found)
     })
 }
 

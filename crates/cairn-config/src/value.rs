@@ -116,7 +116,10 @@ pub fn lifetime(text: &str, now: Duration) -> Result<Duration, InvalidValue> {
     let text = text.trim();
     let after = || {
         // `1M` could mean a month or a minute.
-        let span: Span = Some(text).filter(|text| !text.ends_with('M'))?.to_ascii_lowercase().parse().ok()?;
+        if text.ends_with('M') {
+            return None;
+        }
+        let span: Span = text.to_ascii_lowercase().parse().ok()?;
         Some(now.to_zoned(TimeZone::UTC).checked_add(span).ok()?.timestamp())
     };
     let ends = after().or_else(|| timestamp(text)).ok_or_else(|| {
@@ -134,7 +137,10 @@ pub fn past_time(text: &str, now: Duration) -> Result<Duration, InvalidValue> {
     let time = ago.or_else(|| timestamp(text)?.as_duration().try_into().ok()).ok_or_else(|| {
         expected("a time such as \"2027-01-31 18:00\" (UTC) or 2027-01-31T19:00+01:00, or a duration such as \"2h ago\"")
     })?;
-    Some(time).filter(|time| *time <= now).ok_or_else(|| expected("a time in the past; a time without an offset is in UTC"))
+    if time > now {
+        return Err(expected("a time in the past; a time without an offset is in UTC"));
+    }
+    Ok(time)
 }
 
 /// Parses a month (`2027-01`), a day (`2027-01-31`, `today`, `yesterday`), the current hour (`now`) or a time as in [`lifetime`],
@@ -163,7 +169,10 @@ pub fn period(text: &str, now: Duration) -> Result<Range<Duration>, InvalidValue
 
 fn timestamp(text: &str) -> Option<Timestamp> {
     // A zone name in brackets would be ignored, because there is no time zone database.
-    let text = Some(text).filter(|text| !text.contains('['))?.to_ascii_uppercase();
+    if text.contains('[') {
+        return None;
+    }
+    let text = text.to_ascii_uppercase();
     let text = text.trim_end_matches("UTC").trim_end().replace('/', "-").replace(" +", "+").replace(" -", "-");
     text.parse().ok().or_else(|| TimeZone::UTC.to_timestamp(text.parse::<civil::DateTime>().ok()?).ok())
 }
@@ -267,12 +276,14 @@ pub fn size_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, Inval
 pub fn check_not_bits(text: &str) -> Result<(), InvalidValue> {
     let text = text.trim();
     let unit = text.trim_start_matches(|c: char| c.is_ascii_digit() || ".+ ".contains(c));
-    let rest = unit.strip_prefix(|c: char| PREFIXES.contains(c.to_ascii_uppercase())).filter(|_| unit != text);
-    let is_bits = rest.is_some_and(|rest| match rest.strip_prefix('i').unwrap_or(rest) {
-        "b" => unit.starts_with(char::is_uppercase),
-        "b/s" | "bps" | "bit" | "bit/s" => true,
-        _ => false,
-    });
+    let has_number = unit != text;
+    let rest = unit.strip_prefix(|c: char| PREFIXES.contains(c.to_ascii_uppercase()));
+    let is_bits = has_number
+        && rest.is_some_and(|rest| match rest.strip_prefix('i').unwrap_or(rest) {
+            "b" => unit.starts_with(char::is_uppercase),
+            "b/s" | "bps" | "bit" | "bit/s" => true,
+            _ => false,
+        });
     if is_bits {
         Err(expected("bytes per second with a capital B, such as 100MB/s; b means bits, of which a byte has 8"))
     } else {
