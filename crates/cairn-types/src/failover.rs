@@ -101,7 +101,9 @@ impl FailoverRecord {
     /// What the fence proves to the primary in this pod. Only the last vote's position is a limit, and the order of the votes is
     /// unknown. One without a position, as from release 0.5.0, therefore leaves no proof.
     pub fn handover(&self, successor: &str) -> Option<Handover> {
-        self.fence().filter(|_| successor != self.pod())?;
+        if self.fence().is_none() || successor == self.pod() {
+            return None;
+        }
         let votes = self.0.iter().filter(|(key, _)| key.starts_with(VOTE));
         let positions: Vec<i64> = votes.map(|(_, position)| position.parse().ok()).collect::<Option<_>>()?;
         let timeline = Timeline::parse(self.get(TIMELINE)?)?;

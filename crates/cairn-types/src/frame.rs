@@ -270,7 +270,8 @@ impl Runs<'_> {
     fn next(&mut self, length_max: usize) -> Option<Bytes> {
         while self.rest.is_empty() {
             let (next, rest) = self.pieces.split_first()?;
-            (self.rest, self.pieces) = (next.clone(), rest);
+            self.rest = next.clone();
+            self.pieces = rest;
         }
         Some(self.rest.split_to(length_max.min(self.rest.len())))
     }

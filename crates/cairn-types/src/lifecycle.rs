@@ -185,7 +185,7 @@ impl LifecycleRecord {
                 furthest = Some(target);
             }
         }
-        furthest.filter(|_| furthest != class).map(Action::Transition)
+        if furthest == class { None } else { furthest.map(Action::Transition) }
     }
 
     /// Whether an incomplete upload is due to be aborted.

@@ -279,7 +279,10 @@ impl AccountNumber {
     /// Parses exactly twelve digits.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        text.parse().ok().filter(|_| text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit())).map(Self)
+        if text.len() != 12 || !text.bytes().all(|byte| byte.is_ascii_digit()) {
+            return None;
+        }
+        text.parse().ok().map(Self)
     }
 }
 

@@ -49,7 +49,11 @@ impl<'a> Filter<'a> {
             match key.cmp(other_key) {
                 Ordering::Less => own = own_rest,
                 Ordering::Greater => others = others_rest,
-                Ordering::Equal if value == other_value => (own, others, shared) = (own_rest, others_rest, shared + 1),
+                Ordering::Equal if value == other_value => {
+                    own = own_rest;
+                    others = others_rest;
+                    shared += 1;
+                }
                 Ordering::Equal => return None,
             }
         }

@@ -164,7 +164,7 @@ impl BlobContent {
             Layout::ErasureCoded => self.shards.get_mut(ordinal.checked_sub(FIRST_SHARD)? as usize)?,
         };
         let is_slot = self.layout.slots(Layout::of_stored(ordinal).1).contains(&(ordinal, zone));
-        stored.replicas.get_mut(zone.get()).filter(|_| is_slot)
+        if is_slot { stored.replicas.get_mut(zone.get()) } else { None }
     }
 
     /// Every locator, with its stored ordinal and its zone.
@@ -179,7 +179,11 @@ impl BlobContent {
     pub fn without(&self, other: &Self) -> Self {
         let mut rest = self.clone();
         for (ordinal, zone, replica) in other.replicas() {
-            rest.slot_mut(ordinal, zone).and_then(|slot| slot.take_if(|own| own == replica));
+            if let Some(slot) = rest.slot_mut(ordinal, zone)
+                && slot.as_ref() == Some(replica)
+            {
+                *slot = None;
+            }
         }
         rest
     }

@@ -197,7 +197,9 @@ impl Field for MeterRecord {
         for ((_, meter), own) in record.periods.iter_mut().zip(&added.0) {
             (meter.traffic.bytes_replicated, meter.other_byte_hours) = *own;
         }
-        record.sample.iter_mut().for_each(|sample| sample.other = added.1);
+        if let Some(sample) = &mut record.sample {
+            sample.other = added.1;
+        }
         if record.added() == added { Ok(record) } else { Err(Problem::Long) }
     }
 }
@@ -228,7 +230,8 @@ mod tests {
         };
         let released = [1, 1, b't', 1, b'b', 1, 23, 1, 2, 3, 4, 5, 6, 0b10_0001, 7, 9, 1, 8, 0];
         assert_encoding(&record, &released);
-        (record.period(23).traffic.bytes_replicated, record.period(23).other_byte_hours.trash) = (10, 11);
+        record.period(23).traffic.bytes_replicated = 10;
+        record.period(23).other_byte_hours.trash = 11;
         record.sample.as_mut().unwrap().other.metadata = 12;
         assert_eq!(record.encode(), [&released[..], &[1, 10, 11, 0, 0, 12]].concat());
         assert_eq!(MeterRecord::decode(&record.encode()), Ok(record));

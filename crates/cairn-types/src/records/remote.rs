@@ -36,8 +36,8 @@ impl RemoteRecord {
     /// Whether a tenant may use the remote: to replicate to this bucket, or without one for notifications (N6).
     #[must_use]
     pub fn allows(&self, tenant: TenantId, bucket: Option<&str>) -> bool {
-        let grants = self.grants.iter().filter(|grant| grant.tenant.is_none_or(|granted| granted == tenant));
-        grants.map(|grant| (grant.bucket.as_deref(), bucket)).any(|pair| match pair {
+        let mut grants = self.grants.iter().filter(|grant| grant.tenant.is_none_or(|granted| granted == tenant));
+        grants.any(|grant| match (grant.bucket.as_deref(), bucket) {
             (Some(pattern), Some(name)) => pattern.strip_suffix('*').map_or(pattern == name, |start| name.starts_with(start)),
             (pattern, name) => pattern == name,
         })

@@ -227,9 +227,9 @@ impl ReplicationRecord {
             // The deletion of a version or a delete marker can make an older version current.
             let versions = [E::Put, E::Post, E::Copy, E::CompleteUpload, E::Delete];
             let attributes = [E::PutTags, E::DeleteTags, E::PutRetention, E::PutLegalHold];
-            let markers = [E::DeleteMarker, E::ExpireMarker].into_iter().filter(|_| rule.delete_markers);
-            let events = versions.into_iter().chain(attributes).chain(markers);
-            let events = events.filter(|_| rule.is_enabled).fold(0, |set, event| set | event.bit());
+            let markers: &[Event] = if rule.delete_markers { &[E::DeleteMarker, E::ExpireMarker] } else { &[] };
+            let all = versions.iter().chain(&attributes).chain(markers);
+            let events = if rule.is_enabled { all.fold(0, |set, event| set | event.bit()) } else { 0 };
             let prefix = Bytes::copy_from_slice(rule.filter.key_prefix());
             Subscription { queue: self.queue, events, prefix, suffix: Bytes::new() }
         })

@@ -278,7 +278,7 @@ impl Record for PartRecord {
             etag: Field::read(from)?,
             checksum: Field::read(from)?,
             extents: Field::read(from)?,
-            salt: (format == 2).then(|| Field::read(from)).transpose()?,
+            salt: if format == 2 { Some(Field::read(from)?) } else { None },
         })
     }
 }
