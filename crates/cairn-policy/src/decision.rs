@@ -51,7 +51,10 @@ pub fn decide(request: &Request<'_>) -> Decision {
 /// Decides a user's call of the IAM API about their own keys (A6). The caller applies it to no other user.
 pub fn decide_own_keys(key: &KeyFacts<'_>, action: OwnKeyAction, context: &dyn Context) -> Decision {
     // A new key would shed the restrictions of this one.
-    let Some(user) = key.user.filter(|_| key.session.is_none() && !key.scope.is_restricted()) else {
+    if key.session.is_some() || key.scope.is_restricted() {
+        return Decision::Deny(Reason::NothingAllows);
+    }
+    let Some(user) = key.user else {
         return Decision::Deny(Reason::NothingAllows);
     };
     let identity = Identity::Key(*key);
@@ -71,7 +74,10 @@ fn evaluate(request: &Request<'_>, list_prefix: Option<&str>) -> Result<Decision
     let action = request.action;
     let key = request.identity.key();
     // A policy or an owner of an existing bucket has no say in CreateBucket, which then only reports the conflict.
-    let bucket = request.target.bucket().filter(|_| !matches!(action, Action::CreateBucket | Action::ListAllMyBuckets));
+    let bucket = match action {
+        Action::CreateBucket | Action::ListAllMyBuckets => None,
+        _ => request.target.bucket(),
+    };
     // The bucket's policy and ACLs see a key of another tenant as anonymous.
     let principal = key.filter(|key| request.target.bucket().is_none_or(|bucket| bucket.tenant == key.tenant));
     if principal.is_none() && key.is_some_and(|key| key.authority != Authority::Account) {
@@ -209,7 +215,8 @@ fn by_resource(bucket: &BucketFacts<'_>, policy: Option<&Policy>, input: &Input<
     if !bucket.acls_enabled()? {
         return Ok(by_owner);
     }
-    let Some(needed) = acl::object_permission(action).filter(|_| !is_upload) else {
+    let needed_on_object = if is_upload { None } else { acl::object_permission(action) };
+    let Some(needed) = needed_on_object else {
         return Ok(match (bucket.acl()?, acl::bucket_permission(action, is_upload)) {
             (Some(acl), Some(needed)) => or_by_acl(by_owner, acl, account, needed, bucket, Reason::BucketAcl),
             _ => by_owner,

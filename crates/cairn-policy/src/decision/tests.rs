@@ -83,7 +83,8 @@ fn a_deny_wins_but_cannot_lock_out_the_administrator() {
         let policy = Some(narrowing(&json!({"Effect": "Allow", "Action": "*", "Resource": "*"})));
         key.session = Some(Session { policy: policy.clone(), ..Session::default() });
         assert_eq!(key.decide(DeleteBucketPolicy, ""), denied);
-        (key.session, key.scope.policy) = (None, policy);
+        key.session = None;
+        key.scope.policy = policy;
         assert_eq!(key.decide(DeleteBucketPolicy, ""), denied);
     }
     assert_eq!(wide_open().signed(GUEST, Authority::Account).decide(PutBucketPolicy, ""), Deny(Reason::OwnerOnly));
@@ -127,7 +128,8 @@ fn a_prefix_limits_objects_and_listings() {
 #[test]
 fn no_delete_allows_only_reads_and_new_data() {
     let mut case = Case::anonymous().signed(OWNER, ADMINISTER);
-    (case.scope.no_delete, case.scope.deletable_prefix) = (true, Some("locks/".into()));
+    case.scope.no_delete = true;
+    case.scope.deletable_prefix = Some("locks/".into());
     let changes =
         |key| allowed_actions(&case, key).into_iter().filter(|action| action.access() > Access::Read).collect::<Vec<_>>();
     assert_eq!(changes("k"), [PutObject, Action::AbortMultipartUpload, Action::PutObjectRetention, Action::ReplicateObject]);

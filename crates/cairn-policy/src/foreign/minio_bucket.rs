@@ -74,10 +74,14 @@ pub fn from_minio_bucket_policy(originals: &[Value], bucket: &str, may_be_other:
                 Effect::Deny => is_named && name.contains("Version") && is_data_action(name),
             };
             if !is_data_action(name) {
-                denied.extend((effect == Effect::Allow && is_covered).then_some("requests for configuration, ACLs and locks"));
+                if effect == Effect::Allow && is_covered {
+                    denied.insert("requests for configuration, ACLs and locks");
+                }
                 continue;
             }
-            denied.extend(is_narrower.then_some(name));
+            if is_narrower {
+                denied.insert(name);
+            }
             if !applies {
                 continue;
             }
@@ -151,7 +155,9 @@ fn extent(parsed: &Statement, bucket: &str, action: Action, effect: Effect, note
             Some(key) if !key.contains(['?', '$']) => {
                 keys.insert(key.to_owned());
                 // MinIO also compares the key without its final slash.
-                keys.extend((restricts && !key.contains('*')).then(|| format!("{key}/")));
+                if restricts && !key.contains('*') {
+                    keys.insert(format!("{key}/"));
+                }
             }
             None if pattern == bucket => has_bucket = true,
             None if pattern.ends_with('*') && !pattern.contains(['?', '$']) && glob_matches(pattern, bucket) => {
@@ -161,7 +167,9 @@ fn extent(parsed: &Statement, bucket: &str, action: Action, effect: Effect, note
             _ => {
                 note(&format!("the resource {resource:?}"));
                 let start = key.and_then(|key| key.split(['?', '$']).next()).unwrap_or_default();
-                keys.extend(restricts.then(|| format!("{start}*")));
+                if restricts {
+                    keys.insert(format!("{start}*"));
+                }
                 has_bucket |= restricts && key.is_none();
             }
         }

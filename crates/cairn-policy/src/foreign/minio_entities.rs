@@ -19,11 +19,15 @@ impl Export {
             let mut rules = Rules::default();
             let mut policy = ForeignEntity::new(EntityKind::Policy, name);
             let added = add_policy(&mut rules, &format!("Policy {name:?}"), document, Subject::ANY_USER, &mut policy.notes);
-            listing.extend(implies_bucket_list(&rules).then_some(name.as_str()));
+            if implies_bucket_list(&rules) {
+                listing.insert(name.as_str());
+            }
             add_listings(&mut rules, &mut policy.notes);
             let policy = policy.with_document(name, added.and_then(|()| rules.into_text()));
             // A policy without S3 actions has no effect here.
-            all.extend(Some(policy).filter(|policy| policy.problem.is_some() || !policy.documents.is_empty()));
+            if policy.problem.is_some() || !policy.documents.is_empty() {
+                all.push(policy);
+            }
         }
         let kept: BTreeSet<_> = all.iter().map(|policy| policy.name.clone()).collect();
         let attached = |mapping: Option<&Mapping>| -> BTreeSet<_> {

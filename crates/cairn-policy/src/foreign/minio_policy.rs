@@ -153,7 +153,9 @@ impl Statement {
         for resource in self.resource.iter().chain(&self.not_resource) {
             if let Some(path) = path(resource, subject) {
                 buckets.paths.extend(bucket_pattern(&path).map(str::to_owned));
-                objects.paths.extend(Some(path).filter(|path| path.contains(['/', '*'])));
+                if path.contains(['/', '*']) {
+                    objects.paths.insert(path);
+                }
                 continue;
             }
             note(&format!("the resource {resource:?}"));

@@ -67,7 +67,8 @@ struct Group {
 /// Translates the file of `weed s3 -config`, or the output of `s3.configure` in `weed shell`.
 pub fn from_seaweedfs(text: &str) -> Result<ForeignExport, InvalidExport> {
     // The shell prints its servers and a prompt around the configuration.
-    let start = text.find('{').filter(|_| text.starts_with("master:") || text.starts_with('>')).unwrap_or(0);
+    let is_from_shell = text.starts_with("master:") || text.starts_with('>');
+    let start = if is_from_shell { text.find('{').unwrap_or(0) } else { 0 };
     let text = text[start..].trim_end_matches(|character: char| character == '>' || character.is_whitespace());
     let configuration: Configuration = serde_json::from_str(text)
         .map_err(|error| InvalidExport::json("the file, read as SeaweedFS's S3 configuration,", &error))?;

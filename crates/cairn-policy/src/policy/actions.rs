@@ -125,7 +125,11 @@ pub(super) fn check_other(text: &str, kind: PolicyKind, effect: Effect, is_negat
     let lower = text.to_ascii_lowercase();
     // Services such as `s3express` have actions with S3's names, and many services have the tagging actions.
     let of_s3 = lower.rsplit(':').next().and_then(Action::parse).filter(|action| without_control(action.bit()) != 0);
-    if let Some(action) = of_s3.filter(|_| (effect == Effect::Deny) != is_negated && !lower.starts_with("s3")) {
+    let restricts = (effect == Effect::Deny) != is_negated;
+    if restricts
+        && !lower.starts_with("s3")
+        && let Some(action) = of_s3
+    {
         return Err(format!("unknown action {}; did you mean \"{action}\"?", quote(text)));
     }
     let pattern = Pattern::glob(&lower);

@@ -131,7 +131,7 @@ pub(super) fn parse_all(json: &Json, patterns: &mut PatternParser) -> Result<Vec
             let key = Key::parse(key_name)?;
             let test = parse_test(operator, &key, values, patterns);
             let test = test.map_err(|problem| format!("{full_name} on {}: {problem}", quote(key_name)))?;
-            let arns = values.strings(key_name).ok().filter(|_| key == Key::PrincipalArn).unwrap_or_default();
+            let arns = if key == Key::PrincipalArn { values.strings(key_name).unwrap_or_default() } else { Vec::new() };
             let arn_accounts = arns.into_iter().filter_map(split_arn).map(|[_, _, account, _]| account.to_owned()).collect();
             conditions.push(Condition { key, test, is_negated, if_exists, qualifier, arn_accounts });
         }
@@ -283,7 +283,7 @@ impl Condition {
                 }
                 let compare = if matches!(self.test, Test::Text(_)) { Pattern::matches } else { Pattern::equals_ignoring_case };
                 let value = value.into_text();
-                let object = Some(&*value).filter(|_| self.key == Key::Header(COPY_SOURCE)).and_then(spelling::without_version);
+                let object = if self.key == Key::Header(COPY_SOURCE) { spelling::without_version(&value) } else { None };
                 let other = self.key.other_spelling(&value, input);
                 let names_tenant = |name: &str| input.takes_tenant_name && self.arn_accounts.iter().any(|own| own == name);
                 let by_tenant =

@@ -247,7 +247,8 @@ impl Key {
             Self::PrincipalType if keeps_identity => Some("AssumedRole".to_owned()),
             Self::UserId => federated.map(|(key, session)| format!("{}:{}", key.account.number(), session.name)),
             Self::PrincipalType => federated.map(|_| "FederatedUser".to_owned()),
-            _ => Some(value).filter(|_| self.names_account()).and_then(spelling::with_account_number),
+            _ if self.names_account() => spelling::with_account_number(value),
+            _ => None,
         }
     }
 

@@ -69,7 +69,10 @@ impl OwnKeys {
     }
 
     pub fn matches(&self, action: OwnKeyAction, input: &Input<'_>, budget: &Budget) -> Truth {
-        let Some(key) = input.principal.filter(|_| self.actions & action.0 != 0) else { return Truth::False };
+        if self.actions & action.0 == 0 {
+            return Truth::False;
+        }
+        let Some(key) = input.principal else { return Truth::False };
         let arn = key.arn();
         let with_number = super::spelling::with_account_number(&arn);
         let spellings = || [&arn].into_iter().chain(&with_number);

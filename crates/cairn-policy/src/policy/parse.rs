@@ -56,7 +56,9 @@ pub(super) fn statements(text: &str, kind: PolicyKind, bucket: Option<&str>) -> 
     let statements: Vec<Statement> = items.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
     let mut sids = std::collections::BTreeSet::new();
     let repeated = statements.iter().filter_map(|statement| statement.sid.as_deref()).find(|sid| !sids.insert(*sid));
-    if let Some(sid) = repeated.filter(|_| kind == PolicyKind::Identity) {
+    if kind == PolicyKind::Identity
+        && let Some(sid) = repeated
+    {
         return Err(in_document(format!("two statements have the Sid {}", quote(sid))));
     }
     let since = items.iter().map(format_of).chain(statements.iter().map(|statement| statement.since)).max();

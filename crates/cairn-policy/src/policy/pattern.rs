@@ -47,7 +47,9 @@ impl PatternParser {
     pub fn parse(&mut self, text: &str, has_wildcards: bool) -> Result<Pattern, String> {
         let mut pattern = Pattern::empty();
         let mut rest = text;
-        while let Some((before, after)) = rest.split_once("${").filter(|_| self.has_variables) {
+        while self.has_variables
+            && let Some((before, after)) = rest.split_once("${")
+        {
             pattern.push_text(before, has_wildcards);
             let (variable, after) = after.split_once('}').ok_or_else(|| format!("a \"${{\" in {} is not closed", quote(text)))?;
             if matches!(variable, "*" | "?" | "$") {
@@ -198,8 +200,10 @@ impl Pattern {
                 Piece::AnyCharacter => Some(Piece::AnyCharacter),
                 Piece::Variable(key, default) => {
                     let value = key.value(input, budget)?.map(super::key::Value::into_text);
-                    let numbered =
-                        value.as_deref().filter(|_| uses_numbers && key.names_account()).and_then(spelling::with_account_number);
+                    let numbered = match &value {
+                        Some(value) if uses_numbers && key.names_account() => spelling::with_account_number(value),
+                        _ => None,
+                    };
                     numbered.map(Cow::Owned).or(value).or(default.as_deref().map(Cow::Borrowed)).map(Piece::Text)
                 }
             })

@@ -101,6 +101,8 @@ impl Resource {
 /// Returns the request's resource as `BUCKET` or `BUCKET/KEY`.
 pub(super) fn path(request: &Request<'_>) -> String {
     let bucket = request.target.name().unwrap_or_default();
-    let key = request.key.filter(|_| request.action.resource_type() == ResourceType::Object);
-    key.map_or_else(|| bucket.to_owned(), |key| [bucket, key].join("/"))
+    match request.key {
+        Some(key) if request.action.resource_type() == ResourceType::Object => [bucket, key].join("/"),
+        _ => bucket.to_owned(),
+    }
 }
