@@ -33,7 +33,10 @@ impl std::fmt::Display for Address {
 
 /// Splits `host`, `host:port`, `[address]` or `[address]:port`. The port is empty if there is none.
 pub fn split_port(authority: &str) -> (&str, &str) {
-    let (host, port) = authority.rsplit_once(':').filter(|_| !authority.ends_with(']')).unwrap_or((authority, ""));
+    let (host, port) = match authority.rsplit_once(':') {
+        Some(parts) if !authority.ends_with(']') => parts,
+        _ => (authority, ""),
+    };
     (host.trim_matches(['[', ']']), port)
 }
 

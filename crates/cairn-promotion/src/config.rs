@@ -92,7 +92,7 @@ impl PatroniConfig {
             data_dir: document.path("postgresql.data_dir")?,
             database: document.text("postgresql.database")?.unwrap_or_else(|| "postgres".to_owned()),
             superuser: Role::of(document, "superuser")?,
-            replication: has_replication.then(|| Role::of(document, "replication")).transpose()?,
+            replication: if has_replication { Some(Role::of(document, "replication")?) } else { None },
             api_user: api_user.map(|(name, password)| format!("{name}:{password}")),
             api_tls: Tls {
                 ca: document.path("ctl.cacert")?.or(document.path("restapi.cafile")?),
@@ -141,9 +141,12 @@ impl EtcdConfig {
         let mut addresses = Vec::new();
         for host in &hosts {
             let (host, port) = split_port(host);
-            let port = if port.is_empty() { default_port } else { port }.parse::<u16>().ok();
-            let port = port.filter(|_| !host.is_empty() && !host.contains(['/', '@', ' ']));
-            addresses.push((host, port.ok_or("each host in etcd3 must have the form HOST or HOST:PORT")?));
+            let port = if port.is_empty() { default_port } else { port };
+            let is_host = !host.is_empty() && !host.contains(['/', '@', ' ']);
+            match port.parse::<u16>() {
+                Ok(port) if is_host => addresses.push((host, port)),
+                _ => return Err("each host in etcd3 must have the form HOST or HOST:PORT".to_owned()),
+            }
         }
         // A lost member at the start of the list would delay each promotion by a timeout.
         let own = document.text("postgresql.connect_address")?.unwrap_or_default();

@@ -89,9 +89,11 @@ impl Member {
         let failed = |cause: String| format!("the request {path} to Patroni on {name} failed: {cause}");
         let url = cluster.member(name)["api_url"].as_str().and_then(|url| url.parse::<Uri>().ok());
         let origin = url.and_then(|url| Origin::of(&url).ok()).ok_or_else(|| failed("etcd has no api_url for it".to_owned()))?;
-        let tls = origin.is_https.then(|| self.config.api_tls.client()).transpose().map_err(failed)?;
+        let tls = if origin.is_https { Some(self.config.api_tls.client().map_err(failed)?) } else { None };
         let mut request = Request::builder().uri(path).header(CONTENT_TYPE, "application/json");
-        if let Some(user) = self.config.api_user.as_ref().filter(|_| method != Method::GET) {
+        if method != Method::GET
+            && let Some(user) = &self.config.api_user
+        {
             request = request.header(AUTHORIZATION, format!("Basic {}", encode(user)));
         }
         let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();

@@ -38,14 +38,18 @@ async fn execute(member: &Member, entry: &Entry, request: &Request) -> Result<()
         if cluster.entry(REQUEST_KEY).is_none_or(|now| now.revision != entry.revision) {
             return Ok(());
         }
-        fenced_at = fenced_at.filter(|_| cluster.leader() == Some(FENCE));
+        if cluster.leader() != Some(FENCE) {
+            fenced_at = None;
+        }
         let is_fenced = fenced_at.is_some_and(|time| time.elapsed() >= LEASE);
         let reports = Survey::take(member, &cluster).await.reports;
         if let Err(refusal) = check(&cluster, request, &reports) {
             tracing::warn!(refusal, "refused an administrator's request to override the gate");
             let value = json!(Request { refusal: Some(refusal), ..request.clone() }).to_string();
             let mut changes = vec![Change::Put { key: REQUEST_KEY.to_owned(), value, lease: entry.lease.clone() }];
-            changes.extend((cluster.leader() == Some(FENCE)).then(|| Change::Delete(LEADER.to_owned())));
+            if cluster.leader() == Some(FENCE) {
+                changes.push(Change::Delete(LEADER.to_owned()));
+            }
             return member.keys.transact(&cluster, &[REQUEST_KEY, LEADER], &changes).await.map(drop);
         }
         let others = request.others.each_ref().map(|other| format!("members/{other}"));
@@ -61,7 +65,9 @@ async fn execute(member: &Member, entry: &Entry, request: &Request) -> Result<()
             }
         } else if fenced_at.is_none() && !reports.is_empty() {
             let fence = Change::Put { key: LEADER.to_owned(), value: FENCE.to_owned(), lease: entry.lease.clone() };
-            fenced_at = member.keys.transact(&cluster, &unchanged, &[fence]).await?.then(Instant::now);
+            if member.keys.transact(&cluster, &unchanged, &[fence]).await? {
+                fenced_at = Some(Instant::now());
+            }
         }
         sleep(POLL_INTERVAL).await;
     }

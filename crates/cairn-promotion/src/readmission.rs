@@ -70,9 +70,10 @@ async fn take_turn(member: &Member, cluster: &Cluster, record: &Record<String>) 
     let source = &record.approved.server;
     let own = cluster.entry(&format!("members/{}", member.name));
     let is_taken = cluster.entry(TURN_KEY).is_some_and(|turn| turn.value != member.name && record.excludes(&turn.value));
-    let Some(own) = own.filter(|_| !is_taken && !cluster.is_paused() && cluster.leader() == Some(source.as_str())) else {
+    if is_taken || cluster.is_paused() || cluster.leader() != Some(source.as_str()) {
         return Ok(false);
-    };
+    }
+    let Some(own) = own else { return Ok(false) };
     let report = member.report(cluster, source).await?;
     let turn = Change::Put { key: TURN_KEY.to_owned(), value: member.name.clone(), lease: own.lease.clone() };
     Ok(report.is_primary
@@ -100,7 +101,9 @@ async fn readmit(
     }
     record.readmit(&member.name);
     let mut changes = vec![Change::put(RECORD_KEY, json!(record).to_string())];
-    changes.extend(cluster.entry(TURN_KEY).filter(|turn| turn.value == member.name).map(|_| Change::Delete(TURN_KEY.to_owned())));
+    if cluster.entry(TURN_KEY).is_some_and(|turn| turn.value == member.name) {
+        changes.push(Change::Delete(TURN_KEY.to_owned()));
+    }
     if member.keys.transact(cluster, &[RECORD_KEY, TURN_KEY], &changes).await? {
         tracing::info!("this member has a new copy of the database, and can be promoted again");
     }

@@ -51,7 +51,9 @@ async fn repeat(path: &Path, mut round: impl AsyncFnMut(&Member, &Cluster) -> Re
             round(member, &member.keys.read().await?).await
         };
         let error = Box::pin(result).await.err();
-        if let Some(error) = error.as_ref().filter(|_| error != last_error) {
+        if error != last_error
+            && let Some(error) = &error
+        {
             tracing::warn!("{error}");
         }
         last_error = error;
@@ -75,7 +77,11 @@ impl Watcher {
         if cluster.members().len() == SERVERS && cluster.json(SERVERS_KEY) != servers {
             member.keys.transact(cluster, &[SERVERS_KEY], &[Change::put(SERVERS_KEY, servers.to_string())]).await?;
         }
-        self.leaderless_since = cluster.leader().is_none().then(|| self.leaderless_since.unwrap_or_else(Instant::now));
+        if cluster.leader().is_some() {
+            self.leaderless_since = None;
+        } else {
+            self.leaderless_since.get_or_insert_with(Instant::now);
+        }
         let problem = match cluster.record() {
             Ok(None) => self.creation.advance(member, cluster).await.err(),
             Ok(Some(record)) => {
