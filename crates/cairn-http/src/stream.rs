@@ -55,7 +55,9 @@ impl Receiving {
         loop {
             let frame = timeout(self.silence_max, self.incoming.frame()).await.map_err(|_| Error::TimedOut(self.silence_max))?;
             let Some(frame) = frame.transpose().map_err(|error| Error::Incomplete(error.into()))? else {
-                self.sender.take().into_iter().for_each(|sender| self.pool.keep(sender));
+                if let Some(sender) = self.sender.take() {
+                    self.pool.keep(sender);
+                }
                 return Ok(None);
             };
             if let Some(piece) = frame.into_data().ok().filter(|piece| !piece.is_empty()) {
@@ -67,7 +69,9 @@ impl Receiving {
 
 impl Drop for Receiving {
     fn drop(&mut self) {
-        if let Some(sender) = self.sender.take().filter(|_| self.incoming.is_end_stream()) {
+        if let Some(sender) = self.sender.take()
+            && self.incoming.is_end_stream()
+        {
             self.pool.keep(sender);
         }
     }
