@@ -35,16 +35,17 @@ pub const fn shard_length(data_length: u32) -> u32 {
 pub fn split(data: &[Bytes], shard_length: usize) -> [Option<Vec<Bytes>>; SHARDS] {
     let mut rest = Cursor::new(data);
     std::array::from_fn(|index| {
-        (index < DATA_SHARDS).then(|| {
-            let mut shard = Vec::new();
-            let mut left = shard_length;
-            while left > 0 {
-                let piece = rest.take(left).unwrap_or_else(|| vec![0; left].into());
-                left -= piece.len();
-                shard.push(piece);
-            }
-            shard
-        })
+        if index >= DATA_SHARDS {
+            return None;
+        }
+        let mut shard = Vec::new();
+        let mut left = shard_length;
+        while left > 0 {
+            let piece = rest.take(left).unwrap_or_else(|| vec![0; left].into());
+            left -= piece.len();
+            shard.push(piece);
+        }
+        Some(shard)
     })
 }
 
