@@ -13,10 +13,10 @@ type Job = Box<dyn FnOnce() + Send>;
 
 /// Each waiting job has a thread on its way, so none waits for a job that hangs.
 #[derive(Clone, Default)]
-pub(crate) struct BlockingQueue(Arc<Mutex<State>>);
+pub(crate) struct BlockingQueue(Arc<Mutex<QueuedJobs>>);
 
 #[derive(Default)]
-struct State {
+struct QueuedJobs {
     jobs: VecDeque<Job>,
     /// The runners that have not started. Never fewer than `jobs`.
     requested: usize,
@@ -27,10 +27,11 @@ impl BlockingQueue {
     pub(crate) fn push(&self, job: Job) -> Option<Runner> {
         let mut state = self.0.lock();
         state.jobs.push_back(job);
-        (state.jobs.len() > state.requested).then(|| {
-            state.requested += 1;
-            Runner(Some(self.clone()))
-        })
+        if state.jobs.len() <= state.requested {
+            return None;
+        }
+        state.requested += 1;
+        Some(Runner(Some(self.clone())))
     }
 
     fn first_job_of_runner(&self) -> Option<Job> {

@@ -24,7 +24,10 @@ thread_local! {
 
 /// Opens the same file for direct I/O, if its file system is suitable. Its path may lead to another file by now (L6).
 pub(super) fn reopen(file: &File, access: OFlags) -> Option<File> {
-    rustix::fs::fstatfs(file).ok().filter(|statistics| FILE_SYSTEMS.contains(&statistics.f_type))?;
+    let statistics = rustix::fs::fstatfs(file).ok()?;
+    if !FILE_SYSTEMS.contains(&statistics.f_type) {
+        return None;
+    }
     let flags = access | OFlags::DIRECT | OFlags::CLOEXEC;
     rustix::fs::open(format!("/proc/self/fd/{}", file.as_raw_fd()), flags, Mode::empty()).ok().map(File::from)
 }
@@ -64,7 +67,8 @@ pub(super) fn write(file: &File, mut offset: u64, pieces: &[Bytes]) -> io::Resul
                 filled += io::Read::read(&mut rest, &mut buffer[filled..])?;
                 if filled == BUFFER_BYTES {
                     file.write_all_at(buffer, offset)?;
-                    (offset, filled) = (offset + BUFFER_BYTES as u64, 0);
+                    offset += BUFFER_BYTES as u64;
+                    filled = 0;
                 }
             }
         }
