@@ -73,8 +73,11 @@ fn words<S: Simd>(
 #[inline(always)]
 fn shuffled<S: Simd>(rows: [u32x8<S>; 8]) -> [u32x8<S>; 8] {
     let [a, b, c, d, e, f, g, h] = rows;
-    let ((a, b), (c, d), (e, f), (g, h)) = (a.interleave(e), b.interleave(f), c.interleave(g), d.interleave(h));
-    [a, b, c, d, e, f, g, h]
+    let ae = a.interleave(e);
+    let bf = b.interleave(f);
+    let cg = c.interleave(g);
+    let dh = d.interleave(h);
+    [ae.0, ae.1, bf.0, bf.1, cg.0, cg.1, dh.0, dh.1]
 }
 
 #[inline(always)]

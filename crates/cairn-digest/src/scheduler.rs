@@ -160,7 +160,13 @@ pub struct DigestThreads {
 }
 
 /// The MD5 and SHA-256 of a body, if they were computed here.
-pub type Finished = (Option<[u8; 16]>, Option<[u8; 32]>);
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Finished {
+    /// The MD5 digest.
+    pub md5: Option<[u8; 16]>,
+    /// The SHA-256 digest.
+    pub sha256: Option<[u8; 32]>,
+}
 
 /// The digests of one body in progress.
 pub struct BodyDigests {
@@ -195,7 +201,7 @@ impl DigestThreads {
         let is_busy = Arc::strong_count(&self.sha256_bodies) > self.sha256_unbatched_max + 1;
         BodyDigests {
             md5: md5.then(|| self.md5.begin()),
-            sha256: self.sha256.as_ref().filter(|_| sha256 && is_busy).map(Pool::begin),
+            sha256: if sha256 && is_busy { self.sha256.as_ref().map(Pool::begin) } else { None },
             gathered: BytesMut::new(),
             _wants_sha256: wants_sha256,
         }
@@ -226,11 +232,11 @@ impl BodyDigests {
         let is_short = bytes.len() < PIECE_BYTES_MIN;
         if is_short {
             self.gathered.extend_from_slice(bytes);
-        }
-        if !is_short || self.gathered.len() >= PIECE_BYTES_MIN {
+            if self.gathered.len() >= PIECE_BYTES_MIN {
+                self.submit_gathered();
+            }
+        } else {
             self.submit_gathered();
-        }
-        if !is_short {
             self.submit(bytes.clone());
         }
     }
@@ -270,10 +276,10 @@ impl BodyDigests {
         let sha256 = self.sha256.as_mut().map(|sha256| sha256.poll_finish(context));
         let md5 = if let Some(poll) = md5 { Some(ready!(poll)) } else { None };
         let sha256 = if let Some(poll) = sha256 { Some(ready!(poll)) } else { None };
-        Poll::Ready((
-            md5.map(|words| std::array::from_fn(|at| words[at / 4].to_le_bytes()[at % 4])),
-            sha256.map(|words| std::array::from_fn(|at| words[at / 4].to_be_bytes()[at % 4])),
-        ))
+        Poll::Ready(Finished {
+            md5: md5.map(|words| std::array::from_fn(|at| words[at / 4].to_le_bytes()[at % 4])),
+            sha256: sha256.map(|words| std::array::from_fn(|at| words[at / 4].to_be_bytes()[at % 4])),
+        })
     }
 }
 

@@ -9,7 +9,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
 }
 
-async fn digest(digests: &DigestThreads, body: &Bytes, piece_lengths: &[usize]) -> (Option<[u8; 16]>, Option<[u8; 32]>) {
+async fn digest(digests: &DigestThreads, body: &Bytes, piece_lengths: &[usize]) -> Finished {
     let mut digesting = digests.begin(true, true);
     let mut rest = body.clone();
     for length in piece_lengths.iter().cycle() {
@@ -50,7 +50,7 @@ proptest! {
                     let mut cancelled = digests.begin(true, true);
                     cancelled.update(&body);
                     drop(cancelled);
-                    let (md5, sha256) = block_on(digest(digests, &body, pieces));
+                    let Finished { md5, sha256 } = block_on(digest(digests, &body, pieces));
                     assert_eq!(md5.unwrap()[..], md5::Md5::digest(&body)[..]);
                     assert_eq!(sha256.unwrap()[..], sha2::Sha256::digest(&body)[..]);
                 });
@@ -64,7 +64,7 @@ fn padding_is_right_at_every_length() {
     let digests = start(1);
     for length in 0..200 {
         let body = Bytes::from(vec![7; length]);
-        let (md5, sha256) = block_on(digest(&digests, &body, &[63]));
+        let Finished { md5, sha256 } = block_on(digest(&digests, &body, &[63]));
         assert_eq!(md5.unwrap()[..], md5::Md5::digest(&body)[..], "{length}");
         assert_eq!(sha256.unwrap()[..], sha2::Sha256::digest(&body)[..], "{length}");
     }
