@@ -193,10 +193,10 @@ static NOT_IMPLEMENTED: Code = Code { name: "NotImplemented", status: StatusCode
 
 /// An error to return to the client.
 #[derive(Clone)]
-pub struct S3Error(Box<Inner>);
+pub struct S3Error(Box<ErrorContent>);
 
 #[derive(Clone)]
-struct Inner {
+struct ErrorContent {
     code: &'static Code,
     message: Cow<'static, str>,
     fields: Vec<(&'static str, String)>,
@@ -223,7 +223,7 @@ impl S3Error {
     /// Creates an error with the code's default message.
     #[must_use]
     pub fn new(code: &'static Code) -> Self {
-        Self(Box::new(Inner {
+        Self(Box::new(ErrorContent {
             code,
             message: Cow::Borrowed(code.message),
             fields: Vec::new(),

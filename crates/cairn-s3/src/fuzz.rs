@@ -140,7 +140,9 @@ pub fn fuzz_xml_bodies(data: &[u8]) {
         assert_eq!(bucket_logging::parse(&bucket_logging::write(logging.as_ref()).finish()).ok(), Some(logging));
     }
     // XML cannot express NUL, which the reader accepts in raw text.
-    if let Some(website) = crate::operation::parse_website(data).ok().filter(|_| !data.contains(&0)) {
+    if let Ok(website) = crate::operation::parse_website(data)
+        && !data.contains(&0)
+    {
         crate::operation::assert_website_round_trips(&website);
     }
     if let Ok(cors) = parse_cors(data) {

@@ -45,7 +45,8 @@ pub fn key_facts<'a>(key: &'a AccessKey, bucket: Option<&Bucket>) -> KeyFacts<'a
         GrantScope::Store | GrantScope::Tenant => bucket.is_none_or(|bucket| bucket.tenant == key.tenant),
         GrantScope::Bucket(id) => bucket.is_some_and(|bucket| bucket.tenant == key.tenant && bucket.id == id),
     };
-    let level = key.grants.iter().filter(|grant| covers(grant.scope)).map(|grant| grant.access).max().map(|level| match level {
+    let highest = key.grants.iter().filter(|grant| covers(grant.scope)).map(|grant| grant.access).max();
+    let level = highest.map(|level| match level {
         Access::Read => cairn_policy::Access::Read,
         Access::Write => cairn_policy::Access::Write,
         Access::Administer => cairn_policy::Access::Administer,

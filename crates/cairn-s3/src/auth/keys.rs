@@ -48,8 +48,10 @@ pub(super) async fn find_key(
         let key = store.credentials().key(access_key_id, wall_time(now)).await?;
         return key.map_err(|ended| refused(&code::INVALID_ACCESS_KEY_ID).with_ended_key(ended));
     };
-    let token = Some(token).filter(|token| token.len() <= TOKEN_LENGTH_MAX).and_then(|token| URL_SAFE_NO_PAD.decode(token).ok());
-    let token = token.ok_or_else(|| refused(&code::INVALID_TOKEN))?;
+    if token.len() > TOKEN_LENGTH_MAX {
+        return Err(refused(&code::INVALID_TOKEN));
+    }
+    let token = URL_SAFE_NO_PAD.decode(token).map_err(|_| refused(&code::INVALID_TOKEN))?;
     store.credentials().resolve(access_key_id, &token, wall_time(now)).await?.map_err(|refusal| match refusal {
         TokenRefusal::Invalid(ended) => refused(&code::INVALID_TOKEN).with_ended_key(ended),
         TokenRefusal::Expired(ended) => refused(&code::EXPIRED_TOKEN).with_ended_key(ended),

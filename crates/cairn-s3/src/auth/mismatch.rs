@@ -27,7 +27,25 @@ const PADDINGS: [(&str, &str, &str); 7] = [
 
 /// Counts the searches of the current second.
 #[derive(Default)]
-pub(super) struct SearchBudget(Mutex<(u64, u32)>);
+pub(super) struct SearchBudget(Mutex<SearchCount>);
+
+#[derive(Debug, Default)]
+struct SearchCount {
+    second: u64,
+    searches: u32,
+}
+
+impl SearchBudget {
+    /// Counts a search, and returns the number of searches in the second `now`.
+    fn count(&self, now: u64) -> u32 {
+        let mut count = self.0.lock();
+        if count.second != now {
+            *count = SearchCount { second: now, searches: 0 };
+        }
+        count.searches = count.searches.saturating_add(1);
+        count.searches
+    }
+}
 
 /// A signature that does not match its request.
 pub(super) struct Mismatch<'a> {
@@ -42,12 +60,7 @@ pub(super) struct Mismatch<'a> {
 impl Mismatch<'_> {
     /// Returns the cause. `now` is in Unix seconds.
     pub fn explain(&self, budget: &SearchBudget, now: u64) -> String {
-        let searches = {
-            let (second, searches) = &mut *budget.0.lock();
-            *searches = if std::mem::replace(second, now) == now { searches.saturating_add(1) } else { 1 };
-            *searches
-        };
-        if searches > SEARCHES_PER_SECOND_MAX {
+        if budget.count(now) > SEARCHES_PER_SECOND_MAX {
             return "the signature does not match; the gateway gets too many wrong ones to look for the cause".to_owned();
         }
         let searches = [Self::padding, Self::method, Self::host, Self::path, Self::parameter, Self::header];
@@ -88,7 +101,10 @@ impl Mismatch<'_> {
 
     fn host(&self) -> Option<String> {
         let sent = self.sent("host")?;
-        let name = sent.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).map_or(sent, |(name, _)| name);
+        let name = match sent.rsplit_once(':') {
+            Some((name, port)) if !port.ends_with(']') => name,
+            _ => sent,
+        };
         let hosts = [
             self.sent("x-forwarded-host").map(str::to_owned),
             self.sent("x-forwarded-port").map(|port| format!("{name}:{port}")),

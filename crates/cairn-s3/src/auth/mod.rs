@@ -53,6 +53,13 @@ pub struct Authenticator {
     searches: SearchBudget,
 }
 
+/// The payload hash of a request: the text that the signature covers, and its meaning.
+#[derive(Clone, Copy)]
+struct SignedPayload<'a> {
+    text: &'a [u8],
+    mode: PayloadMode,
+}
+
 impl Authenticator {
     /// Authenticates a request. `now` is the wall-clock time in Unix seconds.
     pub async fn authenticate(&self, store: &dyn ObjectStore, request: &Request<'_>, now: u64) -> S3Result<Authenticated> {
@@ -103,9 +110,9 @@ impl Authenticator {
         let Some(payload_text) = payload_text else {
             return Err(S3Error::invalid_request("Missing required header for this request: x-amz-content-sha256"));
         };
-        let payload = PayloadMode::parse(payload_text)?;
+        let payload = SignedPayload { text: payload_text, mode: PayloadMode::parse(payload_text)? };
         let key = request.find_key(store, header.scope.access_key_id, now).await?;
-        self.verify(key, request, &header, &timestamp_text, (payload_text, payload), now)
+        self.verify(key, request, &header, &timestamp_text, payload, now)
     }
 
     async fn authenticate_query(&self, store: &dyn ObjectStore, request: &Request<'_>, now: u64) -> S3Result<Authenticated> {
@@ -121,10 +128,10 @@ impl Authenticator {
             Some(value) => value,
             None => request.query.get_non_empty("X-Amz-Content-Sha256").unwrap_or("UNSIGNED-PAYLOAD").as_bytes(),
         };
-        let payload = PayloadMode::parse(payload_text)?;
+        let payload = SignedPayload { text: payload_text, mode: PayloadMode::parse(payload_text)? };
         let timestamp_text = date::compact(presigned.timestamp);
         let key = request.find_key(store, presigned.authorization.scope.access_key_id, now).await?;
-        self.verify(key, request, &presigned.authorization, &timestamp_text, (payload_text, payload), now)
+        self.verify(key, request, &presigned.authorization, &timestamp_text, payload, now)
     }
 
     fn verify(
@@ -133,23 +140,23 @@ impl Authenticator {
         request: &Request<'_>,
         authorization: &AuthorizationHeader<'_>,
         timestamp: &[u8; 16],
-        (payload_text, payload): (&[u8], PayloadMode),
+        payload: SignedPayload<'_>,
         now: u64,
     ) -> S3Result<Authenticated> {
         coverage::require_signed(request.headers, authorization.signed_headers)?;
         let access_key_id = authorization.scope.access_key_id;
         let signing_key = self.signing_keys.get(&key, authorization.scope.date, authorization.scope.region);
-        let signed_texts = |variant| {
-            let canonical = canonical_request(request.signable(), authorization.signed_headers, payload_text, variant);
-            (string_to_sign(timestamp, &authorization.scope, &canonical), canonical)
-        };
-        if !Variant::of(request.signable(), authorization.signed_headers)
-            .any(|variant| signing_key.verify(&signed_texts(variant).0, &authorization.signature))
-        {
-            let (to_sign, canonical) = signed_texts(Variant::default());
+        let canonical_of = |variant| canonical_request(request.signable(), authorization.signed_headers, payload.text, variant);
+        let is_valid = Variant::of(request.signable(), authorization.signed_headers).any(|variant| {
+            let to_sign = string_to_sign(timestamp, &authorization.scope, &canonical_of(variant));
+            signing_key.verify(&to_sign, &authorization.signature)
+        });
+        if !is_valid {
+            let canonical = canonical_of(Variant::default());
+            let to_sign = string_to_sign(timestamp, &authorization.scope, &canonical);
             let AuthorizationHeader { scope, signed_headers, signature } = authorization;
             let matches = |request: &Request<'_>, secret: &[u8]| {
-                let canonical = canonical_request(request.signable(), signed_headers, payload_text, Variant::default());
+                let canonical = canonical_request(request.signable(), signed_headers, payload.text, Variant::default());
                 SigningKey::derive(secret, scope.date, scope.region)
                     .verify(&string_to_sign(timestamp, scope, &canonical), signature)
             };
@@ -159,10 +166,10 @@ impl Authenticator {
                 .field("CanonicalRequest", latin1::decode_unless_utf8(&canonical))
                 .field("CanonicalRequestBytes", hex_dump(&canonical)));
         }
-        let signed_stream = matches!(payload, PayloadMode::StreamingSigned | PayloadMode::StreamingSignedTrailer);
+        let signed_stream = matches!(payload.mode, PayloadMode::StreamingSigned | PayloadMode::StreamingSignedTrailer);
         let chunk_signer =
             signed_stream.then(|| ChunkSigner::new(signing_key, timestamp, &authorization.scope, authorization.signature));
-        Ok(Authenticated { key: Some(key), payload, chunk_signer })
+        Ok(Authenticated { key: Some(key), payload: payload.mode, chunk_signer })
     }
 }
 

@@ -123,7 +123,7 @@ pub(super) fn parse_header<'a>(request: &Request<'a>, value: &'a [u8], now: u64)
     check_query(request.query, |name| SIGNED.contains(&name), is_listing_argument)?;
     check_clock_skew(request_timestamp_v2(request.headers).ok_or_else(missing_date)?, now)?;
     // `x-amz-date` replaces `Date`, and is signed with the other `x-amz-*` headers.
-    let date = request.non_empty_header(DATE.as_str()).filter(|_| !request.headers.contains_key("x-amz-date"));
+    let date = if request.headers.contains_key("x-amz-date") { None } else { request.non_empty_header(DATE.as_str()) };
     SignatureV2::new(access_key_id, date.unwrap_or_default(), signature)
 }
 

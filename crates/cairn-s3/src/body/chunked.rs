@@ -77,7 +77,7 @@ pub enum ChunkedError {
     MalformedTrailer,
 }
 
-enum State {
+enum ChunkedState {
     ChunkLine,
     Data {
         remaining: u64,
@@ -98,7 +98,7 @@ enum State {
 /// Decodes one body.
 pub struct ChunkedDecoder {
     framing: Framing,
-    state: State,
+    state: ChunkedState,
     /// The start of an incomplete line.
     line: Vec<u8>,
     /// The number of data bytes still expected.
@@ -115,7 +115,7 @@ impl ChunkedDecoder {
     pub fn new(framing: Framing, decoded_length: u64) -> Self {
         Self {
             framing,
-            state: State::ChunkLine,
+            state: ChunkedState::ChunkLine,
             line: Vec::new(),
             remaining: decoded_length,
             chunk_count: 0,
@@ -129,7 +129,7 @@ impl ChunkedDecoder {
     pub fn decode(&mut self, input: &mut Bytes) -> Result<Option<Event>, ChunkedError> {
         loop {
             match self.state {
-                State::ChunkLine => {
+                ChunkedState::ChunkLine => {
                     let Some(line) = self.take_line(input, CHUNK_LINE_BYTES_MAX, ChunkedError::Malformed)? else {
                         return Ok(None);
                     };
@@ -137,7 +137,7 @@ impl ChunkedDecoder {
                         return Ok(Some(event));
                     }
                 }
-                State::Data { remaining, signature } => {
+                ChunkedState::Data { remaining, signature } => {
                     if input.is_empty() {
                         return Ok(None);
                     }
@@ -145,39 +145,43 @@ impl ChunkedDecoder {
                     let data = input.split_to(length);
                     let remaining = remaining - length as u64;
                     self.remaining -= length as u64;
-                    self.state = if remaining == 0 { State::DataEnd { signature } } else { State::Data { remaining, signature } };
+                    self.state = if remaining == 0 {
+                        ChunkedState::DataEnd { signature }
+                    } else {
+                        ChunkedState::Data { remaining, signature }
+                    };
                     return Ok(Some(Event::Data(data)));
                 }
-                State::DataEnd { signature } => {
+                ChunkedState::DataEnd { signature } => {
                     let Some(line) = self.take_line(input, 0, ChunkedError::Malformed)? else { return Ok(None) };
                     if !line.is_empty() {
                         return Err(ChunkedError::Malformed);
                     }
-                    self.state = State::ChunkLine;
+                    self.state = ChunkedState::ChunkLine;
                     return Ok(Some(Event::ChunkEnd(signature)));
                 }
-                State::Trailer => {
+                ChunkedState::Trailer => {
                     let bytes_max = if self.framing.trailer { TRAILER_BYTES_MAX.saturating_sub(self.trailer_bytes) } else { 0 };
                     let error = if self.framing.trailer { ChunkedError::MalformedTrailer } else { ChunkedError::Malformed };
                     let Some(line) = self.take_line(input, bytes_max, error)? else { return Ok(None) };
                     if line.is_empty() {
-                        self.state = State::Done;
+                        self.state = ChunkedState::Done;
                         return Ok(Some(Event::End(std::mem::take(&mut self.trailer))));
                     }
                     self.trailer_bytes += line.len();
                     self.trailer_line(&line)?;
                 }
-                State::TrailerLineEnd { seen } => match (input.first(), b"\r\n".get(seen)) {
-                    (_, None) => self.state = State::Trailer,
+                ChunkedState::TrailerLineEnd { seen } => match (input.first(), b"\r\n".get(seen)) {
+                    (_, None) => self.state = ChunkedState::Trailer,
                     (None, _) => return Ok(None),
                     (Some(byte), Some(expected)) if byte == expected => {
                         input.advance(1);
-                        self.state = State::TrailerLineEnd { seen: seen + 1 };
+                        self.state = ChunkedState::TrailerLineEnd { seen: seen + 1 };
                     }
                     _ => return Err(ChunkedError::MalformedTrailer),
                 },
-                State::Done if input.is_empty() => return Ok(None),
-                State::Done => return Err(ChunkedError::Malformed),
+                ChunkedState::Done if input.is_empty() => return Ok(None),
+                ChunkedState::Done => return Err(ChunkedError::Malformed),
             }
         }
     }
@@ -191,7 +195,7 @@ impl ChunkedDecoder {
     /// Whether [`Event::End`] has been returned.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        matches!(self.state, State::Done)
+        matches!(self.state, ChunkedState::Done)
     }
 
     /// Returns the next line without its CRLF, or `None` if it is incomplete.
@@ -214,10 +218,10 @@ impl ChunkedDecoder {
         }
         if line.last() != Some(&b'\r') {
             // Some clients end a trailing header with `\n\r\n`, following an AWS example. That CRLF does not end the trailer.
-            if !matches!(self.state, State::Trailer) || line.is_empty() || !self.framing.trailer {
+            if !matches!(self.state, ChunkedState::Trailer) || line.is_empty() || !self.framing.trailer {
                 return Err(error);
             }
-            self.state = State::TrailerLineEnd { seen: 0 };
+            self.state = ChunkedState::TrailerLineEnd { seen: 0 };
             return Ok(Some(line));
         }
         line.truncate(line.len() - 1);
@@ -239,7 +243,7 @@ impl ChunkedDecoder {
             if self.remaining != 0 {
                 return Err(ChunkedError::WrongLength);
             }
-            self.state = State::Trailer;
+            self.state = ChunkedState::Trailer;
             return Ok(Some(Event::ChunkEnd(signature)));
         }
         if let Some(previous) = self.previous_length
@@ -251,7 +255,7 @@ impl ChunkedDecoder {
             return Err(ChunkedError::WrongLength);
         }
         self.previous_length = Some(length);
-        self.state = State::Data { remaining: length, signature };
+        self.state = ChunkedState::Data { remaining: length, signature };
         Ok(None)
     }
 

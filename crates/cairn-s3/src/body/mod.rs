@@ -289,7 +289,8 @@ impl<'a> VerifiedBody<'a> {
     /// Stores a checksum of `algorithm`. A declared checksum of another algorithm is verified but not stored.
     #[must_use]
     pub fn storing_checksum(mut self, algorithm: ChecksumAlgorithm) -> Self {
-        self.kept = self.declared.algorithm().filter(|declared| *declared != algorithm).map(|_| Hasher::new(algorithm));
+        let declares_other = self.declared.algorithm().is_some_and(|declared| declared != algorithm);
+        self.kept = declares_other.then(|| Hasher::new(algorithm));
         self
     }
 

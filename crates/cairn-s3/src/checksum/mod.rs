@@ -6,7 +6,7 @@ pub mod multipart;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use cairn_digest::{BodyDigests, DigestThreads};
+use cairn_digest::{BodyDigests, DigestThreads, Finished};
 pub use cairn_store::checksum::Hasher;
 use cairn_store::digest::Sha256;
 use cairn_types::{Checksum, ChecksumAlgorithm};
@@ -44,7 +44,7 @@ impl HasherSet {
         Self {
             md5: md5.then(Md5::new),
             payload_sha256: payload_sha256.then(Sha256::new),
-            checksum: checksum.filter(|_| !checksum_is_payload).map(Hasher::new),
+            checksum: if checksum_is_payload { None } else { checksum.map(Hasher::new) },
             checksum_is_payload,
             batched: None,
         }
@@ -53,7 +53,9 @@ impl HasherSet {
     /// Moves the digests that benefit from batching to the digest threads. Must be called before the first update.
     pub fn offload(&mut self, digests: &DigestThreads) {
         let batched = digests.begin(self.md5.take().is_some(), self.payload_sha256.is_some());
-        self.payload_sha256 = self.payload_sha256.take().filter(|_| !batched.has_sha256());
+        if batched.has_sha256() {
+            self.payload_sha256 = None;
+        }
         self.batched = Some(batched);
     }
 
@@ -80,9 +82,9 @@ impl HasherSet {
 
     /// Returns the digests. Must not be polled again after it is ready.
     pub fn poll_finish(&mut self, context: &mut Context<'_>) -> Poll<Computed> {
-        let (md5, payload_sha256) = match &mut self.batched {
+        let Finished { md5, sha256: payload_sha256 } = match &mut self.batched {
             Some(batched) => ready!(batched.poll_finish(context)),
-            None => (None, None),
+            None => Finished::default(),
         };
         let md5 = md5.or_else(|| self.md5.take().map(|state| state.finalize().into()));
         let payload_sha256 = payload_sha256.or_else(|| self.payload_sha256.take().map(Sha256::finish));

@@ -45,7 +45,7 @@ pub enum FileEvent {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum FormState {
     /// In a field's value, or before the first boundary.
     Value,
     /// After a boundary.
@@ -66,7 +66,7 @@ pub struct FormDecoder {
     buffer: BytesMut,
     /// How much of the buffer has been searched without a match. This avoids quadratic work if the fields arrive byte by byte.
     searched_bytes: usize,
-    state: State,
+    state: FormState,
     /// The name of the current field. `None` before the first boundary.
     name: Option<String>,
     head: FormHead,
@@ -105,7 +105,7 @@ impl FormDecoder {
             // The first boundary has no preceding CRLF, so supply one.
             buffer: BytesMut::from(&b"\r\n"[..]),
             searched_bytes: 0,
-            state: State::Value,
+            state: FormState::Value,
             name: None,
             head: FormHead::default(),
             piece: Bytes::new(),
@@ -141,13 +141,13 @@ impl FormDecoder {
     fn advance(&mut self) -> Result<bool, FormError> {
         loop {
             match self.state {
-                State::Value => {
+                FormState::Value => {
                     let Some(at) = find_resuming(&self.buffer, &self.delimiter, &mut self.searched_bytes) else {
                         return Ok(false);
                     };
                     let value = self.buffer.split_to(at);
                     self.buffer.advance(self.delimiter.len());
-                    self.state = State::Boundary;
+                    self.state = FormState::Boundary;
                     match self.name.take() {
                         Some(name) => {
                             self.head.fields.push((name, latin1::decode_unless_utf8(&value).into_owned()));
@@ -157,29 +157,29 @@ impl FormDecoder {
                         None => return Err(FormError::Malformed),
                     }
                 }
-                State::Boundary => match self.buffer.get(..2) {
+                FormState::Boundary => match self.buffer.get(..2) {
                     None => return Ok(false),
                     Some(b"\r\n") => {
                         self.buffer.advance(2);
-                        self.state = State::Headers;
+                        self.state = FormState::Headers;
                     }
                     Some(b"--") => return Err(FormError::NoFile),
                     Some(_) => return Err(FormError::Malformed),
                 },
-                State::Headers => {
+                FormState::Headers => {
                     let Some(at) = find_resuming(&self.buffer, b"\r\n\r\n", &mut self.searched_bytes) else { return Ok(false) };
                     let headers = self.buffer.split_to(at);
                     self.buffer.advance(4);
                     let Disposition { name, file_name } = disposition(&headers)?;
                     if name.eq_ignore_ascii_case("file") {
                         self.head.file_name = file_name.unwrap_or_default();
-                        self.state = State::File;
+                        self.state = FormState::File;
                         return Ok(true);
                     }
                     self.name = Some(name);
-                    self.state = State::Value;
+                    self.state = FormState::Value;
                 }
-                State::File | State::Closing | State::End => return Err(FormError::Malformed),
+                FormState::File | FormState::Closing | FormState::End => return Err(FormError::Malformed),
             }
         }
     }
@@ -197,7 +197,7 @@ impl FormDecoder {
 
     /// Returns the file's next bytes. The end is reported only after the whole boundary line has arrived.
     pub fn file(&mut self) -> Result<FileEvent, FormError> {
-        if self.state == State::File && !self.piece.is_empty() {
+        if self.state == FormState::File && !self.piece.is_empty() {
             let (length, is_end) = match find(&self.piece, &self.delimiter) {
                 Some(at) => (at, true),
                 None => (self.piece.len() - partial_match_length(&self.piece, &self.delimiter), false),
@@ -205,7 +205,7 @@ impl FormDecoder {
             let data = self.piece.split_to(length);
             if is_end {
                 self.piece.advance(self.delimiter.len());
-                self.state = State::Closing;
+                self.state = FormState::Closing;
             } else {
                 self.held = std::mem::take(&mut self.piece);
             }
@@ -213,17 +213,17 @@ impl FormDecoder {
                 return Ok(FileEvent::Data(data));
             }
         }
-        if self.state == State::Closing {
+        if self.state == FormState::Closing {
             match self.piece.get(..2) {
                 Some(b"--" | b"\r\n") => {
-                    self.state = State::End;
+                    self.state = FormState::End;
                     self.piece = Bytes::new();
                 }
                 Some(_) => return Err(FormError::Malformed),
                 None => self.held = std::mem::take(&mut self.piece),
             }
         }
-        Ok(if self.state == State::End { FileEvent::End } else { FileEvent::NeedsMore })
+        Ok(if self.state == FormState::End { FileEvent::End } else { FileEvent::NeedsMore })
     }
 }
 

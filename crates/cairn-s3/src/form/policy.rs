@@ -2,6 +2,8 @@
 //!
 //! The policy denies by default. A field without a condition is rejected, and so is a policy that cannot be parsed.
 
+use std::ops::RangeInclusive;
+
 use serde_json::Value;
 
 use crate::error::{S3Error, S3Result, code};
@@ -38,7 +40,7 @@ pub struct Policy {
     expires: u64,
     conditions: Vec<Condition>,
     /// The minimum and maximum file size, inclusive.
-    length: (u64, u64),
+    length: RangeInclusive<u64>,
 }
 
 /// The fields of a form, with lower-case names.
@@ -82,7 +84,7 @@ impl Policy {
             Some(_) => return Err(invalid("Invalid 'conditions' value: must be a List.")),
             None => return Err(invalid("Policy missing conditions.")),
         };
-        let mut policy = Self { expires, conditions: Vec::with_capacity(items.len()), length: (0, u64::MAX) };
+        let mut policy = Self { expires, conditions: Vec::with_capacity(items.len()), length: 0..=u64::MAX };
         for item in items {
             policy.add(item)?;
         }
@@ -126,7 +128,7 @@ impl Policy {
         if operator == "content-length-range" {
             match (number(&first), number(&second)) {
                 // Several ranges must all hold.
-                (Some(min), Some(max)) => self.length = (self.length.0.max(min), self.length.1.min(max)),
+                (Some(min), Some(max)) => self.length = min.max(*self.length.start())..=max.min(*self.length.end()),
                 _ => self.conditions.push(never()),
             }
             return Ok(());
@@ -158,16 +160,16 @@ impl Policy {
         for condition in &self.conditions {
             let actual = |field: &str| if field == "bucket" { Some(bucket) } else { fields.value(field) };
             let failed = match condition {
-                Condition::Equals { field, value } => {
-                    (actual(field) != Some(value.as_str())).then(|| show("eq", &format!("${field}"), value))
+                Condition::Equals { field, value } if actual(field) != Some(value.as_str()) => {
+                    show("eq", &format!("${field}"), value)
                 }
-                Condition::StartsWith { field, prefix } => (!begins(field, actual(field).unwrap_or_default(), prefix))
-                    .then(|| show("starts-with", &format!("${field}"), prefix)),
-                Condition::Never { shown } => Some(shown.clone()),
+                Condition::StartsWith { field, prefix } if !begins(field, actual(field).unwrap_or_default(), prefix) => {
+                    show("starts-with", &format!("${field}"), prefix)
+                }
+                Condition::Never { shown } => shown.clone(),
+                Condition::Equals { .. } | Condition::StartsWith { .. } => continue,
             };
-            if let Some(shown) = failed {
-                return Err(denied(&format!("Policy Condition failed: {shown}")));
-            }
+            return Err(denied(&format!("Policy Condition failed: {failed}")));
         }
         let has_condition = |name: &str| {
             UNCONDITIONAL.contains(&name)
@@ -185,8 +187,8 @@ impl Policy {
 
     /// Returns the minimum and maximum file size, inclusive.
     #[must_use]
-    pub fn length(&self) -> (u64, u64) {
-        self.length
+    pub fn length(&self) -> RangeInclusive<u64> {
+        self.length.clone()
     }
 }
 
@@ -209,7 +211,7 @@ fn text(value: &Value) -> Option<String> {
 }
 
 fn number(text: &str) -> Option<u64> {
-    text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
+    if text.bytes().all(|byte| byte.is_ascii_digit()) { text.parse().ok() } else { None }
 }
 
 /// Formats a condition as in AWS's error messages.

@@ -103,8 +103,11 @@ impl UnknownHost {
         if !is_certain && !is_likely {
             return Ok(());
         }
-        let visible = self.visible_bucket(shared, key).await?;
-        match visible.or_else(|| self.bucket_names().next().filter(|_| is_certain)) {
+        let mut bucket = self.visible_bucket(shared, key).await?;
+        if bucket.is_none() && is_certain {
+            bucket = self.bucket_names().next();
+        }
+        match bucket {
             Some(bucket) => {
                 Err(self.with_cause(S3Error::invalid_request("The request seems to be virtual-hosted-style."), bucket))
             }
@@ -126,8 +129,11 @@ impl UnknownHost {
         if has_cause || !(is_typical || is_denial || is_bad_bucket_request) {
             return error;
         }
-        let visible = self.visible_bucket(shared, key).await.ok().flatten();
-        match visible.or_else(|| self.bucket_names().next().filter(|_| is_typical)) {
+        let mut bucket = self.visible_bucket(shared, key).await.ok().flatten();
+        if bucket.is_none() && is_typical {
+            bucket = self.bucket_names().next();
+        }
+        match bucket {
             Some(bucket) => self.with_cause(error, bucket),
             None => error,
         }

@@ -89,7 +89,7 @@ pub struct AdmissionLimits {
 #[derive(Debug)]
 pub struct Admission {
     limits: AdmissionLimits,
-    state: Mutex<State>,
+    state: Mutex<AdmissionState>,
     turnstiles: Turnstiles,
 }
 
@@ -129,7 +129,7 @@ struct Held {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct AdmissionState {
     running: usize,
     /// The running requests that are writes.
     writing: usize,
@@ -144,7 +144,7 @@ struct State {
     last_number: u64,
 }
 
-impl State {
+impl AdmissionState {
     fn has_memory(&self, limits: &AdmissionLimits, bytes: u64) -> bool {
         bytes == 0 || self.bytes + bytes <= limits.bytes_max
     }
@@ -159,9 +159,12 @@ impl State {
         if requester.is_write && free_for_writes == 0 {
             return false;
         }
-        let free = (limits.running_max - self.running).min(if requester.is_write { free_for_writes } else { usize::MAX }) as u64;
-        self.holdings(requester).all(|(held, share)| (held.running as u64) < share * free)
-            && (bytes == 0 || self.is_below_memory_share(limits, requester))
+        let mut free = limits.running_max - self.running;
+        if requester.is_write {
+            free = free.min(free_for_writes);
+        }
+        let is_below_request_share = self.holdings(requester).all(|(held, share)| (held.running as u64) < share * free as u64);
+        is_below_request_share && (bytes == 0 || self.is_below_memory_share(limits, requester))
     }
 
     fn is_below_memory_share(&self, limits: &AdmissionLimits, requester: Requester) -> bool {
@@ -300,7 +303,10 @@ impl Waiting<'_> {
         }
         drop(state);
         // Decisions are sent under the lock, so any decision has already arrived.
-        self.decision.try_recv().is_ok_and(|admitted| admitted).then(|| self.admitted())
+        match self.decision.try_recv() {
+            Ok(true) => Some(self.admitted()),
+            Ok(false) | Err(_) => None,
+        }
     }
 }
 
@@ -406,8 +412,10 @@ impl RequestPermit {
 
     /// Lets the requests of other parties run first, if there are any.
     pub async fn wait_for_turn(&self) {
-        let party = Some(self.claim.lock().requester.party).filter(|party| *party != Party::Unverified);
-        if let Some(turnstile) = party.and_then(|party| self.admission.turnstiles.of(party)) {
+        let party = self.claim.lock().requester.party;
+        if party != Party::Unverified
+            && let Some(turnstile) = self.admission.turnstiles.of(party)
+        {
             during(Wait::Admission, Box::pin(turnstile.pass())).await;
         }
     }

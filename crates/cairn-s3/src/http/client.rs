@@ -80,7 +80,7 @@ impl Client {
         let scheme = from_the_right(headers, "x-forwarded-proto").next();
         let is_secure = scheme.map_or(config.is_tls, |scheme| scheme.eq_ignore_ascii_case(b"https"));
         let is_forwarded = scheme.is_some() || headers.has("x-forwarded-for");
-        Self { address, is_secure, tls_version: tls_version.filter(|_| !is_forwarded) }
+        Self { address, is_secure, tls_version: if is_forwarded { None } else { tls_version } }
     }
 }
 

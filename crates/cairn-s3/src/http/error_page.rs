@@ -13,12 +13,16 @@ pub(super) fn error_page(error: &S3Error, request_id: &RequestId, host_id: &Head
     let mut response = response::error(error, "", request_id, host_id, true);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
     if !is_head {
-        let key = error.fields().iter().filter(|(name, _)| *name == "Key").map(|(name, value)| (*name, value.as_str()));
-        let facts = [("Code", error.code().name), ("Message", error.message())].into_iter().chain(key);
-        let items =
-            facts.chain([("RequestId", request_id.as_str())]).map(|(name, value)| format!("<li>{name}: {}</li>", escape(value)));
+        let item = |name: &str, value: &str| format!("<li>{name}: {}</li>", escape(value));
+        let mut items = vec![item("Code", error.code().name), item("Message", error.message())];
+        for (name, value) in error.fields() {
+            if *name == "Key" {
+                items.push(item(name, value));
+            }
+        }
+        items.push(item("RequestId", request_id.as_str()));
+        let items = items.join("\n");
         let status = error.code().status;
-        let items = items.collect::<Vec<_>>().join("\n");
         let page = format!(
             "<!DOCTYPE html>\n<html>\n<head><title>{status}</title></head>\n<body>\n<h1>{status}</h1>\n<ul>\n{items}\n</ul>\n</body>\n</html>\n"
         );

@@ -33,7 +33,7 @@ use http_body::Body as _;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
-use sending::{SendBudget, SendBuffer, StreamOutcome, UNSENT_BYTES_MAX, send_body};
+use sending::{SendBudget, SendBuffer, SendLimits, StreamOutcome, UNSENT_BYTES_MAX, send_body};
 
 use super::client::TlsSession;
 use super::response::{S3Response, UnauthenticatedResponse};
@@ -153,7 +153,7 @@ pub async fn serve(
             () = tokio::time::sleep(retry_after.unwrap_or_default()), if retry_after.is_some() => {}
             next = next_request(&mut connection, has_capacity) => match next {
                 Some(Ok((request, respond))) => {
-                    let send_limits = (budget.clone(), slow_client());
+                    let send_limits = SendLimits { budget: budget.clone(), slow_client: slow_client() };
                     let request = TlsSession::attach(tls, request);
                     let handler = serve_stream(service.clone(), peer, request, respond, send_limits, large_body.clone());
                     requests.spawn(handler);
@@ -177,7 +177,8 @@ struct WideWindows {
     /// The permits for connections with enlarged windows.
     permits: Arc<Semaphore>,
     held: Option<OwnedSemaphorePermit>,
-    default_windows: (u32, u32),
+    default_stream_bytes: u32,
+    default_connection_bytes: u32,
     is_wanted: bool,
 }
 
@@ -189,8 +190,13 @@ impl WideWindows {
 
     fn new(service: &S3Service) -> Self {
         let limits = &service.shared().config.limits.http2;
-        let default_windows = (limits.stream_window_bytes, limits.connection_window_bytes);
-        Self { permits: service.shared().wide_windows.clone(), held: None, default_windows, is_wanted: false }
+        Self {
+            permits: service.shared().wide_windows.clone(),
+            held: None,
+            default_stream_bytes: limits.stream_window_bytes,
+            default_connection_bytes: limits.connection_window_bytes,
+            is_wanted: false,
+        }
     }
 
     /// Enlarges the windows if that is wanted and possible. Otherwise returns the delay before the next attempt, if one is
@@ -205,10 +211,10 @@ impl WideWindows {
         }
         let Ok(permit) = self.permits.clone().try_acquire_owned() else { return Some(Self::NO_PERMIT_RETRY) };
         // New settings cannot be sent until the previous ones are acknowledged.
-        if connection.set_initial_window_size(Http2Limits::WIDE_WINDOW_BYTES.max(self.default_windows.0)).is_err() {
+        if connection.set_initial_window_size(Http2Limits::WIDE_WINDOW_BYTES.max(self.default_stream_bytes)).is_err() {
             return Some(Self::UNACKNOWLEDGED_RETRY);
         }
-        connection.set_target_window_size(Http2Limits::WIDE_WINDOW_BYTES.max(self.default_windows.1));
+        connection.set_target_window_size(Http2Limits::WIDE_WINDOW_BYTES.max(self.default_connection_bytes));
         self.held = Some(permit);
         None
     }
@@ -276,7 +282,7 @@ async fn serve_stream(
     peer: Option<SocketAddr>,
     request: Request<RecvStream>,
     mut respond: SendResponse<SendBuffer>,
-    send_limits: (SendBudget, SlowClientTimer),
+    send_limits: SendLimits,
     large_body: Arc<Notify>,
 ) -> StreamOutcome {
     let (mut parts, body) = request.into_parts();
@@ -284,8 +290,10 @@ async fn serve_stream(
     // These match hyper's responses for HTTP/1.1.
     let refusal = if parts.headers.len() > service.shared().config.limits.header_count_max {
         Some(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)
+    } else if set_host_from_authority(&mut parts) {
+        None
     } else {
-        (!set_host_from_authority(&mut parts)).then_some(StatusCode::BAD_REQUEST)
+        Some(StatusCode::BAD_REQUEST)
     };
     if let Some(status) = refusal {
         let mut response = Response::new(());
@@ -311,7 +319,8 @@ async fn serve_stream(
             }
             // The handler is waiting for the body. By then the request is authorized, unless it is a form.
             let is_awaited = is_body_awaited.load(Ordering::Relaxed);
-            if is_awaited && !std::mem::replace(&mut is_notified, true) {
+            if is_awaited && !is_notified {
+                is_notified = true;
                 large_body.notify_one();
             }
             if !is_continued && is_awaited {
@@ -355,7 +364,7 @@ async fn send(
     response: S3Response,
     is_head: bool,
     mut respond: SendResponse<SendBuffer>,
-    send_limits: (SendBudget, SlowClientTimer),
+    send_limits: SendLimits,
 ) -> StreamOutcome {
     let (mut head, body) = response.into_parts();
     // HTTP/2 forbids connection-specific headers.

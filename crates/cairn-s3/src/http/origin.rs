@@ -46,7 +46,10 @@ fn parse_is_https(scheme: &str) -> Option<bool> {
 /// Accepts a DNS name or an IP address with an optional port. `Authority` alone also accepts user names and any text as a port.
 pub(crate) fn parse_host(text: &str) -> Option<Authority> {
     let has_host_characters = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte));
-    let authority: Authority = text.parse().ok().filter(|_| has_host_characters)?;
+    if !has_host_characters {
+        return None;
+    }
+    let authority: Authority = text.parse().ok()?;
     let has_valid_port = authority.host() == text || authority.port().is_some();
     (has_valid_port && !authority.host().is_empty()).then_some(authority)
 }

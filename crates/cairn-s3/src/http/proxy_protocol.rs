@@ -98,8 +98,9 @@ async fn read(stream: &mut TcpStream) -> Result<Option<SocketAddr>, Option<&'sta
             Parsed::Complete(client) => return Ok(client),
             Parsed::Lacks(bytes) => bytes,
         };
-        if !(&mut *stream).take(missing as u64).read_buf(&mut header).await.is_ok_and(|count| count > 0) {
-            return Err((!header.is_empty()).then_some(NO_HEADER));
+        let received = (&mut *stream).take(missing as u64).read_buf(&mut header).await;
+        if matches!(received, Ok(0) | Err(_)) {
+            return Err(if header.is_empty() { None } else { Some(NO_HEADER) });
         }
     }
 }

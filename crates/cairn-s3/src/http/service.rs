@@ -177,10 +177,8 @@ impl S3Service {
                     log(&error, &parts, &request_id);
                 }
                 let is_iam = observed.info.operation == Some(OperationLabel::Iam);
-                (
-                    sts::error_response(if is_iam { crate::iam::NAMESPACE } else { sts::NAMESPACE }, &error, request_id),
-                    Some(error),
-                )
+                let namespace = if is_iam { crate::iam::NAMESPACE } else { sts::NAMESPACE };
+                (sts::error_response(namespace, &error, request_id), Some(error))
             }
             Err(error) => {
                 // Overload is logged in aggregate, not per request.
@@ -236,10 +234,9 @@ impl S3Service {
             // Clients discover the region from this header. AWS also sends it when access is denied.
             response::set(headers, HeaderName::from_static("x-amz-bucket-region"), shared.config.region.clone());
         }
-        if let Some(rules) = cors_bucket
-            .get()
-            .and_then(|bucket| operation::cors_rules(bucket).ok().flatten())
-            .filter(|_| parts.method != Method::OPTIONS)
+        if let Some(bucket) = cors_bucket.get()
+            && let Ok(Some(rules)) = operation::cors_rules(bucket)
+            && parts.method != Method::OPTIONS
         {
             cors::apply(rules, &parts.method, &parts.headers, headers);
         }
@@ -364,7 +361,8 @@ impl Shared {
             return Err(S3Error::not_implemented("`mc admin`", &feature::MINIO_ADMIN));
         }
         // A website's query belongs to the page, and can be any text.
-        let query = Query::parse(parts.uri.query().filter(|_| !info.endpoint.is_website()).unwrap_or_default())?;
+        let raw_query = if info.endpoint.is_website() { None } else { parts.uri.query() };
+        let query = Query::parse(raw_query.unwrap_or_default())?;
         if parts.method == Method::OPTIONS {
             info.operation = Some(OperationLabel::Preflight);
             return self.preflight(parts, &info.endpoint).await;
@@ -411,7 +409,11 @@ impl Shared {
         }
         let preflight = cors::Preflight::parse(&parts.headers)?;
         let bucket = self.claimed_bucket(parts, endpoint).await;
-        preflight.respond(bucket.as_deref().map(operation::cors_rules).transpose()?.flatten(), target.key.is_some())
+        let rules = match &bucket {
+            Some(bucket) => operation::cors_rules(bucket)?,
+            None => None,
+        };
+        preflight.respond(rules, target.key.is_some())
     }
 
     /// Looks up the request's bucket without authentication, only to evaluate its CORS rules.

@@ -64,8 +64,10 @@ impl Shared {
 
     /// Makes `SlowDown` mean that nothing changed (M8), and counts the requests that the commit queue has rejected.
     pub(super) fn check_slow_down(&self, permit: &RequestPermit, error: S3Error) -> S3Error {
-        let submitter = permit.author().and_then(Author::submitter).filter(|_| *error.code() == code::SLOW_DOWN);
-        let replacement = match submitter {
+        if *error.code() != code::SLOW_DOWN {
+            return error;
+        }
+        let replacement = match permit.author().and_then(Author::submitter) {
             Some(submitter) if submitter.may_have_committed() => S3Error::new(&code::SERVICE_UNAVAILABLE),
             Some(submitter) if submitter.was_rejected() => self.slow_down(Refused),
             _ => return error,

@@ -24,7 +24,8 @@ pub fn parse_target(virtual_bucket: Option<String>, raw_path: &str) -> S3Result<
     } else {
         let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
         let bucket = percent::decode_path(bucket).map_err(|_| not_utf8())?;
-        ((!bucket.is_empty()).then(|| bucket.into_owned()), key)
+        let bucket = if bucket.is_empty() { None } else { Some(bucket.into_owned()) };
+        (bucket, key)
     };
     // Encoding at most triples the length, so an oversized key can be rejected before allocating.
     if raw_key.len() > ObjectKey::LENGTH_MAX * 3 {

@@ -48,7 +48,7 @@ enum Phase {
 pub struct Phases {
     head_timeout: Duration,
     idle_timeout: Duration,
-    now: Mutex<(Phase, u64)>,
+    now: Mutex<CurrentPhase>,
     /// Whether a write has blocked since the last completed flush.
     is_congested: AtomicBool,
 }
@@ -60,13 +60,20 @@ pub struct Running {
     number: u64,
 }
 
+#[derive(Debug)]
+struct CurrentPhase {
+    phase: Phase,
+    /// The number of the latest request.
+    request: u64,
+}
+
 impl Phases {
     /// Creates the state of a new connection. The header timeout applies to its first request.
     pub fn new(head_timeout: Duration, idle_timeout: Duration) -> Arc<Self> {
         Arc::new(Self {
             head_timeout,
             idle_timeout,
-            now: Mutex::new((Phase::Head(Instant::now() + head_timeout), 0)),
+            now: Mutex::new(CurrentPhase { phase: Phase::Head(Instant::now() + head_timeout), request: 0 }),
             is_congested: AtomicBool::new(false),
         })
     }
@@ -74,15 +81,15 @@ impl Phases {
     /// Marks the start of a request.
     pub fn begin(self: &Arc<Self>) -> Arc<Running> {
         let mut now = self.now.lock();
-        let number = now.1 + 1;
-        *now = (Phase::Busy, number);
+        let number = now.request + 1;
+        *now = CurrentPhase { phase: Phase::Busy, request: number };
         Arc::new(Running { phases: self.clone(), number })
     }
 
     /// Wakes the connection's task after congestion. hyper would not poll a request again that waits in [`Running::turn`].
     fn flushed(&self, context: &Context<'_>) {
         if self.is_congested.swap(false, Ordering::AcqRel) {
-            if let (Phase::Idle(deadline), _) = &mut *self.now.lock() {
+            if let Phase::Idle(deadline) = &mut self.now.lock().phase {
                 *deadline = Instant::now() + self.idle_timeout;
             }
             context.waker().wake_by_ref();
@@ -91,8 +98,8 @@ impl Phases {
 
     fn received(&self) {
         let mut now = self.now.lock();
-        if let Phase::Idle(_) = now.0 {
-            now.0 = Phase::Head(Instant::now() + self.head_timeout);
+        if let Phase::Idle(_) = now.phase {
+            now.phase = Phase::Head(Instant::now() + self.head_timeout);
         }
     }
 }
@@ -111,8 +118,8 @@ impl Drop for Running {
     fn drop(&mut self) {
         let mut now = self.phases.now.lock();
         // The next request may already have started.
-        if now.1 == self.number {
-            now.0 = Phase::Idle(Instant::now() + self.phases.idle_timeout);
+        if now.request == self.number {
+            now.phase = Phase::Idle(Instant::now() + self.phases.idle_timeout);
         }
     }
 }
@@ -171,7 +178,7 @@ impl<Stream: AsyncRead + Unpin> AsyncRead for TimedStream<Stream> {
             }
             return outcome;
         }
-        let phase = match phases.now.lock().0 {
+        let phase = match phases.now.lock().phase {
             // hyper still holds the end of the response, and would discard it at the end of file.
             Phase::Idle(_) if phases.is_congested.load(Ordering::Acquire) => Phase::Busy,
             phase => phase,
@@ -182,16 +189,11 @@ impl<Stream: AsyncRead + Unpin> AsyncRead for TimedStream<Stream> {
             (Phase::Busy, Some((_, timer))) if !timer.is_elapsed() => return Poll::Pending,
             (Phase::Busy, _) => Instant::now() + phases.idle_timeout.max(BUSY_TIMER_MIN),
         };
-        let timer = match &mut me.timer {
-            Some((at, timer)) => {
-                if *at != deadline {
-                    *at = deadline;
-                    timer.as_mut().reset(deadline);
-                }
-                timer
-            }
-            none => &mut none.insert((deadline, Box::pin(tokio::time::sleep_until(deadline)))).1,
-        };
+        let (at, timer) = me.timer.get_or_insert_with(|| (deadline, Box::pin(tokio::time::sleep_until(deadline))));
+        if *at != deadline {
+            *at = deadline;
+            timer.as_mut().reset(deadline);
+        }
         if timer.as_mut().poll(context).is_pending() {
             return Poll::Pending;
         }

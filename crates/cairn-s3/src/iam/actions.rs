@@ -76,9 +76,11 @@ impl Call<'_> {
         let name = if kind == Policy { self.policy().await?.record.name } else { self.parameters.name(kind)?.to_owned() };
         self.parameters.finish()?;
         let added = self.entities.edit(author, kind, &name, &edits, self.now).await?.record.documents.pop();
-        Ok(match added.filter(|_| action == "CreatePolicyVersion") {
-            Some(added) => Content::of(move |writer| xml::within(writer, "PolicyVersion", |writer| xml::version(writer, &added))),
-            None => Content::empty(),
+        Ok(match added {
+            Some(added) if action == "CreatePolicyVersion" => {
+                Content::of(move |writer| xml::within(writer, "PolicyVersion", |writer| xml::version(writer, &added)))
+            }
+            _ => Content::empty(),
         })
     }
 

@@ -83,7 +83,9 @@ impl Call<'_> {
         Ok(Content::of(move |writer| {
             writer.optional("UserName", key.user.as_deref());
             xml::within(writer, "AccessKeyLastUsed", |writer| {
-                key.details.last_used.into_iter().for_each(|time| xml::time(writer, "LastUsedDate", time));
+                if let Some(time) = key.details.last_used {
+                    xml::time(writer, "LastUsedDate", time);
+                }
                 // Cairn records only the time.
                 writer.text("ServiceName", "N/A");
                 writer.text("Region", "N/A");

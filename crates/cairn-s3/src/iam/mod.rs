@@ -101,7 +101,7 @@ pub(crate) async fn run(incoming: &mut Incoming<'_>, key: &AccessKey, form: &Que
 /// The ID of the key that a request deletes or disables.
 fn revoked_key<'a>(action: &str, parameters: &Remaining<'a>) -> Option<&'a str> {
     let revokes = action == "DeleteAccessKey" || (action == "UpdateAccessKey" && parameters.0.get("Status") == Some(&"Inactive"));
-    parameters.0.get("AccessKeyId").copied().filter(|_| revokes)
+    if revokes { parameters.0.get("AccessKeyId").copied() } else { None }
 }
 
 /// Whether the key with this ID still works, and belongs to a user in the caller's tenant.

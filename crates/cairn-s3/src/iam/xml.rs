@@ -58,7 +58,8 @@ impl<T: Send + 'static> Items<T> {
         items.sort_by_cached_key(&position);
         let is_truncated = items.len() > paging.limit as usize;
         items.truncate(paging.limit as usize);
-        Self { marker: items.last().filter(|_| is_truncated).map(position), items }
+        let marker = if is_truncated { items.last().map(position) } else { None };
+        Self { items, marker }
     }
 
     pub fn write_marker(&self, writer: &mut XmlWriter) {
@@ -95,7 +96,11 @@ pub(super) fn members<T>(
     items: impl IntoIterator<Item = T>,
     write: impl Fn(&mut XmlWriter, T),
 ) {
-    within(writer, name, |writer| items.into_iter().for_each(|item| within(writer, "member", |writer| write(writer, item))));
+    within(writer, name, |writer| {
+        for item in items {
+            within(writer, "member", |writer| write(writer, item));
+        }
+    });
 }
 
 pub(super) fn time(writer: &mut XmlWriter, name: &str, time: WallTime) {

@@ -152,7 +152,9 @@ fn add_caller(line: &mut Line, record: &RequestRecord) {
         line.text("account", &identity.account_name).optional("user", identity.user.as_ref());
         line.optional("role", identity.role.as_ref()).optional("session", identity.session.as_ref());
     }
-    line.optional("origin", (record.origin != Origin::Client).then(|| record.origin.name()));
+    if record.origin != Origin::Client {
+        line.text("origin", record.origin.name());
+    }
     line.optional("administrator", record.administrator.as_ref());
 }
 

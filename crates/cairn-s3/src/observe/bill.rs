@@ -37,7 +37,10 @@ impl Bill {
         let bucket = self.bucket.as_deref();
         let of_key = key.map(|key| key.tenant);
         let tenant = bucket.map(|bucket| bucket.tenant).or(of_key);
-        let (Some(metering), Some(tenant), None) = (shared.metering.get(), tenant, &self.throttle) else { return Ok(()) };
+        if self.throttle.is_some() {
+            return Ok(());
+        }
+        let (Some(metering), Some(tenant)) = (shared.metering.get(), tenant) else { return Ok(()) };
         // The key of another tenant is anonymous here (A2).
         let throttle = metering.throttle(tenant, bucket, of_key != Some(tenant)).await?;
         self.is_refused = !throttle.admit_request();
@@ -55,7 +58,10 @@ impl Bill {
 
     /// Counts a request that has its response. Returns the meter for the bytes of that response.
     pub fn count(&self, shared: &Shared, kind: RequestKind, status: StatusCode, received: u64) -> Option<Arc<BucketMeter>> {
-        let bucket = self.bucket.as_deref().filter(|_| is_billed(status) || self.has_error_document)?;
+        let bucket = self.bucket.as_deref()?;
+        if !is_billed(status) && !self.has_error_document {
+            return None;
+        }
         let meter = shared.metering.get()?.meter(bucket);
         if is_billed(status) {
             meter.count_request(kind, received);

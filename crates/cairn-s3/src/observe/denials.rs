@@ -23,9 +23,10 @@ impl DenialLimiter {
     /// Returns `None` if the denial must not be logged, and otherwise how many were suppressed since the last one that was.
     pub(crate) fn admit(&self, is_signed: bool, now: Duration) -> Option<u64> {
         let [anonymous, signed] = &self.0;
-        let mut window = if is_signed { signed } else { anonymous }.lock();
+        let mut window = if is_signed { signed.lock() } else { anonymous.lock() };
         if window.lines == 0 || now.saturating_sub(window.started) >= WINDOW {
-            (window.started, window.lines) = (now, 0);
+            window.started = now;
+            window.lines = 0;
         }
         if window.lines == LINES_MAX {
             window.suppressed += 1;

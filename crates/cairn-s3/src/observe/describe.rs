@@ -63,7 +63,11 @@ impl Described<'_> {
         // Otherwise the caller's tenant would learn from its records which aliases exist (A3).
         let is_alias = bucket_name.as_deref().is_some_and(|name| alias_bucket_id(name).is_some());
         let of_key = info.key.as_ref().map(|key| key.tenant).or(info.claimed_tenant);
-        let tenant = info.addressed.as_ref().map(|bucket| bucket.tenant).or(of_key.filter(|_| !is_alias));
+        let tenant = match &info.addressed {
+            Some(bucket) => Some(bucket.tenant),
+            None if is_alias => None,
+            None => of_key,
+        };
         let caller = match &info.key {
             Some(key) => Some(Caller::verified(key, tenant)),
             None => claimed_key_id(parts, info, error).map(|access_key_id| Caller {
@@ -85,7 +89,7 @@ impl Described<'_> {
             bucket_name: bucket_name.as_deref().map(name),
             key: info.key_in_form.as_ref().or(key.as_ref()).map(|key| name(key.as_str())),
             version_id: version_id.and_then(VersionId::parse_any),
-            object_size: self.object_size().filter(|_| !has_failed),
+            object_size: if has_failed { None } else { self.object_size() },
             source,
             deletions,
             caller,

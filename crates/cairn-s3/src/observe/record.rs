@@ -70,7 +70,8 @@ impl RequestInfo {
 
     /// Records the result of looking up the request's bucket.
     pub fn resolved(&mut self, bucket: Option<&Arc<Bucket>>) {
-        (self.addressed, self.is_resolved) = (bucket.cloned(), true);
+        self.addressed = bucket.cloned();
+        self.is_resolved = true;
     }
 }
 
@@ -136,17 +137,22 @@ impl<'a> ActiveRequest<'a> {
             StatusCode::SERVICE_UNAVAILABLE | StatusCode::BAD_REQUEST if self.info.bill.is_refused => OperationLabel::RateLimited,
             _ => self.info.label(),
         };
-        let pacer = self.info.bill.pacer().filter(|_| is_stream || status.is_success() || self.info.bill.has_error_document);
+        let is_paced = is_stream || status.is_success() || self.info.bill.has_error_document;
+        let pacer = if is_paced { self.info.bill.pacer() } else { None };
         // Such a response may yet become slow, or end after a trace has started.
         let may_take_long = is_stream || pacer.is_some();
-        let record = (may_take_long || self.is_wanted(status.as_u16(), duration))
-            .then(|| Arc::new(self.record(status.as_u16(), error, response.headers(), response.extensions(), received)));
+        let mut record = None;
+        let mut stopwatch = None;
+        if may_take_long || self.is_wanted(status.as_u16(), duration) {
+            record = Some(Arc::new(self.record(status.as_u16(), error, response.headers(), response.extensions(), received)));
+            stopwatch = Some(std::mem::take(&mut self.stopwatch));
+        }
         SendingRequest {
             shared: Arc::clone(self.shared),
             request_id: self.request_id,
             started: self.started,
             sum: RequestSummary { label, bucket: self.info.bucket, outcome, duration, received, sent: 0 },
-            stopwatch: record.is_some().then(|| std::mem::take(&mut self.stopwatch)),
+            stopwatch,
             record,
             permit,
             meter: self.info.bill.count(self.shared, bill::kind_of(&self.parts.method, label), status, received),
@@ -196,7 +202,9 @@ impl Drop for ActiveRequest<'_> {
             let waits = self.stopwatch.read();
             let mut record = self.record(STATUS_ABANDONED, None, &HeaderMap::new(), &Extensions::new(), 0);
             if let Some(exchange) = &mut record.exchange {
-                (exchange.duration, exchange.waits, exchange.ending) = (exchange.response_after, waits, Ending::Abandoned);
+                exchange.duration = exchange.response_after;
+                exchange.waits = waits;
+                exchange.ending = Ending::Abandoned;
             }
             self.shared.config.views.publish(&Arc::new(record));
         }
@@ -242,7 +250,9 @@ impl Drop for SendingRequest {
         }
         let Some(record) = &mut self.record else { return };
         if let Some(exchange) = &mut Arc::make_mut(record).exchange {
-            (exchange.duration, exchange.waits, exchange.sent) = (duration, waits, self.sum.sent);
+            exchange.duration = duration;
+            exchange.waits = waits;
+            exchange.sent = self.sum.sent;
             exchange.is_billed = self.meter.is_some();
             exchange.ending = if self.is_complete { Ending::Answered } else { Ending::BrokenOff };
         }

@@ -73,7 +73,10 @@ const URL_MARKS: &[&str] = &["x-amz-credential", "x-amz-security-token", "x-amz-
 pub(crate) fn cut_at_credential(text: &str) -> Cow<'_, str> {
     let lower = text.to_ascii_lowercase();
     let end = URL_MARKS.iter().filter_map(|mark| Some(lower.find(mark)? + mark.len())).min();
-    end.and_then(|end| text.get(..end)).map_or(text.into(), |start| format!("{start}{REDACTED}").into())
+    match end.and_then(|end| text.get(..end)) {
+        Some(start) => format!("{start}{REDACTED}").into(),
+        None => text.into(),
+    }
 }
 
 /// Returns the path and the query. A request that succeeded has a real key in its path, whatever that looks like.

@@ -81,7 +81,11 @@ impl RequestedAcl {
     pub(super) async fn check_grantees(&self, call: &S3Call<'_>, tenant: TenantId) -> S3Result<()> {
         let Self::Grants { grants, .. } = self else { return Ok(()) };
         let names = AccountNames::load(call, tenant, accounts_of(grants).collect()).await?;
-        accounts_of(grants).find(|account| names.get(*account).is_none()).map_or(Ok(()), |id| Err(invalid_id(&id.to_string())))
+        let unknown = accounts_of(grants).find(|account| names.get(*account).is_none());
+        match unknown {
+            Some(account) => Err(invalid_id(&account.to_string())),
+            None => Ok(()),
+        }
     }
 
     /// Fails unless the bucket accepts this ACL.
@@ -150,21 +154,23 @@ pub(super) async fn check_restored(call: &S3Call<'_>, bucket: &Bucket, metadata:
 
 /// The headers with which a client would ask for an ACL. Policy conditions read them.
 fn headers_of(acl: &AclRecord, bucket_owner: AccountId) -> Vec<(&'static str, String)> {
-    let expands_to_it = |name: &&str| CannedAcl::parse(name).is_some_and(|canned| canned.expand(acl.owner, bucket_owner) == *acl);
-    let names =
-        ["private", "public-read", "public-read-write", "authenticated-read", "bucket-owner-full-control", "bucket-owner-read"];
-    if let Some(name) = names.into_iter().find(expands_to_it) {
-        return vec![("x-amz-acl", name.to_owned())];
+    // `log-delivery-write` applies only to buckets.
+    let mut for_objects = CannedAcl::ALL.into_iter().filter(|canned| *canned != CannedAcl::LogDeliveryWrite);
+    if let Some(canned) = for_objects.find(|canned| canned.expand(acl.owner, bucket_owner) == *acl) {
+        return vec![("x-amz-acl", canned.name().to_owned())];
     }
     let text = |grant: &AclGrant| match grant.grantee {
         Grantee::Account(account) => format!("id={account}"),
         group => GROUPS.iter().filter(|(_, known)| *known == group).flat_map(|(uri, _)| ["uri=", uri]).collect(),
     };
-    let header = |(name, permission)| {
+    let mut headers = Vec::new();
+    for (name, permission) in GRANT_HEADERS {
         let grantees: Vec<String> = acl.grants.iter().filter(|grant| grant.permission == permission).map(text).collect();
-        (!grantees.is_empty()).then(|| (name, grantees.join(",")))
-    };
-    GRANT_HEADERS.into_iter().filter_map(header).collect()
+        if !grantees.is_empty() {
+            headers.push((name, grantees.join(",")));
+        }
+    }
+    headers
 }
 
 /// Returns the ACL of a version or an upload that is in effect.
@@ -223,8 +229,10 @@ pub(super) async fn put_object(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Resu
         let stored = head.metadata.attributes.get::<AclRecord>();
         let owner = stored.clone().ok().flatten().map_or(bucket.owner, |acl| acl.owner);
         // While ACLs are disabled, the default replaces a stored ACL, which would otherwise return when they are enabled.
-        let acl =
-            requested.as_ref().map_or_else(|| Ok(AclRecord::private(bucket.owner)), |acl| acl.record(owner, bucket.owner))?;
+        let acl = match &requested {
+            Some(requested) => requested.record(owner, bucket.owner)?,
+            None => AclRecord::private(bucket.owner),
+        };
         let change = if acl == AclRecord::private(bucket.owner) {
             (stored != Ok(None)).then(AttributeChange::delete::<AclRecord>)
         } else {

@@ -161,8 +161,12 @@ impl S3Call<'_> {
         let has_public_policy = || self.bucket_facts(&bucket).policy().is_ok_and(|policy| policy.is_some_and(Policy::is_public));
         if self.access_key().is_none_or(|key| key.own_buckets || key.user.is_some() && has_public_policy()) {
             let block = self.shared.store.inherited_block(bucket.tenant).await?;
-            let mut slots = self.authorization.inherited_blocks.iter();
-            slots.any(|slot| slot.get_or_init(|| (bucket.tenant, block)).0 == bucket.tenant);
+            for slot in &self.authorization.inherited_blocks {
+                let (tenant, _) = slot.get_or_init(|| (bucket.tenant, block));
+                if *tenant == bucket.tenant {
+                    break;
+                }
+            }
         }
         Ok(Some(bucket))
     }
@@ -337,11 +341,8 @@ impl S3Call<'_> {
             };
             let expected =
                 Some(ExpectedVersion { sequence: head.sequence, tags: head.tags, attributes: head.metadata.attributes });
-            match self
-                .store()
-                .change_object(self.author(), ChangeVersion { bucket: bucket.id, key: key.clone(), version_id, change, expected })
-                .await
-            {
+            let request = ChangeVersion { bucket: bucket.id, key: key.clone(), version_id, change, expected };
+            match self.store().change_object(self.author(), request).await {
                 Err(error) if error == StoreError::SourceChanged || is_missing(&error) => {}
                 outcome => return Ok(outcome?),
             }

@@ -172,10 +172,15 @@ pub async fn set_ownership(
 /// AWS enables ACLs instead. That would make old public object ACLs effective again when a tool removes its configuration.
 pub async fn delete_ownership(author: &Author, store: &dyn ObjectStore, bucket: &Bucket) -> S3Result<()> {
     let settings = |Bucket { config, .. }| async move {
-        let acl = (config.get::<AclRecord>() != Ok(None)).then(BucketConfigChange::delete::<AclRecord>);
-        let controls = (config.get::<OwnershipRecord>() != Ok(None)).then(BucketConfigChange::delete::<OwnershipRecord>);
-        let deletions = acl.into_iter().chain(controls).map(BucketSetting::Config);
-        Ok(deletions.chain([BucketSetting::ObjectOwnership(ObjectOwnership::Undefined)]).collect())
+        let mut settings = Vec::new();
+        if config.get::<AclRecord>() != Ok(None) {
+            settings.push(BucketSetting::Config(BucketConfigChange::delete::<AclRecord>()));
+        }
+        if config.get::<OwnershipRecord>() != Ok(None) {
+            settings.push(BucketSetting::Config(BucketConfigChange::delete::<OwnershipRecord>()));
+        }
+        settings.push(BucketSetting::ObjectOwnership(ObjectOwnership::Undefined));
+        Ok(settings)
     };
     update_bucket(author, store, bucket.id, settings).await.map(drop)
 }

@@ -41,7 +41,7 @@ pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
     if policy.is_public() && call.effective_block(bucket).await?.block_public_policy {
         return Err(blocked("policies", "BlockPublicPolicy"));
     }
-    let warning = policy.source_ip_warning().filter(|_| call.shared.config.sees_only_proxies);
+    let warning = if call.shared.config.sees_only_proxies { policy.source_ip_warning() } else { None };
     if policy.needs_binding() {
         let keeps_binding = call.parts.extensions.get::<KeepsBinding>().is_some();
         let entities = &call.store().credentials().entities(bucket.tenant);

@@ -205,8 +205,9 @@ fn write(record: &ReplicationRecord) -> XmlWriter {
         }
         write_filter(&mut writer, &rule.filter);
         writer.text("Status", status(rule.is_enabled));
-        let markers = Some(rule.delete_markers).filter(|markers| !markers || rule.filter.form != FilterForm::Rule);
-        nested(&mut writer, &["DeleteMarkerReplication"], "Status", markers.map(status));
+        if !rule.delete_markers || rule.filter.form != FilterForm::Rule {
+            nested(&mut writer, &["DeleteMarkerReplication"], "Status", Some(status(rule.delete_markers)));
+        }
         nested(&mut writer, &["ExistingObjectReplication"], "Status", rule.existing_objects.map(status));
         nested(&mut writer, &["SourceSelectionCriteria", "SseKmsEncryptedObjects"], "Status", rule.kms_objects.map(status));
         writer.open("Destination");

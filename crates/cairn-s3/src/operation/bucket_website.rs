@@ -124,10 +124,10 @@ pub fn parse_website(document: &[u8]) -> S3Result<WebsiteRecord> {
     if index_suffix.parse::<ObjectKey>().is_err() || index_suffix.contains('/') {
         return Err(S3Error::invalid_argument("IndexDocument", index_suffix, "The IndexDocument Suffix is not well formed"));
     }
-    let error_key = error
-        .map(|error| error.child("Key").ok_or_else(|| invalid("ErrorDocument needs Key")))
-        .transpose()?
-        .map(|key| key.text.clone());
+    let error_key = match error {
+        Some(error) => Some(error.child("Key").ok_or_else(|| invalid("ErrorDocument needs Key"))?.text.clone()),
+        None => None,
+    };
     if let Some(key) = error_key.as_ref().filter(|key| key.parse::<ObjectKey>().is_err()) {
         return Err(S3Error::invalid_argument("ErrorDocument", key, "The ErrorDocument Key is not well formed"));
     }

@@ -258,13 +258,15 @@ fn select<'p>(call: &S3Call<'_>, listed: &[ListedPart], stored: &'p [FoundUpload
 fn digests(headers: &HeaderMap, upload: &FoundUpload, parts: &[&FoundUploadPart]) -> S3Result<Digests> {
     let etags: Vec<ETag> = parts.iter().map(|part| part.etag).collect();
     // If the upload selected no algorithm, every part has the default checksum.
-    let kind = upload.attributes.checksum.or(Some((DEFAULT_CHECKSUM, ChecksumType::FullObject)));
+    let (upload_algorithm, kind) = upload.attributes.checksum.unwrap_or((DEFAULT_CHECKSUM, ChecksumType::FullObject));
     let known: Vec<_> = parts.iter().map(|part| (part.checksum, part.length)).collect();
-    let checksum = kind.and_then(|(algorithm, kind)| multipart::combine_checksums(algorithm, kind, &known));
+    let checksum = multipart::combine_checksums(upload_algorithm, kind, &known);
     if let Some((algorithm, value)) = headers::claimed(headers)? {
         let invalid = || headers::invalid_value(headers::header_name(algorithm));
         let (claimed, count) = parse_object_checksum(algorithm, value).ok_or_else(invalid)?;
-        if let Some((own, _)) = upload.attributes.checksum.filter(|(own, _)| *own != algorithm) {
+        if let Some((own, _)) = upload.attributes.checksum
+            && own != algorithm
+        {
             return Err(differs_from_computed(own));
         }
         // Derive a checksum of another algorithm from the parts if possible. Otherwise it cannot be verified, and AWS ignores it

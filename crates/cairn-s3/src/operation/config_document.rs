@@ -69,9 +69,14 @@ fn lifecycle_warnings(config: &cairn_store::api::BucketConfig) -> Option<Vec<Str
     let mut found = None;
     let kept = config.compiled(|record: &LifecycleRecord| {
         let warnings = found.insert(record.warnings());
-        (warnings.iter().map(String::len).sum::<usize>() <= KEPT_BYTES_MAX).then(|| warnings.clone())
+        let bytes: usize = warnings.iter().map(String::len).sum();
+        (bytes <= KEPT_BYTES_MAX).then(|| warnings.clone())
     });
-    kept.ok()??.clone().or(found).or_else(|| config.get().ok().flatten().map(LifecycleRecord::warnings))
+    let Ok(Some(kept)) = kept else { return None };
+    if let Some(warnings) = kept.clone().or(found) {
+        return Some(warnings);
+    }
+    config.get().ok().flatten().map(LifecycleRecord::warnings)
 }
 
 /// Returns a configuration's XML. The S3 API's size limit applies, so that a client can send it back.

@@ -56,9 +56,17 @@ pub(super) struct RequestContext<'a> {
     header_tags: OnceCell<Tags>,
 }
 
+/// How a request was signed, in the terms of the condition keys.
+struct SignatureFacts {
+    auth_type: &'static str,
+    version: &'static str,
+    /// In Unix seconds.
+    signed_at: Option<u64>,
+}
+
 impl<'a> RequestContext<'a> {
     pub(super) fn new(call: &'a S3Call<'a>, request: &AccessRequest<'a>, values: Option<&'a Values>) -> Self {
-        let target = request.bucket.filter(|_| request.action.access() > Access::Read);
+        let target = if request.action.access() > Access::Read { request.bucket } else { None };
         Self { call, values, target, header_tags: OnceCell::new() }
     }
 
@@ -79,11 +87,11 @@ impl<'a> RequestContext<'a> {
         self.values.into_iter().chain(self.call.authorization.body.get())
     }
 
-    /// Returns the authentication type, the signature version and the signing time in Unix seconds.
-    fn signature(&self) -> Option<(&'static str, &'static str, Option<u64>)> {
+    /// Returns `None` for an anonymous request.
+    fn signature(&self) -> Option<SignatureFacts> {
         let S3Call { parts, query, authorization, .. } = self.call;
         self.call.access_key()?;
-        Some(match authorization.form_signature {
+        let (auth_type, version, signed_at) = match authorization.form_signature {
             Some(FormSignature::V2) => ("POST", SIGNATURE_V2, None),
             Some(FormSignature::V4(time)) => ("POST", SIGNATURE_V4, Some(time)),
             None if auth::is_presigned_v2(query) => ("REST-QUERY-STRING", SIGNATURE_V2, None),
@@ -94,7 +102,8 @@ impl<'a> RequestContext<'a> {
                 ("REST-HEADER", SIGNATURE_V2, auth::request_timestamp_v2(&parts.headers))
             }
             None => ("REST-HEADER", SIGNATURE_V4, auth::request_timestamp(&parts.headers).ok()),
-        })
+        };
+        Some(SignatureFacts { auth_type, version, signed_at })
     }
 }
 
@@ -159,10 +168,11 @@ impl Context for RequestContext<'_> {
     fn parameter(&self, parameter: Parameter) -> Option<Cow<'_, str>> {
         let S3Call { query, authorization, shared, .. } = self.call;
         let operation = authorization.operation;
-        let of_listing = |name| query.get(name).filter(|_| operation.action(false).is_listing()).map(Cow::Borrowed);
+        let is_listing = || operation.action(false).is_listing();
+        let of_listing = |name| if is_listing() { query.get(name).map(Cow::Borrowed) } else { None };
         match parameter {
             // A listing without a prefix has the empty one, which `StringEquals` can name.
-            Parameter::Prefix => of_listing("prefix").or_else(|| operation.action(false).is_listing().then_some("".into())),
+            Parameter::Prefix => is_listing().then(|| query.get("prefix").unwrap_or_default().into()),
             Parameter::Delimiter => of_listing("delimiter"),
             Parameter::MaxKeys if operation == Operation::ListMultipartUploads => None,
             Parameter::MaxKeys => of_listing("max-keys")
@@ -170,16 +180,17 @@ impl Context for RequestContext<'_> {
                 .map(|text| text.parse::<i64>().map_or(text, |number| number.to_string().into())),
             Parameter::VersionId => match self.values {
                 Some(values) => values.version_id.as_deref(),
-                None => query.get("versionId").filter(|_| !operation.describes_new_object()),
+                None if operation.describes_new_object() => None,
+                None => query.get("versionId"),
             }
             .map(Cow::Borrowed),
             Parameter::LocationConstraint => self.values().find_map(|values| values.location.as_deref()).map(Cow::Borrowed),
-            Parameter::AuthType => Some(self.signature()?.0.into()),
-            Parameter::SignatureVersion => Some(self.signature()?.1.into()),
+            Parameter::AuthType => Some(self.signature()?.auth_type.into()),
+            Parameter::SignatureVersion => Some(self.signature()?.version.into()),
             // As on AWS, a Version 2 URL or form has the age 0, because it does not say when it was signed.
             Parameter::SignatureAge => {
                 let age = |signed_at: u64| self.now_ms().saturating_sub(signed_at.saturating_mul(1000));
-                Some(self.signature()?.2.map_or(0, age).to_string().into())
+                Some(self.signature()?.signed_at.map_or(0, age).to_string().into())
             }
             Parameter::TlsVersion => self.call.client.tls_version.map(|version| version.number().into()),
             Parameter::Region => Some(shared.config.region.as_str().into()),
@@ -203,7 +214,7 @@ impl Context for RequestContext<'_> {
             operation => operation.describes_new_object(),
         };
         // The handler rejects a malformed header.
-        let header = self.call.header("x-amz-tagging").filter(|_| is_used);
+        let header = if is_used { self.call.header("x-amz-tagging") } else { None };
         let parse = || header.and_then(|value| tagging::parse_tagging_header(value).ok()).unwrap_or_default();
         self.header_tags.get_or_init(parse).as_slice().into()
     }

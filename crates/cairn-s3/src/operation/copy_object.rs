@@ -99,8 +99,8 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, recorded: &mut Optio
                 storage_class: storage_class(call.headers),
             };
             match transfer {
-                Transfer::Share(record) => share(call, (&source, &head), request, record, algorithm).await,
-                Transfer::Rewrite => rewrite(call, (&source, &head), request, &encryption, algorithm).await,
+                Transfer::Share(record) => share(call, &source, &head, request, record, algorithm).await,
+                Transfer::Rewrite => rewrite(call, &source, &head, request, &encryption, algorithm).await,
             }
         });
         match outcome.await {
@@ -118,7 +118,8 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, recorded: &mut Optio
 /// Commits a copy that references the source's data.
 async fn share(
     call: &S3Call<'_>,
-    (source, head): (&SourceObject, &SourceHead),
+    source: &SourceObject,
+    head: &SourceHead,
     mut request: CopyObject,
     record: Option<ObjectEncryptionRecord>,
     algorithm: Option<ChecksumAlgorithm>,
@@ -135,7 +136,8 @@ async fn share(
 /// Reads the source and writes it as a new body.
 async fn rewrite(
     call: &S3Call<'_>,
-    (source, head): (&SourceObject, &SourceHead),
+    source: &SourceObject,
+    head: &SourceHead,
     request: CopyObject,
     encryption: &Encryption,
     algorithm: Option<ChecksumAlgorithm>,
@@ -214,7 +216,7 @@ impl Transfer {
             (None, _) if encryption.is_plaintext() => Self::Share(None),
             // Across databases the store would copy the bytes and merge the parts, to which the ciphertext is bound (B6).
             (Some(record), Some(key)) if is_same_database => {
-                let rewrapped = encryption.rewrap(store, (&head.encryption, record, key)).await?;
+                let rewrapped = encryption.rewrap(store, &head.encryption, record, key).await?;
                 rewrapped.map_or(Self::Rewrite, |record| Self::Share(Some(record)))
             }
             _ => Self::Rewrite,

@@ -143,8 +143,10 @@ async fn authorize(call: &S3Call<'_>) -> S3Result<()> {
 
 /// Returns the ACL that the request's headers set, unless it is the default.
 async fn initial_acl(call: &S3Call<'_>, owner: AccountId, ownership: ObjectOwnership) -> S3Result<Option<AclRecord>> {
-    let requested = acl::parse_acl_headers(call.headers).transpose();
-    let Some(requested) = requested.filter(|acl| !acl.as_ref().is_ok_and(|acl| acl.is_default(owner))) else { return Ok(None) };
+    let Some(requested) = acl::parse_acl_headers(call.headers).transpose() else { return Ok(None) };
+    if requested.as_ref().is_ok_and(|acl| acl.is_default(owner)) {
+        return Ok(None);
+    }
     if ownership == ObjectOwnership::BucketOwnerEnforced {
         return Err(S3Error::new(&code::INVALID_BUCKET_ACL_WITH_OBJECT_OWNERSHIP));
     }

@@ -29,6 +29,13 @@ pub struct DeleteRequest {
     pub targets: Vec<DeleteEntry>,
 }
 
+/// The name of an entry, which the response repeats, and why the entry was not passed to the store.
+struct CheckedEntry {
+    key: String,
+    version_id: Option<String>,
+    refused: Option<S3Error>,
+}
+
 /// An entry in a `Delete` document.
 #[derive(Debug)]
 pub struct DeleteEntry {
@@ -62,10 +69,10 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket, deletions: &mut 
             Ok(target) => authorize_entry(call, bucket, target, entry.version_id.clone()).await,
             Err(error) => Err(error),
         };
-        names.push((entry.key, entry.version_id, outcome.as_ref().err().cloned()));
+        names.push(CheckedEntry { key: entry.key, version_id: entry.version_id, refused: outcome.as_ref().err().cloned() });
         allowed.extend(outcome.ok());
     }
-    deletions.extend(names.iter().map(|(key, version_id, refused)| Deletion {
+    deletions.extend(names.iter().map(|CheckedEntry { key, version_id, refused }| Deletion {
         key: key.chars().take(ObjectKey::LENGTH_MAX).collect(),
         version_id: version_id.as_deref().and_then(VersionId::parse_any),
         outcome: refused.as_ref().map_or(DeletionOutcome::Unknown, |error| DeletionOutcome::Failed(error.code().name)),
@@ -73,7 +80,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket, deletions: &mut 
     let mut outcomes = call.store().delete_objects(call.author(), bucket.id, allowed).await?.into_iter();
     let mut writer = XmlWriter::new(256 + names.len() * 96);
     writer.open_root("DeleteResult");
-    for ((key, version_id, refused), deletion) in names.iter().zip(deletions) {
+    for (CheckedEntry { key, version_id, refused }, deletion) in names.iter().zip(deletions) {
         let outcome = match refused {
             Some(error) => Err(error.clone()),
             None => match outcomes.next() {
@@ -99,7 +106,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket, deletions: &mut 
     }
     writer.close("DeleteResult");
     let mut response = response::xml(writer);
-    if let Some(denial) = names.into_iter().filter_map(|(.., refused)| refused).find(|error| error.reason().is_some()) {
+    if let Some(denial) = names.into_iter().filter_map(|entry| entry.refused).find(|error| error.reason().is_some()) {
         response.extensions_mut().insert(DeniedEntry(denial));
     }
     Ok(response)

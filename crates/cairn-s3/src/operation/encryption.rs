@@ -158,7 +158,7 @@ fn kept_key_arn(metadata: &ObjectMetadata) -> Option<String> {
 }
 
 fn parse_context(value: &[u8]) -> S3Result<String> {
-    let json = base64::decode(value).filter(|_| value.len() <= CONTEXT_LENGTH_MAX).unwrap_or_default();
+    let json = if value.len() <= CONTEXT_LENGTH_MAX { base64::decode(value).unwrap_or_default() } else { Vec::new() };
     match serde_json::from_slice::<std::collections::BTreeMap<String, String>>(&json) {
         Ok(_) => Ok(String::from_utf8_lossy(value).into_owned()),
         Err(_) => Err(invalid(format!(
@@ -213,7 +213,10 @@ async fn mode_of(
         Some(DefaultEncryption::Store) => Some(EncryptionMode::Store),
         Some(DefaultEncryption::Kms(id)) => Some(EncryptionMode::Kms {
             tenant: bucket.tenant,
-            key: id.as_deref().map(key_name).transpose().map_err(StoreError::Key)?.flatten(),
+            key: match id {
+                Some(id) => key_name(id).map_err(StoreError::Key)?,
+                None => None,
+            },
             context: None,
             bucket_key: bucket.config.get::<EncryptionRecord>()?.is_some_and(|config| config.bucket_key),
         }),
@@ -273,7 +276,7 @@ impl Encryption {
         };
         let chosen = requested.as_ref().or(config.and_then(|config| config.default.as_ref()));
         let key_arn = match chosen {
-            Some(DefaultEncryption::Kms(Some(id))) => Some(id.trim()).filter(|id| is_key_arn(id)).map(str::to_owned),
+            Some(DefaultEncryption::Kms(Some(id))) if is_key_arn(id.trim()) => Some(id.trim().to_owned()),
             _ => None,
         };
         let mut mode = mode_of(call.store(), bucket, chosen).await?;
@@ -398,14 +401,17 @@ impl Encryption {
     pub(super) async fn rewrap(
         &self,
         store: &dyn ObjectStore,
-        (source, record, key): (&Self, &ObjectEncryptionRecord, &DataKey),
+        source: &Self,
+        record: &ObjectEncryptionRecord,
+        key: &DataKey,
     ) -> StoreResult<Option<ObjectEncryptionRecord>> {
         let Some(mode) = self.mode.clone() else { return Ok(None) };
         let is_same_customer = self.customer.iter().zip(&source.customer).all(|(one, other)| one.key.matches(&other.key));
         if std::mem::discriminant(&mode) != std::mem::discriminant(&record.mode) || !is_same_customer {
             return Ok(None);
         }
-        Ok(Some(key.wrap(mode, self.wrapping_key(store)).await?).filter(|own| own.key_version == record.key_version))
+        let rewrapped = key.wrap(mode, self.wrapping_key(store)).await?;
+        Ok((rewrapped.key_version == record.key_version).then_some(rewrapped))
     }
 
     /// Writes an object. The result has the checksum of the plaintext.

@@ -86,15 +86,20 @@ impl Shared {
         let raw_query = query_of(&question);
         let headers = headers_of(&question, operation)?;
         let Question { access_key, action, tenant, is_confined, bucket: bucket_name, key, client, tags, .. } = question;
-        let key = key.filter(|_| action.resource_type() == ResourceType::Object).map(str::parse::<ObjectKey>);
-        let key = key.transpose().map_err(|error| S3Error::invalid_request(error.to_string()))?;
+        let key = match key {
+            Some(key) if action.resource_type() == ResourceType::Object => {
+                Some(key.parse::<ObjectKey>().map_err(|error| S3Error::invalid_request(error.to_string()))?)
+            }
+            _ => None,
+        };
         let payload = match headers.get("x-amz-content-sha256") {
             Some(value) => PayloadMode::parse(value.as_bytes())?,
             None if access_key.is_some() => PayloadMode::Sha256([0; 32]),
             None => PayloadMode::Unsigned,
         };
         let (mut parts, ()) = http::Request::new(()).into_parts();
-        (parts.method, parts.headers) = (method, headers);
+        parts.method = method;
+        parts.headers = headers;
         // A permit of its own lets an administrator ask while the gateway is overloaded.
         let admission =
             Admission::new(AdmissionLimits { running_max: 1, bytes_max: 0, waiting_max: 1, wait_max: Duration::from_secs(1) });
@@ -144,7 +149,7 @@ fn operation_of(question: &Question<'_>) -> S3Result<(Method, Operation)> {
 }
 
 fn query_of(question: &Question<'_>) -> String {
-    let prefix = question.key.filter(|_| question.action.is_listing());
+    let prefix = if question.action.is_listing() { question.key } else { None };
     let given = [("prefix", prefix), ("versionId", question.version_id)];
     encode(given.into_iter().filter_map(|(name, value)| Some((name, value?))))
 }
@@ -162,11 +167,12 @@ fn headers_of(question: &Question<'_>, operation: Operation) -> S3Result<HeaderM
 }
 
 fn encode<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> String {
-    pairs.fold(String::new(), |mut text, (name, value)| {
+    let mut text = String::new();
+    for (name, value) in pairs {
         let separator = if text.is_empty() { "" } else { "&" };
         let _ = write!(text, "{separator}{}={}", percent::encode(name, false), percent::encode(value, false));
-        text
-    })
+    }
+    text
 }
 
 /// Makes the checks of [`Operation::dispatch`], in its order.

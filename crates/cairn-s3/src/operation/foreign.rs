@@ -14,7 +14,10 @@ pub fn stored_headers(response: &HeaderMap) -> S3Result<(ObjectMetadata, Storage
 
 /// Generates the data key of a version that is encrypted as its bucket asks. One that `was_encrypted` gets at least SSE-S3.
 pub async fn default_key(store: &dyn ObjectStore, bucket: &Bucket, was_encrypted: bool) -> StoreResult<Option<NewKey>> {
-    let mode = super::encryption::default_mode(store, bucket).await?.or(was_encrypted.then_some(EncryptionMode::Store));
+    let mut mode = super::encryption::default_mode(store, bucket).await?;
+    if mode.is_none() && was_encrypted {
+        mode = Some(EncryptionMode::Store);
+    }
     match mode {
         Some(mode) => NewKey::generate(mode, WrappingKey::Managed(store.key_service())).await.map(Some),
         None => Ok(None),

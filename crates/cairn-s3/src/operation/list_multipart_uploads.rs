@@ -15,7 +15,7 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
     let listing = Listing::parse(call, "max-uploads")?;
     let key_marker = call.query.get_non_empty("key-marker");
     // AWS ignores the upload ID marker if there is no key marker.
-    let upload_marker = call.query.get_non_empty("upload-id-marker").filter(|_| key_marker.is_some());
+    let upload_marker = if key_marker.is_some() { call.query.get_non_empty("upload-id-marker") } else { None };
     let after = match (key_marker, upload_marker) {
         (None, _) => None,
         (Some(key), None) => Some(UploadPosition::Name(listing.position(key))),

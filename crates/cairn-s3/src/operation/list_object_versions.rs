@@ -17,12 +17,8 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
     let page = if listing.limit == 0 {
         Page { entries: Vec::new(), is_truncated: false }
     } else {
-        call.store()
-            .list_versions(ListVersions {
-                scope: listing.scope(bucket),
-                after: position(&listing, bucket, key_marker, version_marker)?,
-            })
-            .await?
+        let after = position(&listing, bucket, key_marker, version_marker)?;
+        call.store().list_versions(ListVersions { scope: listing.scope(bucket), after }).await?
     };
     let versions = items(&page).filter(|version| matches!(version.row, ListedRow::Version(_)));
     let versions: Vec<_> = versions.map(|version| (&version.key, Some(version.row.version_id()))).collect();

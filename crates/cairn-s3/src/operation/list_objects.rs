@@ -65,7 +65,7 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, version: Version) ->
     };
     writer.value("MaxKeys", listing.limit);
     writer.value("IsTruncated", page.is_truncated);
-    let versions: Vec<_> = items(&page).filter(|_| has_owner).map(|object| (&object.key, None)).collect();
+    let versions: Vec<_> = if has_owner { items(&page).map(|object| (&object.key, None)).collect() } else { Vec::new() };
     let owners = Owners::load(call, bucket, &versions).await?;
     for object in items(&page) {
         write_object(&mut writer, &listing, bucket, object, has_owner.then_some(&owners));

@@ -61,7 +61,9 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
         writer.etag("ETag", part.etag);
         writer.value("Size", part.length);
         // AWS reports no part checksums for an upload that was created without an algorithm.
-        if let Some(checksum) = part.checksum.as_ref().filter(|_| upload.attributes.checksum.is_some()) {
+        if upload.attributes.checksum.is_some()
+            && let Some(checksum) = &part.checksum
+        {
             writer.text(headers::element_name(checksum.algorithm()), &to_text(checksum));
         }
         writer.close("Part");

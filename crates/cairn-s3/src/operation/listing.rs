@@ -60,11 +60,10 @@ impl<'a> Listing<'a> {
 
     /// Converts a marker, which is a key or a common prefix from an earlier page, to a position in the listing.
     pub(super) fn position(&self, marker: &str) -> ListPosition {
-        let is_common_prefix = self.delimiter.is_some_and(|delimiter| {
-            marker
-                .strip_prefix(self.prefix)
-                .is_some_and(|rest| rest.find(delimiter).is_some_and(|at| at + delimiter.len() == rest.len()))
-        });
+        let is_common_prefix = match (self.delimiter, marker.strip_prefix(self.prefix)) {
+            (Some(delimiter), Some(rest)) => rest.find(delimiter).is_some_and(|at| at + delimiter.len() == rest.len()),
+            _ => false,
+        };
         if is_common_prefix { ListPosition::Prefix(marker.to_owned()) } else { ListPosition::Key(marker.to_owned()) }
     }
 

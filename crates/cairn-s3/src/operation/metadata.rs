@@ -57,9 +57,8 @@ pub(super) fn parse(headers: &HeaderMap, user_bytes_max: usize) -> S3Result<Obje
     }
     user.sort();
     let website_redirect_location = one(http::HeaderName::from_static("x-amz-website-redirect-location"));
-    if website_redirect_location
-        .as_ref()
-        .is_some_and(|value| ![&b"/"[..], b"http://", b"https://"].iter().any(|start| value.starts_with(start)))
+    if let Some(location) = &website_redirect_location
+        && ![&b"/"[..], b"http://", b"https://"].iter().any(|start| location.starts_with(start))
     {
         return Err(S3Error::with_message(
             &code::INVALID_REDIRECT_LOCATION,

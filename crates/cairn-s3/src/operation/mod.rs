@@ -432,5 +432,6 @@ fn parse_version_id(text: &str, bucket: Option<&Bucket>) -> S3Result<VersionId> 
 
 fn parse_part_number(text: &str) -> Option<u32> {
     let number = text.parse().ok()?;
-    (text.bytes().all(|byte| byte.is_ascii_digit()) && (1..=10_000).contains(&number)).then_some(number)
+    let is_valid = text.bytes().all(|byte| byte.is_ascii_digit()) && (1..=10_000).contains(&number);
+    is_valid.then_some(number)
 }

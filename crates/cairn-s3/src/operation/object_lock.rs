@@ -180,10 +180,11 @@ fn status_of(hold: LegalHold) -> Option<&'static str> {
 /// Whether the request bypasses governance mode. If the client asks for it without permission, the retention simply applies.
 pub(super) fn bypasses_governance(call: &S3Call<'_>, bucket: &Bucket, key: &ObjectKey, values: Option<&Values>) -> bool {
     let is_requested = call.header(BYPASS).is_some_and(|value| value.eq_ignore_ascii_case(b"true"));
-    is_requested
-        && call
-            .decide(&call.access_request(Action::BypassGovernanceRetention, Some(bucket), Some(key.as_str())), values)
-            .is_allowed()
+    if !is_requested {
+        return false;
+    }
+    let request = call.access_request(Action::BypassGovernanceRetention, Some(bucket), Some(key.as_str()));
+    call.decide(&request, values).is_allowed()
 }
 
 /// Parses and authorizes the lock headers of a write.

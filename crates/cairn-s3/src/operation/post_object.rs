@@ -220,8 +220,8 @@ async fn upload(
     }
     let (declared, default_checksum) = checksum(&headers)?;
     let limits = call.limits();
-    let (min_bytes, max_bytes) = policy.as_ref().map_or((0, u64::MAX), Policy::length);
-    let max_bytes = max_bytes.min(limits.put_bytes_max).min(limits.object_bytes_max);
+    let allowed_length = policy.as_ref().map_or(0..=u64::MAX, Policy::length);
+    let max_bytes = (*allowed_length.end()).min(limits.put_bytes_max).min(limits.object_bytes_max);
     let others_max = 2 * limits.form_head_bytes_max as u64;
     if form_length.saturating_sub(others_max) > max_bytes {
         // Reject the upload before reading it.
@@ -242,7 +242,7 @@ async fn upload(
         payload: PayloadMode::Unsigned,
         chunk_signer: None,
         length: max_bytes.min(form_length),
-        length_min: Some(min_bytes),
+        length_min: Some(*allowed_length.start()),
         declared,
         wants_etag: true,
         default_checksum: Some(default_checksum),

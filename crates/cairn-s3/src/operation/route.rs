@@ -68,8 +68,11 @@ pub fn route(method: &Method, has_bucket: bool, has_key: bool, query: &Query<'_>
         (true, false) => (Resource::Bucket, "BUCKET"),
         (true, true) => (Resource::Object, "OBJECT"),
     };
-    let subresource =
-        query.iter().next().and_then(|_| routes_of(resource).filter_map(Route::subresource).find(|name| query.has(name)));
+    let subresource = if query.as_slice().is_empty() {
+        None
+    } else {
+        routes_of(resource).filter_map(Route::subresource).find(|name| query.has(name))
+    };
     if has_key && subresource.is_none() {
         reject_misplaced_parameters(method, query)?;
     }

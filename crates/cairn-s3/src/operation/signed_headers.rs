@@ -29,9 +29,11 @@ const SIGNATURE: &[&str] = &[
 pub(super) fn effective<'a>(sent: &'a HeaderMap, query: &Query<'_>) -> S3Result<Cow<'a, HeaderMap>> {
     let mut headers = Cow::Borrowed(sent);
     let is_plain = sent.len() == sent.keys_len() && sent.values().all(|value| value.as_bytes().trim_ascii().len() == value.len());
-    for name in sent.keys().filter(|_| !is_plain) {
-        if let Some(value) = joined(sent, name) {
-            headers.to_mut().insert(name, value);
+    if !is_plain {
+        for name in sent.keys() {
+            if let Some(value) = joined(sent, name) {
+                headers.to_mut().insert(name, value);
+            }
         }
     }
     if auth::is_presigned(query) {
@@ -45,8 +47,11 @@ fn joined(headers: &HeaderMap, name: &HeaderName) -> Option<HeaderValue> {
     let text = name.as_str();
     let is_one_value =
         text.starts_with("x-amz-") || STANDARD_HEADERS.contains(&text) || text == "range" || text.ends_with("-since");
+    if !is_one_value {
+        return None;
+    }
     let lines = || headers.get_all(name).iter().map(|line| line.as_bytes().trim_ascii());
-    let first = headers.get(name).filter(|_| is_one_value)?.as_bytes();
+    let first = headers.get(name)?.as_bytes();
     // Some clients and proxies repeat a line.
     if lines().all(|line| line == first) {
         return None;

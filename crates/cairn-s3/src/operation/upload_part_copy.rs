@@ -1,7 +1,7 @@
 //! `UploadPartCopy`. The part references a range of another object, which is read once to compute its digests and is not written
 //! again. A whole object with known digests is not read at all. If either side is encrypted, the range is written as a new body.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use cairn_store::api::{Bucket, CopyPart, Digests, FoundUploadPart, ObjectHead, StoreError, UploadName, UploadPart};
 use cairn_store::requests::CopySource;
@@ -29,7 +29,7 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, recorded: &mut Optio
     let mut attempt = 1;
     loop {
         let head = source.head(call).await?;
-        let range = resolve(requested, head.length)?;
+        let range = resolve(requested.clone(), head.length)?;
         let length = range.end - range.start;
         if length > call.limits().put_bytes_max {
             return Err(too_large(length, call.limits().put_bytes_max));
@@ -59,9 +59,9 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, recorded: &mut Optio
 }
 
 /// Parses `bytes=FIRST-LAST`. Unlike with `Range`, any other value is an error.
-fn parse_range(value: &[u8]) -> S3Result<(u64, u64)> {
+fn parse_range(value: &[u8]) -> S3Result<RangeInclusive<u64>> {
     match RangeRequest::parse(value) {
-        Some(RangeRequest::From(first, Some(last))) => Ok((first, last)),
+        Some(RangeRequest::From(first, Some(last))) => Ok(first..=last),
         _ => Err(S3Error::invalid_argument(
             "x-amz-copy-source-range",
             String::from_utf8_lossy(value),
@@ -71,8 +71,8 @@ fn parse_range(value: &[u8]) -> S3Result<(u64, u64)> {
     }
 }
 
-fn resolve(requested: Option<(u64, u64)>, length: u64) -> S3Result<Range<u64>> {
-    match requested {
+fn resolve(requested: Option<RangeInclusive<u64>>, length: u64) -> S3Result<Range<u64>> {
+    match requested.map(RangeInclusive::into_inner) {
         None => Ok(0..length),
         Some((first, last)) if last < length => Ok(first..last + 1),
         // AWS distinguishes a range that ends past the source from one that starts past it.
@@ -105,7 +105,7 @@ fn build_response(head: &ObjectHead, part: &FoundUploadPart, reports_checksum: b
     writer.open_root("CopyPartResult");
     writer.bytes("LastModified", &date::iso8601_whole_seconds(part.last_modified.0));
     writer.etag("ETag", part.etag);
-    if let Some(checksum) = part.checksum.as_ref().filter(|_| reports_checksum) {
+    if reports_checksum && let Some(checksum) = &part.checksum {
         writer.text(headers::element_name(checksum.algorithm()), &to_text(checksum));
     }
     writer.close("CopyPartResult");

@@ -110,7 +110,10 @@ impl Visit<'_> {
         if let Some(response) = self.route(site, key, Some(error.code().status)) {
             return Ok(response);
         }
-        let Some(error_key) = site.error_key.as_ref().filter(|_| is_absent(&error)) else { return Err(error) };
+        let Some(error_key) = &site.error_key else { return Err(error) };
+        if !is_absent(&error) {
+            return Err(error);
+        }
         // If the error document is private or missing, the client must not learn that one is configured.
         let Ok(mut response) = self.fetch(error_key, Read::Whole).await else { return Err(error) };
         if let Some(redirect) = stored_redirect(&response) {
@@ -165,7 +168,9 @@ impl Visit<'_> {
     /// Redirects to the owner's `replacement`, followed by `rest` of the client's key.
     fn redirect(&self, redirect: &Redirect, replacement: &str, rest: &str) -> S3Response {
         let mut path = format!("{}{}", utf8_percent_encode(replacement, NOT_IN_URL), percent::encode(rest, true));
-        if let Some(query) = self.parts.uri.query().filter(|_| !path.contains(['?', '#'])) {
+        if let Some(query) = self.parts.uri.query()
+            && !path.contains(['?', '#'])
+        {
             path = format!("{path}?{query}");
         }
         let own_host =

@@ -97,13 +97,13 @@ impl ServerLogs {
     /// The age of the oldest line that waits.
     #[must_use]
     pub fn lag(&self) -> Duration {
-        self.backlog.queues.lock().waiting().1
+        self.backlog.queues.lock().oldest_age()
     }
 
     /// The number of lines that wait.
     #[must_use]
     pub fn waiting(&self) -> u64 {
-        self.backlog.queues.lock().waiting().0
+        self.backlog.queues.lock().waiting_lines()
     }
 
     pub(super) fn now(&self) -> WallTime {
@@ -155,7 +155,7 @@ impl ServerLogs {
             match tokio::time::timeout_at(deadline, Box::pin(self.write(target, None, &sealed))).await {
                 Ok(Ok(_)) => self.counts().delivered.add(sealed.batch.lines),
                 failed => {
-                    let cause = failed.ok().and_then(|result| refusal(&result.err()?));
+                    let cause = if let Ok(Err(error)) = failed { refusal(&error) } else { None };
                     gaps.add(sealed.batch.gap(cause.unwrap_or(Cause::ServiceUnavailable), self.now()));
                     self.counts().refused.add(sealed.batch.lines);
                 }
@@ -170,14 +170,14 @@ impl ServerLogs {
             loop {
                 self.backlog.queues.lock().hurry();
                 self.deliver(Duration::ZERO, None).await;
-                if self.backlog.queues.lock().waiting().0 == 0 {
+                if self.backlog.queues.lock().waiting_lines() == 0 {
                     return;
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         if tokio::time::timeout(at_most, all).await.is_err() {
-            let lines = self.backlog.queues.lock().waiting().0;
+            let lines = self.backlog.queues.lock().waiting_lines();
             tracing::error!(lines, "cannot write the last server access logs; their lines are lost");
             for sealed in self.take_all() {
                 self.backlog.queues.lock().record_loss(sealed.batch.gap(Cause::ServiceUnavailable, self.now()));
@@ -274,7 +274,7 @@ impl ServerLogs {
         let is_own = |target: &Arc<Bucket>| target.tenant == batch.source.tenant;
         let target = objects.bucket_by_id(logging.target_id).await?.filter(is_own).ok_or(StoreError::NoSuchBucket)?;
         // With the default retention, any client's denied request would postpone that deletion.
-        let default_retention = termination.and(target.lock).and_then(|lock| lock.default_retention);
+        let default_retention = if termination.is_some() { target.lock.and_then(|lock| lock.default_retention) } else { None };
         let retention =
             default_retention.map(|default| Retention { mode: default.mode, until: self.now().after(TERMINATED_RETENTION) });
         let request = PutObject {

@@ -88,8 +88,11 @@ pub(crate) fn of_request(record: &RequestRecord, bucket: &Bucket) -> [Lines; 2] 
         add(own, false);
     }
     // The line of a DeleteObject request has its key.
-    for deletion in record.deletions.iter().filter(|_| record.key.is_none()) {
-        add(own.of_deletion(record, deletion), matches!(&deletion.outcome, DeletionOutcome::Done(deleted) if deleted.changed));
+    if record.key.is_none() {
+        for deletion in &record.deletions {
+            let is_done = matches!(&deletion.outcome, DeletionOutcome::Done(deleted) if deleted.changed);
+            add(own.of_deletion(record, deletion), is_done);
+        }
     }
     lines
 }
@@ -97,15 +100,16 @@ pub(crate) fn of_request(record: &RequestRecord, bucket: &Bucket) -> [Lines; 2] 
 /// The line for the bucket that a copy reads. That bucket is not billed for the request.
 pub(crate) fn of_source(record: &RequestRecord, source: &CopySource) -> Lines {
     let exchange = record.exchange.as_ref();
+    let is_same_tenant = record.tenant == Some(source.bucket.tenant);
     let line = Line {
         bucket: &source.bucket,
-        caller: record.caller.as_ref().filter(|_| source.is_of_caller),
+        caller: if source.is_of_caller { record.caller.as_ref() } else { None },
         operation: ["REST", "COPY", if record.operation == "UploadPartCopy" { "PART_GET" } else { "OBJECT_GET" }],
         key: Some(&source.key),
         version_id: source.version_id,
-        object_size: record.object_size.filter(|_| record.operation == "CopyObject"),
+        object_size: if record.operation == "CopyObject" { record.object_size } else { None },
         // The host of a copy can name a bucket of another tenant.
-        host: exchange.and_then(|exchange| exchange.host.as_deref()).filter(|_| record.tenant == Some(source.bucket.tenant)),
+        host: if is_same_tenant { exchange.and_then(|exchange| exchange.host.as_deref()) } else { None },
         status: exchange.map(|exchange| exchange.status),
         error: exchange.and_then(|exchange| Some(exchange.failure.as_ref()?.code)),
         exchange: None,

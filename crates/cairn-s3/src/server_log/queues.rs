@@ -166,12 +166,10 @@ impl Queues {
     /// A bucket whose target fails must not cost the others their lines.
     fn drop_newest_of_longest(&mut self, now: WallTime) -> Option<u64> {
         let queue = self.by_bucket.values_mut().max_by_key(|queue| queue.bytes)?;
+        let loss_of = |batch: &Batch| (batch.text.len(), batch.gap(Cause::ServiceUnavailable, now));
         let (bytes, gap) = match queue.open.pop() {
-            Some(batch) => (batch.text.len(), batch.gap(Cause::ServiceUnavailable, now)),
-            None => queue
-                .sealed
-                .pop_back()
-                .map(|sealed| (sealed.batch.text.len(), sealed.batch.gap(Cause::ServiceUnavailable, now)))?,
+            Some(batch) => loss_of(&batch),
+            None => loss_of(&queue.sealed.pop_back()?.batch),
         };
         queue.bytes -= bytes;
         self.bytes -= bytes;
@@ -218,7 +216,9 @@ impl Queues {
             for batch in queue.open.extract_if(.., is_ready) {
                 queue.sealed.push_back(Arc::new(Sealed { key: key_of(&batch), batch }));
             }
-            due.extend((!queue.sealed.is_empty() && queue.retry.is_none_or(|retry| retry <= now)).then_some(*id));
+            if !queue.sealed.is_empty() && queue.retry.is_none_or(|retry| retry <= now) {
+                due.push(*id);
+            }
         }
         due
     }
@@ -249,13 +249,17 @@ impl Queues {
         self.by_bucket.values_mut().for_each(|queue| queue.retry = None);
     }
 
-    /// The number of lines, and the age of the oldest.
-    pub fn waiting(&self) -> (u64, Duration) {
-        let batches = self.by_bucket.values().flat_map(|queue| {
-            let sealed = queue.sealed.iter().map(|sealed| (sealed.batch.lines, sealed.batch.opened));
-            sealed.chain(queue.open.iter().map(|batch| (batch.lines, batch.opened)))
-        });
-        batches.fold((0, Duration::ZERO), |(all, age), (lines, opened)| (all + lines, age.max(opened.elapsed())))
+    pub fn waiting_lines(&self) -> u64 {
+        self.batches().map(|batch| batch.lines).sum()
+    }
+
+    /// The age of the oldest line that waits.
+    pub fn oldest_age(&self) -> Duration {
+        self.batches().map(|batch| batch.opened.elapsed()).max().unwrap_or_default()
+    }
+
+    fn batches(&self) -> impl Iterator<Item = &Batch> {
+        self.by_bucket.values().flat_map(|queue| queue.sealed.iter().map(|sealed| &sealed.batch).chain(&queue.open))
     }
 }
 
@@ -278,11 +282,11 @@ mod tests {
             (0..5).for_each(|_| queues.add(&bucket, WallTime(0), &lines(1024, Some(Denied::Strangers)), &counts));
             tokio::time::advance(Duration::from_secs(1)).await;
         }
-        let written = queues.waiting().0;
+        let written = queues.waiting_lines();
         assert!((1270..=1280).contains(&written), "{written}");
         queues.add(&bucket, WallTime(0), &lines(1 << 20, Some(Denied::Keys)), &counts);
         queues.add(&bucket, WallTime(0), &lines(8 << 20, None), &counts);
-        assert_eq!((queues.waiting().0, counts.capped.get()), (written + 2, 18_000 - written));
+        assert_eq!((queues.waiting_lines(), counts.capped.get()), (written + 2, 18_000 - written));
     }
 
     #[tokio::test]
@@ -324,7 +328,7 @@ mod tests {
         queues.add(&other, WallTime(DAY_MS), &lines(10, None), &counts);
         assert_eq!(queues.seal(Duration::ZERO, |_| String::new()), [stuck.id, other.id]);
         assert_eq!((counts.overflowed.get(), queues.first(other.id).unwrap().batch.lines), (9, 40));
-        assert_eq!(queues.waiting().0, 31 + 41);
+        assert_eq!(queues.waiting_lines(), 31 + 41);
         assert!(matches!(queues.unsaved.0[..], [Gap { lines: 9, bucket, .. }] if bucket == stuck.id));
     }
 }

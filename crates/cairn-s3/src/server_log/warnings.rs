@@ -70,8 +70,13 @@ impl ServerLogs {
             StoreResult::Ok(obstacle.map(stopped).into_iter().chain(gaps.iter().map(describe)).collect())
         };
         // The error can name a server, which a tenant must not see.
-        let unknown = logging_of(bucket).map(|_| "Whether the server access logs are complete is unknown. Try again.".to_owned());
-        found.await.unwrap_or_else(|_| unknown.into_iter().collect())
+        match found.await {
+            Ok(warnings) => warnings,
+            Err(_) if logging_of(bucket).is_some() => {
+                vec!["Whether the server access logs are complete is unknown. Try again.".to_owned()]
+            }
+            Err(_) => Vec::new(),
+        }
     }
 
     /// One warning for each bucket whose logs are refused now, or have lost lines recently.

@@ -73,7 +73,10 @@ pub(super) fn parse(document: &[u8]) -> Result<Vec<PublicKey>, String> {
         let key: Jwk = serde_json::from_value(value.clone()).ok()?;
         let is_for_signatures = key.common.public_key_use.as_ref().is_none_or(|purpose| *purpose == PublicKeyUse::Signature);
         let is_public = !matches!(key.algorithm, AlgorithmParameters::OctetKey(_));
-        let decoding = DecodingKey::from_jwk(&key).ok().filter(|_| is_for_signatures && is_public)?;
+        if !is_for_signatures || !is_public {
+            return None;
+        }
+        let decoding = DecodingKey::from_jwk(&key).ok()?;
         Some(PublicKey { id: key.common.key_id, algorithm: key.common.key_algorithm, decoding })
     };
     Ok(listed.iter().filter_map(usable).collect())
@@ -155,15 +158,20 @@ impl KeySource {
             }
             Location::KeySet(url) | Location::Discovery(url) => &url.origin,
         };
-        let tls = origin.is_https.then(|| tls::client_config(self.ca_file.as_deref(), None)).transpose();
-        let server = Server::tcp(origin, tls.map_err(|error| error.to_string())?.map(Arc::new));
+        let tls = if origin.is_https {
+            let config = tls::client_config(self.ca_file.as_deref(), None).map_err(|error| error.to_string())?;
+            Some(Arc::new(config))
+        } else {
+            None
+        };
+        let server = Server::tcp(origin, tls);
         let mut authorization = None;
         if let Some(path) = &self.token_file {
             let token = file::values(&read(path)?).map(|(_, line)| line).collect::<Vec<_>>().join("\n");
-            let value = HeaderValue::from_str(&format!("Bearer {token}"));
-            authorization
-                .insert(value.map_err(|_| format!("{} must hold a token on one line", path.display()))?)
-                .set_sensitive(true);
+            let mut value = HeaderValue::from_str(&format!("Bearer {token}"))
+                .map_err(|_| format!("{} must hold a token on one line", path.display()))?;
+            value.set_sensitive(true);
+            authorization = Some(value);
         }
         Ok(Prepared::Server(Client::new(server, Limits::new(FETCH_TIMEOUT, DOCUMENT_BYTES_MAX)), authorization))
     }
@@ -225,7 +233,7 @@ enum Fetch {
 
 /// All times are monotonic.
 #[derive(Default)]
-struct State {
+struct KeyCacheState {
     /// The result of the last successful fetch, and when that started.
     keys: Option<(Arc<[PublicKey]>, Duration)>,
     attempted_at: Option<Duration>,
@@ -236,7 +244,7 @@ struct State {
 /// An issuer's keys.
 pub(super) struct KeyCache {
     source: Arc<KeySource>,
-    state: watch::Sender<State>,
+    state: watch::Sender<KeyCacheState>,
 }
 
 impl KeyCache {
@@ -245,7 +253,8 @@ impl KeyCache {
     }
 
     fn younger_than(&self, age_max: Duration, now: Duration) -> Option<Arc<[PublicKey]>> {
-        self.state.borrow().keys.clone().filter(|(_, at)| now.saturating_sub(*at) < age_max).map(|(keys, _)| keys)
+        let (keys, fetched_at) = self.state.borrow().keys.clone()?;
+        (now.saturating_sub(fetched_at) < age_max).then_some(keys)
     }
 
     /// Returns the keys, after a fetch if they are old or none fits the token; `None` if the issuer is unreachable. `now` is the
@@ -258,7 +267,7 @@ impl KeyCache {
             return Some(keys);
         }
         let waits_if_slow = self.start_fetch(now) && fitting(AGE_MAX).is_none();
-        let may_proceed = |state: &State| state.fetch == Fetch::Idle || (state.fetch == Fetch::Slow && !waits_if_slow);
+        let may_proceed = |state: &KeyCacheState| state.fetch == Fetch::Idle || (state.fetch == Fetch::Slow && !waits_if_slow);
         let has_ended = self.state.subscribe().wait_for(may_proceed).await.is_ok_and(|state| state.fetch == Fetch::Idle);
         // A running fetch may yet return the token's key, so the client must get an error that it retries.
         if has_ended { self.younger_than(AGE_MAX, now) } else { fitting(AGE_MAX) }
@@ -282,7 +291,7 @@ impl KeyCache {
     }
 }
 
-async fn refresh(source: Arc<KeySource>, state: watch::Sender<State>, now: Duration) {
+async fn refresh(source: Arc<KeySource>, state: watch::Sender<KeyCacheState>, now: Duration) {
     // After a panic, requests would otherwise wait for this fetch for ever.
     let mut fetch = std::pin::pin!(async { cairn_jobs::catch_panic(source.fetch()).await.flatten() });
     let result = if let Ok(result) = tokio::time::timeout(SLOW_AFTER, &mut fetch).await {
@@ -295,7 +304,8 @@ async fn refresh(source: Arc<KeySource>, state: watch::Sender<State>, now: Durat
         tracing::warn!(issuer = source.issuer, error, "cannot get the keys of an OpenID Connect issuer");
     }
     state.send_modify(|state| {
-        (state.fetch, state.has_failed) = (Fetch::Idle, result.is_err());
+        state.fetch = Fetch::Idle;
+        state.has_failed = result.is_err();
         if let Ok(keys) = result {
             state.keys = Some((keys.into(), now));
         }

@@ -70,7 +70,11 @@ pub(crate) async fn run(mut call: Incoming<'_>) -> S3Result<S3Response> {
     call.info.operation = Some(if is_iam { OperationLabel::Iam } else { OperationLabel::Sts });
     let body = call.read_body(if is_iam { iam::BODY_BYTES_MAX } else { BODY_BYTES_MAX }).await?;
     let form = parameters::parse_form(&body)?;
-    if form.get("Version").or(query.get("Version")).map_or(is_iam, |version| version == iam::VERSION && !is_sts) {
+    let is_for_iam = match form.get("Version").or(query.get("Version")) {
+        Some(version) => version == iam::VERSION && !is_sts,
+        None => is_iam,
+    };
+    if is_for_iam {
         call.info.operation = Some(OperationLabel::Iam);
         let key = call.authenticate("iam", &body).await?;
         return iam::run(&mut call, &key, &form).await;

@@ -104,8 +104,10 @@ impl<'a> Remaining<'a> {
     /// Fails for a parameter that is not consumed, because it may be meant as a restriction.
     pub fn finish(&self, action: &str) -> S3Result<()> {
         // SDKs send an empty list as a name without a value.
-        let other = self.0.iter().find(|(_, value)| !value.is_empty());
-        other.map_or(Ok(()), |(other, _)| Err(invalid(format!("Cairn does not support the parameter {other} of {action}."))))
+        match self.0.iter().find(|(_, value)| !value.is_empty()) {
+            Some((other, _)) => Err(invalid(format!("Cairn does not support the parameter {other} of {action}."))),
+            None => Ok(()),
+        }
     }
 
     /// Consumes a parameter. An error never repeats the value, which may be a token.

@@ -41,22 +41,32 @@ pub(crate) fn result(namespace: &str, action: &str, request_id: RequestId, conte
     })
 }
 
+struct CallerIdentity {
+    arn: String,
+    id: String,
+}
+
 /// Returns the ARN and the ID of a key, or of its session with this name.
-fn identity(key: &AccessKey, session: Option<&str>, is_federated: bool) -> (String, String) {
+fn identity(key: &AccessKey, session: Option<&str>, is_federated: bool) -> CallerIdentity {
     let account = key.account.number();
     let own = &*key.access_key_id;
     let (id, path, name) = key.user.as_ref().map_or((own, "/", own), |user| (&user.id, &user.path, &user.name));
-    let Some(session) = session else { return (format!("arn:aws:iam::{account}:user{path}{name}"), id.to_owned()) };
+    let Some(session) = session else {
+        return CallerIdentity { arn: format!("arn:aws:iam::{account}:user{path}{name}"), id: id.to_owned() };
+    };
     if is_federated {
-        return (format!("arn:aws:sts::{account}:federated-user/{session}"), format!("{account}:{session}"));
+        return CallerIdentity {
+            arn: format!("arn:aws:sts::{account}:federated-user/{session}"),
+            id: format!("{account}:{session}"),
+        };
     }
     let role = key.role.as_ref().map_or(OWN_ROLE, |role| &role.name);
-    (format!("arn:aws:sts::{account}:assumed-role/{role}/{session}"), format!("{id}:{session}"))
+    CallerIdentity { arn: format!("arn:aws:sts::{account}:assumed-role/{role}/{session}"), id: format!("{id}:{session}") }
 }
 
 pub(super) fn caller_identity(key: &AccessKey, request_id: RequestId) -> S3Response {
     let session = key.session.as_deref().filter(|session| !session.keeps_identity());
-    let (arn, id) =
+    let CallerIdentity { arn, id } =
         identity(key, session.map(|session| session.name.as_str()), session.is_some_and(|session| session.is_federated));
     result(NAMESPACE, "GetCallerIdentity", request_id, |writer| {
         writer.text("Arn", &arn);
@@ -73,7 +83,7 @@ pub(super) fn credentials(
     claims: Option<&Claims>,
     request_id: RequestId,
 ) -> S3Response {
-    let (arn, id) = identity(parent, Some(session.name), session.is_federated);
+    let CallerIdentity { arn, id } = identity(parent, Some(session.name), session.is_federated);
     result(NAMESPACE, action, request_id, |writer| {
         writer.open("Credentials");
         writer.text("AccessKeyId", &issued.access_key_id);

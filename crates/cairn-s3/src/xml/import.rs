@@ -67,7 +67,8 @@ impl Imported {
     /// Completes a list of rules with the rest of the bucket's `current` document, such as a website's index document.
     pub fn complete(&mut self, schema: &Schema, current: impl FnOnce() -> S3Result<Option<XmlWriter>>) -> S3Result<()> {
         if self.is_list
-            && let Some(list) = list_of(schema).filter(|_| schema.children().len() > 1)
+            && let Some(list) = list_of(schema)
+            && schema.children().len() > 1
             && let Some(current) = current()?
         {
             let current = schema.parse(&current.finish())?;
@@ -115,7 +116,8 @@ impl Imported {
                 value = members.remove(&wrapper).unwrap_or_default();
                 continue;
             }
-            match members.iter().next().filter(|_| members.len() == 1).map(|(name, value)| (name.as_str(), value)) {
+            let only_member = if members.len() == 1 { members.iter().next() } else { None };
+            match only_member.map(|(name, value)| (name.as_str(), value)) {
                 // The output of `cairn admin --json bucket config get`.
                 Some(("document", Value::String(text))) => return Self::from_xml(schema, text),
                 Some(("encryption", Value::Object(summary))) => value = expand_encryption(summary),
@@ -124,7 +126,7 @@ impl Imported {
             break;
         }
         let is_list = value.is_array();
-        if let Some(list) = list_of(schema).filter(|_| is_list) {
+        if is_list && let Some(list) = list_of(schema) {
             value = json!({ list.json_name: value });
         }
         let mut root = element(schema, &value, &Path::root(schema.name))?;

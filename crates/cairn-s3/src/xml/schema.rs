@@ -76,7 +76,9 @@ impl Schema {
 
     pub(super) fn check(&self, element: &Element, path: &Path<'_>) -> S3Result<()> {
         // Clients put various attributes on the root, and nothing depends on them.
-        if let Some(name) = element.attribute.as_deref().filter(|_| path.parent.is_some()) {
+        if let Some(name) = element.attribute.as_deref()
+            && path.parent.is_some()
+        {
             return Err(invalid(format_args!("{path} has the attribute {:?}, but values belong in elements", excerpt(name))));
         }
         let known = match self.content {
@@ -99,7 +101,8 @@ impl Schema {
             if *count > 1 && !schema.is_repeated {
                 return Err(invalid(format_args!("{path} contains {} twice", schema.name)));
             }
-            schema.check(child, &path.join(schema.name, schema.is_repeated.then_some(*count)))?;
+            let position = schema.is_repeated.then_some(*count);
+            schema.check(child, &path.join(schema.name, position))?;
         }
         Ok(())
     }

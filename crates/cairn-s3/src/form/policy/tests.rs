@@ -89,9 +89,9 @@ fn policy_expires() {
 
 #[test]
 fn lengths_are_read() {
-    assert_eq!(policy("").unwrap().length(), (0, u64::MAX));
-    assert_eq!(policy(r#"["content-length-range", 1, "10"]"#).unwrap().length(), (1, 10));
-    assert_eq!(policy(r#"["content-length-range", 1, 10], ["content-length-range", 3, 20]"#).unwrap().length(), (3, 10));
+    assert_eq!(policy("").unwrap().length(), 0..=u64::MAX);
+    assert_eq!(policy(r#"["content-length-range", 1, "10"]"#).unwrap().length(), 1..=10);
+    assert_eq!(policy(r#"["content-length-range", 1, 10], ["content-length-range", 3, 20]"#).unwrap().length(), 3..=10);
 }
 
 #[test]

@@ -21,10 +21,10 @@ const CONTENTION: Duration = Duration::from_secs(2);
 
 /// The turnstiles of the parties that are active.
 #[derive(Debug, Default)]
-pub(super) struct Turnstiles(Mutex<State>);
+pub(super) struct Turnstiles(Mutex<TurnstilesState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct TurnstilesState {
     last: Option<Party>,
     contended_until: Option<Instant>,
     each: BTreeMap<Party, Arc<Semaphore>>,
@@ -42,8 +42,10 @@ impl Turnstiles {
         if state.last.replace(party).is_some_and(|last| last != party) {
             state.contended_until = Some(Instant::now() + CONTENTION);
         }
-        state.contended_until = state.contended_until.filter(|until| Instant::now() < *until);
-        state.contended_until?;
+        if state.contended_until.is_none_or(|until| until <= Instant::now()) {
+            state.contended_until = None;
+            return None;
+        }
         if state.each.len() >= state.each_max {
             state.each.retain(|_, turnstile| Arc::strong_count(turnstile) > 1);
             state.each_max = 2 * state.each.len() + 16;

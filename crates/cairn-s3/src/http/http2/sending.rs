@@ -80,6 +80,12 @@ pub struct SendBudget {
     last_unsent: usize,
 }
 
+/// What limits the sending of one response.
+pub(super) struct SendLimits {
+    pub budget: SendBudget,
+    pub slow_client: SlowClientTimer,
+}
+
 impl SendBudget {
     /// Creates the budgets for a new connection.
     pub fn new() -> Self {
@@ -116,8 +122,9 @@ pub async fn send_body(
     mut body: ResponseBody,
     is_error: bool,
     mut stream: SendStream<SendBuffer>,
-    (budget, mut slow_client): (SendBudget, SlowClientTimer),
+    limits: SendLimits,
 ) -> StreamOutcome {
+    let SendLimits { budget, mut slow_client } = limits;
     let buffered = if body.is_stream() { None } else { body.size_hint().exact().and_then(|length| u32::try_from(length).ok()) };
     let held = buffered.and_then(|length| {
         let of_connection = budget.buffered.clone().try_acquire_many_owned(length).ok()?;

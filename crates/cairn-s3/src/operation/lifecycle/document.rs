@@ -213,26 +213,33 @@ fn check_actions(rule: &LifecycleRule) -> S3Result<()> {
         }
     }
     let order = |schedule: Schedule| match schedule {
-        Schedule::Days(days) => ("Days", u64::from(days)),
-        Schedule::Date(date) => ("Date", date),
+        Schedule::Days(days) => ActionTime { unit: "Days", time: u64::from(days) },
+        Schedule::Date(date) => ActionTime { unit: "Date", time: date },
     };
     let transitions = rule.transitions.iter().map(|(schedule, class)| (order(*schedule), *class));
     check_order("Transition", transitions, "Expiration", rule.expiration.map(order))?;
-    let order = |schedule: NoncurrentSchedule| ("NoncurrentDays", u64::from(schedule.days));
+    let order = |schedule: NoncurrentSchedule| ActionTime { unit: "NoncurrentDays", time: u64::from(schedule.days) };
     let transitions = rule.noncurrent_transitions.iter().map(|(schedule, class)| (order(*schedule), *class));
     check_order(NONCURRENT_TRANSITION, transitions, NONCURRENT_EXPIRATION, rule.noncurrent_expiration.map(order))
+}
+
+/// When an action is due. `unit` is the name of the element that holds `time`.
+#[derive(Clone, Copy)]
+struct ActionTime {
+    unit: &'static str,
+    time: u64,
 }
 
 /// Checks that transitions have different classes, use one unit of time, and come before the expiration.
 fn check_order(
     name: &str,
-    transitions: impl Iterator<Item = ((&'static str, u64), StorageClass)>,
+    transitions: impl Iterator<Item = (ActionTime, StorageClass)>,
     expiration_name: &str,
-    expiration: Option<(&'static str, u64)>,
+    expiration: Option<ActionTime>,
 ) -> S3Result<()> {
     let mut classes = BTreeSet::new();
-    let mut first_unit = expiration.map(|(unit, _)| unit);
-    for ((unit, time), class) in transitions {
+    let mut first_unit = expiration.map(|expiration| expiration.unit);
+    for (ActionTime { unit, time }, class) in transitions {
         if !classes.insert(class) {
             return Err(S3Error::invalid_request(format!(
                 "'StorageClass' must be different for '{name}' actions in same 'Rule'"
@@ -243,7 +250,9 @@ fn check_order(
                 "Found mixed 'Date' and 'Days' based Expiration and Transition actions in lifecycle rule",
             ));
         }
-        if let Some((_, end)) = expiration.filter(|(_, end)| *end <= time) {
+        if let Some(ActionTime { time: end, .. }) = expiration
+            && end <= time
+        {
             let message = format!("'{unit}' in the {expiration_name} action must be greater than '{unit}' in the {name} action");
             return Err(S3Error::invalid_argument(unit, end.to_string(), message));
         }
