@@ -81,7 +81,7 @@ struct Episode {
     next_trial: Instant,
     score: u8,
     confirmations: u32,
-    /// [`State::timely`] at the last late request.
+    /// [`DiskTimings::timely`] at the last late request.
     timely: u64,
     is_avoided: bool,
     is_reported: bool,
@@ -135,13 +135,13 @@ struct Disk {
 }
 
 #[derive(Default)]
-struct State {
+struct DiskTimings {
     disks: BTreeMap<String, Disk>,
     /// The number of timely requests.
     timely: u64,
 }
 
-impl State {
+impl DiskTimings {
     /// The median time of the other disks, for the most similar requests that any of them has had.
     fn usual(&self, disk: &str, operation: Operation, bytes: usize) -> Option<Duration> {
         let median = |operation: Operation, class: usize| {
@@ -167,7 +167,7 @@ fn work_units(pending_bytes: usize) -> u32 {
 /// The request times of disks that should be about equally fast.
 pub struct DiskHealth {
     slow_after: Duration,
-    state: Mutex<State>,
+    state: Mutex<DiskTimings>,
 }
 
 impl DiskHealth {
@@ -220,7 +220,7 @@ impl DiskHealth {
         let time = (now - timer.began) / timer.units;
         let floor = self.floor(timer.operation);
         let state = &mut *self.state.lock();
-        let usual = (time > floor).then(|| state.usual(&timer.disk, timer.operation, timer.bytes)).flatten();
+        let usual = if time > floor { state.usual(&timer.disk, timer.operation, timer.bytes) } else { None };
         let late = usual.filter(|usual| time > *usual * SLOWER_TIMES).map(|usual| Late { bytes: timer.bytes, time, usual });
         let Some(disk) = state.disks.get_mut(&timer.disk) else { return };
         disk.pending_bytes -= timer.bytes;
@@ -258,10 +258,8 @@ impl DiskHealth {
     #[must_use]
     pub fn is_avoided(&self, disk: &str) -> bool {
         let state = self.state.lock();
-        state
-            .disks
-            .get(disk)
-            .is_some_and(|disk| disk.tracks.iter().filter_map(|track| track.episode.as_ref()).any(Episode::avoids))
+        let Some(disk) = state.disks.get(disk) else { return false };
+        disk.tracks.iter().filter_map(|track| track.episode.as_ref()).any(Episode::avoids)
     }
 
     /// The disks that have stayed slow, by name.

@@ -42,7 +42,10 @@ impl Expected {
     /// `None` for a segment without chunks, which may be retired at any time.
     fn of(segment: &Segment) -> Option<Self> {
         let inner = segment.inner.lock();
-        (inner.live.count > 0).then(|| match &inner.index {
+        if inner.live.count == 0 {
+            return None;
+        }
+        Some(match &inner.index {
             Index::Stored(index) => Self::Sealed(*index),
             Index::Memory(entries) => {
                 let last = entries.last().filter(|last| Some(last.offset) != inner.cut_record);

@@ -8,17 +8,13 @@ use cairn_types::crc;
 
 use super::format::index::{ENTRY_BYTES, INDEX_HEADER_BYTES, state_byte};
 use super::format::record::RECORD_HEADER_BYTES;
-use super::format::{BLOCK_BYTES, Entry, IndexHeader, RecordHeader, RecordState, blocks_up};
+use super::format::{BLOCK_BYTES, Entry, IndexHeader, RecordHeader, RecordState, SegmentHeader, blocks_up};
 use super::segment::session_max;
 
 /// Truncates the file after its records and appends the index. The records must already be durable. The index is durable on
 /// return. A crash before that leaves a file without an index, which the next open scans.
-pub(super) async fn write(
-    file: &dyn File,
-    entries: &[Entry],
-    data_end: u64,
-    (generation, nonce, base_position): (u64, u64, u64),
-) -> io::Result<IndexHeader> {
+pub(super) async fn write(file: &dyn File, entries: &[Entry], data_end: u64, segment: &SegmentHeader) -> io::Result<IndexHeader> {
+    let SegmentHeader { generation, nonce, base_position, .. } = *segment;
     let data_end = blocks_up(data_end);
     let mut body = Vec::with_capacity(entries.len() * (ENTRY_BYTES + 1));
     for entry in entries {

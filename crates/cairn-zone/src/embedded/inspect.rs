@@ -12,7 +12,7 @@ use super::format::index::state_from_byte;
 use super::format::record::RECORD_HEADER_BYTES;
 use super::format::summary::Summary;
 use super::format::{BLOCK_BYTES, IndexHeader, ParseError, RecordHeader, RecordState, SegmentHeader, SegmentState};
-use super::scan::{Scan, WINDOW_BYTES, scan};
+use super::scan::{SegmentScan, WINDOW_BYTES, scan};
 use super::segment::{Check, Live, count_live};
 use super::shared::{Owner, file_name, run_blocking, slot_of};
 use super::{OpenError, Opening, Progress, index_file};
@@ -48,7 +48,7 @@ pub(super) enum Content {
     Indexed(IndexHeader, Live),
     /// By a scan, because there is no valid index. Only these files stay open, since a zone can have more segments than
     /// descriptors.
-    Scanned(Scan, Arc<dyn File>),
+    Scanned(SegmentScan, Arc<dyn File>),
 }
 
 /// The names in a directory. A missing directory has none.

@@ -75,7 +75,9 @@ pub(super) async fn sparse(shared: Arc<Shared>, from: Option<Bytes>, count_max: 
             return true;
         }
         let fits = needed <= space_left && inner.is_worth_compacting(can_punch);
-        space_left -= if fits { needed } else { 0 };
+        if fits {
+            space_left -= needed;
+        }
         fits
     };
     page(&shared, SessionId(0), from, count_max, is_sparse, OnCorruption::Skip).await

@@ -87,6 +87,21 @@ struct Marks {
     counted: BTreeSet<u64>,
 }
 
+/// A record to delete. Its result is number `at` in the response to the deletion number `call`.
+struct DeletionTarget {
+    call: usize,
+    at: usize,
+    address: RecordAddress,
+    id: ChunkId,
+}
+
+/// A segment whose records were durably marked as deleted.
+struct MarkedSegment {
+    segment: Arc<Segment>,
+    file: Arc<dyn File>,
+    marks: Marks,
+}
+
 impl Maintenance {
     pub(super) fn new(
         shared: Arc<Shared>,
@@ -208,7 +223,8 @@ impl Maintenance {
         }
         let targets = self.unpunched_of(&segment, &some).await?;
         if !targets.is_empty()
-            && let Ok(Some((segment, file, marks))) = self.delete_in(segment.generation, &targets, &mut |_, _, _| {}).await
+            && let Ok(Some(MarkedSegment { segment, file, marks })) =
+                self.delete_in(segment.generation, &targets, &mut |_, _, _| {}).await
         {
             self.punch_payloads(&segment, &*file, &marks).await;
         }
@@ -216,11 +232,7 @@ impl Maintenance {
     }
 
     /// Selects the records whose own header says deleted and whose payload is still on disk.
-    async fn unpunched_of(
-        &self,
-        segment: &Arc<Segment>,
-        some: &[Entry],
-    ) -> io::Result<Vec<(usize, usize, RecordAddress, ChunkId)>> {
+    async fn unpunched_of(&self, segment: &Arc<Segment>, some: &[Entry]) -> io::Result<Vec<DeletionTarget>> {
         const BLOCK: usize = BLOCK_BYTES as usize;
         let file = self.shared.file(segment).await?;
         let mut found = Vec::new();
@@ -238,7 +250,12 @@ impl Maintenance {
                 && (has_bytes(head.get(BLOCK..).unwrap_or_default())
                     || has_bytes(&file.read_at(start + length - BLOCK_BYTES, BLOCK).await?));
             if is_there {
-                found.push((0, found.len(), self.shared.address(segment, entry), entry.id));
+                found.push(DeletionTarget {
+                    call: 0,
+                    at: found.len(),
+                    address: self.shared.address(segment, entry),
+                    id: entry.id,
+                });
             }
         }
         Ok(found)
@@ -316,8 +333,8 @@ impl Maintenance {
         if entries.iter().any(|entry| entry.state != RecordState::Dead && entry.payload_end() > length) {
             return Err(io::Error::other("its file ends before its last chunk"));
         }
-        let generation = (segment.generation, segment.nonce, segment.base_position);
-        let stored = index_file::write(&*file, &entries, data_end, generation).await?;
+        let header = self.shared.owner.header(SegmentState::InUse, segment.generation, segment.nonce, segment.base_position);
+        let stored = index_file::write(&*file, &entries, data_end, &header).await?;
         segment.inner.lock().index = Index::Stored(stored);
         Ok(())
     }
@@ -362,13 +379,18 @@ impl Maintenance {
     async fn delete(&mut self, deletions: Vec<Deletion>) {
         let mut responses: Vec<Vec<Result<(), ZoneError>>> =
             deletions.iter().map(|deletion| vec![Ok(()); deletion.targets.len()]).collect();
-        let mut by_generation: BTreeMap<u64, Vec<(usize, usize, RecordAddress, ChunkId)>> = BTreeMap::new();
+        let mut by_generation: BTreeMap<u64, Vec<DeletionTarget>> = BTreeMap::new();
         for (call, deletion) in deletions.iter().enumerate() {
             for (at, (address, id)) in deletion.targets.iter().enumerate() {
                 if address.incarnation != self.shared.owner.incarnation {
                     continue;
                 }
-                by_generation.entry(address.generation).or_default().push((call, at, *address, *id));
+                by_generation.entry(address.generation).or_default().push(DeletionTarget {
+                    call,
+                    at,
+                    address: *address,
+                    id: *id,
+                });
             }
         }
         let mut touched = Vec::new();
@@ -386,7 +408,7 @@ impl Maintenance {
                 Ok(Some(one)) => touched.push(one),
                 Ok(None) => {}
                 Err(error) => {
-                    for (call, at, ..) in &targets {
+                    for DeletionTarget { call, at, .. } in &targets {
                         response(*call, *at, Err(error.clone()));
                     }
                 }
@@ -395,7 +417,7 @@ impl Maintenance {
         for (deletion, responses) in deletions.into_iter().zip(responses) {
             let _ = deletion.response.send(responses);
         }
-        for (segment, file, marks) in touched {
+        for MarkedSegment { segment, file, marks } in touched {
             self.punch_payloads(&segment, &*file, &marks).await;
             if segment.inner.lock().live.count == 0 {
                 self.all_dead.push(segment);
@@ -408,9 +430,9 @@ impl Maintenance {
     async fn delete_in(
         &self,
         generation: u64,
-        targets: &[(usize, usize, RecordAddress, ChunkId)],
+        targets: &[DeletionTarget],
         response: &mut (dyn FnMut(usize, usize, Result<(), ZoneError>) + Send),
-    ) -> Result<Option<(Arc<Segment>, Arc<dyn File>, Marks)>, ZoneError> {
+    ) -> Result<Option<MarkedSegment>, ZoneError> {
         let shared = &self.shared;
         shared.check_online()?;
         let Some(segment) = shared.segment(generation) else {
@@ -432,7 +454,7 @@ impl Maintenance {
             Err(error) => return Err(read_failed(shared, &segment, error).await),
         };
         let mut marks = Marks::default();
-        for (call, at, address, id) in targets {
+        for DeletionTarget { call, at, address, id } in targets {
             // A locator from another incarnation or history refers to nothing here, so its chunk is already gone.
             if !shared.may_be_in(&segment, address) {
                 continue;
@@ -470,7 +492,7 @@ impl Maintenance {
         shared.bytes.fetch_sub(bytes, Ordering::Relaxed);
         // Readers that started earlier now recheck the header. Only after this may the payload be punched.
         segment.advance_epoch();
-        Ok(Some((segment, file, marks)))
+        Ok(Some(MarkedSegment { segment, file, marks }))
     }
 }
 
@@ -535,7 +557,8 @@ async fn punch_payloads(shared: &Shared, file: &dyn File, marks: &Marks) -> bool
             }
             Err(error) => {
                 tracing::debug!(%error, "hole punching failed");
-                (all, failures) = (false, failures + 1);
+                all = false;
+                failures += 1;
                 if failures == FAILURES_MAX {
                     return false;
                 }

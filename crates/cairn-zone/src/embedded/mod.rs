@@ -249,8 +249,9 @@ impl EmbeddedZone {
         let senders = self.senders()?;
         let longest = self.shared.settings.chunk_bytes_max;
         let length: usize = pieces.iter().map(Bytes::len).sum();
-        let (true, Ok(payload_length)) = (length <= longest, u32::try_from(length)) else {
-            return Err(ZoneError::Refused(format!("a chunk of {length} bytes exceeds the limit of {longest}")));
+        let payload_length = match u32::try_from(length) {
+            Ok(fits) if length <= longest => fits,
+            _ => return Err(ZoneError::Refused(format!("a chunk of {length} bytes exceeds the limit of {longest}"))),
         };
         let permit = self.queue_permits.clone().acquire_many_owned(payload_length).await.map_err(|_| closed())?;
         let payload_crc = cairn_types::crc::of_pieces(&pieces);
@@ -383,7 +384,8 @@ impl Zone for EmbeddedZone {
     }
 
     fn opening(&self) -> Option<OpeningProgress> {
-        (!self.shared.progress.is_complete() && !self.is_read_only()).then(|| self.shared.progress.get())
+        let is_opening = !self.shared.progress.is_complete() && !self.is_read_only();
+        is_opening.then(|| self.shared.progress.get())
     }
 
     fn is_read_only(&self) -> bool {

@@ -19,9 +19,9 @@ use super::format::{BLOCK_BYTES, SegmentHeader, SegmentState};
 use super::inspect::{Candidate, Content, Inspected, inspect_all, names};
 use super::recovery::{Kept, Recovered, recover};
 use super::scan::read_intact;
-use super::segment::{Check, Index, Inner, Segment, Table};
+use super::segment::{Check, Index, Segment, SegmentStatus, Table};
 use super::settings::Settings;
-use super::shared::{Owner, Pool, Presence, Shared, directory_id, file_name, is_full};
+use super::shared::{DirectoryId, Owner, Pool, Presence, Shared, directory_id, file_name, is_full};
 use super::{Corruption, OpenError, Progress, index_file, summary};
 
 /// No real zone reaches this count. A higher value was not written by Cairn, and counting on from it could wrap to 0.
@@ -234,7 +234,7 @@ pub(super) async fn open(opening: Opening, progress: Arc<Progress>) -> Result<Re
 }
 
 /// The device and inode of the directory, if it exists.
-async fn directory_found(environment: &Environment, directory: &Path) -> io::Result<Option<(u64, u64)>> {
+async fn directory_found(environment: &Environment, directory: &Path) -> io::Result<Option<DirectoryId>> {
     match directory_id(&*environment.disk, directory).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         found => found.map(Some),
@@ -268,7 +268,7 @@ async fn adopt(shared: &Shared, candidate: &Candidate, kept: Option<Kept>) -> Re
                 file.write_at(0, &[block]).await?;
                 shared.sync(&*file).await?;
             }
-            return Ok(make(Inner {
+            return Ok(make(SegmentStatus {
                 index: Index::Stored(*index),
                 data_end: index.offset,
                 capacity: 0,
@@ -296,15 +296,14 @@ async fn adopt(shared: &Shared, candidate: &Candidate, kept: Option<Kept>) -> Re
         file.set_length(kept.data_end.max(BLOCK_BYTES)).await?;
     }
     shared.sync(&**file).await?;
-    let generation = (header.generation, header.nonce, header.base_position);
     let cut = kept.entries.last().filter(|last| kept.is_corrupt && last.payload_end() > candidate.length);
     let cut_record = cut.map(|entry| entry.offset);
-    let mut inner = Inner { cut_record, ..Inner::from_entries(kept.entries, kept.data_end) };
+    let mut inner = SegmentStatus { cut_record, ..SegmentStatus::from_entries(kept.entries, kept.data_end) };
     inner.is_corrupt = kept.is_corrupt;
     if let Index::Memory(entries) = &inner.index
         && !kept.is_corrupt
     {
-        match index_file::write(&**file, entries, kept.data_end, generation).await {
+        match index_file::write(&**file, entries, kept.data_end, &header).await {
             Ok(stored) => inner.index = Index::Stored(stored),
             Err(error) if is_full(&error) => {}
             Err(error) => return Err(error.into()),

@@ -23,11 +23,11 @@ impl RecentReads {
 
     /// Records a read that ends at `end` in its chunk, and returns whether it is the first.
     pub(super) fn is_first(&self, chunk: RecordAddress, end: u64) -> bool {
-        self.insert((chunk.generation, chunk.offset, end / STEP_BYTES))
+        self.insert(chunk.generation, chunk.offset, end / STEP_BYTES)
     }
 
-    fn insert(&self, range: (u64, u64, u64)) -> bool {
-        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(range);
+    fn insert(&self, generation: u64, offset: u64, step: u64) -> bool {
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((generation, offset, step));
         // 0 marks an empty slot.
         let mark = (hash >> 32) as u32 | 1;
         self.0.lock().get_mut(hash as usize % SLOTS).is_some_and(|slot| std::mem::replace(slot, mark) != mark)
@@ -41,7 +41,7 @@ mod tests {
     #[test]
     fn a_gigabyte_of_ranges_is_remembered() {
         let reads = RecentReads::new();
-        let first_reads = || (0..1024).filter(|number| reads.insert((1, number / 8, number % 8))).count();
+        let first_reads = || (0..1024).filter(|number| reads.insert(1, number / 8, number % 8)).count();
         assert_eq!(first_reads(), 1024);
         assert!(first_reads() < 16, "only ranges that share a slot are forgotten");
     }

@@ -124,7 +124,9 @@ pub(super) async fn recover(
         kept.push(Some(Kept { entries, data_end, is_corrupt, unsynced }));
     }
     let lost_records = if unreadable { 0 } else { recorded.saturating_sub(found) };
-    if let Some(last) = candidates.last().filter(|_| lost_records > 0) {
+    if lost_records > 0
+        && let Some(last) = candidates.last()
+    {
         let missing = found.saturating_add(1)..=recorded;
         corruption.push(last.corruption(last.length, "the records that followed it are missing", Some(missing)));
         // Its tail may hold what is left of them.

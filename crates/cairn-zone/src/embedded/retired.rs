@@ -30,7 +30,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Some directories with a zone's old contents. Each has its chunks in `segments`.
 pub struct Retired {
     environment: Environment,
-    owner: (StoreId, ZoneIndex),
+    store: StoreId,
+    zone: ZoneIndex,
     /// `None` until the first [`Retired::load`].
     loaded: RwLock<Option<Arc<Loaded>>>,
     loading: tokio::sync::Mutex<()>,
@@ -56,8 +57,13 @@ struct Index {
     due: Duration,
 }
 
-/// A chunk ID, and the segment, offset and sequence of its record.
-type Record = (ChunkId, Arc<Segment>, u64, u64);
+/// Where a chunk's record is.
+struct Record {
+    id: ChunkId,
+    segment: Arc<Segment>,
+    offset: u64,
+    sequence: u64,
+}
 
 #[derive(Clone)]
 enum RetiredFile {
@@ -84,20 +90,20 @@ impl Retired {
     /// Knows no contents until [`Retired::load`] is called.
     #[must_use]
     pub fn new(environment: Environment, store: StoreId, zone: ZoneIndex) -> Self {
-        Self { environment, owner: (store, zone), loaded: RwLock::default(), loading: tokio::sync::Mutex::default() }
+        Self { environment, store, zone, loaded: RwLock::default(), loading: tokio::sync::Mutex::default() }
     }
 
     /// Makes these directories the contents. It inspects only the files that it does not know yet.
     pub async fn load(&self, directories: Vec<PathBuf>) -> io::Result<()> {
         let _loading = self.loading.lock().await;
         let environment = self.environment.clone();
-        let owner = self.owner;
+        let Self { store, zone, .. } = *self;
         let before = self.loaded.read().clone();
         if directories.is_empty() {
             *self.loaded.write() = Some(Arc::default());
             return Ok(());
         }
-        let work = async move { load(&environment, owner, &directories, before.unwrap_or_default()).await };
+        let work = async move { load(&environment, store, zone, &directories, before.unwrap_or_default()).await };
         *self.loaded.write() = Some(run_blocking(&self.environment, Box::pin(work)).await??);
         Ok(())
     }
@@ -159,7 +165,12 @@ impl Retired {
         for segment in &index.unlisted {
             match self.entries(segment).await {
                 Ok((entries, _)) => {
-                    records.extend(entries.iter().map(|entry| (entry.id, Arc::clone(segment), entry.offset, entry.sequence)));
+                    records.extend(entries.iter().map(|entry| Record {
+                        id: entry.id,
+                        segment: Arc::clone(segment),
+                        offset: entry.offset,
+                        sequence: entry.sequence,
+                    }));
                 }
                 Err(error) => {
                     tracing::warn!(file = %segment.path.display(), %error, "cannot list a retired segment");
@@ -168,14 +179,15 @@ impl Retired {
             }
         }
         records.append(&mut index.records);
-        records.sort_by_key(|record| record.0);
+        records.sort_by_key(|record| record.id);
         *index = Index { records, unlisted, due: self.environment.clock.monotonic() + RETRY_DELAY };
     }
 }
 
 async fn load(
     environment: &Environment,
-    owner: (StoreId, ZoneIndex),
+    store: StoreId,
+    zone: ZoneIndex,
     directories: &[PathBuf],
     before: Arc<Loaded>,
 ) -> io::Result<Arc<Loaded>> {
@@ -191,7 +203,7 @@ async fn load(
         for (slot, path) in names.iter().filter_map(|name| Some((slot_of(name)?, directory.join(name)))) {
             let file = match before.files.get(&path).filter(|(known, _)| *known == inode) {
                 Some((_, file)) => file.clone(),
-                None => inspect_file(environment, owner, slot, &path).await.unwrap_or_else(|error| {
+                None => inspect_file(environment, store, zone, slot, &path).await.unwrap_or_else(|error| {
                     tracing::warn!(file = %path.display(), %error, "cannot read a retired segment");
                     RetiredFile::Unreadable
                 }),
@@ -212,7 +224,8 @@ async fn load(
 
 async fn inspect_file(
     environment: &Environment,
-    (store, zone): (StoreId, ZoneIndex),
+    store: StoreId,
+    zone: ZoneIndex,
     slot: u32,
     path: &Path,
 ) -> Result<RetiredFile, OpenError> {
@@ -238,7 +251,8 @@ async fn read(
     environment: Environment,
     holders: Vec<Arc<Segment>>,
     address: RecordAddress,
-    (offset, length): (u64, usize),
+    offset: u64,
+    length: usize,
 ) -> Result<Bytes, ZoneError> {
     let mut result = Err(ZoneError::NotFound);
     let start = address.offset + RECORD_HEADER_BYTES as u64;
@@ -285,7 +299,7 @@ impl RetiredContents for Retired {
     fn read<'a>(&'a self, locator: &'a Locator, offset: u64, length: usize) -> BoxFuture<'a, Result<Bytes, ZoneError>> {
         Box::pin(async move {
             let address = RecordAddress::decode(locator).ok_or(ZoneError::NotFound)?;
-            let work = read(self.environment.clone(), self.holders(&address).unwrap_or_default(), address, (offset, length));
+            let work = read(self.environment.clone(), self.holders(&address).unwrap_or_default(), address, offset, length);
             run_blocking(&self.environment, Box::pin(work)).await.map_err(|error| ZoneError::Offline(error.to_string()))?
         })
     }
@@ -296,8 +310,9 @@ impl RetiredContents for Retired {
             let mut index = loaded.index.lock().await;
             self.complete(&mut index).await;
             let records = &index.records;
-            let found = records[records.partition_point(|record| record.0 < id)..].iter().take_while(|record| record.0 == id);
-            let copy = |(_, segment, offset, sequence): &Record| {
+            let first = records.partition_point(|record| record.id < id);
+            let found = records[first..].iter().take_while(|record| record.id == id);
+            let copy = |Record { segment, offset, sequence, .. }: &Record| {
                 let SegmentHeader { incarnation, generation, .. } = segment.header;
                 let address = RecordAddress { incarnation, tag: segment.tag(), generation, offset: *offset, sequence: *sequence };
                 let contents = segment.path.ancestors().nth(2).and_then(Path::file_name).unwrap_or_default();

@@ -19,7 +19,7 @@ pub(super) const WINDOW_BYTES: usize = 1024 * 1024;
 
 /// The result of a scan.
 #[derive(Debug, Default)]
-pub(super) struct Scan {
+pub(super) struct SegmentScan {
     /// Records with a valid header, in ascending sequence order.
     pub(super) entries: Vec<Entry>,
     /// Unreadable regions between valid records.
@@ -50,8 +50,8 @@ enum Block {
 }
 
 /// Scans the records of one generation in a file of this length.
-pub(super) async fn scan(file: &dyn File, header: &SegmentHeader, length: u64) -> Result<Scan, OpenError> {
-    let mut found = Scan { end: BLOCK_BYTES, ..Scan::default() };
+pub(super) async fn scan(file: &dyn File, header: &SegmentHeader, length: u64) -> Result<SegmentScan, OpenError> {
+    let mut found = SegmentScan { end: BLOCK_BYTES, ..SegmentScan::default() };
     let mut expected = header.base_position.saturating_add(1);
     let mut offset = BLOCK_BYTES;
     loop {

@@ -23,11 +23,11 @@ pub(super) struct Segment {
     epoch: AtomicU64,
     /// Locked during a sync, and true after a failed one. See [`Shared::sync_segment`](super::shared::Shared::sync_segment).
     pub(super) sync_failed: tokio::sync::Mutex<bool>,
-    pub(super) inner: Mutex<Inner>,
+    pub(super) inner: Mutex<SegmentStatus>,
 }
 
 /// The mutable state of a segment.
-pub(super) struct Inner {
+pub(super) struct SegmentStatus {
     pub(super) index: Index,
     /// Offset of the next record.
     pub(super) data_end: u64,
@@ -90,7 +90,7 @@ pub(super) enum Index {
 }
 
 impl Segment {
-    pub(super) fn new(slot: u32, generation: u64, nonce: u64, base_position: u64, inner: Inner) -> Self {
+    pub(super) fn new(slot: u32, generation: u64, nonce: u64, base_position: u64, inner: SegmentStatus) -> Self {
         Self {
             slot,
             generation,
@@ -132,7 +132,7 @@ impl Segment {
     }
 }
 
-impl Inner {
+impl SegmentStatus {
     pub(super) fn from_entries(entries: Vec<Entry>, data_end: u64) -> Self {
         let live = count_live(&entries);
         let session_max = session_max(&entries);

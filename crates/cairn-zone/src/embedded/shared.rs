@@ -70,8 +70,7 @@ pub(super) struct Shared {
     pub(super) owner: Owner,
     pub(super) settings: Settings,
     presence: Arc<dyn Presence>,
-    /// Device and inode of the directory that was opened.
-    opened: (u64, u64),
+    opened: DirectoryId,
     pub(super) table: RwLock<Table>,
     pub(super) pool: Mutex<Pool>,
     pub(super) pool_changed: Notify,
@@ -103,7 +102,7 @@ impl Shared {
         owner: Owner,
         settings: Settings,
         presence: Arc<dyn Presence>,
-        opened: (u64, u64),
+        opened: DirectoryId,
         position: u64,
     ) -> Self {
         Self {
@@ -380,9 +379,16 @@ pub(super) fn unchecked() -> ZoneError {
     ZoneError::VolumeUnavailable("the zone has not checked all its segments yet".to_owned())
 }
 
+/// Tells a directory from another one at the same path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct DirectoryId {
+    device: u64,
+    inode: u64,
+}
+
 /// A directory's identity: its device and inode.
-pub(super) async fn directory_id(disk: &dyn Disk, path: &Path) -> io::Result<(u64, u64)> {
-    disk.metadata(path).await.map(|metadata| (metadata.device, metadata.inode))
+pub(super) async fn directory_id(disk: &dyn Disk, path: &Path) -> io::Result<DirectoryId> {
+    disk.metadata(path).await.map(|metadata| DirectoryId { device: metadata.device, inode: metadata.inode })
 }
 
 const SHUTTING_DOWN: &str = "the runtime is shutting down";

@@ -26,7 +26,9 @@ const UNLISTED_ONE_IN: usize = 32;
 
 /// The zone's summary, if it has a valid one.
 pub(super) async fn load(disk: &dyn Disk, directory: &Path, names: &[String], owner: Owner) -> Option<Summary> {
-    names.iter().find(|name| *name == NAME)?;
+    if !names.iter().any(|name| name == NAME) {
+        return None;
+    }
     let file = disk.open(&directory.join(NAME), OpenMode::Read).await.ok()?;
     let length = usize::try_from(file.metadata().await.ok()?.length).ok()?.min(Summary::length(SEGMENTS_MAX));
     let summary = Summary::parse(&file.read_at(0, length).await.ok()?).ok()?;

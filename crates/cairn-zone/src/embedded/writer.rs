@@ -19,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use super::format::record::{RECORD_HEADER_BYTES, record_bytes};
 use super::format::{BLOCK_BYTES, Entry, RecordAddress, RecordHeader, RecordState, SegmentState};
 use super::maintenance::Task;
-use super::segment::{Index, Inner, Segment};
+use super::segment::{Index, Segment, SegmentStatus};
 use super::shared::{Shared, is_full, zeros};
 use crate::{Placed, ZoneError};
 
@@ -183,7 +183,8 @@ impl Writer {
         let Some(active) = self.active.take() else { return };
         {
             let mut inner = active.segment.inner.lock();
-            (inner.active, inner.capacity) = (false, 0);
+            inner.active = false;
+            inner.capacity = 0;
         }
         let task = if active.header.is_some() {
             // Its first batch failed, so it never held a valid record.
@@ -217,7 +218,7 @@ impl Writer {
         let nonce = self.shared.environment.random.next_u64();
         let base_position = self.shared.position();
         let header = self.shared.owner.header(SegmentState::InUse, generation, nonce, base_position);
-        let inner = Inner { active: true, capacity, ..Inner::from_entries(Vec::new(), BLOCK_BYTES) };
+        let inner = SegmentStatus { active: true, capacity, ..SegmentStatus::from_entries(Vec::new(), BLOCK_BYTES) };
         Ok(Active {
             segment: Arc::new(Segment::new(slot, generation, nonce, base_position, inner)),
             file,

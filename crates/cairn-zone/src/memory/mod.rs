@@ -20,10 +20,10 @@ const CHUNK_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// A zone in memory. Clones share their content.
 #[derive(Clone)]
 pub struct MemoryZone {
-    shared: Arc<Mutex<State>>,
+    shared: Arc<Mutex<MemoryChunks>>,
 }
 
-struct State {
+struct MemoryChunks {
     incarnation: Incarnation,
     /// Maximum total bytes of live chunks.
     capacity_bytes: u64,
@@ -48,7 +48,7 @@ impl MemoryZone {
     /// Creates an empty zone with this capacity in stored bytes.
     #[must_use]
     pub fn with_capacity(incarnation: Incarnation, capacity_bytes: u64) -> Self {
-        let state = State { incarnation, capacity_bytes, next: 1, chunks: BTreeMap::new(), bytes: 0 };
+        let state = MemoryChunks { incarnation, capacity_bytes, next: 1, chunks: BTreeMap::new(), bytes: 0 };
         Self { shared: Arc::new(Mutex::new(state)) }
     }
 
@@ -79,7 +79,7 @@ fn decode(locator: &Locator) -> Result<(Incarnation, u64), ZoneError> {
     Ok((Incarnation((number >> 64) as u64), number as u64))
 }
 
-impl State {
+impl MemoryChunks {
     fn write(&mut self, session: SessionId, id: ChunkId, pieces: &[Bytes]) -> Result<Placed, ZoneError> {
         let length: usize = pieces.iter().map(Bytes::len).sum();
         if length > CHUNK_BYTES_MAX {

@@ -55,7 +55,7 @@ impl Ready {
 }
 
 #[derive(Default)]
-struct State {
+struct AssignmentState {
     ready: VecDeque<Ready>,
     /// The volumes that were assigned last, newest first.
     recent: VecDeque<Assigned>,
@@ -76,7 +76,7 @@ enum Picked {
     Nothing,
 }
 
-impl State {
+impl AssignmentState {
     /// Picks a volume. They take turns of [`TURN_BYTES`].
     fn pick(&mut self, bytes: u64, now: Instant) -> Picked {
         for _ in 0..self.ready.len() {
@@ -148,7 +148,7 @@ pub struct Assignments {
     /// If set, all volumes are on this server.
     node: Option<Node>,
     settings: Settings,
-    state: Mutex<State>,
+    state: Mutex<AssignmentState>,
     request: Arc<tokio::sync::Mutex<()>>,
 }
 

@@ -120,8 +120,10 @@ impl Balancer {
         let least = self.median_sent(now).saturating_sub(CATCH_UP_BYTES);
         self.accounts.values_mut().for_each(|account| account.sent = account.sent.max(least));
         let mut ranked: Vec<_> = self.accounts.iter().filter(|(_, account)| account.is_available(now)).collect();
-        ranked
-            .sort_by_cached_key(|(_, account)| (account.weighted(account.pending_bytes).div_ceil(2 * TURN_BYTES), account.sent));
+        ranked.sort_by_cached_key(|(_, account)| {
+            let queue_length = account.weighted(account.pending_bytes).div_ceil(2 * TURN_BYTES);
+            (queue_length, account.sent)
+        });
         ranked.into_iter().map(|(server, _)| server.clone()).collect()
     }
 
@@ -177,7 +179,10 @@ impl Balancer {
         let mut begun = Vec::new();
         // The limit ends the search if all preparations hang, for example without a master.
         for server in next.iter().take(2 * AHEAD_MAX) {
-            let Some(account) = self.accounts.get_mut(server).filter(|_| left > 0) else { break };
+            if left == 0 {
+                break;
+            }
+            let Some(account) = self.accounts.get_mut(server) else { break };
             match account.preparing_since {
                 Some(since) if now - since > PREPARATION_LATE_AFTER => continue,
                 None if !is_ready(server) => {

@@ -107,7 +107,10 @@ impl Core {
         let check = async {
             let mut located = self.volumes.look_up_all(&lost).await.unwrap_or_default();
             // A volume that has returned needs no further check while the master lists it.
-            located.retain(|volume, _| self.volume_state(*volume) != CopyState::Retired || !absent.remove(volume));
+            located.retain(|volume, _| {
+                let has_returned = self.volume_state(*volume) == CopyState::Retired && absent.remove(volume);
+                !has_returned
+            });
             let check_seal = |(volume, servers): (u32, Vec<_>)| async move {
                 let sealed = self.sealed(volume, &servers, &record.volumes.get(&volume)?.first_seal).await;
                 matches!(sealed, Sealed::Everywhere | Sealed::Partly(1.., _) | Sealed::Unreadable(_)).then_some(volume)

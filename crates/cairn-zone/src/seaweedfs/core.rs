@@ -17,10 +17,10 @@ use super::assignments::Assignments;
 use super::connect::Failures;
 use super::copy_states::Observed;
 use super::disks::Disks;
-use super::format::{self, Fid};
+use super::format::{self, Fid, Owner};
 use super::grpc::{CallError, GrpcClient};
 use super::http_client::{HttpClient, HttpError, HttpRequest, HttpResponse, Pieces};
-use super::index::Scans;
+use super::index::ZoneScans;
 use super::masters::{Masters, RetiredVolumes, Server};
 use super::record::{ClusterRecord, ClusterRecordStore, RecordCache};
 use super::schedule::Schedule;
@@ -86,7 +86,7 @@ pub struct Core {
     pub disks: Mutex<Disks>,
     pub health: Arc<DiskHealth>,
     pub continued_reads: ContinuedReads,
-    pub scans: Scans,
+    pub scans: ZoneScans,
     /// Which volumes the probes check. Locking it serializes the probes.
     pub schedule: tokio::sync::Mutex<Schedule>,
     pub usage_cache: UsageCache,
@@ -112,8 +112,9 @@ impl Core {
         cluster: &Cluster,
         settings: Settings,
         records: Arc<dyn ClusterRecordStore>,
-        (store, zone, incarnation): (StoreId, ZoneIndex, Incarnation),
+        owner: Owner,
     ) -> Self {
+        let Owner { store, zone, incarnation } = owner;
         let collection = collection(&cluster.collection_prefix, store, zone, incarnation);
         let failures = Arc::new(Failures::default());
         let grpc = Arc::new(GrpcClient::new(cluster, &settings, failures.clone()));
@@ -131,7 +132,7 @@ impl Core {
             versions: Versions::new(cluster.skip_index_sync),
             unsupported: UnsupportedServers::default(),
             kinds_in_use: cluster.kinds_in_use.reopened(store),
-            scans: Scans::default(),
+            scans: ZoneScans::default(),
             schedule: tokio::sync::Mutex::new(Schedule::new(settings.volumes_per_probe, first_counter)),
             usage_cache: UsageCache::default(),
             keys: cluster.keys.clone(),
@@ -346,5 +347,8 @@ pub fn incarnation_of(store: StoreId, name: &str) -> Option<(ZoneIndex, Incarnat
 /// Parses the store ID from a collection name with this prefix.
 pub fn store_of(prefix: &str, name: &str) -> Option<StoreId> {
     let store = name.strip_prefix(prefix)?.strip_prefix('-')?.split('-').next()?;
-    (store.len() == 32).then(|| u128::from_str_radix(store, 16).ok().map(StoreId))?
+    if store.len() != 32 {
+        return None;
+    }
+    u128::from_str_radix(store, 16).ok().map(StoreId)
 }

@@ -122,22 +122,20 @@ impl SeaweedZone {
     /// [`ZoneError::Refused`] in a store of format 1 or 2; [`ZoneError::Offline`] if the record is unavailable.
     pub async fn start_drain(&self, address: &str, plan: &DrainPlan) -> Result<(), ZoneError> {
         let start = |record: &mut ClusterRecord| {
-            (record.format == FORMAT_ENTRIES).then(|| {
-                for volume in &plan.volumes {
-                    if let Some(known) =
-                        record.volumes.edit(*volume).filter(|known| known.servers.iter().all(|server| server != address))
-                    {
-                        known.servers.push(address.to_owned());
-                    }
+            if record.format != FORMAT_ENTRIES {
+                return false;
+            }
+            for volume in &plan.volumes {
+                if let Some(known) = record.volumes.edit(*volume)
+                    && known.servers.iter().all(|server| server != address)
+                {
+                    known.servers.push(address.to_owned());
                 }
-                record.draining.insert(address.to_owned())
-            })
+            }
+            record.draining.insert(address.to_owned());
+            true
         };
-        if self.core.record_cache.update(start).await?.is_some() {
-            Ok(())
-        } else {
-            Err(ZoneError::Refused(NEEDS_FORMAT_3.to_owned()))
-        }
+        if self.core.record_cache.update(start).await? { Ok(()) } else { Err(ZoneError::Refused(NEEDS_FORMAT_3.to_owned())) }
     }
 
     /// Lets the server take writes again. Volumes that were already drained stay unused. Returns `false` if there was no drain.

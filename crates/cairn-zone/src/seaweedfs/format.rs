@@ -50,14 +50,24 @@ fn checksummed(mut out: Vec<u8>) -> Bytes {
 /// The inverse of [`checksummed`], which also removes `prefix`. `None` if the checksum or the prefix is wrong.
 fn verified<'a>(bytes: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
     let (body, checksum) = bytes.split_last_chunk()?;
-    body.strip_prefix(prefix).filter(|_| crc::of(body) == u32::from_be_bytes(*checksum))
+    let fields = body.strip_prefix(prefix)?;
+    (crc::of(body) == u32::from_be_bytes(*checksum)).then_some(fields)
 }
 
 /// The store, zone and incarnation that a needle belongs to.
-type Owner = (StoreId, ZoneIndex, Incarnation);
+#[derive(Clone, Copy)]
+pub struct Owner {
+    /// The store that wrote the needle.
+    pub store: StoreId,
+    /// The position of the zone in the store.
+    pub zone: ZoneIndex,
+    /// The incarnation of the zone at the time of the write.
+    pub incarnation: Incarnation,
+}
 
 /// Encodes the fields with which the headers of chunks and seals both start.
-fn encode_owner(magic: [u8; 4], (store, zone, incarnation): Owner) -> Vec<u8> {
+fn encode_owner(magic: [u8; 4], owner: Owner) -> Vec<u8> {
+    let Owner { store, zone, incarnation } = owner;
     let mut out = Vec::with_capacity(HEADER_BYTES);
     out.put_slice(&magic);
     out.put_slice(&[HEADER_VERSION, zone.0, 0, 0]);
@@ -68,9 +78,14 @@ fn encode_owner(magic: [u8; 4], (store, zone, incarnation): Owner) -> Vec<u8> {
 
 /// Verifies a header, and returns its owner and the remaining 28 bytes of fields.
 fn decode_owner(magic: [u8; 4], bytes: &[u8]) -> Option<(Owner, &[u8])> {
-    let fields = verified(bytes, &magic).filter(|_| bytes.len() == HEADER_BYTES)?;
+    if bytes.len() != HEADER_BYTES {
+        return None;
+    }
+    let fields = verified(bytes, &magic)?;
     let ([HEADER_VERSION, zone, _, _], mut rest) = fields.split_first_chunk()? else { return None };
-    Some(((StoreId(rest.get_u128()), ZoneIndex(*zone), Incarnation(rest.get_u64())), rest))
+    let store = StoreId(rest.get_u128());
+    let incarnation = Incarnation(rest.get_u64());
+    Some((Owner { store, zone: ZoneIndex(*zone), incarnation }, rest))
 }
 
 /// The header before each chunk.
@@ -92,7 +107,7 @@ impl ChunkHeader {
     /// Encodes the header with a checksum. Listings read it by offset, which bypasses SeaweedFS's own verification.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut out = encode_owner(MAGIC, (self.store, self.zone, self.incarnation));
+        let mut out = encode_owner(MAGIC, Owner { store: self.store, zone: self.zone, incarnation: self.incarnation });
         out.put_u64(self.session.0);
         out.put_slice(&self.id.encode());
         checksummed(out)
@@ -101,7 +116,7 @@ impl ChunkHeader {
     /// Returns `None` for bytes that [`ChunkHeader::encode`] cannot produce.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let ((store, zone, incarnation), mut rest) = decode_owner(MAGIC, bytes)?;
+        let (Owner { store, zone, incarnation }, mut rest) = decode_owner(MAGIC, bytes)?;
         Some(Self { store, zone, incarnation, session: SessionId(rest.get_u64()), id: ChunkId::decode(rest.try_into().ok()?) })
     }
 }
@@ -165,7 +180,7 @@ impl SealHeader {
     /// Encodes the seal. It has the same length as a chunk's header.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut out = encode_owner(SEAL_MAGIC, (self.store, self.zone, self.incarnation));
+        let mut out = encode_owner(SEAL_MAGIC, Owner { store: self.store, zone: self.zone, incarnation: self.incarnation });
         out.put_u64(self.number);
         out.put_u32(self.volume);
         out.put_slice(&self.nonce);
@@ -175,7 +190,7 @@ impl SealHeader {
     /// Returns `None` for bytes that [`SealHeader::encode`] cannot produce.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let ((store, zone, incarnation), mut rest) = decode_owner(SEAL_MAGIC, bytes)?;
+        let (Owner { store, zone, incarnation }, mut rest) = decode_owner(SEAL_MAGIC, bytes)?;
         Some(Self { store, zone, incarnation, number: rest.get_u64(), volume: rest.get_u32(), nonce: rest.try_into().ok()? })
     }
 }

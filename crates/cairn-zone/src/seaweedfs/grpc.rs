@@ -139,7 +139,11 @@ impl GrpcClient {
             return Err(no_response(format!("not a gRPC endpoint: {}", parts.status)));
         }
         // A response without messages has its status in the headers.
-        let body = status_of(&parts.headers).transpose()?.is_none().then_some(body);
+        let body = match status_of(&parts.headers) {
+            Some(Err(error)) => return Err(error),
+            Some(Ok(())) => None,
+            None => Some(body),
+        };
         Ok(ResponseStream { server: server.to_owned(), body, buffer: BytesMut::new(), response: std::marker::PhantomData })
     }
 }

@@ -15,7 +15,7 @@ use http::{Method, StatusCode};
 use tokio::time::Instant;
 
 use super::core::{Core, store_of};
-use super::format::Fid;
+use super::format::{Fid, Owner};
 use super::grpc::CallError;
 use super::http_client::Pieces;
 use super::masters::{Masters, Server, server_of};
@@ -133,7 +133,7 @@ impl TestCluster {
     /// Does no I/O.
     pub fn new(environment: &Environment, cluster: &Cluster) -> Self {
         let own = Cluster { collection_prefix: hardware_prefix(cluster), ..cluster.clone() };
-        let owner = (test_store(environment), ZoneIndex(0), Incarnation(1));
+        let owner = Owner { store: test_store(environment), zone: ZoneIndex(0), incarnation: Incarnation(1) };
         let core = Core::new(environment.clone(), &own, Settings::default(), Arc::new(MemoryRecordStore::default()), owner);
         Self {
             masters: Masters::new(&own, &core.settings, &core.collection, Arc::clone(&core.grpc)),
@@ -171,7 +171,10 @@ impl TestCluster {
                     .disk_infos
                     .iter()
                     .find(|(name, _)| name.trim_start_matches("hdd") == disk_type.trim_start_matches("hdd"));
-                let Some((_, disk)) = disk.filter(|_| data_center.is_empty() || center.id == *data_center) else { continue };
+                let Some((_, disk)) = disk else { continue };
+                if !data_center.is_empty() && center.id != *data_center {
+                    continue;
+                }
                 let growth = VolumeGrowRequest {
                     writable_volume_count: 1,
                     // A replica would add another server's time.

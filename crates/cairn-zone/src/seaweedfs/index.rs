@@ -42,7 +42,7 @@ impl Window {
 
 /// A scan in progress.
 #[derive(Clone)]
-pub struct Scan {
+pub struct ZoneScan {
     pub number: u64,
     pub volumes: Arc<[u32]>,
     pub window: Option<Arc<Window>>,
@@ -50,20 +50,27 @@ pub struct Scan {
 
 /// Cached state of the scans in progress.
 #[derive(Default)]
-pub struct Scans {
-    running: Mutex<VecDeque<Scan>>,
-    /// For each idle volume that was listed: its announcement at that time, and its highest key.
-    pub idle_volumes: Mutex<HashMap<u32, (u64, u64)>>,
+pub struct ZoneScans {
+    running: Mutex<VecDeque<ZoneScan>>,
+    pub idle_volumes: Mutex<HashMap<u32, IdleVolume>>,
 }
 
-impl Scans {
-    pub fn take(&self, number: u64) -> Option<Scan> {
+/// What an idle volume held when it was listed.
+#[derive(Debug)]
+pub struct IdleVolume {
+    /// Its announcement at that time.
+    pub announced: u64,
+    pub highest_key: u64,
+}
+
+impl ZoneScans {
+    pub fn take(&self, number: u64) -> Option<ZoneScan> {
         let mut scans = self.running.lock();
         let at = scans.iter().position(|scan| scan.number == number)?;
         scans.remove(at)
     }
 
-    pub fn put(&self, scan: Scan, most: usize) {
+    pub fn put(&self, scan: ZoneScan, most: usize) {
         let mut scans = self.running.lock();
         scans.push_back(scan);
         while scans.len() > most {
@@ -136,15 +143,10 @@ impl Replay {
             }
             return;
         }
-        let server = self.server;
-        self.live
-            .entry(entry.key)
-            .and_modify(|known| {
-                if known.1 == server {
-                    known.0 = entry.offset;
-                }
-            })
-            .or_insert((entry.offset, server));
+        let (offset, server) = self.live.entry(entry.key).or_insert((entry.offset, self.server));
+        if *server == self.server {
+            *offset = entry.offset;
+        }
         if self.live.len() > self.most
             && let Some((key, _)) = self.live.pop_last()
         {

@@ -64,7 +64,10 @@ impl Core {
         if self.is_rust_server(server).await? {
             return Ok(Some(Kind::RustServer));
         }
-        Ok(self.has_leveldb_index(server, volume).await?.then_some(Kind::LevelDbIndex))
+        if self.has_leveldb_index(server, volume).await? {
+            return Ok(Some(Kind::LevelDbIndex));
+        }
+        Ok(None)
     }
 
     /// Both implementations report the same name and version. Only the Rust server has a status code for an unknown volume, and

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::core::Core;
 use super::format::{ChunkHeader, Cursor, Fid, HEADER_BYTES, NeedleAddress, NeedleHeader, first_key};
 use super::grpc::CallError;
-use super::index::{Needle, Parser, Replay, Scan, Window};
+use super::index::{IdleVolume, Needle, Parser, Replay, Window, ZoneScan};
 use super::masters::Server;
 use super::record::VolumeRecord;
 use super::wire::{CopyFileRequest, ReadNeedleBlobRequest, ReadVolumeFileStatusRequest};
@@ -52,11 +52,11 @@ impl Core {
             Some(bytes) => Cursor::decode(bytes).ok_or_else(foreign)?,
             None => Cursor { scan: self.environment.random.next_u64(), volume: 0, key: 0 },
         };
-        let recorded = from.and_then(|_| self.scans.take(cursor.scan));
+        let recorded = if from.is_some() { self.scans.take(cursor.scan) } else { None };
         let mut scan = if let Some(scan) = recorded {
             scan
         } else {
-            Scan { number: cursor.scan, volumes: self.volumes_to_scan(since).await?, window: None }
+            ZoneScan { number: cursor.scan, volumes: self.volumes_to_scan(since).await?, window: None }
         };
         let count_max = count_max.clamp(1, self.settings.enumerate_count_max);
         let since_time = Instant::now();
@@ -85,7 +85,8 @@ impl Core {
         if since > SessionId(0) && self.record_cache.is_large() {
             let idle = self.scans.idle_volumes.lock();
             let is_older = |volume: &u32, known: &VolumeRecord| {
-                idle.get(volume).is_some_and(|(announced, highest)| *announced == known.announced && *highest < first_key(since))
+                idle.get(volume)
+                    .is_some_and(|listed| listed.announced == known.announced && listed.highest_key < first_key(since))
             };
             return Ok(recorded
                 .record
@@ -105,7 +106,7 @@ impl Core {
     /// Appends a volume's chunks after the key `after`. Returns the last key visited, or `None` at the end of the volume.
     async fn list_volume(
         &self,
-        scan: &mut Scan,
+        scan: &mut ZoneScan,
         volume: u32,
         after: u64,
         since: SessionId,
@@ -123,7 +124,9 @@ impl Core {
                 _ => {
                     let announced = self.record_cache.announcement_if_idle(volume);
                     let window = Arc::new(self.window(volume, from).await?);
-                    self.scans.idle_volumes.lock().extend(announced.map(|announced| (volume, (announced, window.highest_key))));
+                    if let Some(announced) = announced {
+                        self.scans.idle_volumes.lock().insert(volume, IdleVolume { announced, highest_key: window.highest_key });
+                    }
                     scan.window = Some(window.clone());
                     window
                 }

@@ -50,7 +50,10 @@ pub struct Server {
 impl Server {
     /// Returns `None` if the address has no port or is too long.
     pub fn new(http: &str, grpc_port: u32) -> Option<Self> {
-        let (host, port) = http.rsplit_once(':').filter(|_| http.len() <= ADDRESS_BYTES_MAX)?;
+        if http.len() > ADDRESS_BYTES_MAX {
+            return None;
+        }
+        let (host, port) = http.rsplit_once(':')?;
         let port: u16 = port.parse().ok()?;
         let grpc_port = match u16::try_from(grpc_port).ok()? {
             0 => port.checked_add(GRPC_PORT_ABOVE)?,
@@ -362,7 +365,9 @@ impl Masters {
             let request = LookupVolumeRequest { volume_or_file_ids, collection: self.assign.collection.clone() };
             for found in self.call(&request, self.timeout).await?.volume_id_locations {
                 let servers: Vec<Server> = found.locations.iter().filter_map(Server::of).collect();
-                if let Some(volume) = found.volume_or_file_id.parse().ok().filter(|_| !servers.is_empty()) {
+                if !servers.is_empty()
+                    && let Ok(volume) = found.volume_or_file_id.parse()
+                {
                     all.insert(volume, servers);
                 }
             }

@@ -106,7 +106,7 @@ pub struct Opening {
 /// [`ZoneError::Offline`] if no master responds.
 pub fn stores(environment: Environment, cluster: &Cluster) -> BoxFuture<'_, Result<BTreeSet<StoreId>, ZoneError>> {
     Box::pin(async move {
-        let no_owner = (StoreId(0), ZoneIndex(0), Incarnation(0));
+        let no_owner = format::Owner { store: StoreId(0), zone: ZoneIndex(0), incarnation: Incarnation(0) };
         let core = Core::new(environment, cluster, Settings::default(), Arc::new(record::MemoryRecordStore::default()), no_owner);
         let listing = core.volumes.list_cluster().await?;
         Ok(listing.collections.iter().filter_map(|name| self::core::store_of(&cluster.collection_prefix, name)).collect())
@@ -143,7 +143,7 @@ impl SeaweedZone {
                     settings.chunk_bytes_max
                 )));
             }
-            let core = Core::new(environment, &cluster, settings, memory, (store, zone, incarnation));
+            let core = Core::new(environment, &cluster, settings, memory, format::Owner { store, zone, incarnation });
             core.record_cache.load().await?;
             let listing = core.volumes.list_cluster().await?;
             if let Some((volume, _)) = listing.volumes.iter().find(|(_, volume)| volume.expires) {

@@ -189,7 +189,8 @@ impl Core {
 
     /// The volumes that this process writes to, and the announced ones. Only the sealing gateway checks those at every probe.
     fn in_use(&self, now: Instant, is_sealer: bool) -> Vec<u32> {
-        let mut volumes = self.record_cache.watched((!is_sealer).then_some(now));
+        let due = if is_sealer { None } else { Some(now) };
+        let mut volumes = self.record_cache.watched(due);
         volumes.extend(self.recent_assignments().iter().map(|assigned| assigned.volume));
         volumes
     }
@@ -241,8 +242,9 @@ impl Core {
         let unresponsive = &Mutex::new(BTreeSet::new());
         let check = |volume: u32| async move {
             let renewal = if schedule.always_renewed == Some(volume) { renewal } else { renewal.min(Renewal::Changed) };
-            let found = (schedule.listing.volumes.get(&volume), is_listing_current);
-            Some((volume, self.probe_volume(volume, record.volumes.get(&volume)?, found, renewal, unresponsive).await))
+            let found = schedule.listing.volumes.get(&volume);
+            let known = record.volumes.get(&volume)?;
+            Some((volume, self.probe_volume(volume, known, found, is_listing_current, renewal, unresponsive).await))
         };
         let parallelism = self.settings.parallelism.max(schedule.listing.servers.len() / SERVERS_PER_CHECK).max(1);
         let checks = stream::iter(due.iter().copied()).map(check).buffer_unordered(parallelism);

@@ -100,19 +100,17 @@ impl SeaweedZone {
             unrecorded.retain(|seal| *seal != known.first_seal && *seal != known.seal);
             let fresh = core.trust.fresh(volume);
             let seal = core.put_seal(volume, &servers).await?;
-            let released = core
-                .record_cache
-                .update(|record| {
-                    let now =
-                        record.volumes.edit(volume).filter(|now| now.seal == known.seal && now.quarantine == known.quarantine);
-                    now.map(|now| {
-                        now.take_seal(seal);
-                        now.mark = marks.iter().min().copied().unwrap_or(now.mark);
-                        now.quarantine = None;
-                    })
-                })
-                .await?;
-            if released.is_none() {
+            let release = |record: &mut ClusterRecord| {
+                let Some(now) = record.volumes.edit(volume) else { return false };
+                if now.seal != known.seal || now.quarantine != known.quarantine {
+                    return false;
+                }
+                now.take_seal(seal);
+                now.mark = marks.iter().min().copied().unwrap_or(now.mark);
+                now.quarantine = None;
+                true
+            };
+            if !core.record_cache.update(release).await? {
                 let _ = core.remove(&[seal.fid(volume)]).await;
                 return Err(ZoneError::Offline(format!("the record of volume {volume} changed concurrently")));
             }

@@ -209,7 +209,7 @@ impl ClusterRecord {
     /// The record of a volume that was not declared lost.
     #[must_use]
     pub fn expected_volume(&self, volume: u32) -> Option<&VolumeRecord> {
-        self.volumes.get(&volume).filter(|_| !self.declared_lost.contains(&volume))
+        if self.declared_lost.contains(&volume) { None } else { self.volumes.get(&volume) }
     }
 
     /// Declares a volume lost, whether it is recorded or not. It stays quarantined until nothing references it.
@@ -254,7 +254,8 @@ impl ClusterRecord {
         let corrupt = || "the cluster record is corrupt".to_owned();
         let text = bytes.strip_suffix(b"\n").ok_or_else(corrupt)?;
         let end = text.iter().rposition(|byte| *byte == b'\n').ok_or_else(corrupt)?;
-        let (text, check) = (text.get(..end).unwrap_or_default(), text.get(end + 1..).unwrap_or_default());
+        let check = text.get(end + 1..).unwrap_or_default();
+        let text = text.get(..end).unwrap_or_default();
         if check != format!("{:08x}", crc::of(text)).as_bytes() {
             return Err(corrupt());
         }

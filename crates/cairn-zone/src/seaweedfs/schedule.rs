@@ -52,8 +52,10 @@ pub struct Schedule {
     reloads: u64,
     /// When the last probe began, if it verified the cluster.
     verified: Option<Instant>,
-    /// The position of the cycle, and the number of volumes that it has checked since the listing.
-    cycle: (u32, usize),
+    /// The volume at which the cycle continues.
+    next_in_cycle: u32,
+    /// The number of volumes that the cycle has checked since the listing.
+    checked_since_listing: usize,
     findings: BTreeMap<u32, Finding>,
     /// The finding from which the next probe continues.
     next_finding: u32,
@@ -69,21 +71,23 @@ pub struct Schedule {
 impl Schedule {
     /// The cycle starts at a `random` volume, so that gateways check different ones.
     pub fn new(per_probe: usize, random: u64) -> Self {
-        Self { per_probe: per_probe.max(1), cycle: (random as u32, 0), ..Self::default() }
+        Self { per_probe: per_probe.max(1), next_in_cycle: random as u32, ..Self::default() }
     }
 
     /// Starts a probe. Returns whether this process may have missed changes, because no probe has just verified the cluster.
     pub fn begin(&mut self, now: Instant, age_max: Duration) -> bool {
         self.is_recovering = false;
         let has_lapsed = self.verified.take().is_none_or(|verified| now - verified > age_max);
-        self.next_sample = (!has_lapsed).then(|| (self.next_sample.unwrap_or(0) + SAMPLES_PER_PROBE) % self.samples.len().max(1));
+        let next_sample = (self.next_sample.unwrap_or(0) + SAMPLES_PER_PROBE) % self.samples.len().max(1);
+        self.next_sample = if has_lapsed { None } else { Some(next_sample) };
         has_lapsed
     }
 
     /// Ends a probe that has verified the cluster.
     pub fn finish(&mut self, recorded: &VersionedRecord, began: Instant) {
         let last = self.in_turn(recorded).last();
-        self.cycle = (last.map_or(0, |volume| volume.wrapping_add(1)), self.cycle.1 + self.per_probe);
+        self.next_in_cycle = last.map_or(0, |volume| volume.wrapping_add(1));
+        self.checked_since_listing += self.per_probe;
         let last = from_around(&self.findings, self.next_finding).take(self.suspects_max()).last();
         self.next_finding = last.map_or(0, |volume| volume.wrapping_add(1));
         let is_expected = |volume: &u32| recorded.record.expected_volume(*volume).is_some();
@@ -104,10 +108,10 @@ impl Schedule {
         let is_draining = self.listing.servers.iter().any(|server| record.draining.contains(&server.http));
         self.is_listing_requested
             || self.always_renewed.is_some_and(is_closed)
-            || (is_draining && self.cycle.1 >= DRAIN_LISTING_PROBES * self.per_probe)
+            || (is_draining && self.checked_since_listing >= DRAIN_LISTING_PROBES * self.per_probe)
             || !recorded.has_entries()
             || recorded.reloads != self.reloads
-            || self.cycle.1 >= volumes
+            || self.checked_since_listing >= volumes
             || recorded.record.expected().next().is_none()
     }
 
@@ -142,7 +146,7 @@ impl Schedule {
     pub fn take_listing(&mut self, listing: Listing, recorded: &VersionedRecord, has_lapsed: bool) {
         let is_reloaded = std::mem::replace(&mut self.reloads, recorded.reloads) != recorded.reloads;
         for (volume, known) in recorded.record.expected() {
-            let earlier = self.listing.volumes.get(&volume).filter(|_| !is_reloaded);
+            let earlier = if is_reloaded { None } else { self.listing.volumes.get(&volume) };
             let Some(found) = listing.volumes.get(&volume) else {
                 self.findings.insert(volume, Finding::Missing);
                 continue;
@@ -159,7 +163,10 @@ impl Schedule {
         self.always_renewed = always_renewed(&recorded.record, &listing);
         self.samples = samples(&recorded.record, &listing);
         let end = recorded.record.volumes.last().map_or(1, |(last, _)| last.saturating_add(1));
-        (self.listing, self.is_listing_requested, self.cycle) = (listing, false, (self.cycle.0 % end, 0));
+        self.listing = listing;
+        self.is_listing_requested = false;
+        self.next_in_cycle %= end;
+        self.checked_since_listing = 0;
     }
 
     /// Applies a lookup of the `due` volumes. Returns `false` if one has disappeared, which only a listing can explain.
@@ -173,9 +180,11 @@ impl Schedule {
                 return false;
             };
             for server in &servers {
-                if self.samples.insert(server.clone(), self.samples.get(server).copied().unwrap_or(*volume)).is_none()
-                    && !self.listing.servers.contains(server)
-                {
+                if self.samples.contains_key(server) {
+                    continue;
+                }
+                self.samples.insert(server.clone(), *volume);
+                if !self.listing.servers.contains(server) {
                     // Only a listing shows how much room the server has.
                     self.is_listing_requested = true;
                     self.listing.servers.push(server.clone());
@@ -221,7 +230,7 @@ impl Schedule {
     /// The next volumes of the cycle. That is all of them while gateways can write without announcements.
     fn in_turn<'a>(&self, recorded: &'a VersionedRecord) -> impl Iterator<Item = u32> + use<'a> {
         let volumes = &recorded.record.volumes;
-        let first = self.cycle.0;
+        let first = self.next_in_cycle;
         let count = if recorded.has_entries() { self.per_probe } else { usize::MAX };
         volumes.range(first..).chain(volumes.range(..first)).map(|(volume, _)| *volume).take(count)
     }
@@ -296,11 +305,14 @@ fn from_around(findings: &BTreeMap<u32, Finding>, first: u32) -> impl Iterator<I
 
 /// Whether a listed volume needs a check. One that is as in the `earlier` listing needs none, unless it has lost data since.
 fn differs(known: &VolumeRecord, found: &Volume, earlier: Option<&Volume>) -> bool {
-    let state =
-        |volume: &Volume| (Mark { revision: volume.revision, bytes: volume.size }, names(&volume.servers), volume.erasure_coded);
-    let now = state(found);
-    let is_recorded = now.0 == known.mark && now.1 == known.servers && !now.2;
-    now.0.is_behind(known.mark) || (!is_recorded && earlier.is_none_or(|earlier| state(earlier) != now))
+    let mark_of = |volume: &Volume| Mark { revision: volume.revision, bytes: volume.size };
+    let mark = mark_of(found);
+    let servers = names(&found.servers);
+    let is_recorded = mark == known.mark && servers == known.servers && !found.erasure_coded;
+    let is_as_before = |earlier: &Volume| {
+        mark_of(earlier) == mark && names(&earlier.servers) == servers && earlier.erasure_coded == found.erasure_coded
+    };
+    mark.is_behind(known.mark) || (!is_recorded && !earlier.is_some_and(is_as_before))
 }
 
 /// For each server, the volume that shows its kind of index best: the newest writable one.

@@ -30,7 +30,10 @@ struct PendingRead<'a> {
 
 impl Drop for PendingRead<'_> {
     fn drop(&mut self) {
-        let Some(response) = self.response.take().filter(|_| tokio::runtime::Handle::try_current().is_ok()) else { return };
+        let Some(response) = self.response.take() else { return };
+        if tokio::runtime::Handle::try_current().is_err() {
+            return;
+        }
         let continued = self.core.continued_reads.clone();
         let server = self.server.to_owned();
         let may_continue = {

@@ -101,21 +101,19 @@ impl Core {
         let free_of = |status: &Status| status.disk_statuses.iter().flatten().map(|disk| disk.free).reduce(u64::saturating_add);
         self.disks.lock().reported_free_bytes =
             servers.iter().zip(&reported).filter_map(|(server, status)| Some((server.http.clone(), free_of(status)?))).collect();
-        let mut volumes: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
+        let mut volumes: BTreeMap<u32, LiveChunks> = BTreeMap::new();
         let disks = reported.iter().flat_map(|status| status.disk_statuses.iter().flatten());
         let reported_free_bytes = disks.map(|disk| disk.free).fold(0, u64::saturating_add);
-        for volume in reported
-            .into_iter()
-            .filter_map(|status| status.volumes)
-            .flatten()
-            .filter(|volume| volume.collection == self.collection && !recorded.record.declared_lost.contains(&volume.id))
-        {
+        for volume in reported.into_iter().filter_map(|status| status.volumes).flatten() {
+            if volume.collection != self.collection || recorded.record.declared_lost.contains(&volume.id) {
+                continue;
+            }
             let seals = recorded.record.volumes.get(&volume.id).map_or(0, VolumeRecord::seals);
-            let (needles, bytes) = live(&volume);
-            volumes.insert(volume.id, (needles.saturating_sub(seals), bytes));
+            let LiveChunks { count, bytes } = live(&volume);
+            volumes.insert(volume.id, LiveChunks { count: count.saturating_sub(seals), bytes });
         }
-        let chunks = volumes.values().map(|(chunks, _)| *chunks).fold(0, u64::saturating_add);
-        let bytes = volumes.values().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
+        let chunks = volumes.values().map(|live| live.count).fold(0, u64::saturating_add);
+        let bytes = volumes.values().map(|live| live.bytes).fold(0, u64::saturating_add);
         let copies = listing.volumes.values().map(|volume| volume.copies).max().unwrap_or(1).max(1);
         let left_in_volumes: u64 = listing
             .volumes
@@ -146,11 +144,18 @@ pub(super) fn decoded(body: &Bytes) -> Result<Status, serde_json::Error> {
     serde_json::from_slice(body)
 }
 
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct LiveChunks {
+    count: u64,
+    bytes: u64,
+}
+
 /// The number of live needles and their chunk bytes.
-pub(super) fn live(volume: &VolumeStatus) -> (u64, u64) {
+pub(super) fn live(volume: &VolumeStatus) -> LiveChunks {
     let chunks = volume.file_count.saturating_sub(volume.delete_count);
     let counted = volume.size.saturating_sub(volume.deleted_byte_count);
-    (chunks, counted.saturating_sub(chunks.saturating_mul(NEEDLE_COUNTED_BYTES + HEADER_BYTES as u64)))
+    let overhead = chunks.saturating_mul(NEEDLE_COUNTED_BYTES + HEADER_BYTES as u64);
+    LiveChunks { count: chunks, bytes: counted.saturating_sub(overhead) }
 }
 
 #[cfg(test)]
@@ -165,7 +170,7 @@ mod tests {
         );
         let volumes = decoded(&body).unwrap().volumes.unwrap();
         // Three chunks of 100, 4,996 and 0 bytes, of which the first was deleted.
-        assert_eq!(live(&volumes[0]), (2, 4_996));
+        assert_eq!(live(&volumes[0]), super::LiveChunks { count: 2, bytes: 4_996 });
         assert!(decoded(&Bytes::from_static(b"{\"Volumes\":null}")).unwrap().volumes.is_none());
         assert!(decoded(&Bytes::from_static(b"<html>")).is_err());
     }

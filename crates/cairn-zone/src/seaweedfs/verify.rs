@@ -117,8 +117,11 @@ impl Core {
     pub fn trusted(&self, assigned: &Assigned, age_max: Duration) -> Option<FailureCounts> {
         // A verification that was running when the volume was quarantined or declared lost may have succeeded afterwards.
         let recorded = self.record_cache.seen();
-        recorded.record.volumes.get(&assigned.volume).filter(|known| known.quarantine.is_none())?;
-        if is_draining(&recorded.record, assigned) || !self.record_cache.is_announced(assigned.volume) {
+        let known = recorded.record.volumes.get(&assigned.volume)?;
+        if known.quarantine.is_some()
+            || is_draining(&recorded.record, assigned)
+            || !self.record_cache.is_announced(assigned.volume)
+        {
             return None;
         }
         self.trust.verified_within(assigned.volume, age_max).filter(|failures| *failures == self.failures(&assigned.servers))
@@ -233,12 +236,8 @@ impl Core {
             Sealed::Nowhere => return Err(ZoneError::Offline(format!("volume {volume} lost its first seal"))),
             Sealed::Partly(_, why) | Sealed::Unreadable(why) => return Err(ZoneError::Offline(why)),
         }
-        let mark = self
-            .marks(volume, servers)
-            .await?
-            .into_iter()
-            .min()
-            .ok_or_else(|| ZoneError::Offline(format!("volume {volume} has no server")))?;
+        let marks = self.marks(volume, servers).await?;
+        let mark = marks.into_iter().min().ok_or_else(|| ZoneError::Offline(format!("volume {volume} has no server")))?;
         let new_volume = VolumeRecord::new_volume(seal, mark, names(servers));
         // A failed update may still have been saved, so the seal stays.
         let known = self

@@ -71,7 +71,8 @@ impl Core {
         &self,
         volume: u32,
         known: &VolumeRecord,
-        (found, is_current): (Option<&Volume>, bool),
+        found: Option<&Volume>,
+        is_current: bool,
         renewal: Renewal,
         unresponsive: &Mutex<BTreeSet<String>>,
     ) -> VolumeResult {
@@ -151,7 +152,7 @@ impl Core {
                 };
             }
             if sealing && verified.seal.is_none() {
-                verified.mark = marks.iter().min().copied().filter(|_| is_read_only);
+                verified.mark = if is_read_only { marks.iter().min().copied() } else { None };
                 verified.has_refused_seal = !is_read_only;
             }
             verified.is_unsealed &= verified.mark.is_none();
@@ -186,7 +187,9 @@ impl Core {
         }
         match self.marks(volume, &servers).await {
             Ok(marks) => {
-                (verified.mark, verified.seal, verified.covered) = (marks.into_iter().min(), Some(seal), covered);
+                verified.mark = marks.into_iter().min();
+                verified.seal = Some(seal);
+                verified.covered = covered;
                 VolumeResult::Verified(verified)
             }
             Err(error) => VolumeResult::Unknown(error.to_string(), true),

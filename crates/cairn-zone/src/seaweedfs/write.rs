@@ -122,7 +122,7 @@ impl Core {
         let mut failure = None;
         loop {
             let may_add = attempts.len() < HEDGED_MAX && tried.len() < SERVERS_TRIED_MAX;
-            let target = may_add.then(|| self.choose_target(needle.bytes as u64, tried)).flatten();
+            let target = if may_add { self.choose_target(needle.bytes as u64, tried) } else { None };
             let server = target.as_ref().map(|target| target.server.clone());
             tried.extend(server.clone());
             attempts.extend(target.map(|target| self.attempt_on(target, needle)));

@@ -18,7 +18,7 @@ fn picked(picked: &Picked) -> (u32, bool) {
 
 #[tokio::test(start_paused = true)]
 async fn volumes_rotate_until_their_assignment_is_used_up_or_expired() {
-    let mut state = State::default();
+    let mut state = AssignmentState::default();
     let now = Instant::now();
     assert_eq!(picked(&state.pick(1, now)), (0, false));
     state.renew(vec![(7, vec![server("a")]), (8, vec![server("b")])], u64::MAX, &settings(), now);
@@ -35,7 +35,7 @@ async fn volumes_rotate_until_their_assignment_is_used_up_or_expired() {
 
 #[tokio::test(start_paused = true)]
 async fn an_assignment_is_renewed_when_its_booking_is_used_up() {
-    let mut state = State::default();
+    let mut state = AssignmentState::default();
     let now = Instant::now();
     state.renew(vec![(7, vec![server("a")])], 100, &settings(), now);
     let fresh: Vec<bool> = (0..3).map(|_| picked(&state.pick(50, now)).1).collect();
@@ -46,12 +46,14 @@ async fn an_assignment_is_renewed_when_its_booking_is_used_up() {
 fn bookings_follow_the_bytes_written() {
     const CHUNK: u64 = 4 << 20;
     const VOLUME: u64 = 2 << 30;
-    let booking = |written_bytes, write_bytes| State { written_bytes, ..State::default() }.next_booking(write_bytes, 3, VOLUME);
+    let booking = |written_bytes, write_bytes| {
+        AssignmentState { written_bytes, ..AssignmentState::default() }.next_booking(write_bytes, 3, VOLUME)
+    };
     assert_eq!(booking(0, CHUNK), CHUNK, "an idle gateway books one write");
     assert_eq!(booking(3 * CHUNK, CHUNK), 2 * CHUNK);
     assert_eq!(booking(3_000, 100), 2_000, "small writes book little");
     assert_eq!(booking(1_000 * CHUNK, CHUNK), VOLUME / 128);
-    let mut state = State { written_bytes: 1_000 * CHUNK, ..State::default() };
+    let mut state = AssignmentState { written_bytes: 1_000 * CHUNK, ..AssignmentState::default() };
     state.next_booking(CHUNK, 3, VOLUME);
     assert_eq!(state.next_booking(CHUNK, 3, VOLUME), CHUNK, "a burst is booked once");
 }

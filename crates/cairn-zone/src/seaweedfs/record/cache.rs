@@ -170,7 +170,8 @@ impl RecordCache {
                 }
                 loaded.entries.clear();
             } else if loaded.hash_with(before.record.entries_hash, stored.clone()) == record.entries_hash {
-                (record.volumes, record.declared_lost) = (before.record.volumes.clone(), before.record.declared_lost.clone());
+                record.volumes = before.record.volumes.clone();
+                record.declared_lost = before.record.declared_lost.clone();
             } else {
                 continue;
             }
@@ -178,7 +179,8 @@ impl RecordCache {
             for (volume, (_, entry)) in changed {
                 entry.apply(&mut record, volume);
             }
-            let earliest = loaded.began.replace(began).filter(|_| !is_reload);
+            let previous = loaded.began.replace(began);
+            let earliest = if is_reload { None } else { previous };
             return Ok(self.keep(revision, record, earliest, is_reload));
         }
         Err(ZoneError::Offline("the entries of the cluster record do not match its head".to_owned()))
@@ -191,7 +193,7 @@ impl RecordCache {
         loop {
             let page = self.timed(self.store.load(from.clone())).await?;
             for (key, value) in &page.entries {
-                let (volume, stored, entry) = entries::decode(key, value).map_err(ZoneError::Refused)?;
+                let entries::Decoded { volume, stored, entry } = entries::decode(key, value).map_err(ZoneError::Refused)?;
                 changed.insert(volume, (stored, entry));
             }
             match page.entries.last() {
@@ -232,7 +234,7 @@ impl RecordCache {
             } else {
                 closed_volumes.remove_mut(&volume);
             }
-            let earlier = before.record.volumes.get(&volume).filter(|_| !is_reload).map_or(0, |known| known.announced);
+            let earlier = if is_reload { 0 } else { before.record.volumes.get(&volume).map_or(0, |known| known.announced) };
             match record.expected_volume(volume) {
                 Some(known) if known.announced != earlier => announced.push((known.announced, volume)),
                 Some(_) => {}
@@ -292,7 +294,8 @@ impl RecordCache {
             }
             let began = Instant::now();
             if self.save(&mut loaded, before.revision, &mut record, &changed).await? {
-                (record.volumes.changed, loaded.began) = (changed, Some(began));
+                record.volumes.changed = changed;
+                loaded.began = Some(began);
                 self.keep(revision, record, Some(began), false);
                 return Ok(result);
             }

@@ -49,10 +49,17 @@ pub fn key(revision: u64, volume: u32) -> Bytes {
     [&revision.to_be_bytes()[..], &volume.to_be_bytes()].concat().into()
 }
 
+pub struct Decoded {
+    pub volume: u32,
+    pub stored: Stored,
+    pub entry: Entry,
+}
+
 /// Returns the volume and its entry.
-pub fn decode(mut key: &[u8], value: &[u8]) -> Result<(u32, Stored, Entry), String> {
+pub fn decode(mut key: &[u8], value: &[u8]) -> Result<Decoded, String> {
     let corrupt = |why: &dyn std::fmt::Display| format!("an entry of the cluster record is corrupt: {why}");
     let revision = key.try_get_u64().map_err(|error| corrupt(&error))?;
     let volume = key.try_get_u32().map_err(|error| corrupt(&error))?;
-    Ok((volume, Stored::new(revision, volume, value), serde_json::from_slice(value).map_err(|error| corrupt(&error))?))
+    let entry = serde_json::from_slice(value).map_err(|error| corrupt(&error))?;
+    Ok(Decoded { volume, stored: Stored::new(revision, volume, value), entry })
 }

@@ -197,7 +197,7 @@ fn parsed(text: &str) -> Option<(u64, u32)> {
 
 /// State shared by the HTTP and gRPC services.
 #[derive(Default)]
-struct State {
+struct FakeState {
     log: Mutex<Vec<String>>,
     kind: Mutex<ServerKind>,
     puts: Mutex<VecDeque<Put>>,
@@ -226,13 +226,13 @@ struct State {
 pub struct Fake {
     /// The master's gRPC address.
     pub grpc: String,
-    state: Arc<State>,
+    state: Arc<FakeState>,
 }
 
 impl Fake {
     /// Starts a cluster without faults.
     pub async fn start() -> Self {
-        let state = Arc::new(State::default());
+        let state = Arc::new(FakeState::default());
         state.assigned.store(VOLUME as usize, Ordering::SeqCst);
         let http = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let grpc = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -437,7 +437,7 @@ impl Fake {
     }
 }
 
-impl State {
+impl FakeState {
     fn location(&self, volume: u32) -> Location {
         Location { url: Servers::address(&self.http.lock(), volume), grpc_port: self.grpc_port.load(Ordering::SeqCst) as u32 }
     }
@@ -457,7 +457,7 @@ async fn body_of(body: &mut Incoming) -> Bytes {
     all.freeze()
 }
 
-async fn serve_http(state: Arc<State>, mut request: Request<Incoming>) -> Result<Response<Frames>, String> {
+async fn serve_http(state: Arc<FakeState>, mut request: Request<Incoming>) -> Result<Response<Frames>, String> {
     state.servers.requests.fetch_add(1, Ordering::SeqCst);
     let bytes = body_of(request.body_mut()).await;
     let path = request.uri().path().trim_start_matches('/').to_owned();
@@ -519,7 +519,7 @@ fn response(status: StatusCode, etag: &str, body: Bytes) -> Response<Frames> {
     response
 }
 
-async fn put(state: &State, volume: u32, fid: &str, bytes: &Bytes, query: Option<&str>) -> Result<Response<Frames>, String> {
+async fn put(state: &FakeState, volume: u32, fid: &str, bytes: &Bytes, query: Option<&str>) -> Result<Response<Frames>, String> {
     if query == Some("fsync=true&type=replicate") {
         state.note(format!("unforwarded {volume},{fid}"));
     } else {
@@ -560,7 +560,7 @@ fn refusal(why: &str) -> Response<Frames> {
     response(StatusCode::INTERNAL_SERVER_ERROR, "", serde_json::json!({"error": why}).to_string().into())
 }
 
-async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result<Response<Frames>, Infallible> {
+async fn serve_grpc(state: Arc<FakeState>, mut request: Request<Incoming>) -> Result<Response<Frames>, Infallible> {
     state.servers.requests.fetch_add(1, Ordering::SeqCst);
     let body = body_of(request.body_mut()).await;
     let message = body.get(5..).unwrap_or_default();
@@ -657,7 +657,7 @@ async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result
 }
 
 /// The response to a request whose only purpose is to tell the kinds of server apart.
-fn inspection(state: &State, path: &str, message: &[u8]) -> Option<Response<Frames>> {
+fn inspection(state: &FakeState, path: &str, message: &[u8]) -> Option<Response<Frames>> {
     let status = |code| Response::builder().header("grpc-status", code).body(Frames(VecDeque::new())).expect("a response");
     let kind = *state.kind.lock();
     match path {
@@ -671,7 +671,7 @@ fn inspection(state: &State, path: &str, message: &[u8]) -> Option<Response<Fram
     }
 }
 
-fn look_up(state: &State, id: &str, collection: &str) -> VolumeIdLocation {
+fn look_up(state: &FakeState, id: &str, collection: &str) -> VolumeIdLocation {
     let volumes = state.volumes.lock();
     let volume = id.parse().expect("a volume");
     let found = volumes.get(&volume).filter(|found| !found.unlisted);
@@ -684,7 +684,7 @@ fn look_up(state: &State, id: &str, collection: &str) -> VolumeIdLocation {
     }
 }
 
-fn listing(state: &State, collection: &str) -> VolumeListResponse {
+fn listing(state: &FakeState, collection: &str) -> VolumeListResponse {
     state.note("list ".to_owned());
     let is_requested = |name: &str| collection.is_empty() || name == collection;
     let volumes = state.volumes.lock();
@@ -719,13 +719,15 @@ fn listing(state: &State, collection: &str) -> VolumeListResponse {
     VolumeListResponse { topology_info: Some(TopologyInfo { data_center_infos: vec![center] }), volume_size_limit_mb: 1 }
 }
 
-fn delete(state: &State, file_id: &str, skip_cookie_check: bool) -> DeleteResult {
+fn delete(state: &FakeState, file_id: &str, skip_cookie_check: bool) -> DeleteResult {
     let result = |status, error: &str| DeleteResult { file_id: file_id.to_owned(), status, error: error.to_owned() };
     let (volume, fid) = file_id.split_once(',').expect("a file id");
     let (key, cookie) = parsed(fid).expect("a file id");
     let kind = if key < FIRST_CHUNK { "unseal" } else { "delete" };
     state.note(format!("{kind} {file_id}"));
-    if let Some((status, error)) = state.deletion.lock().filter(|_| key >= FIRST_CHUNK) {
+    if let Some((status, error)) = *state.deletion.lock()
+        && key >= FIRST_CHUNK
+    {
         return result(status, error);
     }
     let mut volumes = state.volumes.lock();

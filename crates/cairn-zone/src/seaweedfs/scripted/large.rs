@@ -147,7 +147,8 @@ async fn work_per_probe(volumes: u32) -> [usize; 3] {
     for counter in 0..probes {
         write(&zone, counter as u64).await.expect("writing");
         zone.probe_and_renew().await.expect("a probe");
-        (requests, listings) = (requests + large.fake.log().len(), listings + large.fake.logged("list ").len());
+        requests += large.fake.log().len();
+        listings += large.fake.logged("list ").len();
         large.fake.clear_log();
     }
     [requests, listings * volumes as usize, large.record.1.load(Ordering::Relaxed)].map(|total| total / probes)
@@ -314,7 +315,8 @@ async fn a_sweep_for_recent_sessions_reads_only_the_volumes_that_were_announced(
         let mut from = None;
         loop {
             let page = zone.enumerate(SessionId(9), from, 100).await.expect("listing");
-            (found, from) = (found + page.found.len(), page.next);
+            found += page.found.len();
+            from = page.next;
             if from.is_none() {
                 return (found, large.fake.logged("index").len());
             }
