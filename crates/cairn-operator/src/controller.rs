@@ -187,7 +187,8 @@ async fn watch(operator: Arc<Operator>, namespace: Option<&str>) {
     let secrets =
         watcher(secrets, selector).touched_objects().predicate_filter(predicates::resource_version, PredicateConfig::default());
     // A role names its service account's UID. Without an issuer, the operator has no permission to read service accounts.
-    let accounts = futures::stream::iter(operator.issuer.is_some().then(|| watcher(accounts, watch_config()).default_backoff()))
+    let accounts = operator.issuer.is_some().then(|| watcher(accounts, watch_config()).default_backoff());
+    let accounts = futures::stream::iter(accounts)
         .flatten()
         .touched_objects()
         .predicate_filter(predicates::resource_version, PredicateConfig::default());

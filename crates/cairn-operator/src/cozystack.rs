@@ -55,7 +55,8 @@ pub fn rival<'a>(name: &str, bucket: &'a Bucket, user: &str, neighbors: impl Ite
         let is_self = claimant.metadata.name == bucket.metadata.name;
         let mut users = claimant.spec.users.keys().filter(|other| !is_self || *other != user);
         let claims_copy = users.any(|other| names(&claimant_name, other).iter().any(|claimed| claimed == name));
-        (claims_copy || secrets::is_primary_name(claimant, name))
+        let is_claimed = claims_copy || secrets::is_primary_name(claimant, name);
+        is_claimed
             .then(|| format!("the Secret name {name} is ambiguous: the Bucket {claimant_name} also needs it for another key"))
     })
 }

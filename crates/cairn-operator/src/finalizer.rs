@@ -216,7 +216,8 @@ impl Operator {
         }
         self.revoke(&tenant, owner, |key| owner.user_of(key).is_some() || owner.is_predecessor_key(key)).await?;
         self.delete_roles(&tenant, &owner.description_prefix()).await?;
-        if let Some(found) = found.filter(|_| *policy == DeletionPolicy::Retain || result == CleanupResult::Retained) {
+        let is_kept = *policy == DeletionPolicy::Retain || result == CleanupResult::Retained;
+        if is_kept && let Some(found) = found {
             self.gateway.make_private(&tenant, &name, &found.created).await?;
         }
         Ok(result)

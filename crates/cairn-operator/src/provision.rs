@@ -69,7 +69,10 @@ impl Tenants {
                 None => free = free.or(Some(candidate)),
             }
         }
-        let Some(free) = free.filter(|_| create) else { return Ok(None) };
+        if !create {
+            return Ok(None);
+        }
+        let Some(free) = free else { return Ok(None) };
         match gateway.create_tenant(&free, Some(uid)).await {
             // The first buckets of a namespace race to create its tenant.
             Err(error @ GatewayError::Exists(_)) => gateway.tenant(&free).await?.filter(is_ours).map(Some).ok_or(error),

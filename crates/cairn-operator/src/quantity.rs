@@ -16,7 +16,10 @@ pub fn parse(text: &str) -> Result<u64, InvalidQuantity> {
     let unit = text.trim_start_matches(|character: char| character.is_ascii_digit() || character == '.');
     let is_exponent = unit.starts_with(['e', 'E']) && unit.ends_with(|character: char| character.is_ascii_digit());
     let is_unit = is_exponent || ["", "k", "M", "G", "T", "P", "E", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"].contains(&unit);
-    cairn_config::value::size(text).ok().filter(|_| is_unit).ok_or_else(|| InvalidQuantity(text.to_owned()))
+    match cairn_config::value::size(text) {
+        Ok(size) if is_unit => Ok(size),
+        _ => Err(InvalidQuantity(text.to_owned())),
+    }
 }
 
 /// Writes a count as its shortest exact quantity.

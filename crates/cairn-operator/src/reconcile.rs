@@ -19,7 +19,7 @@ use kube::{Api, Resource, ResourceExt};
 use tokio::time::Instant;
 
 use crate::bucket::{Bucket, BucketStatus};
-use crate::configuration::resource::Report;
+use crate::configuration::resource::ConfigurationReport;
 use crate::configuration::{Applied, Target};
 use crate::credentials::{self, Owner, Plan, Users, plan};
 use crate::finalizer::{Cleanup, CleanupResult};
@@ -115,7 +115,8 @@ pub fn after_failure(bucket: &Bucket, failure: &Failure, operator: &Operator) ->
     let uid = bucket.uid().unwrap_or_default();
     let mut failures = operator.failures.lock();
     let (count, last) = failures.entry(uid.clone()).or_insert_with(|| (0, Instant::now()));
-    (*count, *last) = (count.saturating_add(1), Instant::now());
+    *count = count.saturating_add(1);
+    *last = Instant::now();
     let backoff = backoff(*count, &uid);
     operator.metrics.failing.set(failures.len() as u64);
     tracing::warn!(bucket = %bucket.name_any(), namespace = bucket.namespace(), %failure, pause = ?backoff, "reconcile failed; retrying");
@@ -233,7 +234,13 @@ impl Operator {
     }
 
     /// Reports a failure in the status and, if the status changed, in an event.
-    async fn report_failure(&self, buckets: &Api<Bucket>, bucket: &Bucket, failure: &Failure, report: Option<&Report>) {
+    async fn report_failure(
+        &self,
+        buckets: &Api<Bucket>,
+        bucket: &Bucket,
+        failure: &Failure,
+        report: Option<&ConfigurationReport>,
+    ) {
         let reason = failure.reason();
         let message = failure.to_string();
         let is_stalled = matches!(failure, Failure::Stalled { .. });
@@ -386,7 +393,7 @@ impl<'a> Reconcile<'a> {
 
     /// Reconciles the bucket, its keys and its Secrets. A failure to write a Cozystack Secret is returned beside the bucket,
     /// because it must not make the Bucket unready. `report` is set even if a later step fails.
-    async fn run(&self, report: &mut Option<Report>) -> Result<(BucketState, Option<Failure>), Failure> {
+    async fn run(&self, report: &mut Option<ConfigurationReport>) -> Result<(BucketState, Option<Failure>), Failure> {
         let gateway = &self.operator.gateway;
         let mut found = provide_bucket(gateway, &self.tenant, &self.name).await?;
         let keys = gateway.keys(&self.tenant, &self.owner.description_prefix()).await?;
@@ -581,7 +588,10 @@ impl<'a> Reconcile<'a> {
                 self.dry_run_create(&secrets::credentials(self.bucket, group, user, endpoint, &placeholder)).await?;
             }
         }
-        if let Some(held) = held.as_ref().filter(|_| keep && needs_rotation) {
+        if keep
+            && needs_rotation
+            && let Some(held) = &held
+        {
             // Set the expiry first. After a crash, the next reconcile replaces a key that has an expiry.
             self.operator.gateway.expire_key(&held.access_key_id, self.operator.overlap).await?;
             keep = false;
@@ -589,7 +599,7 @@ impl<'a> Reconcile<'a> {
         for key in revoke {
             self.operator.gateway.revoke_key(&key).await?;
         }
-        let credentials = if let Some(held) = held.filter(|_| keep) {
+        let credentials = if keep && let Some(held) = held {
             held
         } else {
             let description = self.owner.description(user);

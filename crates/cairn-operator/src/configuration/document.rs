@@ -17,7 +17,10 @@ pub fn wanted(field: Field, spec: &BucketSpec) -> Option<String> {
         Field::ObjectOwnership => {
             node("OwnershipControls", [node("Rule", [leaf("ObjectOwnership", format!("{:?}", spec.object_ownership?))])])
         }
-        Field::Lifecycle => node("LifecycleConfiguration", spec.lifecycle.iter().flatten().enumerate().map(lifecycle_rule)),
+        Field::Lifecycle => node(
+            "LifecycleConfiguration",
+            spec.lifecycle.iter().flatten().enumerate().map(|(index, rule)| lifecycle_rule(index, rule)),
+        ),
         Field::Encryption => encryption(spec.encryption.as_ref()?),
         Field::Notifications => node("NotificationConfiguration", spec.notifications.iter().flatten().map(notification)),
         Field::Replication => replication(spec.replication.as_ref()?),
@@ -60,7 +63,7 @@ fn website(website: &Website) -> Element {
     node("WebsiteConfiguration", [index].into_iter().chain(error))
 }
 
-fn lifecycle_rule((index, rule): (usize, &LifecycleRule)) -> Element {
+fn lifecycle_rule(index: usize, rule: &LifecycleRule) -> Element {
     let filter = node("Filter", [leaf("Prefix", &rule.prefix.0)]);
     let children = [leaf("ID", format!("spec.lifecycle.{index}")), filter, leaf("Status", "Enabled")];
     let expiration = match (rule.expire_days, rule.noncurrent_expire_days) {
@@ -91,8 +94,8 @@ fn encryption(encryption: &Encryption) -> Element {
 }
 
 fn notification(rule: &Notification) -> Element {
-    let defaults = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"].into_iter().filter(|_| rule.events.is_empty());
-    let events = rule.events.iter().map(String::as_str).chain(defaults).map(|name| leaf("Event", name));
+    let defaults: &[&str] = if rule.events.is_empty() { &["s3:ObjectCreated:*", "s3:ObjectRemoved:*"] } else { &[] };
+    let events = rule.events.iter().map(String::as_str).chain(defaults.iter().copied()).map(|name| leaf("Event", name));
     let filters = [("prefix", rule.prefix.as_ref().map(|prefix| &prefix.0)), ("suffix", rule.suffix.as_ref())]
         .into_iter()
         .filter_map(|(name, value)| Some(node("FilterRule", [leaf("Name", name), leaf("Value", value?)])));

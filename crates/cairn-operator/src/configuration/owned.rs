@@ -74,7 +74,9 @@ fn retain(field: Field, document: &str, keep: &mut dyn FnMut(&str) -> bool) -> O
     }
     if !matches!(field, Field::Lifecycle | Field::Cors | Field::Notifications | Field::Replication) {
         // The gateway appends a comment to a logging configuration whose target was deleted.
-        return keep(&canonical(field, document.split("<!--").next()?)?).then(|| document.to_owned());
+        let without_comments = document.split("<!--").next()?;
+        let is_kept = keep(&canonical(field, without_comments)?);
+        return is_kept.then(|| document.to_owned());
     }
     let mut keep = |context: &str, element: &Element| {
         canonical(field, &format!("<Part>{context}{}</Part>", element.to_compact())).is_none_or(|part| keep(&part))

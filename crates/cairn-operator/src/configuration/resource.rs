@@ -40,7 +40,7 @@ fn from_stored_form(stored: &Applied) -> Applied {
 }
 
 /// What the status says about the configurations and roles.
-pub struct Report {
+pub struct ConfigurationReport {
     /// The `Configured` condition.
     pub condition: ConditionUpdate,
     /// Whether a user or an administrator must act.
@@ -51,7 +51,7 @@ pub struct Report {
     role_arns: Option<BTreeMap<String, String>>,
 }
 
-impl Report {
+impl ConfigurationReport {
     pub fn fill(&self, status: &mut BucketStatus) {
         status.public_url.clone_from(&self.public_url);
         status.website_url.clone_from(&self.website_url);
@@ -70,7 +70,7 @@ impl Target<'_> {
         bucket: &Bucket,
         found: &BucketState,
         has_predecessor: bool,
-    ) -> Result<(Report, Option<Failure>), Failure> {
+    ) -> Result<(ConfigurationReport, Option<Failure>), Failure> {
         let mut record = StatusRecord::read(operator, bucket).await?;
         if has_predecessor && self.gateway.is_upgraded().await? {
             for field in INHERITED {
@@ -84,11 +84,12 @@ impl Target<'_> {
             failures.extend(self.check_empty_lists(&bucket.spec).await.err());
             failures
         };
-        let mut website_url = found.website_url.clone().filter(|_| bucket.spec.website.is_some());
-        if bucket.spec.website.is_some() && website_url.is_none() {
-            // The gateway reports the URL only once the bucket has a website.
-            website_url = self.gateway.bucket(self.tenant, self.name).await?.and_then(|found| found.website_url);
-        }
+        // The gateway reports the URL only once the bucket has a website.
+        let website_url = match &found.website_url {
+            _ if bucket.spec.website.is_none() => None,
+            Some(url) => Some(url.clone()),
+            None => self.gateway.bucket(self.tenant, self.name).await?.and_then(|found| found.website_url),
+        };
         let role_arns = roles::reconcile(operator, self.tenant, bucket, &mut failures).await;
         let warnings = self.warnings(bucket, found, &mut failures).await;
         let is_stalled = |failure: &Failure| matches!(failure, Failure::Stalled { .. });
@@ -103,7 +104,7 @@ impl Target<'_> {
         let message = cairn_config::command::complete_for(self.tenant, &messages.join("; "));
         let reason = failures.first().map_or("Applied", Failure::reason);
         let condition = ConditionUpdate::new(CONFIGURED, failures.is_empty(), reason, message);
-        let report = Report {
+        let report = ConfigurationReport {
             condition,
             is_stalled: failures.iter().any(is_stalled),
             public_url: found.alias.as_ref().map(|alias| format!("{}/{alias}/", operator.endpoint.url())),
@@ -153,7 +154,9 @@ impl Target<'_> {
 fn summary(field: Field, warnings: &[String]) -> Option<String> {
     const SHOWN_MAX: usize = 5;
     let mut shown: Vec<_> = warnings.iter().take(SHOWN_MAX).map(|warning| format!("{warning:.600}")).collect();
-    shown.extend((warnings.len() > SHOWN_MAX).then(|| format!("There are {} warnings in all.", warnings.len())));
+    if warnings.len() > SHOWN_MAX {
+        shown.push(format!("There are {} warnings in all.", warnings.len()));
+    }
     (!shown.is_empty()).then(|| format!("spec.{}: {}", field.name(), shown.join(" ").trim_end_matches('.')))
 }
 

@@ -26,7 +26,10 @@ pub(super) fn is_parked(cluster: &DynamicObject, pod: &str) -> bool {
 
 /// Returns `None` unless the pod is parked. The name of the ephemeral container records the progress.
 pub(super) fn next_step(cluster: &DynamicObject, pod: &Pod) -> Option<Step> {
-    let name = Some(pod.name_any()).filter(|name| is_parked(cluster, name))?;
+    let name = pod.name_any();
+    if !is_parked(cluster, &name) {
+        return None;
+    }
     let detected = cluster.data["status"]["divergedInstances"][name.as_str()]["detectedAt"].as_str()?;
     let prefix = format!("cairn-rewind-{}-", detected.replace(|character: char| !character.is_ascii_digit(), ""));
     let spec = pod.spec.as_ref()?;

@@ -131,7 +131,7 @@ pub(super) fn key(found: api::Key, now: &str) -> Key {
         description: found.description,
         enabled: found.enabled,
         expires: found.expires.is_some() && !has_expired,
-        grant: grant.filter(|_| !has_expired),
+        grant: if has_expired { None } else { grant },
     }
 }
 
@@ -199,12 +199,16 @@ impl Gateway {
         let list = Request::bucket(Method::GET, bucket).query("list-type", "2").query("max-keys", "0").query("prefix", prefix);
         let write = Request::object(Method::PUT, bucket, &format!("{}{PROBED_KEY}", prefix.unwrap_or_default()))
             .header("if-match", "\"00000000000000000000000000000000\"");
-        for (request, is_write) in
-            [(list, false)].into_iter().chain((permissions.access == Access::Write).then_some((write, true)))
-        {
+        let mut requests = vec![(list, false)];
+        if permissions.access == Access::Write {
+            requests.push((write, true));
+        }
+        for (request, is_write) in requests {
             let mut request = request.sign(&signer).map_err(|error| unreachable(&error))?;
             // A proxy may drop this header, so it is not signed.
-            request.headers_mut().extend(is_write.then_some((CONTENT_LENGTH, 0.into())));
+            if is_write {
+                request.headers_mut().append(CONTENT_LENGTH, 0.into());
+            }
             let response = client.send(request).await.map_err(|error| match error {
                 cairn_http::Error::TimedOut(deadline) => format!("{url} did not respond within {} s", deadline.as_secs()),
                 error => unreachable(&error),

@@ -98,7 +98,7 @@ impl<'a> Plan<'a> {
             spec: &manifest.spec,
             not_exported: &manifest.not_exported,
             is_new,
-            changes: is_new.then(|| Change::new(Action::Create, "bucket")).into_iter().collect(),
+            changes: if is_new { vec![Change::new(Action::Create, "bucket")] } else { Vec::new() },
             unnamed: Vec::new(),
             kept: Vec::new(),
             found: found.clone().unwrap_or_default(),
@@ -155,7 +155,8 @@ impl<'a> Plan<'a> {
         let value = |quota| settings::quota_field(quota).map(|field| json!(field));
         match settings::new_quota(self.spec, found, self.unnamed_quota())? {
             Some(quota) => self.changes.push(Change::of_field(QUOTA, value(found.quota), value(quota))),
-            None => self.unnamed.extend((self.spec.quota.is_none() && found.quota != Quota::default()).then_some(QUOTA)),
+            None if self.spec.quota.is_none() && found.quota != Quota::default() => self.unnamed.push(QUOTA),
+            None => {}
         }
         Ok(())
     }
@@ -168,7 +169,8 @@ impl<'a> Plan<'a> {
         }
         match (&wanted, stored) {
             // Only the entry is left to remove.
-            (None, None) => return self.fields.extend(entry.map(|_| field)),
+            (None, None) if entry.is_some() => return self.fields.push(field),
+            (None, None) => return,
             (None, Some(text)) => return self.reduce(field, text),
             (Some(wanted), Some(text)) => {
                 let is_current = entry.is_some_and(|entry| state_of(entry) == StoreRecord::state(wanted, stored));
@@ -205,7 +207,10 @@ impl<'a> Plan<'a> {
             self.kept.push((field, rest.clone()));
         }
         if rest.as_deref() == Some(text) {
-            return self.fields.extend(self.applied.contains_key(field.name()).then_some(field));
+            if self.applied.contains_key(field.name()) {
+                self.fields.push(field);
+            }
+            return;
         }
         let to = rest.as_deref().map(|rest| stored::shown(field, rest));
         self.changes.push(Change::of_field(field.name(), Some(stored::shown(field, text)), to));
@@ -221,7 +226,9 @@ impl<'a> Plan<'a> {
         if self.adopted.iter().any(|(field, _)| *field == Field::Public) {
             let mut blocks = gateway.blocks(Some(tenant), Some(name)).await?;
             blocks.retain(|block| block.restricts_existing);
-            warnings.extend((!blocks.is_empty()).then(|| configuration::blocked(&blocks, tenant, name)));
+            if !blocks.is_empty() {
+                warnings.push(configuration::blocked(&blocks, tenant, name));
+            }
         }
         Ok(warnings)
     }
@@ -230,7 +237,9 @@ impl<'a> Plan<'a> {
     pub async fn check(&self, has_tenant: bool, creates_logging_target: bool) -> Result<(), Failure> {
         let Target { gateway, tenant, name } = self.target;
         if self.fields.contains(&Field::Public) && document::wanted(Field::Public, self.spec).is_some() {
-            let blocks = gateway.blocks(has_tenant.then_some(tenant), (!self.is_new).then_some(name)).await?;
+            let existing_tenant = has_tenant.then_some(tenant);
+            let existing_bucket = if self.is_new { None } else { Some(name) };
+            let blocks = gateway.blocks(existing_tenant, existing_bucket).await?;
             if !blocks.is_empty() {
                 let message = configuration::blocked(&blocks, tenant, name);
                 return Err(Failure::Stalled { reason: "PublicAccessBlocked", message });

@@ -101,9 +101,10 @@ impl Export {
 /// Exports the named buckets of one tenant, or else all buckets of that tenant or of the store.
 pub async fn export(gateway: &Gateway, tenant: Option<&str>, names: &[String]) -> Result<Export, api::Failure> {
     let admin = &gateway.admin;
-    let tenants = match tenant.or((!names.is_empty()).then_some(DEFAULT_TENANT)) {
-        Some(name) => vec![admin.call(endpoints::GetTenant(name.to_owned())).await?],
-        None => admin.list(endpoints::ListTenants(api::TenantSearch::default())).await?,
+    let tenants = if tenant.is_none() && names.is_empty() {
+        admin.list(endpoints::ListTenants(api::TenantSearch::default())).await?
+    } else {
+        vec![admin.call(endpoints::GetTenant(tenant.unwrap_or(DEFAULT_TENANT).to_owned())).await?]
     };
     let (bound, mut tenants): (Vec<_>, Vec<_>) = tenants.into_iter().partition(|tenant| tenant.uid.is_some());
     tenants.sort_by(|first, second| first.name.cmp(&second.name));
@@ -168,8 +169,11 @@ impl Exporter<'_> {
         for (field, text) in &inexact {
             omitted.push(with_digest(&format!("{}, which the field cannot express", field.name()), text));
         }
-        spec.versioning =
-            (bucket.versioning != api::Versioning::Unversioned).then_some(bucket.versioning == api::Versioning::Enabled);
+        spec.versioning = match bucket.versioning {
+            api::Versioning::Unversioned => None,
+            api::Versioning::Enabled => Some(true),
+            api::Versioning::Suspended => Some(false),
+        };
         spec.quota = quota_field(bucket.quota);
         let retention = bucket.object_lock.and_then(|lock| lock.default_retention);
         match retention {
@@ -179,16 +183,27 @@ impl Exporter<'_> {
         let policy = self.gateway.policy(&bucket.tenant, &name).await?;
         let level = api::BlockLevel { tenant: Some(bucket.tenant.clone()), bucket: Some(bucket.name.clone()) };
         let block = self.gateway.admin.call(endpoints::GetPublicAccessBlock(level)).await?.effective;
-        let others = [
-            (bucket.object_lock.is_some() && retention.is_none()).then(|| "Object Lock without a default retention".to_owned()),
-            policy.as_deref().map(|text| with_digest("the bucket policy", text)),
-            (block != api::PublicAccessBlock::default()).then(|| with_digest("Block Public Access", &json!(block).to_string())),
-            (state != api::TenantState::Active).then(|| format!("the tenant's state {}", json!(state))),
-            bucket.rate.map(|_| "rate limits".to_owned()),
-            (bucket.owner != DEFAULT_ACCOUNT).then(|| "the owning account".to_owned()),
-            bucket.alias.as_ref().filter(|alias| self.with_domain.contains(*alias)).map(|_| "custom domains".to_owned()),
-        ];
-        omitted.extend(others.into_iter().flatten());
+        if bucket.object_lock.is_some() && retention.is_none() {
+            omitted.push("Object Lock without a default retention".to_owned());
+        }
+        if let Some(text) = &policy {
+            omitted.push(with_digest("the bucket policy", text));
+        }
+        if block != api::PublicAccessBlock::default() {
+            omitted.push(with_digest("Block Public Access", &json!(block).to_string()));
+        }
+        if state != api::TenantState::Active {
+            omitted.push(format!("the tenant's state {}", json!(state)));
+        }
+        if bucket.rate.is_some() {
+            omitted.push("rate limits".to_owned());
+        }
+        if bucket.owner != DEFAULT_ACCOUNT {
+            omitted.push("the owning account".to_owned());
+        }
+        if bucket.alias.as_ref().is_some_and(|alias| self.with_domain.contains(alias)) {
+            omitted.push("custom domains".to_owned());
+        }
         if spec.enables_acls() {
             omitted.extend(acl_grants(target).await?);
         }
@@ -200,14 +215,15 @@ impl Exporter<'_> {
             encryption: inexact.into_iter().filter(|(field, _)| *field == Field::Encryption).map(|(_, text)| text).collect(),
             has_foreign_uploads: spec.enables_acls() && bucket.owner != DEFAULT_ACCOUNT,
         };
-        not_exported
-            .extend(omit_restricted_fields(&mut spec, &restrictions, &mut omitted).iter().map(|field| field.name().to_owned()));
+        for field in omit_restricted_fields(&mut spec, &restrictions, &mut omitted) {
+            not_exported.push(field.name().to_owned());
+        }
         let has_default_key = add_users(&mut spec, issued, &restrictions, &mut omitted);
         let ids = issued.iter().map(|key| key.access_key_id.as_str()).collect();
         omitted.extend(clients.of_bucket(&bucket.name, &bucket.owner, &ids));
         // Kubernetes accepts `defaultUser: false` only beside other users.
         let had_default_key = issued.iter().any(|key| holder(key).is_some_and(|holder| holder.user.is_none()));
-        spec.default_user = (!had_default_key && !spec.users.is_empty()).then_some(false);
+        spec.default_user = if had_default_key || spec.users.is_empty() { None } else { Some(false) };
         let mut annotations = BTreeMap::new();
         if !has_default_key && spec.has_default_user() {
             annotations.insert(DEFAULT_KEY, SKIP.to_owned());
@@ -251,7 +267,9 @@ fn omit_restricted_fields(spec: &mut BucketSpec, restrictions: &Restrictions<'_>
         spec.public = None;
         fields.push(Field::Public);
     }
-    if let Some(restriction) = restrictions.of_acls().filter(|_| spec.enables_acls()) {
+    if let Some(restriction) = restrictions.of_acls()
+        && spec.enables_acls()
+    {
         // Without the field, a gateway's default could enable them.
         spec.object_ownership = Some(ObjectOwnership::BucketOwnerEnforced);
         omitted.push(restricted("the objectOwnership that enables ACLs", restriction));

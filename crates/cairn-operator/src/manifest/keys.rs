@@ -138,14 +138,19 @@ impl User<'_> {
         }
     }
 
+    /// A key with an expiry is being rotated out.
+    fn is_current(&self, key: &Key) -> bool {
+        key.enabled && !key.expires && self.matches(key)
+    }
+
     /// Decides about a user without a Secret. `held` is the state of the key in the files.
     fn with_files(&self, held: Option<&Presence>) -> Need {
-        // A key with an expiry is being rotated out.
-        let is_current = |key: &Key| key.enabled && !key.expires && self.matches(key);
-        let current = self.keys.iter().find(|key| is_current(key));
+        let current = self.keys.iter().find(|key| self.is_current(key));
         let disabled = self.keys.iter().find(|key| !key.enabled);
         match (held, current, disabled) {
-            (Some(Presence::Present { key, was_declared }), ..) if is_current(key) => Need::Keep { is_recorded: *was_declared },
+            (Some(Presence::Present { key, was_declared }), ..) if self.is_current(key) => {
+                Need::Keep { is_recorded: *was_declared }
+            }
             (_, Some(key), _) => Need::KeepWithoutFiles(key.access_key_id.clone()),
             (.., Some(key)) => Need::KeepDisabled(key.access_key_id.clone()),
             (Some(Presence::New), ..) => Need::Import,
@@ -243,7 +248,7 @@ impl Keys<'_> {
     /// Handles the keys that are not deleted although they are not current: a disabled key can be enabled again, and a key with
     /// an expiry works until then.
     async fn check_remaining(&self, user: &User<'_>, subject: &str, outcome: &mut Outcome) -> Result<(), String> {
-        let current = user.keys.iter().filter(|key| key.enabled && !key.expires && user.matches(key));
+        let current = user.keys.iter().filter(|key| user.is_current(key));
         let current: Vec<_> = current.map(|key| key.access_key_id.as_str()).collect();
         // Simultaneous runs with separate directories each issue one, and either may be in use.
         if current.len() > 1 && self.manifest.fixed_key(user.name).is_none() {
@@ -387,7 +392,10 @@ impl Keys<'_> {
         self.revoke(user.obsolete(false).collect(), subject, OUTDATED, outcome).await?;
         // The store vouches for a key that was issued for this user. Any other key is only as trustworthy as its files.
         let is_issued = matches!(&presence, Some(Presence::Present { key, .. }) if user.has(key));
-        if let (Need::Keep { .. } | Need::Import, Some(files), Some(held), false) = (&need, &files, &held, is_issued) {
+        if !is_issued
+            && matches!(need, Need::Keep { .. } | Need::Import)
+            && let (Some(files), Some(held)) = (&files, &held)
+        {
             files.check_private(held)?;
         }
         if presence == Some(Presence::Deleted) {
@@ -413,7 +421,9 @@ impl Keys<'_> {
             (Need::Keep { .. } | Need::Import, Some(held)) => held,
             _ => generate(&*self.run.random),
         };
-        if let Some(files) = files.as_ref().filter(|_| mode != Mode::Preview) {
+        if mode != Mode::Preview
+            && let Some(files) = &files
+        {
             files.write(&key)?;
             if need != (Need::Keep { is_recorded: true }) {
                 self.declare(user, &key).await?;

@@ -264,10 +264,11 @@ impl Reader<'_> {
         }
         let document = Document { file, node, json: node.to_json() };
         let is_our_group = document.json["apiVersion"].as_str().is_some_and(|version| version.starts_with(GROUP));
+        let default_kind = is_our_group.then_some("Bucket");
         let outcome = match kind.as_str() {
             Some("Bucket") => self.bucket(&document),
             Some("Secret") => self.secret(&document),
-            Some(other) => match nearest(other.trim(), ["Bucket", "Secret", "List"]).or(is_our_group.then_some("Bucket")) {
+            Some(other) => match nearest(other.trim(), ["Bucket", "Secret", "List"]).or(default_kind) {
                 Some(meant) => Err(vec![document.at(&["kind"], format!("unknown kind.{}", did_you_mean(Some(meant))))]),
                 None => {
                     return self.warnings.push(document.at(&["kind"], format!("{other:.80?} needs Kubernetes, and was skipped")));
@@ -384,8 +385,10 @@ impl Reader<'_> {
     }
 
     fn spec(&mut self, document: &Document<'_>) -> Result<BucketSpec, Vec<String>> {
-        let mut json =
-            Some(document.json["spec"].clone()).filter(|spec| !spec.is_null()).unwrap_or_else(|| serde_json::json!({}));
+        let mut json = match &document.json["spec"] {
+            Value::Null => serde_json::json!({}),
+            spec => spec.clone(),
+        };
         let mut errors: Vec<_> =
             self.schema.check(&mut json).iter().take(ERRORS_MAX).map(|fault| document.at(&fault.path, &fault.message)).collect();
         let is_set = |field: &str| {

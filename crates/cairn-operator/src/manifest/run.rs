@@ -97,12 +97,13 @@ pub async fn apply(
     if gateway.admin.call(endpoints::GetUpgrade()).await?.format < StoreFormat::V5.0 {
         return Err(api::Failure::invalid("Manifests need store format 5. Run `cairn admin upgrade finalize-format` first."));
     }
-    let _lock = match directory.filter(|_| mode != Mode::Preview && manifests.iter().any(Manifest::needs_files)) {
-        Some(directory) => Some(key_files::lock(directory).await.map_err(|error| {
+    let writes_files = mode != Mode::Preview && manifests.iter().any(Manifest::needs_files);
+    let _lock = match directory {
+        Some(directory) if writes_files => Some(key_files::lock(directory).await.map_err(|error| {
             let message = format!("Cannot use {} for keys: {error}. Choose another --credentials-dir.", directory.display());
             api::Failure::new(FailureCode::Internal, message)
         })?),
-        None => None,
+        _ => None,
     };
     let clients = Clients::of_manifests(gateway, if mode == Mode::CreateMissing { &[] } else { manifests }).await;
     let run = Run {
@@ -191,7 +192,9 @@ impl Run<'_> {
             if self.mode != Mode::Preview {
                 self.create_tenant(target.tenant).await?;
             }
-            outcome.changes.extend(is_first.then(|| Change::new(Action::Create, "tenant")));
+            if is_first {
+                outcome.changes.push(Change::new(Action::Create, "tenant"));
+            }
         }
         let found = self.gateway.bucket(target.tenant, target.name).await?;
         let plan = Plan::new(target, manifest, found, self.mode).await?;
