@@ -1,8 +1,8 @@
 //! Reads S3's listings of objects, versions and incomplete uploads, one page at a time.
 
 use cairn_admin_api::encode;
-use cairn_s3_wire::client::ListingPage;
 pub use cairn_s3_wire::client::{Entry, ListingKind as Kind};
+use cairn_s3_wire::client::{ListingPage, ListingQuery};
 use serde::{Deserialize, Serialize};
 
 use super::InBucket;
@@ -55,7 +55,9 @@ impl Query<'_> {
     pub async fn page(self, bucket: &InBucket<'_>, position: Option<&Position>, limit: usize) -> Outcome<Listing> {
         let after = position.map(|at| at.after.as_str());
         let version = position.and_then(|at| at.version.as_deref());
-        let request = self.kind.request(bucket.name, (self.prefix, self.has_folders.then_some("/")), (after, version), limit);
+        let delimiter = self.has_folders.then_some("/");
+        let query = ListingQuery { prefix: self.prefix, delimiter, after, after_id: version };
+        let request = self.kind.request(bucket.name, query, limit);
         let document = S3Request::new(bucket.user, request).parse(self.kind.root()).await?;
         let ListingPage { entries, is_truncated, next_marker, next_id } =
             ListingPage::read(&document).map_err(Problem::internal)?;

@@ -19,6 +19,19 @@ pub enum ListingKind {
     Uploads,
 }
 
+/// The keys that a listing selects, and where its page starts. The default is the first page of the whole bucket.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ListingQuery<'a> {
+    /// Selects the keys that start with this text.
+    pub prefix: &'a str,
+    /// Groups keys into common prefixes.
+    pub delimiter: Option<&'a str>,
+    /// The previous page's [`ListingPage::next_marker`].
+    pub after: Option<&'a str>,
+    /// The previous page's [`ListingPage::next_id`].
+    pub after_id: Option<&'a str>,
+}
+
 impl ListingKind {
     /// The root element of a page.
     pub fn root(self) -> &'static str {
@@ -29,14 +42,9 @@ impl ListingKind {
         }
     }
 
-    /// Starts the request for a page. `after` has the form of [`ListingPage::next_marker`] and [`ListingPage::next_id`].
-    pub fn request(
-        self,
-        bucket: &str,
-        (prefix, delimiter): (&str, Option<&str>),
-        (after, after_id): (Option<&str>, Option<&str>),
-        limit: usize,
-    ) -> Request {
+    /// Starts the request for a page.
+    pub fn request(self, bucket: &str, query: ListingQuery<'_>, limit: usize) -> Request {
+        let ListingQuery { prefix, delimiter, after, after_id } = query;
         // Keys are URL-encoded, because XML cannot hold every character.
         let request = Request::bucket(Method::GET, bucket).query("encoding-type", "url");
         let request = request.query("prefix", prefix).query("delimiter", delimiter);

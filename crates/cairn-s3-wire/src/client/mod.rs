@@ -8,7 +8,7 @@ mod request;
 
 use http::{HeaderMap, StatusCode};
 
-pub use self::listing::{Entry, EntryKind, InvalidListing, ListingKind, ListingPage};
+pub use self::listing::{Entry, EntryKind, InvalidListing, ListingKind, ListingPage, ListingQuery};
 pub use self::request::{InvalidRequest, Request, Signer};
 use crate::xml::{self, Element};
 

@@ -151,7 +151,9 @@ fn write_header_values(out: &mut Vec<u8>, headers: &HeaderMap, name: &str, varia
             out.push(b',');
         }
         let mut value = value.as_bytes().trim_ascii();
-        if let Some(port) = variant.default_port.filter(|_| name == HOST) {
+        if let Some(port) = variant.default_port
+            && name == HOST
+        {
             out.extend_from_slice(without_default_port(value));
             out.extend_from_slice(port.as_bytes());
             continue;

@@ -129,14 +129,11 @@ pub fn parse_iso8601(text: &str) -> Option<u64> {
         let (local, offset) = text.split_at_checked(text.len().checked_sub(6)?)?;
         let [sign, hours @ .., b':', _, _] = offset.as_bytes() else { return None };
         let minutes = i64::try_from(number(hours)? * 60 + number(&offset.as_bytes()[4..])?).ok()?;
-        (
-            local,
-            match sign {
-                b'+' => minutes,
-                b'-' => -minutes,
-                _ => return None,
-            },
-        )
+        match sign {
+            b'+' => (local, minutes),
+            b'-' => (local, -minutes),
+            _ => return None,
+        }
     };
     let (whole, fraction) = local.split_once('.').unwrap_or((local, "0"));
     let bytes = whole.as_bytes();
@@ -167,7 +164,14 @@ pub fn parse_mail(text: &str) -> Option<u64> {
 }
 
 fn number(digits: &[u8]) -> Option<u64> {
-    digits.iter().try_fold(0, |value: u64, digit| digit.is_ascii_digit().then(|| value * 10 + u64::from(digit - b'0')))
+    let mut value = 0;
+    for digit in digits {
+        if !digit.is_ascii_digit() {
+            return None;
+        }
+        value = value * 10 + u64::from(digit - b'0');
+    }
+    Some(value)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Finds what already has the new names of a copy or a move, and tells an earlier copy from a conflict.
 
-use cairn_s3_wire::client::{self, ListingPage};
+use cairn_s3_wire::client::{self, ListingPage, ListingQuery};
 use cairn_store::api::{GetObject, ObjectHead};
 use cairn_types::ObjectKey;
 use futures::{StreamExt as _, stream};
@@ -63,7 +63,8 @@ async fn list(bucket: &InBucket<'_>, first: &str, last: &str) -> Outcome<Listing
     let prefix: String = first.chars().zip(last.chars()).take_while(|(own, other)| own == other).map(|(own, _)| own).collect();
     let before = first.char_indices().next_back().map(|(at, _)| &first[..at]).filter(|before| before.len() > prefix.len());
     let limit = if first == last { 1 } else { ENTRIES_MAX };
-    let request = Kind::Objects.request(bucket.name, (&prefix, None), (None, None), limit).query("start-after", before);
+    let query = ListingQuery { prefix: &prefix, ..ListingQuery::default() };
+    let request = Kind::Objects.request(bucket.name, query, limit).query("start-after", before);
     let document = S3Request::new(bucket.user, request).parse(Kind::Objects.root()).await?;
     ListingPage::read(&document).map_err(Problem::internal)
 }
