@@ -13,5 +13,5 @@ mod remotes;
 pub use self::client::{Network, TcpNetwork, Transport, VIRTUAL_HOST};
 pub use self::delivery::{QueueStatus, Resolution, Selection, SetAsidePage, counters as delivery_counters, new_secret};
 pub use self::error::{RemoteError, RemoteResult};
-pub use self::imports::{Destination, Imports, StartOptions, counters as import_counters, fuzz_listing, suggested_policy};
+pub use self::imports::{ImportTarget, Imports, StartOptions, counters as import_counters, fuzz_listing, suggested_policy};
 pub use self::remotes::{Added, Definition, Remotes, StoredRemote};

@@ -259,13 +259,13 @@ impl Remotes {
         let network = &*self.network;
         Ok(match service {
             RemoteService::S3 { url, region, access_key_id } => {
-                Client::S3(Arc::new(S3Client::new(url, region, ca, (access_key_id, secret), environment, self.network.clone())?))
+                Client::S3(Arc::new(S3Client::new(url, region, ca, access_key_id, secret, environment, self.network.clone())?))
             }
             RemoteService::Webhook { url, events_per_request } => {
                 Client::Webhook(Webhook::new(url, *events_per_request, ca, secret, environment.clock.clone(), network)?)
             }
             RemoteService::Kafka { brokers, topic, uses_tls, sasl } => {
-                let tls = uses_tls.then(|| trusting(ca)).transpose()?;
+                let tls = if *uses_tls { Some(trusting(ca)?) } else { None };
                 Client::Kafka(Kafka::new(brokers, topic, tls, sasl.as_ref(), secret)?)
             }
         })

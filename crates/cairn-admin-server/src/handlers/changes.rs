@@ -175,7 +175,7 @@ async fn rejected(
     let (change, queue): (String, u64) = after.map(parse_key_position).transpose()?.unwrap_or_default();
     let after = if change.is_empty() { None } else { Some(parse_key_position(&change)?) };
     let tenant = find_tenant(&database.store, tenant).await?.id;
-    let Some(page) = database.imports.remotes().set_aside((tenant, bucket), (queue, after)).await? else {
+    let Some(page) = database.imports.remotes().set_aside(tenant, bucket, queue, after).await? else {
         return Ok(List::new(Vec::new(), None));
     };
     let (queue, change) = page.next;

@@ -1,7 +1,7 @@
 //! Imports. `cairn-remote` does the work.
 
 use cairn_admin_api::{FailureCode, Import, NewImport, PlanPage, endpoints};
-use cairn_remote::{Destination, RemoteError, StartOptions};
+use cairn_remote::{ImportTarget, RemoteError, StartOptions};
 use cairn_store::api::{Author, StoreError};
 use cairn_store::directory::{default_account, find_tenant};
 use cairn_types::BucketId;
@@ -62,10 +62,10 @@ fn parse_id(text: &str) -> ApiResult<BucketId> {
     text.parse().map(BucketId).map_err(|_| ApiError::invalid(format!("an import's ID is a number, not {text:?}")))
 }
 
-async fn destination(database: &Database, remote: String, bucket: &str, tenant: Option<&str>) -> ApiResult<Destination> {
+async fn destination(database: &Database, remote: String, bucket: &str, tenant: Option<&str>) -> ApiResult<ImportTarget> {
     let name = parse_new_name(bucket)?;
     let tenant = find_tenant(&database.store, tenant).await?;
-    Ok(Destination { remote, name, tenant: tenant.id, owner: default_account(&database.store, &tenant).await?.id })
+    Ok(ImportTarget { remote, name, tenant: tenant.id, owner: default_account(&database.store, &tenant).await?.id })
 }
 
 async fn start(author: &Author, database: &Database, request: NewImport) -> ApiResult<Import> {

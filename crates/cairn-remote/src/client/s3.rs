@@ -96,7 +96,8 @@ impl S3Client {
         url: &str,
         region: &str,
         ca: Option<&str>,
-        key: (&str, &str),
+        access_key_id: &str,
+        secret: &str,
         environment: &Environment,
         network: Arc<dyn Network>,
     ) -> RemoteResult<Self> {
@@ -115,7 +116,7 @@ impl S3Client {
         }
         Ok(Self {
             url,
-            tls: origin.is_https.then(|| trusting(ca)).transpose()?,
+            tls: if origin.is_https { Some(trusting(ca)?) } else { None },
             origin,
             is_virtual_hosted,
             network,
@@ -123,8 +124,8 @@ impl S3Client {
             buckets: tokio::sync::Mutex::default(),
             region: cairn_config::value::region(region)
                 .map_err(|error| RemoteError::Invalid(format!("invalid region: {error}")))?,
-            access_key_id: key.0.to_owned(),
-            secret: key.1.to_owned(),
+            access_key_id: access_key_id.to_owned(),
+            secret: secret.to_owned(),
             environment: environment.clone(),
         })
     }
@@ -141,7 +142,9 @@ impl S3Client {
             return Ok(list.clone());
         }
         let requested = Instant::now();
-        Ok(cached.insert((requested, self.list_buckets().await?)).1.clone())
+        let list = self.list_buckets().await?;
+        *cached = Some((requested, list.clone()));
+        Ok(list)
     }
 
     /// The canonical ID of the account of the remote's key.
@@ -219,9 +222,9 @@ impl S3Client {
                 Ok(answer) => answer.as_ref().is_err_and(|refusal| is_transient(refusal.status)),
                 Err(error) => error.is_transient(),
             };
-            match delays.next().filter(|_| is_retryable) {
-                Some(delay) => tokio::time::sleep(delay).await,
-                None => return answer,
+            match delays.next() {
+                Some(delay) if is_retryable => tokio::time::sleep(delay).await,
+                _ => return answer,
             }
         }
     }

@@ -17,13 +17,14 @@ impl Network for TcpNetwork {
     fn connect(&self, origin: &Origin, tls: Option<Arc<ClientConfig>>, limits: Limits) -> Box<dyn Transport> {
         let variable = |name: &str| cairn_config::variable(name).or_else(|| cairn_config::variable(&name.to_ascii_lowercase()));
         let is_proxied = origin.is_https && !is_exempt(origin, &variable("NO_PROXY").unwrap_or_default());
-        let proxy = variable("HTTPS_PROXY").filter(|_| is_proxied).and_then(|url| {
-            parse_proxy(&url).or_else(|| {
+        let mut proxy = None;
+        if is_proxied && let Some(url) = variable("HTTPS_PROXY") {
+            proxy = parse_proxy(&url);
+            if proxy.is_none() {
                 // The value can hold a password.
                 tracing::warn!("HTTPS_PROXY is ignored, because it does not have the form http://[USER:PASSWORD@]HOST:PORT");
-                None
-            })
-        });
+            }
+        }
         Box::new(Client::new(Server::tcp_through(origin, tls, proxy), limits))
     }
 }

@@ -148,7 +148,8 @@ impl Attempts {
         let Some(failing) = self.failing.get(key) else { return Some(Turn::First) };
         let is_due = now >= failing.failed + failing.delay;
         if !is_due || !self.has_evidence(failing) {
-            return (trial == Some(key) || (is_due && self.recovered >= Some(failing.failed))).then_some(Turn::Retry);
+            let may_retry = trial == Some(key) || (is_due && self.recovered >= Some(failing.failed));
+            return may_retry.then_some(Turn::Retry);
         }
         let failing = self.failing.get_mut(key)?;
         failing.strikes += 1;
@@ -185,10 +186,12 @@ impl Attempts {
     }
 
     /// Records the end of a key's attempt.
-    pub fn ended(&mut self, key: ObjectKey, (started, now): (Instant, Instant), stalled: Option<Stalled>) {
+    pub fn ended(&mut self, key: ObjectKey, started: Instant, now: Instant, stalled: Option<Stalled>) {
         let earlier = self.failing.remove(&key);
         let Some(stalled) = stalled else {
-            self.recovered = earlier.map(|_| now).or(self.recovered);
+            if earlier.is_some() {
+                self.recovered = Some(now);
+            }
             return;
         };
         let kind = |stalled: &Stalled| (stalled.at, strikes_max(&stalled.error));
@@ -220,7 +223,7 @@ mod tests {
                 let Some(turn) = attempts.start(key, now, trial.as_ref()) else { continue };
                 turns.push((index, turn));
                 let stalled = Stalled { at: 1, error: error.clone() };
-                attempts.ended(key.clone(), (now, now + Duration::from_millis(1)), Some(stalled));
+                attempts.ended(key.clone(), now, now + Duration::from_millis(1), Some(stalled));
             }
         }
         turns
@@ -247,7 +250,7 @@ mod tests {
     fn fail(attempts: &mut Attempts, key: &str, started: Instant, error: RemoteError) -> ObjectKey {
         let key: ObjectKey = key.parse().unwrap();
         let failed = started + Duration::from_millis(1);
-        attempts.ended(key.clone(), (started, failed), Some(Stalled { at: 1, error }));
+        attempts.ended(key.clone(), started, failed, Some(Stalled { at: 1, error }));
         key
     }
 
@@ -258,7 +261,7 @@ mod tests {
         let [first, second] = ["1", "2"].map(|key| fail(&mut attempts, key, start, RemoteError::Busy("down".to_owned())));
         let later = start + Duration::from_secs(1);
         assert_eq!(attempts.start(&second, later, None), None);
-        attempts.ended(first, (later, later), None);
+        attempts.ended(first, later, later, None);
         assert_eq!(attempts.start(&second, later, None), Some(Turn::Retry));
     }
 

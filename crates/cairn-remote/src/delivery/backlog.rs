@@ -1,6 +1,7 @@
 //! Counts the queues that stay busy, reports them, and drops the changes that exceed a remote's limit (N3).
 
 use std::collections::{HashMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use cairn_catalog::{ListSetAside, QueueUpdate};
@@ -108,21 +109,22 @@ impl Worker {
     ///
     /// `pages` holds the first and last sequence number of each full page that was counted, so that each change is read once. A
     /// page that was partly delivered no longer counts, so the count is never too high.
-    async fn apply_limit(&self, pages: &mut VecDeque<(u64, u64)>, error: &Mutex<Option<String>>) -> RemoteResult<bool> {
+    async fn apply_limit(&self, pages: &mut VecDeque<RangeInclusive<u64>>, error: &Mutex<Option<String>>) -> RemoteResult<bool> {
         let head = self.store.changes(self.queue, 0, PAGE).await?;
         let oldest = head.oldest();
         let Some(queue) = head.queue else { return Ok(false) };
         let mut length = head.changes.len() as u64;
         if let Some(last) = head.changes.get(PAGE as usize - 1) {
-            pages.retain(|(first, _)| *first > last.sequence);
-            length += loop {
-                let after = pages.back().map_or(last.sequence, |(_, last)| *last);
+            pages.retain(|page| *page.start() > last.sequence);
+            let last_page_length = loop {
+                let after = pages.back().map_or(last.sequence, |page| *page.end());
                 let changes = self.store.changes(self.queue, after, PAGE).await?.changes;
                 match (changes.first(), changes.get(PAGE as usize - 1)) {
-                    (Some(first), Some(last)) => pages.push_back((first.sequence, last.sequence)),
-                    _ => break pages.len() as u64 * u64::from(PAGE) + changes.len() as u64,
+                    (Some(first), Some(last)) => pages.push_back(first.sequence..=last.sequence),
+                    _ => break changes.len() as u64,
                 }
             };
+            length += pages.len() as u64 * u64::from(PAGE) + last_page_length;
         }
         // A remote that does not exist will receive nothing.
         let limit =
@@ -138,7 +140,9 @@ impl Worker {
             self.context.add(counters::DROPPED, dropped);
             return Ok(dropped > 0);
         }
-        if let Some(first) = first.filter(|_| excess > 0) {
+        if excess > 0
+            && let Some(first) = first
+        {
             let remove: Vec<u64> = head.changes.iter().take(excess as usize).map(|change| change.sequence).collect();
             self.context.add(counters::DROPPED, if is_replication { 0 } else { remove.len() as u64 });
             self.update(queue.bucket, remove, Some(QueueUpdate::Dropped(first))).await;

@@ -85,7 +85,8 @@ impl Checks {
             rejected += queue.state.failed + checks.set_aside;
             locks_unknown += u64::from(checks.verified.and_then(|verified| verified.coverage?.locks).is_none());
             if let Some(verified) = checks.verified {
-                (differences, age) = (differences + verified.differences, age.max(since_last));
+                differences += verified.differences;
+                age = age.max(since_last);
             }
             let late = checks.verify_every.and_then(|every| since_last.checked_sub(dated.map_or(0, |_| every)));
             overdue = overdue.max(late.unwrap_or(0));
@@ -117,7 +118,10 @@ async fn run(worker: Worker, bucket: BucketId, task: Task, verifications: Arc<Se
     let mut failures = 0;
     loop {
         match Box::pin(worker.remotes.verify(bucket, VerifyReplica { after: after.clone(), ..VerifyReplica::default() })).await {
-            Ok(page) if page.next.is_some() => (after, failures) = (page.next, 0),
+            Ok(page) if page.next.is_some() => {
+                after = page.next;
+                failures = 0;
+            }
             Ok(_) => return,
             // One timeout must not make a large bucket start again.
             Err(_) if after.is_some() && failures < PAGE_FAILURES_MAX => {

@@ -61,14 +61,16 @@ impl Remotes {
     pub async fn queues_in(
         &self,
         tenant: Option<TenantId>,
-        (database, after): (usize, u64),
+        position: (usize, u64),
         limit: u32,
     ) -> RemoteResult<(Vec<QueueStatus>, Option<(usize, u64)>)> {
+        let (database, after) = position;
         let store = self.store(database)?;
         let mut page = store.queues(Some(after), limit).await?;
-        let next = match page.entries.last().filter(|_| page.is_truncated) {
-            Some((last, _)) => Some((database, *last)),
-            None => Some((database + 1, 0)).filter(|(next, _)| *next < self.databases.all().len()),
+        let next = match page.entries.last() {
+            Some((last, _)) if page.is_truncated => Some((database, *last)),
+            _ if database + 1 < self.databases.all().len() => Some((database + 1, 0)),
+            _ => None,
         };
         page.entries.retain(|(_, queue)| tenant.is_none_or(|tenant| tenant == queue.tenant));
         if page.entries.is_empty() {
@@ -93,7 +95,9 @@ impl Remotes {
             let state = &mut record.state;
             let length = head.changes.len() as u64;
             state.backlog = if length < PAGE.into() { length } else { state.backlog.max(length) };
-            state.error = state.error.take().filter(|_| oldest.is_some());
+            if oldest.is_none() {
+                state.error = None;
+            }
             let mut rejected = Vec::new();
             if state.checks.set_aside > 0 {
                 let page = store.set_aside(ListSetAside { queue: id, after: None, limit: PAGE }).await?;
@@ -248,15 +252,13 @@ impl Remotes {
         if let Some(key) = &key {
             let prefix = key.to_string();
             let after = Some((key.clone(), u64::MAX));
-            let page = self
-                .store(bucket.id.database())?
-                .scan_versions(ScanVersions { bucket: bucket.id, prefix, after, limit: 1 })
-                .await?;
+            let request = ScanVersions { bucket: bucket.id, prefix, after, limit: 1 };
+            let page = self.store(bucket.id.database())?.scan_versions(request).await?;
             if page.entries.first().is_none_or(|(found, _)| found != key) {
                 return Err(RemoteError::NotFound(format!("the bucket {} has no key {:?}", bucket.name, key.as_str())));
             }
         }
-        self.resolve_all((bucket.id, queue), key.as_ref(), QueueUpdate::Release).await?;
+        self.resolve_all(bucket.id, queue, key.as_ref(), QueueUpdate::Release).await?;
         self.update_queue(bucket.id, queue, key.map_or(QueueUpdate::Compare, QueueUpdate::Retry)).await
     }
 
@@ -293,7 +295,11 @@ impl Remotes {
         let failure = |key: &ObjectKey, row: &VersionRow| {
             let VersionRow::Version(version) = row else { return None };
             let candidate = Candidate::of(key.as_bytes(), version);
-            match candidate.replica().filter(|_| candidate.status(Some(&rules)) == Some(ReplicationStatus::Failed))? {
+            let replica = candidate.replica()?;
+            if candidate.status(Some(&rules)) != Some(ReplicationStatus::Failed) {
+                return None;
+            }
+            match replica {
                 ReplicaRecord::Sent { failure, .. } => Some((version.summary.id, failure.clone()?)),
                 ReplicaRecord::Received => None,
             }

@@ -83,7 +83,9 @@ impl<'a> Notifier<'a> {
         let mut room = 0;
         for work in all {
             let length = if work.turn == Turn::First { work.changes.len() } else { usize::MAX };
-            if let Some(group) = groups.last_mut().filter(|_| length <= room) {
+            if let Some(group) = groups.last_mut()
+                && length <= room
+            {
                 group.push(work);
             } else {
                 groups.push(vec![work]);
@@ -115,14 +117,15 @@ impl<'a> Notifier<'a> {
         };
         let mut lanes: BTreeMap<usize, Vec<Work>> = BTreeMap::new();
         for work in group {
-            lanes.entry((xxh3_64(work.key.as_bytes()) % lane_count as u64) as usize).or_default().push(work);
+            let lane = (xxh3_64(work.key.as_bytes()) % lane_count as u64) as usize;
+            lanes.entry(lane).or_default().push(work);
         }
-        let lanes = lanes.into_iter().map(|(lane, group)| self.send_lane(&remote, (lane, lane_count), group));
+        let lanes = lanes.into_iter().map(|(lane, group)| self.send_lane(&remote, lane, lane_count, group));
         join_all(lanes).await.into_iter().flatten().collect()
     }
 
-    /// Sends events in order, up to the first failure. `lane` is a partition's number and the number of partitions.
-    async fn send_lane(&self, remote: &Remote, lane: (usize, usize), group: Vec<Work>) -> Vec<Outcome> {
+    /// Sends events in order, up to the first failure. `lane` is the number of one of `lane_count` partitions.
+    async fn send_lane(&self, remote: &Remote, lane: usize, lane_count: usize, group: Vec<Work>) -> Vec<Outcome> {
         let changes: Vec<&Change> = group.iter().flat_map(|work| &work.changes).collect();
         let turn = group[0].turn;
         let batch_length = match &remote.client {
@@ -138,7 +141,9 @@ impl<'a> Notifier<'a> {
             let result = match &remote.client {
                 Client::Webhook(webhook) => webhook.send(message(&events)).await,
                 // Kafka does not judge single events.
-                Client::Kafka(kafka) => kafka.send(lane, &events).await.map_err(|error| RemoteError::Busy(error.to_string())),
+                Client::Kafka(kafka) => {
+                    kafka.send(lane, lane_count, &events).await.map_err(|error| RemoteError::Busy(error.to_string()))
+                }
                 Client::S3(_) => Err(RemoteError::Busy("an S3 service cannot receive notifications".to_owned())),
             };
             error = result.err();

@@ -112,7 +112,8 @@ impl Job for Delivery {
                 if store.queues(None, 1).await?.entries.is_empty() || !self.context.has_lease().await? {
                     self.workers.retain(|_| false);
                     self.checks.stop();
-                    (self.since, self.generation) = (None, None);
+                    self.since = None;
+                    self.generation = None;
                     drop((remotes, store));
                     tokio::time::sleep(CHECK_INTERVAL).await;
                     return Ok(false);
@@ -151,12 +152,11 @@ impl Delivery {
         if self.generation != Some(generations) {
             let generation = generations.now.cast_unsigned();
             for (queue, record) in store.queues_where(|record| record.purpose == Purpose::Replication).await? {
-                let restored = (record.state.generation != generation).then_some(QueueUpdate::Restored(generation));
-                for update in restored.into_iter().chain([QueueUpdate::Resubscribe]) {
-                    store
-                        .update_queue(UpdateQueue { bucket: record.bucket, queue, remove: Vec::new(), update: Some(update) })
-                        .await?;
+                let request = |update| UpdateQueue { bucket: record.bucket, queue, remove: Vec::new(), update: Some(update) };
+                if record.state.generation != generation {
+                    store.update_queue(request(QueueUpdate::Restored(generation))).await?;
                 }
+                store.update_queue(request(QueueUpdate::Resubscribe)).await?;
             }
             self.generation = Some(generations);
         }

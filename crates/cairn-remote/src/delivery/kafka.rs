@@ -125,10 +125,10 @@ impl Kafka {
     }
 
     /// Appends the events to a partition, which the caller chose among `count`.
-    pub async fn send(&self, (partition, count): (usize, usize), events: &[Notification]) -> RemoteResult<()> {
+    pub async fn send(&self, partition: usize, count: usize, events: &[Notification]) -> RemoteResult<()> {
         let leaders = self.leaders().await?;
-        let cause: Failure = match leaders.get(partition).filter(|_| leaders.len() == count) {
-            Some(Some(leader)) => {
+        let cause: Failure = match leaders.get(partition) {
+            Some(Some(leader)) if leaders.len() == count => {
                 match self.request(leader, self.batch(partition, events), |response| response.throttle_time_ms).await {
                     Ok(response) => {
                         match response.responses.first().and_then(|topic| topic.partition_responses.first()).map(|one| one.error)
@@ -141,8 +141,8 @@ impl Kafka {
                     Err(cause) => cause,
                 }
             }
-            Some(None) => format!("partition {partition} has no leader").into(),
-            None => "the number of the topic's partitions has changed".into(),
+            Some(None) if leaders.len() == count => format!("partition {partition} has no leader").into(),
+            _ => "the number of the topic's partitions has changed".into(),
         };
         *self.leaders.lock().await = None;
         Err(self.failed(&cause))

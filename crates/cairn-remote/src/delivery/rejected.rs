@@ -40,7 +40,8 @@ pub struct SetAsidePage {
 
 /// The oldest waiting event of a key.
 struct Oldest {
-    queue: (BucketId, u64),
+    bucket: BucketId,
+    queue: u64,
     change: cairn_catalog::Change,
     is_set_aside: bool,
 }
@@ -72,16 +73,21 @@ impl Remotes {
     /// Lists one page of a bucket's changes that are set aside. A position is a queue and a change in it.
     pub async fn set_aside(
         &self,
-        (tenant, bucket): (TenantId, &str),
-        (from, after): (u64, Option<ChangeId>),
+        tenant: TenantId,
+        bucket: &str,
+        from: u64,
+        after: Option<ChangeId>,
     ) -> RemoteResult<Option<SetAsidePage>> {
         let mut queues = self.queues_named(tenant, bucket).await?.into_iter();
         let Some((id, queue)) = queues.find(|(id, queue)| *id >= from && queue.state.checks.set_aside > 0) else {
             return Ok(None);
         };
-        let request = ListSetAside { queue: id, after: after.filter(|_| id == from), limit: PAGE };
+        let request = ListSetAside { queue: id, after: if id == from { after } else { None }, limit: PAGE };
         let page = self.store(queue.bucket.database())?.set_aside(request).await?;
-        let next = page.entries.last().filter(|_| page.is_truncated).map_or((id + 1, None), |last| (id, Some(last.change.id())));
+        let next = match page.entries.last() {
+            Some(last) if page.is_truncated => (id, Some(last.change.id())),
+            _ => (id + 1, None),
+        };
         Ok(Some(SetAsidePage { queue, changes: page.entries, next }))
     }
 
@@ -96,7 +102,7 @@ impl Remotes {
         } else {
             let update = if resolution == Resolution::Retry { QueueUpdate::Release } else { QueueUpdate::Discard };
             for (id, queue) in &queues {
-                count += self.resolve_all((queue.bucket, *id), key.as_ref(), update).await?;
+                count += self.resolve_all(queue.bucket, *id, key.as_ref(), update).await?;
             }
         }
         if count == 0 && (key.is_some() || queues.is_empty()) {
@@ -119,9 +125,9 @@ impl Remotes {
             }
             let oldest =
                 candidates.into_iter().filter(|(change, _)| change.record.key == *key).min_by_key(|(change, _)| change.sequence);
-            found.extend(oldest.map(|(change, is_set_aside)| Oldest { queue: (queue.bucket, *id), change, is_set_aside }));
+            found.extend(oldest.map(|(change, is_set_aside)| Oldest { bucket: queue.bucket, queue: *id, change, is_set_aside }));
         }
-        let Some(Oldest { queue: (bucket, queue), change, is_set_aside }) = found.pop() else { return Ok(0) };
+        let Some(Oldest { bucket, queue, change, is_set_aside }) = found.pop() else { return Ok(0) };
         if !found.is_empty() {
             return Err(RemoteError::Invalid("this key has events for several remotes; name one with --remote".to_owned()));
         }
@@ -131,13 +137,14 @@ impl Remotes {
             (vec![change.sequence], QueueUpdate::Dropped(change.record.time))
         };
         self.store(bucket.database())?.update_queue(UpdateQueue { bucket, queue, remove, update: Some(update) }).await?;
-        self.resolve_all((bucket, queue), Some(key), QueueUpdate::Release).await.map(|_| 1)
+        self.resolve_all(bucket, queue, Some(key), QueueUpdate::Release).await.map(|_| 1)
     }
 
     /// Applies an update to a queue's changes that are set aside, the oldest of each key first. Returns their number.
     pub(super) async fn resolve_all(
         &self,
-        (bucket, queue): (BucketId, u64),
+        bucket: BucketId,
+        queue: u64,
         key: Option<&ObjectKey>,
         update: fn(Vec<ChangeId>) -> QueueUpdate,
     ) -> RemoteResult<u64> {
@@ -150,7 +157,8 @@ impl Remotes {
             if changes.is_empty() {
                 return Ok(count);
             }
-            (after, count) = (changes.last().cloned(), count + changes.len() as u64);
+            after = changes.last().cloned();
+            count += changes.len() as u64;
             self.update_queue(bucket, queue, update(changes)).await?;
         }
     }

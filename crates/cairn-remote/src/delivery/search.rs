@@ -37,7 +37,8 @@ async fn oldest_events(
         let Some(last) = page.changes.last() else { break };
         after = last.sequence;
         for change in page.changes.into_iter().filter(|change| is_wanted(&change.record.key)) {
-            oldest.entry(change.record.key.clone()).or_insert_with(|| (!page.held.contains(&change.sequence)).then_some(change));
+            let is_held = page.held.contains(&change.sequence);
+            oldest.entry(change.record.key.clone()).or_insert(if is_held { None } else { Some(change) });
         }
     }
     Ok(oldest)

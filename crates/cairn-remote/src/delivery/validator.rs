@@ -10,7 +10,10 @@ use futures::future::BoxFuture;
 use crate::{RemoteError, Remotes};
 
 fn decoded<T: Registered<OfBucket>>(change: &BucketConfigChange) -> StoreResult<Option<T>> {
-    Ok(change.value.as_ref().filter(|_| change.kind == T::KIND).map(T::decode).transpose()?)
+    match &change.value {
+        Some(value) if change.kind == T::KIND => Ok(Some(T::decode(value)?)),
+        _ => Ok(None),
+    }
 }
 
 /// Whether `new` replicates nothing that `old` does not.

@@ -55,9 +55,11 @@ impl Webhook {
         let key = base64::decode(secret.strip_prefix(SECRET_PREFIX).unwrap_or(secret).as_bytes());
         let key = key.filter(|key| (24..=64).contains(&key.len())).and_then(|key| Hmac::new_from_slice(&key).ok());
         let advice = "a signing secret is whsec_ and 24 to 64 bytes in Base64; omit it to get a new one";
+        let key = key.ok_or_else(|| RemoteError::Invalid(advice.to_owned()))?;
+        let tls = if origin.is_https { Some(trusting(ca)?) } else { None };
         Ok(Self {
-            key: key.ok_or_else(|| RemoteError::Invalid(advice.to_owned()))?,
-            transport: network.connect(&origin, origin.is_https.then(|| trusting(ca)).transpose()?, LIMITS),
+            key,
+            transport: network.connect(&origin, tls, LIMITS),
             host: origin.authority.to_str().unwrap_or_default().to_owned(),
             target: uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path())),
             clock,

@@ -204,7 +204,10 @@ impl<'a> Dispatcher<'a> {
                 Ok(true) => self.attempts.cause().or_else(|| self.comparison.as_ref()?.error.clone()),
                 Err(cause) => Some(cause.to_string()),
             };
-            if let (None, Some(cause)) = (std::mem::replace(&mut *error.lock(), cause.clone()), cause) {
+            let previous = std::mem::replace(&mut *error.lock(), cause.clone());
+            if previous.is_none()
+                && let Some(cause) = cause
+            {
                 tracing::warn!(queue = self.worker.queue, error = cause, "cannot deliver changes; retrying");
             }
             delay = if stepped.is_ok() { Duration::ZERO } else { BACKOFF.after(delay).max(BACKOFF.min) };
@@ -327,7 +330,10 @@ impl<'a> Dispatcher<'a> {
             let is_enough = changes.iter().filter(|change| !is_busy(&change.record.key)).count() >= PAGE as usize / 2
                 || self.running.len().saturating_sub(sender.large_uploads()).max(self.attempts.count()) >= WINDOW_KEYS
                     && pages * PAGE as usize >= WINDOW_KEYS;
-            let Some(last) = changes.get(pages * PAGE as usize - 1).filter(|_| !is_enough) else { break };
+            if is_enough {
+                break;
+            }
+            let Some(last) = changes.get(pages * PAGE as usize - 1) else { break };
             changes.extend(worker.store.changes(worker.queue, last.sequence, PAGE).await?.changes);
         }
         let now = Instant::now();
@@ -340,7 +346,7 @@ impl<'a> Dispatcher<'a> {
             self.start(async move { Done::Probe(now, sender.probe(bucket, now).await) });
         }
         for work in self.due(changes, now) {
-            let request = self.comparison.as_ref().filter(|_| work.is_compared).map(|comparison| comparison.request);
+            let request = if work.is_compared { self.comparison.as_ref().map(|comparison| comparison.request) } else { None };
             self.start(async move { Done::Keys(now, request, vec![sender.send(bucket, now, work).await]) });
         }
         if queue.state.needs_comparison() && queue.state.comparing.is_none() {
@@ -356,7 +362,8 @@ impl<'a> Dispatcher<'a> {
         let mut deadline = Instant::now() + wait;
         while let Ok(Some(done)) = tokio::time::timeout_at(deadline, self.done.next()).await {
             let now = Instant::now();
-            (deadline, self.task_count) = (deadline.min(now + COMMIT_DELAY), self.task_count - 1);
+            deadline = deadline.min(now + COMMIT_DELAY);
+            self.task_count -= 1;
             match done {
                 Done::Keys(started, request, outcomes) => {
                     for Outcome { key, finished: sequences, is_accepted, stalled } in outcomes {
@@ -370,7 +377,7 @@ impl<'a> Dispatcher<'a> {
                         {
                             comparison.repaired(&key);
                         }
-                        self.attempts.ended(key, (started, now), stalled);
+                        self.attempts.ended(key, started, now, stalled);
                     }
                 }
                 Done::Probe(started, has_succeeded) => {

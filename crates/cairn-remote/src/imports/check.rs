@@ -61,7 +61,8 @@ impl Import {
     }
 
     fn has_copy(&self, object: &CurrentObject, local: Option<(u64, ETag)>) -> bool {
-        local.is_some_and(|(length, etag)| object.matches(length, Some(etag).filter(|_| !self.record.hides_etags)))
+        let Some((length, etag)) = local else { return false };
+        object.matches(length, if self.record.hides_etags { None } else { Some(etag) })
     }
 
     /// Explains an object that the bucket lacks: a client has changed it, or it is imported now, or it is reported. Returns a key
@@ -74,7 +75,10 @@ impl Import {
             Err(error) => return Err(error.into()),
         }
         // SeaweedFS lists an object that is also a directory under the directory's name.
-        let alias = object.key.as_str().strip_suffix('/').filter(|_| object.length > 0).and_then(|key| key.parse().ok());
+        let alias = match object.key.as_str().strip_suffix('/') {
+            Some(key) if object.length > 0 => key.parse().ok(),
+            _ => None,
+        };
         for key in [alias, Some(object.key.clone())].into_iter().flatten() {
             let mut known = self.known(key).await?;
             if known.record.as_ref().is_some_and(has_finding) {
@@ -92,7 +96,9 @@ impl Import {
             // The first half has counted an unverified key.
             let is_new = known.record.is_none();
             let (mut known, is_imported) = self.import_or_report(known).await?;
-            known.record.iter_mut().for_each(|record| record.is_unverified &= is_new);
+            if let Some(record) = &mut known.record {
+                record.is_unverified &= is_new;
+            }
             return Ok(Some((known, is_imported)));
         }
         // Before the switch, the object may just have been written or deleted.
@@ -115,7 +121,8 @@ impl Import {
         if !older.iter().any(|version| version.id == VersionId::Null && object.describes(version)) {
             return Ok(false);
         }
-        Ok(self.source.served(key).await?.map(|served| served.id) == (!newest.is_marker).then_some(newest.id))
+        let expected = if newest.is_marker { None } else { Some(newest.id) };
+        Ok(self.source.served(key).await?.map(|served| served.id) == expected)
     }
 
     /// Reads a key's record.

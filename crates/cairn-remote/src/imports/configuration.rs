@@ -102,7 +102,7 @@ impl SourceBucket {
         if versioning.child("ExcludedPrefixes").is_some() || versioning.child_text("ExcludeFolders") == Some("true") {
             all.notes.push("Versioning will also apply to the prefixes and folders that the source excludes".to_owned());
         }
-        self.read_access(&mut all, (name, owner), block, software).await?;
+        self.read_access(&mut all, name, owner, block, software).await?;
         self.read_documents(&mut all).await?;
         all.differences = differences(software, !is_absent(&all.settings, "cors"));
         if block != PublicAccessBlock::NONE {
@@ -125,7 +125,8 @@ impl SourceBucket {
     async fn read_access(
         &self,
         all: &mut Configuration,
-        (name, owner): (&str, AccountId),
+        name: &str,
+        owner: AccountId,
         inherited: PublicAccessBlock,
         software: Software,
     ) -> RemoteResult<()> {
@@ -158,7 +159,9 @@ impl SourceBucket {
         if is_narrowed {
             all.notes.push("ACL grants to other accounts of the source are left out, also those of objects".to_owned());
         }
-        if let Some(acl) = acl.as_mut().filter(|_| software == Software::Seaweedfs) {
+        if software == Software::Seaweedfs
+            && let Some(acl) = &mut acl
+        {
             acl.grants.retain(|grant| !grant.grantee.is_public() || grant.permission == Permission::Read);
             all.notes.push(
                 "The public ACL allows only listings here; use `cairn admin bucket publish BUCKET --all` for the objects"
@@ -211,12 +214,9 @@ impl SourceBucket {
                 all.default_encryption =
                     change.value.as_ref().map(EncryptionRecord::decode).transpose()?.and_then(|record| record.default);
             }
-            all.notes.extend(
-                kind.warnings_of(change.clone())
-                    .iter()
-                    .take(WARNINGS_MAX)
-                    .map(|text| format!("{:.600}", text.trim_end_matches('.'))),
-            );
+            for warning in kind.warnings_of(change.clone()).iter().take(WARNINGS_MAX) {
+                all.notes.push(format!("{:.600}", warning.trim_end_matches('.')));
+            }
             all.add(kind.name, change);
         }
         Ok(())
@@ -264,7 +264,8 @@ fn differences(software: Software, has_cors: bool) -> Vec<String> {
                ObjectWriter with `cairn admin bucket set BUCKET --ownership FILE`. The ACL then makes the object public";
     let slash = "ignores a slash at the start of a key. In Cairn, /a and a are different keys, and no option changes that. Remove \
                  the slash in the application";
-    [(!has_cors).then_some(cors), Some(acl), Some(slash)].into_iter().flatten().map(|text| format!("{source} {text}")).collect()
+    let differences: &[&str] = if has_cors { &[acl, slash] } else { &[cors, acl, slash] };
+    differences.iter().map(|text| format!("{source} {text}")).collect()
 }
 
 /// The note on lifecycle rules that the source had at an earlier pass. Cairn does not keep them, because they delete data.
@@ -272,11 +273,15 @@ pub fn removed_lifecycle(bucket: &Bucket, record: &ImportRecord, settings: &[Set
     // A stored mark, which must never change.
     const START: &str = "The source no longer has its lifecycle rules, so the bucket has none";
     const RULES_BYTES_MAX: usize = 4096;
-    let setting = settings.iter().find(|setting| setting.name == "lifecycle").filter(|_| is_absent(settings, "lifecycle"))?;
+    if !is_absent(settings, "lifecycle") {
+        return None;
+    }
+    let setting = settings.iter().find(|setting| setting.name == "lifecycle")?;
     if !record.documents.iter().any(|(name, digest)| name == setting.name && *digest != setting.digest) {
         return record.notes.iter().find(|note| note.starts_with(START)).cloned();
     }
-    let rules = (ConfigDocument::ALL.iter().find(|kind| kind.name == setting.name)?.read)(bucket).ok()??.finish();
+    let kind = ConfigDocument::ALL.iter().find(|kind| kind.name == setting.name)?;
+    let rules = (kind.read)(bucket).ok()??.finish();
     let rules = (rules.len() <= RULES_BYTES_MAX).then(|| format!(". They were: {}", String::from_utf8_lossy(&rules)));
     let advice = "If you only stopped them for the switch, set them with `cairn admin lifecycle set BUCKET --rules FILE`";
     Some(format!("{START}. {advice}{}", rules.unwrap_or_default()))

@@ -28,7 +28,7 @@ const NOTES_MAX: usize = 200;
 
 /// A source bucket, and where it goes. It keeps its name, which its policy contains.
 #[derive(Debug, Clone)]
-pub struct Destination {
+pub struct ImportTarget {
     /// The remote's name.
     pub remote: String,
     /// The bucket's name on both sides.
@@ -95,7 +95,7 @@ impl Imports {
     }
 
     /// The import that has created a destination's bucket. It fails if the bucket exists for another reason.
-    pub(crate) async fn existing(&self, to: &Destination) -> RemoteResult<Option<BucketId>> {
+    pub(crate) async fn existing(&self, to: &ImportTarget) -> RemoteResult<Option<BucketId>> {
         let found = bucket_by_name(self.store(0)?, to.tenant, &to.name).await;
         let Some(entry) = found.map_err(|error| StoreError::Unavailable(error.to_string()))? else { return Ok(None) };
         let problem = match self.stored(entry.id).await?.map(|(_, record)| record) {
@@ -113,7 +113,7 @@ impl Imports {
         Err(RemoteError::Conflict(format!("the bucket {} {problem}", to.name)))
     }
 
-    pub(crate) async fn read_configuration(&self, to: &Destination) -> RemoteResult<(SourceBucket, Configuration)> {
+    pub(crate) async fn read_configuration(&self, to: &ImportTarget) -> RemoteResult<(SourceBucket, Configuration)> {
         let source = SourceBucket::connect(&self.remotes, &to.remote, to.name.as_str()).await?;
         let block = self.objects.inherited_block(to.tenant).await?;
         let mut configuration = Box::pin(source.configuration(to.name.as_str(), to.owner, block)).await?;
@@ -127,7 +127,7 @@ impl Imports {
     }
 
     /// Starts an import, or changes the options of a running one and requests another pass.
-    pub async fn start_import(&self, author: &Author, to: &Destination, options: StartOptions) -> RemoteResult<api::Import> {
+    pub async fn start_import(&self, author: &Author, to: &ImportTarget, options: StartOptions) -> RemoteResult<api::Import> {
         let id = match self.existing(to).await? {
             Some(id) => id,
             None => self.create(author, to).await?,
@@ -141,7 +141,7 @@ impl Imports {
         self.request_pass(author, id).await
     }
 
-    async fn create(&self, author: &Author, to: &Destination) -> RemoteResult<BucketId> {
+    async fn create(&self, author: &Author, to: &ImportTarget) -> RemoteResult<BucketId> {
         let (source, configuration) = self.read_configuration(to).await?;
         let sample: Vec<_> = source.page("", None, None, PAGE).await?.entries.into_iter().filter_map(Entry::into_key).collect();
         let record = ImportRecord {
@@ -187,7 +187,7 @@ impl Imports {
         let bucket: &Bucket = &import.bucket;
         let record = &import.record;
         let name = record.source_bucket.parse().unwrap_or_else(|_| bucket.name.clone());
-        let to = Destination { remote: record.remote.clone(), name, tenant: bucket.tenant, owner: bucket.owner };
+        let to = ImportTarget { remote: record.remote.clone(), name, tenant: bucket.tenant, owner: bucket.owner };
         let (_, mut source) = self.read_configuration(&to).await?;
         if source.versioning != Versioning::Unversioned && source.versioning != bucket.versioning {
             self.objects.set_versioning(author, bucket.id, source.versioning).await?;
@@ -207,7 +207,8 @@ impl Imports {
             }
             record.documents.retain(|(name, _)| name == SOURCE);
             record.documents.extend(documents.iter().cloned().chain([(TRANSLATED.to_owned(), [0; 16])]));
-            (record.notes, record.reads_acls) = (source.notes.clone(), source.reads_acls);
+            record.notes.clone_from(&source.notes);
+            record.reads_acls = source.reads_acls;
             settings
         })
         .await?;
@@ -235,14 +236,13 @@ impl Imports {
         match record.phase {
             ImportPhase::Copying => {
                 let progress = self.store(id.database())?.import_progress(id).await?;
-                if let Some((why, _)) = progress.error.as_ref().filter(|_| is_emptied(&progress)) {
+                if let Some((why, _)) = &progress.error
+                    && is_emptied(&progress)
+                {
                     return Err(RemoteError::Conflict(why.clone()));
                 }
-                let now = self
-                    .refresh(author, id)
-                    .await
-                    .map_err(advise_force)?
-                    .unwrap_or(WallTime(self.remotes.environment.clock.wall().as_millis() as u64));
+                let source_time = self.refresh(author, id).await.map_err(advise_force)?;
+                let now = source_time.unwrap_or(WallTime(self.remotes.environment.clock.wall().as_millis() as u64));
                 // The baseline lacks the running page, and clients are about to add their own versions (I7).
                 if progress.finished.is_none() {
                     self.running(id).await?.raise_baseline(progress.survey.versions).await?;
@@ -251,7 +251,10 @@ impl Imports {
                 if self.stored(id).await?.is_none_or(|(refreshed, _)| refreshed != bucket) {
                     self.objects.wait_for_cache_expiry().await;
                 }
-                let switch = |record: &mut ImportRecord| (record.phase, record.switched) = (ImportPhase::Switched, Some(now));
+                let switch = |record: &mut ImportRecord| {
+                    record.phase = ImportPhase::Switched;
+                    record.switched = Some(now);
+                };
                 self.change_record(author, id, ImportPhase::Copying, switch).await?;
                 self.wake(id).await
             }
@@ -298,7 +301,9 @@ impl Imports {
             }
             let mut record = before.clone();
             let mut settings = change(&bucket, &mut record);
-            settings.extend((record != *before).then(|| BucketSetting::Config(BucketConfigChange::put(&record))));
+            if record != *before {
+                settings.push(BucketSetting::Config(BucketConfigChange::put(&record)));
+            }
             Ok(settings)
         };
         match update_bucket(author, &*self.objects, id, derive).await {

@@ -20,7 +20,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use http::{HeaderMap, Response};
 
 use super::Import;
-use super::source::{Described, SourceVersion, content_range};
+use super::source::{DescribeOptions, Described, SourceVersion, content_range};
 use crate::{RemoteError, RemoteResult};
 
 /// The initiator of the uploads through which multipart objects are copied. No account has this id.
@@ -65,7 +65,8 @@ impl ObjectBody for SourceBody {
     fn poll_finish(&mut self, context: &mut Context<'_>) -> Poll<Result<Digests, BodyFailed>> {
         let computed = ready!(self.hashers.poll_finish(context));
         let computed = Digests { etag: ETag::of_bytes(computed.md5.unwrap_or_default()), checksum: computed.checksum };
-        Poll::Ready(Ok(self.stored.clone().unwrap_or(self.computed.insert(computed).clone())))
+        self.computed = Some(computed.clone());
+        Poll::Ready(Ok(self.stored.clone().unwrap_or(computed)))
     }
 
     fn length(&self) -> u64 {
@@ -101,8 +102,12 @@ impl Import {
 
     /// Describes a version. It has a lock only after the switch (I5).
     pub(crate) async fn describe(&self, key: &str, version: Option<&str>, headers: &HeaderMap) -> RemoteResult<Described> {
-        let reads = (self.record.reads_acls, self.record.phase != ImportPhase::Copying, self.accepted_failure.is_some());
-        self.source.describe(&self.bucket, (key, version), headers, reads).await
+        let options = DescribeOptions {
+            reads_acl: self.record.reads_acls,
+            reads_lock: self.record.phase != ImportPhase::Copying,
+            skips_denied: self.accepted_failure.is_some(),
+        };
+        self.source.describe(&self.bucket, key, version, headers, options).await
     }
 
     fn body(&self, response: Response<cairn_http::Body>, length: u64, described: &Described) -> Box<SourceBody> {
@@ -232,7 +237,14 @@ impl Import {
             Err(RemoteError::Invalid(_)) => return Ok(None),
             parts => parts?,
         };
-        if parts.iter().try_fold(0, |end, (range, ..)| (range.start == end).then_some(range.end)) != Some(described.length) {
+        let mut end = 0;
+        for (range, ..) in &parts {
+            if range.start != end {
+                return Ok(None);
+            }
+            end = range.end;
+        }
+        if end != described.length {
             return Ok(None);
         }
         let checksums: Vec<_> = parts.iter().map(|(_, stored, computed)| (computed.checksum, stored.length)).collect();
@@ -246,7 +258,9 @@ impl Import {
         let is_verified = self.verify(described, &computed)?;
         // Under SSE-KMS the stored digests of the parts are sealed, and so must those of the object be (C1).
         let stored = combine_etags(&parts.iter().map(|(_, stored, _)| stored.etag).collect::<Vec<_>>());
-        if let Some(key) = data_key().await?.filter(|_| stored != computed.etag) {
+        if let Some(key) = data_key().await?
+            && stored != computed.etag
+        {
             attributes.etag = stored;
             attributes.checksum = attributes.checksum.map(|checksum| key.seal_checksum(checksum)).transpose()?;
         }

@@ -40,7 +40,7 @@ impl SourceBucket {
     }
 
     pub async fn is_empty(&self) -> RemoteResult<bool> {
-        let page = self.page("", None, None, 1).await?;
+        let page = self.probe().await?;
         Ok(page.entries.is_empty() && page.through.is_none())
     }
 
@@ -212,7 +212,7 @@ impl Imports {
     /// Takes what the remote leads to now as the source.
     pub(super) async fn adopt_source(&self, author: &Author, import: &Import) -> RemoteResult<()> {
         import.check_not_itself(Duration::ZERO).await?;
-        import.source.page("", None, None, 1).await?;
+        import.source.probe().await?;
         let identity = import.source.identity(Duration::ZERO).await?;
         self.change_record(author, import.bucket.id, import.record.phase, |record| {
             record.documents.retain(|(name, _)| name != SOURCE);
@@ -232,7 +232,13 @@ impl Imports {
             note.needs_count = true;
         };
         self.change_note(id, reset).await?;
-        import.store.change_import(id, |progress| (progress.survey, progress.running) = (survey.clone(), None)).await?;
+        import
+            .store
+            .change_import(id, |progress| {
+                progress.survey = survey.clone();
+                progress.running = None;
+            })
+            .await?;
         // Gateways serve clients with the record in their cache.
         self.objects.wait_for_cache_expiry().await;
         self.request_pass(author, id).await

@@ -55,11 +55,17 @@ const SURVEY_PAGES: usize = 20;
 /// How often the job checks whether the copy of a complete import is readable.
 const LOSS_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
+/// A rate limiter, and the instant from which it counts time.
+struct TimedLimiter {
+    origin: Instant,
+    limiter: RateLimiter,
+}
+
 /// Limits the job's bandwidth, and shows that it makes progress.
 #[derive(Clone)]
 pub struct Pacer {
     context: Arc<Context>,
-    limiter: Option<Arc<Mutex<(Instant, RateLimiter)>>>,
+    limiter: Option<Arc<Mutex<TimedLimiter>>>,
 }
 
 impl Pacer {
@@ -71,7 +77,7 @@ impl Pacer {
     pub async fn pace(&self, bytes: u64) {
         self.context.advance(counters::BYTES, bytes);
         let delay = self.limiter.as_ref().map(|limiter| {
-            let (origin, limiter) = &mut *limiter.lock();
+            let TimedLimiter { origin, limiter } = &mut *limiter.lock();
             limiter.take(origin.elapsed(), bytes)
         });
         if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
@@ -106,7 +112,7 @@ struct Importer {
     transfers: Arc<Semaphore>,
     /// The imports from one remote share their limit.
     #[allow(clippy::type_complexity, reason = "a map of one kind of value")]
-    limiters: Mutex<HashMap<(String, u64), Arc<Mutex<(Instant, RateLimiter)>>>>,
+    limiters: Mutex<HashMap<(String, u64), Arc<Mutex<TimedLimiter>>>>,
     delays: Mutex<HashMap<BucketId, Delay>>,
     expiries: Mutex<HashMap<BucketId, ExpiryScan>>,
     /// For each complete import, the time and the result of the last check for lost objects.
@@ -114,11 +120,11 @@ struct Importer {
     /// The unfinished searches for lost objects.
     searches: Mutex<HashMap<BucketId, Search>>,
     /// The last report on each import. It stays while the import's catalog database is unavailable.
-    reports: HashMap<BucketId, Report>,
+    reports: HashMap<BucketId, ImportVisit>,
 }
 
 /// What a round has found out about one import.
-struct Report {
+struct ImportVisit {
     needs_source: bool,
     is_failing: bool,
     has_more: bool,
@@ -170,18 +176,18 @@ impl Importer {
         id: BucketId,
         progress: ImportProgress,
         losses: &LossCheck<'_>,
-    ) -> Option<(BucketId, Report)> {
+    ) -> Option<(BucketId, ImportVisit)> {
         let visit = Box::pin(async { Ok((id, self.visit(imports, id, progress, losses).await)) });
         imports.remotes.read_available(id.database(), visit).await.ok().flatten()
     }
 
     /// Does one import's share of a round.
-    async fn visit(&self, imports: &Imports, id: BucketId, progress: ImportProgress, losses: &LossCheck<'_>) -> Report {
+    async fn visit(&self, imports: &Imports, id: BucketId, progress: ImportProgress, losses: &LossCheck<'_>) -> ImportVisit {
         let has_failed = progress.error.is_some() || progress.finished.as_ref().is_some_and(|pass| pass.counts.failed > 0);
         let (phase, has_more) = self.step(imports, id, progress).await;
         let has_more_to_expire = Box::pin(self.expire(imports, id)).await;
         let loss = if phase == Some(ImportPhase::Complete) { self.loss(id, losses).await } else { None };
-        Report {
+        ImportVisit {
             needs_source: phase == Some(ImportPhase::Switched) || loss.is_some(),
             is_failing: (has_failed && phase != Some(ImportPhase::Closed)) || loss.is_some_and(|loss| loss != Loss::Unknown),
             has_more: has_more || has_more_to_expire,
@@ -275,7 +281,7 @@ impl Importer {
 
     fn pacer(&self, record: &ImportRecord) -> Pacer {
         let limiter = record.bytes_per_second.map(|rate| {
-            let new = || Arc::new(Mutex::new((Instant::now(), RateLimiter::new(rate, rate / 4))));
+            let new = || Arc::new(Mutex::new(TimedLimiter { origin: Instant::now(), limiter: RateLimiter::new(rate, rate / 4) }));
             self.limiters.lock().entry((record.remote.clone(), rate)).or_insert_with(new).clone()
         });
         Pacer { context: self.context.clone(), limiter }
@@ -353,7 +359,12 @@ impl Importer {
         let completes = is_finished && pass.phase == ImportPhase::Switched && is_second && failed + imported == 0;
         if completes {
             // Until the next commit, the status must not take the previous pass for the answer.
-            import.store.change_import(id, |progress| progress.finished.iter_mut().for_each(|last| last.request = 0)).await?;
+            let forget_request = |progress: &mut ImportProgress| {
+                if let Some(last) = &mut progress.finished {
+                    last.request = 0;
+                }
+            };
+            import.store.change_import(id, forget_request).await?;
             copy::abort_uploads(&import.store, id).await?;
             imports
                 .change_record(Author::IMPORT, id, ImportPhase::Switched, |record| record.phase = ImportPhase::Complete)
@@ -366,7 +377,8 @@ impl Importer {
             imports.change_note(id, |note| note.expiring_bucket = Some(kept.id.0)).await?;
         }
         let save = |progress: &mut ImportProgress| {
-            (progress.error, progress.running) = (None, Some(pass.clone()));
+            progress.error = None;
+            progress.running = Some(pass.clone());
             if is_finished {
                 progress.finished = progress.running.take();
                 progress.survey = ImportSurvey { position: None, is_finished, versions, bytes };
@@ -389,7 +401,10 @@ impl Importer {
         if listed.entries.is_empty() && !records.entries.is_empty() && pass.phase != ImportPhase::Complete {
             import.check_not_empty().await?;
         }
-        let last_record = records.entries.last().filter(|_| records.is_truncated).map(|(key, _)| key.as_str().to_owned());
+        let last_record = match records.entries.last() {
+            Some((key, _)) if records.is_truncated => Some(key.as_str().to_owned()),
+            _ => None,
+        };
         let mut through = last_record.into_iter().chain(listed.through).min();
         let mut keys: BTreeMap<ObjectKey, Known> = BTreeMap::new();
         for (key, record) in records.entries {
@@ -410,7 +425,8 @@ impl Importer {
         for known in keys.into_values() {
             let versions = known.versions.as_deref().unwrap_or_default();
             let bytes = versions.iter().fold(0, |sum: u64, version| sum.saturating_add(version.length));
-            (counts.versions, counts.bytes) = (counts.versions + versions.len() as u64, counts.bytes.saturating_add(bytes));
+            counts.versions += versions.len() as u64;
+            counts.bytes = counts.bytes.saturating_add(bytes);
             if is_skipped || import.is_unchanged(&known) {
                 count(&mut counts, &known, false);
                 self.context.advance(counters::KEYS, 1);
@@ -418,7 +434,9 @@ impl Importer {
             }
             work_bytes = bytes.saturating_add(work_bytes);
             let is_last = work_bytes > ROUND_BYTES && work.len() >= 4 * KEYS_AT_ONCE;
-            through = is_last.then(|| known.key.as_str().to_owned()).or(through);
+            if is_last {
+                through = Some(known.key.as_str().to_owned());
+            }
             work.push(known);
             if is_last {
                 break;
@@ -440,7 +458,8 @@ impl Importer {
                 cairn_jobs::resume_panic(joined).ok_or_else(|| StoreError::Internal("a copy was cancelled".to_owned()))??;
             count(&mut counts, &known, is_imported);
         }
-        (pass.position, pass.counts) = (through, counts);
+        pass.position = through;
+        pass.counts = counts;
         Ok(())
     }
 }
@@ -452,7 +471,10 @@ fn due_pass(phase: ImportPhase, progress: &ImportProgress) -> Option<ImportPass>
     let new = ImportPass { phase, request: progress.requested, position: None, counts: ImportCounts::default() };
     // The first request follows the bucket's configuration.
     let is_due = progress.requested > 0 && !progress.finished.as_ref().is_some_and(is_done);
-    progress.running.clone().filter(|running| running.phase == phase).or(is_due.then_some(new))
+    match &progress.running {
+        Some(running) if running.phase == phase => Some(running.clone()),
+        _ => is_due.then_some(new),
+    }
 }
 
 /// Completes when an administrator has changed an import, so that a slow page does not delay a switch or a new limit.
@@ -496,12 +518,14 @@ impl Import {
             }
             let page = self.source.page("", None, survey.position.as_deref(), PAGE).await?;
             for version in page.entries.into_iter().filter_map(Entry::into_key).flat_map(|(_, versions)| versions) {
-                (survey.versions, survey.bytes) = (survey.versions + 1, survey.bytes.saturating_add(version.length));
+                survey.versions += 1;
+                survey.bytes = survey.bytes.saturating_add(version.length);
             }
             if let Some(pacer) = &self.pacer {
                 pacer.record_page();
             }
-            (survey.is_finished, survey.position) = (page.through.is_none(), page.through);
+            survey.is_finished = page.through.is_none();
+            survey.position = page.through;
         }
         Ok(survey)
     }

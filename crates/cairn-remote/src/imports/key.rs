@@ -116,9 +116,9 @@ impl Import {
         let was_settled = known.record.as_ref().is_some_and(|record| record.is_settled);
         for _ in 0..ATTEMPTS_MAX {
             let is_final = was_settled || self.record.phase == ImportPhase::Complete;
-            let versions = match known.versions.take().filter(|_| !is_final) {
-                Some(versions) => versions,
-                None => self.confirmed_lookup(known).await?,
+            let versions = match known.versions.take() {
+                Some(versions) if !is_final => versions,
+                _ => self.confirmed_lookup(known).await?,
             };
             let record = known.record.clone().unwrap_or_default();
             // Without versioning, the object that the source serves is all that a key has.
@@ -170,7 +170,7 @@ impl Import {
         let mut result = self.import_key(&mut known).await;
         if result.as_ref().is_err_and(RemoteError::affects_one_key) {
             // An outage of the source fails the whole page here, and is not recorded for each key.
-            self.source.page("", None, None, 1).await?;
+            self.source.probe().await?;
             result = match self.record.phase {
                 ImportPhase::Copying => Box::pin(self.import_unless_changing(&mut known)).await,
                 _ => self.import_key(&mut known).await,
@@ -201,7 +201,7 @@ impl Import {
         let changed = reported.has_changed.then(|| "it changed on the source after the switch".to_owned());
         let finding = reported.failure.or(changed).or(reported.unreadable).unwrap_or_default();
         // An outage of the source must not pass for a fault of this key.
-        self.source.page("", None, None, 1).await?;
+        self.source.probe().await?;
         if !reported.is_settled {
             self.import_key(known).await.or_else(|error| if self.leaves_out(&error) { Ok(()) } else { Err(error) })?;
         }
@@ -237,7 +237,8 @@ impl Import {
             }
             record.has_changed = true;
         }
-        (record.is_settled, record.failure) = (true, None);
+        record.is_settled = true;
+        record.failure = None;
         if steps.stored.as_ref() == Some(&steps.record) { Ok(()) } else { steps.commit(None).await }
     }
 
@@ -245,7 +246,9 @@ impl Import {
         let key = steps.key;
         let settles = self.record.phase == ImportPhase::Switched;
         let source: Vec<&SourceVersion> = newest_first.iter().rev().collect();
-        (steps.record.digest, steps.record.unreadable, steps.record.revision) = (None, None, 0);
+        steps.record.digest = None;
+        steps.record.unreadable = None;
+        steps.record.revision = 0;
         let (kept, next) = self.remove_outdated(steps, &source).await?;
         steps.record.is_unverified &= !kept.is_empty();
         let mut has_versions = !kept.is_empty();
@@ -259,7 +262,9 @@ impl Import {
             let is_late = |version: &SourceVersion| {
                 self.record.switched.is_some_and(|switched| version.last_modified.0 > switched.0 + CLOCK_RESOLUTION_MS)
             };
-            (record.digest, record.is_settled, record.failure) = (Some(self.digest(newest_first)), settles, None);
+            record.digest = Some(self.digest(newest_first));
+            record.is_settled = settles;
+            record.failure = None;
             record.has_changed |= newest_first.iter().any(is_late);
         };
         let mut newest_unreadable = None;
@@ -302,7 +307,7 @@ impl Import {
         }
         finish(&mut steps.record);
         // An older version must not become current in the place of one that was left out.
-        steps.commit(newest_unreadable.filter(|_| settles && has_versions)).await
+        steps.commit(if settles && has_versions { newest_unreadable } else { None }).await
     }
 
     /// Removes local versions until the rest is the start of `source`, apart from unreadable ones. Returns that rest, and the
@@ -331,7 +336,10 @@ impl Import {
                 }
                 Some((_, null)) if id == VersionId::Null && !self.is_copy_of(&steps.record, null) => {}
                 Some(&(index, version)) => {
-                    while let Some(missing) = source.get(next).filter(|_| is_in_order && next < index) {
+                    while is_in_order
+                        && next < index
+                        && let Some(missing) = source.get(next)
+                    {
                         match self.source.unreadable(key, missing).await? {
                             Some(why) => {
                                 steps.record.unreadable = Some(format!("the version {} was left out, because {why}", missing.id));

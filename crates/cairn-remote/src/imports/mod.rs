@@ -37,7 +37,7 @@ use cairn_types::records::{ImportPhase, ImportRecord};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-pub use self::control::{Destination, StartOptions};
+pub use self::control::{ImportTarget, StartOptions};
 pub use self::job::counters;
 pub use self::policy::suggested_policy;
 use self::source::SourceBucket;

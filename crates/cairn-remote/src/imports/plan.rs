@@ -6,7 +6,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::configuration::default_retention_days;
 use super::source::{Entry, SourceBucket};
-use super::{Destination, Imports};
+use super::{ImportTarget, Imports};
 use crate::{RemoteError, RemoteResult};
 
 const PAGE: u32 = 1000;
@@ -14,14 +14,14 @@ const CHECKS_AT_ONCE: usize = 16;
 
 impl Imports {
     /// Counts the page after a marker. With `checks`, it also reads a byte of each version. The first page has the notes.
-    pub async fn plan(&self, to: &Destination, after: Option<&str>, checks: bool) -> RemoteResult<ImportPlan> {
+    pub async fn plan(&self, to: &ImportTarget, after: Option<&str>, checks: bool) -> RemoteResult<ImportPlan> {
         let mut plan = ImportPlan::default();
         let source = SourceBucket::connect(&self.remotes, &to.remote, to.name.as_str()).await?;
         if after.is_none() {
             let (_, configuration) = self.read_configuration(to).await?;
             plan.notes = [configuration.notes, configuration.differences].concat();
-            (plan.object_lock, plan.default_retention_days) =
-                (configuration.lock.is_some(), default_retention_days(configuration.lock));
+            plan.object_lock = configuration.lock.is_some();
+            plan.default_retention_days = default_retention_days(configuration.lock);
             match self.existing(to).await {
                 Err(RemoteError::Conflict(problem)) => plan.problem = Some(problem),
                 Ok(Some(id)) => plan.imported_bytes = Some(self.store(id.database())?.usage(id).await?.total_bytes()),
@@ -33,7 +33,11 @@ impl Imports {
         let keys: Vec<_> = page.entries.into_iter().filter_map(Entry::into_key).collect();
         let mut probes = Vec::new();
         for (key, version) in keys.iter().flat_map(|(key, versions)| versions.iter().map(move |version| (key, version))) {
-            *if version.is_marker { &mut plan.delete_markers } else { &mut plan.versions } += 1;
+            if version.is_marker {
+                plan.delete_markers += 1;
+            } else {
+                plan.versions += 1;
+            }
             plan.bytes = plan.bytes.saturating_add(version.length);
             plan.metadata_bytes += Size::ROW_BYTES + key.as_bytes().len() as u64;
             if checks && !version.is_marker {

@@ -103,9 +103,12 @@ pub fn translate(
         }
         kept.push(broader);
     }
+    if kept.is_empty() {
+        return None;
+    }
     let text = if kept == statements { text.to_owned() } else { document(&kept) };
     let fallback = document(&[deny_all]);
-    [text, document(&kept), fallback.clone()].into_iter().filter(|_| !kept.is_empty()).find_map(|text| {
+    [text, document(&kept), fallback.clone()].into_iter().find_map(|text| {
         let policy = Policy::parse_bucket_policy(&text, bucket).ok()?;
         if text == fallback && kept.len() > 1 {
             notes.push("The policy is too large, and now denies everything, so correct it".to_owned());

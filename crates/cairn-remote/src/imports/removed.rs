@@ -110,7 +110,8 @@ impl Keeper<'_> {
             let head = self.import.head(self.import.bucket.id, self.key, version.id).await?;
             let mut copy = restoring_copy(self.import.bucket.id, key, head, condition);
             // A `null` version may have been replaced since it was listed.
-            (copy.bucket, copy.source.sequence) = (self.bucket, version.sequence);
+            copy.bucket = self.bucket;
+            copy.source.sequence = version.sequence;
             let origin = format!("{} {}", version.id, date::iso8601_string(version.last_modified.0));
             copy.metadata.user.retain(|(name, _)| name != ORIGIN && name != SEQUENCE && name != RETENTION);
             copy.metadata.user.extend([(ORIGIN.into(), origin.into()), (SEQUENCE.into(), former)]);

@@ -95,7 +95,8 @@ impl ImportNote {
     }
 
     pub fn end_pass(&mut self, request: u64, source_count: Option<u64>, kept: &api::RemovedCopies) {
-        (self.copied_at, self.checked_request) = (self.pass_started, Some(request));
+        self.copied_at = self.pass_started;
+        self.checked_request = Some(request);
         self.source_count = source_count.or(self.source_count);
         self.changed_in_last_pass.clone_from(&self.changing);
         self.removed_versions = self.removed_versions.max(kept.versions);
@@ -114,7 +115,10 @@ impl ImportNote {
         if self.checked_request != Some(pass.request) {
             return Some("The last pass was not checked with a second listing; run `cairn admin import wait REMOTE`".to_owned());
         }
-        let counted = self.source_count.filter(|_| self.source_count > self.accepted_count)?;
+        if self.source_count <= self.accepted_count {
+            return None;
+        }
+        let counted = self.source_count?;
         let listed = pass.counts.versions;
         (counted > listed).then(|| {
             format!(
@@ -208,7 +212,7 @@ impl Imports {
     ) -> RemoteResult<api::List<api::ImportedKey>> {
         let request = ListImportedKeys { bucket: id, only_reported: true, after, limit };
         let page = self.store(id.database())?.list_imported_keys(request).await?;
-        let next = page.entries.last().filter(|_| page.is_truncated).map(|(key, _)| key.as_str().to_owned());
+        let next = if page.is_truncated { page.entries.last().map(|(key, _)| key.as_str().to_owned()) } else { None };
         let items = page.entries.into_iter().map(|(key, record)| api::ImportedKey {
             key: key.as_str().to_owned(),
             accepted: is_accepted(&record) && !record.has_changed && record.failure.is_none(),
@@ -266,7 +270,7 @@ impl Imports {
             finished.as_ref().is_some_and(|pass| pass.counts.failed + pass.counts.unreadable + pass.counts.changed == 0);
         let note = self.note(id).await?;
         let is_compared = record.phase == ImportPhase::Complete && is_answered && is_clean;
-        let problem = finished.as_ref().filter(|_| is_compared).and_then(|pass| note.problem(pass));
+        let problem = if is_compared { finished.as_ref().and_then(|pass| note.problem(pass)) } else { None };
         let loss = if is_compared && problem.is_none() { losses.of(id).await } else { None };
         let problem = problem.or(loss.as_ref().map(Loss::describe));
         let is_noted = finished.as_ref().is_some_and(|pass| note.checked_request == Some(pass.request));
@@ -274,10 +278,14 @@ impl Imports {
         let policy =
             "Release 0.3.0 imported the policy, which may allow more than on the source; run `cairn admin import check-policies`";
         let policy = suggested_policy(&bucket).map(|_| policy.to_owned());
-        let in_trash = (bucket.tenant == TenantId::TRASH).then(|| ("the bucket is in the trash".to_owned(), true));
-        let paused = self.objects.setting::<PausedJobRecord>(super::job::NAME).await?.filter(|_| !is_answered);
-        let paused = paused.map(|_| ("the job is paused; run `cairn admin job resume import`".to_owned(), false));
-        let (error, is_blocked) = in_trash.or(paused).or(progress.error).unzip();
+        let is_paused = self.objects.setting::<PausedJobRecord>(super::job::NAME).await?.is_some();
+        let (error, is_blocked) = if bucket.tenant == TenantId::TRASH {
+            (Some("the bucket is in the trash".to_owned()), true)
+        } else if is_paused && !is_answered {
+            (Some("the job is paused; run `cairn admin job resume import`".to_owned()), false)
+        } else {
+            progress.error.map_or((None, false), |(error, is_blocked)| (Some(error), is_blocked))
+        };
         Ok(Some(api::Import {
             id: id.0.to_string(),
             remote: record.remote,
@@ -301,15 +309,15 @@ impl Imports {
             up_to_date: is_answered && loss != Some(Loss::Unknown),
             source_can_be_turned_off: is_compared && problem.is_none() && error.is_none(),
             problem,
-            checked_at: note.copied_at.filter(|_| is_noted).map(date::iso8601_string),
+            checked_at: if is_noted { note.copied_at.map(date::iso8601_string) } else { None },
             removed,
-            changing_keys: note.changed_in_last_pass.into_iter().filter(|_| !is_switched).collect(),
+            changing_keys: if is_switched { Vec::new() } else { note.changed_in_last_pass.into_iter().collect() },
             default_retention_days: default_retention_days(bucket.lock),
             source_count: note.source_count,
             accepted_keys: note.accepted_keys,
             trashed: false,
             error,
-            blocked: is_blocked.unwrap_or_default(),
+            blocked: is_blocked,
             notes: record.notes.into_iter().chain(policy).collect(),
         }))
     }
@@ -337,7 +345,8 @@ mod tests {
             r#"{"pass_started":1,"copied_at":2,"checked_request":3,"source_count":4,"accepted_count":5,"accepted_keys":6"#;
         let mut note: ImportNote = serde_json::from_str(&format!("{released}}}")).unwrap();
         note.add_changing(&["a".to_owned()].into());
-        (note.removed_versions, note.removed_markers) = (7, 8);
+        note.removed_versions = 7;
+        note.removed_markers = 8;
         let added = r#""changing":["a"],"changed_in_last_pass":[],"removed_versions":7,"removed_markers":8"#;
         assert_eq!(serde_json::to_string(&note).unwrap(), format!("{released},{added}}}"));
         note.baseline = Some(9);

@@ -17,8 +17,8 @@ use cairn_catalog::{
     WriteCondition,
 };
 use cairn_disk::Environment;
-use cairn_remote::{Destination, Imports, Remotes, StartOptions};
-use cairn_s3_wire::client::{ListingKind, ListingPage, Request};
+use cairn_remote::{ImportTarget, Imports, Remotes, StartOptions};
+use cairn_s3_wire::client::{ListingKind, ListingPage, ListingQuery, Request};
 use cairn_s3_wire::xml::{self, leaf, node};
 use cairn_store::api::{Author, Bucket, ObjectStore as _, Versioning};
 use cairn_store::directory::{DeletedBy, Directory, TerminationOrder, default_account};
@@ -191,7 +191,8 @@ async fn change_randomly(client: &Endpoint, bucket: &str) {
             Request::bucket(Method::POST, bucket).subresource("delete").document(&node("Delete", objects))
         }
         3 => {
-            let Ok(page) = client.call(ListingKind::Versions.request(bucket, (key, None), (None, None), 1)).await else { return };
+            let query = ListingQuery { prefix: key, ..ListingQuery::default() };
+            let Ok(page) = client.call(ListingKind::Versions.request(bucket, query, 1)).await else { return };
             let newest = ListingPage::read(&xml::parse(&page, ListingKind::Versions.root()).unwrap()).unwrap().entries.pop();
             Request::object(Method::DELETE, bucket, key).query("versionId", newest.and_then(|entry| entry.version).as_deref())
         }
@@ -253,7 +254,8 @@ impl Gateway {
             self.imports.remotes().add(Author::TEST, "far", definition(), false).await
         })
         .await;
-        let to = Destination { remote: "far".into(), name: IMPORTED.parse().unwrap(), tenant: TenantId::DEFAULT, owner: ACCOUNT };
+        let to =
+            ImportTarget { remote: "far".into(), name: IMPORTED.parse().unwrap(), tenant: TenantId::DEFAULT, owner: ACCOUNT };
         let options = StartOptions { bytes_per_second: None, ignores_etags: false };
         eventually(seed, "starting the import", async || self.imports.start_import(Author::TEST, &to, options).await).await;
     }

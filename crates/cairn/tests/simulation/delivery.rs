@@ -11,7 +11,7 @@ use bytes::Bytes;
 use cairn_admin_api::{DifferenceKind, VerifyReplica};
 use cairn_http::{Body, Error, Limits, Origin};
 use cairn_remote::{Definition, Network, Remotes, Resolution, Selection, Transport};
-use cairn_s3_wire::client::{ListingKind, ListingPage, Request};
+use cairn_s3_wire::client::{ListingKind, ListingPage, ListingQuery, Request};
 use cairn_s3_wire::xml::{self, leaf, node};
 use cairn_store::Databases;
 use cairn_store::api::{Author, Bucket, ObjectStore as _};
@@ -121,7 +121,7 @@ impl Far {
 
 /// The ID and the size of each key's versions and delete markers, oldest first.
 pub async fn listing(endpoint: &Endpoint, bucket: &str) -> Rows {
-    let page = endpoint.call(ListingKind::Versions.request(bucket, ("", None), (None, None), 1000)).await.unwrap();
+    let page = endpoint.call(ListingKind::Versions.request(bucket, ListingQuery::default(), 1000)).await.unwrap();
     let mut all = BTreeMap::<_, Vec<_>>::new();
     for entry in ListingPage::read(&xml::parse(&page, ListingKind::Versions.root()).unwrap()).unwrap().entries {
         let row = (entry.version.clone().unwrap(), entry.size.filter(|_| !entry.is_marker()));

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use cairn_admin_api as api;
 use cairn_disk::Environment;
 use cairn_http::{Body, Error, Limits, Origin};
-use cairn_remote::{Destination, Imports, Network, Remotes, StartOptions, Transport};
-use cairn_s3_wire::client::{ListingKind, ListingPage, Request};
+use cairn_remote::{ImportTarget, Imports, Network, Remotes, StartOptions, Transport};
+use cairn_s3_wire::client::{ListingKind, ListingPage, ListingQuery, Request};
 use cairn_s3_wire::text::percent::decode_query;
 use cairn_s3_wire::xml::{self, leaf, node};
 use cairn_store::api::{Author, ObjectStore};
@@ -131,7 +131,7 @@ fn with_page_size(request: &http::Request<Bytes>, size: usize) -> Option<Request
     let is_full = parameter("max-keys")? == "1000" && parameter("prefix").unwrap_or_default().is_empty();
     let kind = if parameter("list-type").is_some() { ListingKind::Objects } else { ListingKind::Versions };
     let after = parameter("continuation-token").or_else(|| parameter("key-marker"));
-    is_full.then(|| kind.request(BUCKET, ("", None), (after.as_deref(), None), size))
+    is_full.then(|| kind.request(BUCKET, ListingQuery { after: after.as_deref(), ..ListingQuery::default() }, size))
 }
 
 /// A store that can import from a source with an empty bucket.
@@ -180,7 +180,7 @@ impl World {
     }
 
     async fn start_import(&self, bytes_per_second: Option<u64>) -> BucketId {
-        let to = Destination { remote: "far".into(), name: BUCKET.parse().unwrap(), tenant: TenantId::DEFAULT, owner: ACCOUNT };
+        let to = ImportTarget { remote: "far".into(), name: BUCKET.parse().unwrap(), tenant: TenantId::DEFAULT, owner: ACCOUNT };
         self.imports.start_import(Author::TEST, &to, StartOptions { bytes_per_second, ignores_etags: false }).await.unwrap();
         self.store.bucket(TenantId::DEFAULT, BUCKET).await.unwrap().unwrap().id
     }
@@ -188,7 +188,7 @@ impl World {
 
 /// The key, the ID and the ETag of each version and delete marker, newest first.
 async fn versions(store: &Endpoint) -> Vec<(String, Option<String>, Option<String>)> {
-    let page = store.call(ListingKind::Versions.request(BUCKET, ("", None), (None, None), 1000)).await.unwrap();
+    let page = store.call(ListingKind::Versions.request(BUCKET, ListingQuery::default(), 1000)).await.unwrap();
     let page = ListingPage::read(&xml::parse(&page, ListingKind::Versions.root()).unwrap()).unwrap();
     page.entries.into_iter().map(|entry| (entry.key, entry.version, entry.etag)).collect()
 }
@@ -338,7 +338,7 @@ fn a_stale_listing_is_accepted_only_if_a_get_confirms_the_versions() {
         for (key, _) in histories {
             write(real, key, false).await;
         }
-        let stale = real.call(ListingKind::Objects.request(BUCKET, ("", None), (None, None), 1000)).await.unwrap();
+        let stale = real.call(ListingKind::Objects.request(BUCKET, ListingQuery::default(), 1000)).await.unwrap();
         let enabled = node("VersioningConfiguration", [leaf("Status", "Enabled")]);
         real.call(Request::bucket(Method::PUT, BUCKET).subresource("versioning").document(&enabled)).await.unwrap();
         for (key, writes) in histories {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_engines::embedded::{EngineSettings, Engines};
-use cairn_s3_wire::client::{ListingKind, ListingPage, Request};
+use cairn_s3_wire::client::{ListingKind, ListingPage, ListingQuery, Request};
 use cairn_s3_wire::xml;
 use cairn_store::api::Author;
 use cairn_store::test_support::Unchecked as _;
@@ -76,7 +76,7 @@ async fn run(seed: u64) {
     assert!((WRITERS / 2..WRITERS).contains(&written.len()), "seed {seed}: {} writes succeeded", written.len());
     // A rejected write that was still under way would commit meanwhile.
     sleep(10 * SYNC_MAX).await;
-    let page = s3.call_as(NOISY, ListingKind::Versions.request("data", ("", None), (None, None), 1000)).await.unwrap();
+    let page = s3.call_as(NOISY, ListingKind::Versions.request("data", ListingQuery::default(), 1000)).await.unwrap();
     let listed = ListingPage::read(&xml::parse(&page, ListingKind::Versions.root()).unwrap()).unwrap().entries;
     assert_eq!(listed.into_iter().map(|entry| entry.key).collect::<BTreeSet<_>>(), written, "seed {seed}");
 }

@@ -8,10 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_disk::Environment;
 use cairn_http::{Body, Error, Limits, Origin};
-use cairn_remote::{Definition, Destination, Imports, Network, Remotes, StartOptions, Transport};
+use cairn_remote::{Definition, ImportTarget, Imports, Network, Remotes, StartOptions, Transport};
 use cairn_s3::body::Inbound;
 use cairn_s3::{Config, S3Service};
-use cairn_s3_wire::client::{ErrorResponse, ListingKind, ListingPage, Request, Signer};
+use cairn_s3_wire::client::{ErrorResponse, ListingKind, ListingPage, ListingQuery, Request, Signer};
 use cairn_s3_wire::xml::{self, leaf, node};
 use cairn_store::Databases;
 use cairn_store::api::{Author, ObjectStore};
@@ -109,7 +109,7 @@ impl Endpoint {
 
     /// The versions of each key, newest first. A delete marker has no data.
     pub async fn history(&self, bucket: &str) -> BTreeMap<String, Vec<Option<Bytes>>> {
-        let page = self.call(ListingKind::Versions.request(bucket, ("", None), (None, None), 1000)).await.unwrap();
+        let page = self.call(ListingKind::Versions.request(bucket, ListingQuery::default(), 1000)).await.unwrap();
         let mut history = BTreeMap::<_, Vec<_>>::new();
         for entry in ListingPage::read(&xml::parse(&page, ListingKind::Versions.root()).unwrap()).unwrap().entries {
             let get = Request::object(Method::GET, bucket, &entry.key).query("versionId", entry.version.as_deref());
@@ -176,7 +176,7 @@ async fn run(seed: u64) {
 
     far.create_versioned("photos").await;
     far.write_randomly("photos").await;
-    let to = Destination { remote: "far".into(), name: "photos".parse().unwrap(), tenant: TenantId::DEFAULT, owner: ACCOUNT };
+    let to = ImportTarget { remote: "far".into(), name: "photos".parse().unwrap(), tenant: TenantId::DEFAULT, owner: ACCOUNT };
     let options = StartOptions { bytes_per_second: None, ignores_etags: false };
     eventually(seed, "starting the import", async || imports.start_import(Author::TEST, &to, options).await).await;
     let id: BucketId = store.bucket(TenantId::DEFAULT, "photos").await.unwrap().unwrap().id;

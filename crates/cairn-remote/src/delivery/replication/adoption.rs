@@ -38,22 +38,27 @@ impl<'a> Adoption<'a> {
         let by_id = Stored::by_id(stored);
         let mut claimed = claimed(rows);
         for row in rows.iter_mut().filter(|row| is_wanted(row, retries)) {
-            let (own, Kind::Covered(version)) = (row.id.to_string(), &mut row.kind) else { continue };
+            let own = row.id.to_string();
+            let Kind::Covered(version) = &mut row.kind else { continue };
             let original = by_id.get(&*own).filter(|found| is_imported && found.has_data_of(version));
             let earlier = version.earlier_replica.as_deref().and_then(|id| by_id.get(id));
             // Another server can have issued the same ID, and a write can replace a `null` version.
             let earlier = earlier.filter(|found| {
-                let plain = version.receipt.filter(|_| version.sealing.is_none());
+                let plain = if version.sealing.is_none() { version.receipt } else { None };
                 let has_etag = if plain.is_some() { found.receipt == plain } else { !version.has_md5 };
                 found.has_data_of(version) || (found.id != NULL && has_etag && found.length == version.length)
             });
-            if let Some(found) = earlier.or(original).filter(|found| claimed.insert(found.id.clone())) {
+            if let Some(found) = earlier.or(original)
+                && claimed.insert(found.id.clone())
+            {
                 version.adopt(found);
             }
         }
         let mut unclaimed: HashMap<ETag, Vec<usize>> = HashMap::new();
         for (index, found) in stored.iter().enumerate().filter(|(_, found)| !claimed.contains(&found.id)) {
-            found.etag.into_iter().for_each(|etag| unclaimed.entry(etag).or_default().push(index));
+            if let Some(etag) = found.etag {
+                unclaimed.entry(etag).or_default().push(index);
+            }
         }
         let positions = stored.iter().enumerate().map(|(index, found)| (&*found.id, index)).collect();
         Self { stored, retries, unclaimed, positions, remaining: rows.len(), previous: stored.len() }
@@ -63,8 +68,12 @@ impl<'a> Adoption<'a> {
     pub fn next(&mut self, rows: &[Row]) -> Option<(usize, &'a Stored)> {
         while let Some(index) = self.remaining.checked_sub(1) {
             let examined = rows.get(self.remaining).and_then(Row::replica).and_then(|id| self.positions.get(id));
-            (self.previous, self.remaining) = (examined.map_or(self.previous, |position| self.previous.min(*position)), index);
-            if let Some(version) = rows[index].version().filter(|_| is_wanted(&rows[index], self.retries))
+            if let Some(position) = examined {
+                self.previous = self.previous.min(*position);
+            }
+            self.remaining = index;
+            if let Some(version) = rows[index].version()
+                && is_wanted(&rows[index], self.retries)
                 && let Some(candidates) = self.unclaimed.get_mut(&version.etag)
             {
                 // A replica is newer than that of the previous version.

@@ -230,9 +230,18 @@ pub fn differences<'a>(rows: &'a [Row], checks: &[Option<Check>], stored: &[Stor
     findings
 }
 
+/// A key's versions on both sides.
+#[derive(Default)]
+pub struct JoinedKey {
+    /// The bucket's own.
+    pub rows: Vec<Row>,
+    /// The destination's.
+    pub stored: Vec<Stored>,
+}
+
 /// The keys in a range, each with its rows here and its versions at the destination.
 pub struct JoinedPage {
-    pub keys: BTreeMap<ObjectKey, (Vec<Row>, Vec<Stored>)>,
+    pub keys: BTreeMap<ObjectKey, JoinedKey>,
     /// `false` if the remote's key may not list the versions.
     pub is_listed: bool,
     /// The end of the range; `None` for the last one.
@@ -269,7 +278,7 @@ impl JoinedPage {
     /// The replicas from a position on, by key and ID. It omits those of the versions after the sequence number `last`.
     pub fn replicas(&self, from: Option<&Resume>, last: u64) -> Vec<Replica<'_>> {
         let mut all = BTreeMap::new();
-        for (key, (rows, stored)) in &self.keys {
+        for (key, JoinedKey { rows, stored }) in &self.keys {
             for found in stored.iter().filter(|found| !found.is_marker) {
                 all.insert((key.as_str(), &*found.id), Replica { key, id: &found.id, row: None, listed: Some(found) });
             }
@@ -332,18 +341,18 @@ impl Replication {
         let after = after.filter(|after| after.as_str() >= prefix);
         let fold = |rows: &mut Vec<Row>, key: &ObjectKey, row| rows.push(self.row(key, &row));
         let own = self.store.fold_keys(self.bucket.id, prefix, after.clone(), fold).await?;
-        let own_end = own.entries.last().filter(|_| own.is_truncated).map(|(key, _)| key.clone());
-        let mut keys: BTreeMap<_, (Vec<Row>, Vec<Stored>)> = BTreeMap::new();
+        let own_end = if own.is_truncated { own.entries.last().map(|(key, _)| key.clone()) } else { None };
+        let mut keys: BTreeMap<_, JoinedKey> = BTreeMap::new();
         for (key, mut rows) in own.entries {
             settle(&mut rows);
-            keys.entry(key).or_default().0 = rows;
+            keys.entry(key).or_default().rows = rows;
         }
         let listed = match destination.bucket.page(prefix, None, after.as_ref().map(ObjectKey::as_str), LISTING_PAGE).await {
             Err(RemoteError::Invalid(_)) => return Ok(JoinedPage { keys, is_listed: false, through: own_end }),
             listed => listed?,
         };
         for (key, versions) in listed.entries.into_iter().filter_map(Entry::into_key) {
-            keys.entry(key).or_default().1 = versions.into_iter().map(Stored::from).collect();
+            keys.entry(key).or_default().stored = versions.into_iter().map(Stored::from).collect();
         }
         let invalid = |_| RemoteError::Invalid("the destination's listing continues at an invalid key".to_owned());
         let listed_end: Option<ObjectKey> = listed.through.map(|through| through.parse()).transpose().map_err(invalid)?;
@@ -355,7 +364,7 @@ impl Replication {
     pub async fn keys_to_repair(&self, destination: &Destination, after: Option<ObjectKey>) -> RemoteResult<ComparedPage> {
         let JoinedPage { keys, is_listed, through } = self.join(destination, self.scope(), after).await?;
         let mut page = ComparedPage { keys: BTreeSet::new(), through };
-        for (key, (rows, stored)) in keys.into_iter().filter(|(_, (rows, _))| rows.iter().any(Row::is_covered)) {
+        for (key, JoinedKey { rows, stored }) in keys.into_iter().filter(|(_, joined)| joined.rows.iter().any(Row::is_covered)) {
             // The key's own attempt deals with an error.
             let is_equal = |checks: Vec<Option<Check>>| differences(&rows, &checks, &stored).is_empty();
             if !is_listed || !destination.checks(&key, &rows, &stored).await.is_ok_and(is_equal) {
@@ -401,14 +410,19 @@ impl Comparison {
     /// Returns the request and the position of the page to read now.
     pub fn start_page(&mut self, now: Instant) -> Option<(u64, Position)> {
         let is_due = self.keys().count() < REPAIRS_MAX && self.not_before.is_none_or(|time| now >= time);
-        self.reading = self.next.take_if(|_| is_due)?;
+        if !is_due {
+            return None;
+        }
+        self.reading = self.next.take()?;
         Some((self.request, self.reading.clone()))
     }
 
     pub fn add_page(&mut self, page: RemoteResult<ComparedPage>, now: Instant) {
         match page {
             Ok(page) => {
-                (self.next, self.error, self.delay) = (page.through.clone().map(Some), None, Duration::ZERO);
+                self.next = page.through.clone().map(Some);
+                self.error = None;
+                self.delay = Duration::ZERO;
                 if self.pages.back().is_some_and(|last| last.keys.is_empty()) {
                     self.pages.pop_back();
                 }
@@ -416,8 +430,9 @@ impl Comparison {
             }
             Err(error) => {
                 self.delay = BACKOFF.after(self.delay).max(BACKOFF.min);
-                (self.next, self.error, self.not_before) =
-                    (Some(self.reading.take()), Some(error.to_string()), Some(now + self.delay));
+                self.next = Some(self.reading.take());
+                self.error = Some(error.to_string());
+                self.not_before = Some(now + self.delay);
             }
         }
     }

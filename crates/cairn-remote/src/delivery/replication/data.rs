@@ -85,7 +85,8 @@ impl<'a> Reader<'a> {
             let mut count = 1;
             let mut bytes = length(first);
             while let Some(next) = replicas.get(count).filter(|next| count < most && bytes + length(next) <= BATCH_BYTES_MAX) {
-                (count, bytes) = (count + 1, bytes + length(next));
+                count += 1;
+                bytes += length(next);
             }
             let (batch, rest) = replicas.split_at(count);
             let comparisons: Vec<_> = batch.iter().map(|replica| Box::pin(self.compare(*replica, offset(replica)))).collect();
@@ -102,7 +103,8 @@ impl<'a> Reader<'a> {
                         continue;
                     }
                 }
-                (read.versions, read.bytes) = (read.versions + 1, read.bytes + length(replica));
+                read.versions += 1;
+                read.bytes += length(replica);
             }
             replicas = rest;
         }
@@ -204,7 +206,10 @@ impl<'a> Reader<'a> {
         let mut record = candidate(replica.key, &head).replica().cloned();
         match &mut record {
             Some(ReplicaRecord::Sent { version_id: Some(id), failure, receipt, .. }) if id == replica.id => {
-                (*failure, *receipt) = (cause.map(str::to_owned).or(failure.take()), receipt.or(found));
+                if let Some(cause) = cause {
+                    *failure = Some(cause.to_owned());
+                }
+                *receipt = receipt.or(found);
             }
             _ => record = None,
         }
@@ -217,12 +222,8 @@ impl<'a> Reader<'a> {
         let bucket = self.replication.bucket.id;
         let key = replica.key.clone();
         let change = VersionChange::Attribute(record.change());
-        match self
-            .replication
-            .store
-            .change_object(Author::REPLICATION, ChangeVersion { bucket, key, version_id: Some(row.id), change, expected })
-            .await
-        {
+        let request = ChangeVersion { bucket, key, version_id: Some(row.id), change, expected };
+        match self.replication.store.change_object(Author::REPLICATION, request).await {
             Err(error) if is_gone(&error) => Ok(false),
             changed => Ok(changed.map(|_| true)?),
         }

@@ -106,15 +106,15 @@ impl Destination {
 
     async fn exchange(&self, request: Request) -> RemoteResult<Result<(HeaderMap, Bytes), ErrorResponse>> {
         let response = self.bucket.client.send_once(&request).await?;
-        if let Some(meter) = self.meter.as_ref().filter(|_| !response.as_ref().is_err_and(|error| error.status.is_server_error()))
-        {
+        let is_server_error = response.as_ref().is_err_and(|error| error.status.is_server_error());
+        if !is_server_error && let Some(meter) = &self.meter {
             meter.count_replicated(request.body_length());
         }
         Ok(response)
     }
 
     /// Sets a subresource of a version, such as its tags.
-    pub async fn put_subresource(&self, (key, id): (&str, &str), name: &str, body: &Element, bypasses: bool) -> RemoteResult<()> {
+    pub async fn put_subresource(&self, key: &str, id: &str, name: &str, body: &Element, bypasses: bool) -> RemoteResult<()> {
         let request = self.request(Method::PUT, key).subresource(name).query("versionId", id).document(body);
         let _permit = self.remote.requests.acquire().await;
         self.send(request.header("x-amz-bypass-governance-retention", bypasses.then_some("true"))).await.map(drop)
@@ -158,13 +158,13 @@ impl Destination {
 
     /// Gives a replica the version's tags and legal hold, and extends its retention. Returns `false` if only a new replica can
     /// have them. `lost_tags` says that the version's tags were deleted.
-    pub async fn update(&self, (key, id): (&str, &str), head: &ObjectHead, lost_tags: bool, now: WallTime) -> RemoteResult<bool> {
+    pub async fn update(&self, key: &str, id: &str, head: &ObjectHead, lost_tags: bool, now: WallTime) -> RemoteResult<bool> {
         let replica = self.head(key, Some(id)).await?;
         let Some(replica) = replica.filter(|replica| !is_encrypted(head) || replica.contains_key(ENCRYPTION)) else {
             return Ok(false);
         };
         let lock = ObjectLock { retention: retention_of(head, now), ..head.lock.unwrap_or_default() };
-        if !self.set_lock((key, id), &replica, lock, now).await? {
+        if !self.set_lock(key, id, &replica, lock, now).await? {
             return Ok(false);
         }
         let has_tags = header(&replica, "x-amz-tagging-count").is_some_and(|count| count != "0");

@@ -72,7 +72,7 @@ pub fn with_attributes(
             request.header(name, &*String::from_utf8_lossy(value))
         } else {
             // A signature must cover every header of S3's own.
-            let value = http::HeaderValue::from_bytes(value).ok().filter(|_| !name.starts_with("x-amz-"));
+            let value = if name.starts_with("x-amz-") { None } else { http::HeaderValue::from_bytes(value).ok() };
             let invalid =
                 || RemoteError::Untransferable(format!("its header {name} has a character that a request cannot carry"));
             request.unsigned_header(name, value.ok_or_else(invalid)?)

@@ -11,7 +11,8 @@ use super::destination::NULL;
 use crate::RemoteResult;
 
 /// The rows of the first query for a key, and of each later one.
-const PAGES: (u32, u32) = (4, 500);
+const FIRST_PAGE: u32 = 4;
+const LATER_PAGE: u32 = 500;
 /// The stored cause of a version's failure starts with this once a verification has read other data. So it must never change.
 pub const OTHER_DATA: &str = "its replica has other data";
 
@@ -162,13 +163,13 @@ impl Replication {
             length,
             etag,
             has_md5,
-            earlier_replica: recorded.filter(|_| replica.is_none()),
+            earlier_replica: if replica.is_none() { recorded } else { None },
             replica,
             receipt,
             sealing: encryption.filter(|record| matches!(record.mode, EncryptionMode::Kms { .. })).cloned().map(Box::new),
             has_other_data: failure.as_ref().is_some_and(|cause| cause.starts_with(OTHER_DATA)),
             was_attempted: matches!(version.replica(), Some(ReplicaRecord::Sent { .. })),
-            failure: failure.filter(|_| status == ReplicationStatus::Failed),
+            failure: if status == ReplicationStatus::Failed { failure } else { None },
             lock: version.lock.unwrap_or_default(),
             digest: version.digest(),
         })
@@ -177,7 +178,7 @@ impl Replication {
     /// Reads a key's rows through the first for which `is_last` holds.
     pub async fn rows(&self, key: &ObjectKey, is_last: impl Fn(&Row) -> bool) -> RemoteResult<Vec<Row>> {
         let mut rows = Vec::<Row>::new();
-        let mut limit = PAGES.0;
+        let mut limit = FIRST_PAGE;
         'pages: loop {
             let after = Some((key.clone(), rows.last().map_or(u64::MAX, |last| last.sequence)));
             let page =
@@ -193,7 +194,7 @@ impl Replication {
             if !page.is_truncated {
                 break;
             }
-            limit = PAGES.1;
+            limit = LATER_PAGE;
         }
         settle(&mut rows);
         Ok(rows)

@@ -67,7 +67,7 @@ impl Sender<'_> {
             }
             Err(error) => (false, Some(Stalled { at: 0, error })),
         };
-        let finished = work.changes.iter().filter(|_| stalled.is_none()).map(|change| change.sequence).collect();
+        let finished = if stalled.is_none() { work.changes.iter().map(|change| change.sequence).collect() } else { Vec::new() };
         Outcome { key: work.key, finished, is_accepted, stalled }
     }
 }
@@ -139,7 +139,9 @@ impl<'a> Attempt<'a> {
         if sent.is_ok() || steps.has_hidden_newer(self.written) {
             let at = self.at;
             let restored = Box::pin(self.restore_current(&mut rows)).await;
-            self.at = if sent.is_ok() { self.at } else { at };
+            if sent.is_err() {
+                self.at = at;
+            }
             return sent.and(restored);
         }
         sent
@@ -195,7 +197,9 @@ impl<'a> Attempt<'a> {
             let Kind::Covered(version) = &mut row.kind else { continue };
             if self.destination().await?.check(key, version, &stored).await?.is_some_and(Check::is_loss) {
                 self.store(row.id, AttributeChange::delete::<ReplicaRecord>()).await?;
-                (version.replica, version.receipt, version.status) = (None, None, ReplicationStatus::Pending);
+                version.replica = None;
+                version.receipt = None;
+                version.status = ReplicationStatus::Pending;
             }
         }
         Ok(())
@@ -219,7 +223,7 @@ impl<'a> Attempt<'a> {
         };
         let head = self.replication.head(key, row.id).await?;
         let is_equal = object.zip(head).is_some_and(|(object, head)| has_metadata(&object, &head));
-        if let Some(version) = row.version_mut().filter(|_| is_equal) {
+        if is_equal && let Some(version) = row.version_mut() {
             version.adopt(found);
         }
         Ok(is_equal)
@@ -251,7 +255,7 @@ impl<'a> Attempt<'a> {
         };
         self.at = row.sequence;
         let destination = self.destination().await?;
-        match destination.update((key.as_str(), &id), &head, self.work.has_event(Event::DeleteTags), now).await {
+        match destination.update(key.as_str(), &id, &head, self.work.has_event(Event::DeleteTags), now).await {
             Ok(true) => self.record(row, &head, Ok(id)).await.map(|()| true),
             // A later version has replaced this folder object.
             Ok(false) if is_replaceable(key, &id) && destination.head(key.as_str(), None).await?.is_none() => {
@@ -270,7 +274,8 @@ impl<'a> Attempt<'a> {
                 if let Some(version) = row.version_mut() {
                     version.receipt = self.destination().await?.sealed(version, receipt).await;
                 }
-                (self.written, self.has_uploaded) = (Some(row.sequence), true);
+                self.written = Some(row.sequence);
+                self.has_uploaded = true;
                 self.sender.worker.context.advance(counters::BYTES, head.length);
                 self.record(row, &head, Ok(id)).await
             }
@@ -375,14 +380,17 @@ impl<'a> Attempt<'a> {
                     let sample = ReplicaSample { key: key.clone(), version_id: head.version_id, replica_id: id.clone() };
                     *self.sender.latest.lock() = Some((epoch, sample));
                 }
-                (version.replica, version.failure, version.status) = (Some(id), None, ReplicationStatus::Completed);
+                version.replica = Some(id);
+                version.failure = None;
+                version.status = ReplicationStatus::Completed;
                 version.has_other_data = false;
                 is_counted.then_some(QueueUpdate::Recovered)
             }
             Err(cause) => {
                 worker.context.add(counters::FAILED, 1);
                 let cause = if version.has_other_data { format!("{OTHER_DATA}, and a new one failed: {cause}") } else { cause };
-                (version.failure, version.status) = (Some(cause), ReplicationStatus::Failed);
+                version.failure = Some(cause);
+                version.status = ReplicationStatus::Failed;
                 (!is_counted).then_some(QueueUpdate::Failed)
             }
         };

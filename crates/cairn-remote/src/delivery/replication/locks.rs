@@ -94,14 +94,14 @@ impl Required {
         let describe = |one: Retention| format!("{} until {}", one.mode.name(), date::iso8601_string(one.until.0));
         let by_default =
             self.by_default.filter(|default| found.retention.is_none_or(|found| found.until <= default.until.after(ROUNDING)));
-        let lacks_retention = [(self.own, ROUNDING), (by_default, UPLOAD_TIME_MAX)]
-            .into_iter()
-            .any(|(wanted, tolerance)| wanted.is_some_and(|wanted| is_weaker(found.retention, wanted, tolerance)));
-        if let Some(wanted) = self.lock().retention.filter(|_| lacks_retention) {
+        let lacks_retention = self.own.is_some_and(|own| is_weaker(found.retention, own, ROUNDING))
+            || by_default.is_some_and(|default| is_weaker(found.retention, default, UPLOAD_TIME_MAX));
+        if lacks_retention && let Some(wanted) = self.lock().retention {
             let has = found.retention.map_or_else(|| "no retention".to_owned(), describe);
             return Some(("retention", format!("its replica has {has} instead of {}", describe(wanted))));
         }
-        (self.has_hold && found.legal_hold != LegalHold::On).then(|| ("legal-hold", "its replica has no legal hold".to_owned()))
+        let lacks_hold = self.has_hold && found.legal_hold != LegalHold::On;
+        lacks_hold.then(|| ("legal-hold", "its replica has no legal hold".to_owned()))
     }
 }
 
@@ -166,7 +166,14 @@ impl Destination {
 
     /// Extends the retention of a replica that has these headers, and sets its legal hold. Returns `false` if only a new replica
     /// can have that retention.
-    pub async fn set_lock(&self, name: (&str, &str), headers: &HeaderMap, lock: ObjectLock, now: WallTime) -> RemoteResult<bool> {
+    pub async fn set_lock(
+        &self,
+        key: &str,
+        id: &str,
+        headers: &HeaderMap,
+        lock: ObjectLock,
+        now: WallTime,
+    ) -> RemoteResult<bool> {
         let found = lock_of(headers);
         let old = found.retention.filter(|retention| retention.until > now);
         // A shorter retention on the source must not shorten the retention of the replica.
@@ -177,7 +184,7 @@ impl Destination {
                 node("Retention", [leaf("Mode", new.mode.name()), leaf("RetainUntilDate", date::iso8601_string(new.until.0))]);
             // Even a stricter mode needs the bypass, which the remote's key should not have.
             let bypasses = old.is_some_and(|old| old.mode != new.mode);
-            match self.put_subresource(name, "retention", &body, bypasses).await {
+            match self.put_subresource(key, id, "retention", &body, bypasses).await {
                 Err(RemoteError::Refused(_)) if bypasses => return Ok(false),
                 sent => sent?,
             }
@@ -188,11 +195,11 @@ impl Destination {
             _ => return Ok(true),
         };
         let body = node("LegalHold", [leaf("Status", status)]);
-        self.put_subresource(name, "legal-hold", &body, false).await.map(|()| true)
+        self.put_subresource(key, id, "legal-hold", &body, false).await.map(|()| true)
     }
 
     /// Without this permission, the response to a HEAD request silently lacks the lock.
-    async fn may_read(&self, (key, id): (&str, &str), subresource: &str) -> RemoteResult<bool> {
+    async fn may_read(&self, key: &str, id: &str, subresource: &str) -> RemoteResult<bool> {
         let request = self.request(Method::GET, key).subresource(subresource).query("versionId", id);
         let _permit = self.remote.requests.acquire().await;
         Ok(!self.bucket.client.fetch(&request).await?.is_err_and(|refusal| refusal.status == StatusCode::FORBIDDEN))
@@ -219,7 +226,8 @@ impl Replication {
         let own = row.and_then(|row| row.version()).map(|version| version.lock).unwrap_or_default();
         let mut required = require(own);
         // A client may have released the version since its row was read.
-        if let Some(row) = row.filter(|_| required.shortfall(found).is_some())
+        if let Some(row) = row
+            && required.shortfall(found).is_some()
             && self.head(key, row.id).await?.is_none_or(|head| head.lock.unwrap_or_default() != own)
         {
             required = require(ObjectLock::default());
@@ -227,7 +235,7 @@ impl Replication {
         let Some((subresource, detail)) = required.shortfall(found) else {
             return Ok(if required.is_none() { LockState::Exempt } else { LockState::Locked });
         };
-        if !destination.may_read((key.as_str(), id), subresource).await? {
+        if !destination.may_read(key.as_str(), id, subresource).await? {
             return Ok(LockState::Unknown);
         }
         // A preview must show what `set_lock` will set, which keeps the date or the mode of a stronger retention.

@@ -181,7 +181,11 @@ impl Remotes {
 }
 
 /// A [`Replication`], with the times at which its loading started and ended.
-type Loaded = (Instant, Instant, RemoteResult<Arc<Replication>>);
+struct Loaded {
+    started: Instant,
+    ended: Instant,
+    replication: RemoteResult<Arc<Replication>>,
+}
 
 /// What the tasks of one replication queue share.
 pub struct Sender<'a> {
@@ -215,9 +219,11 @@ impl<'a> Sender<'a> {
     /// The replication as it was after `read`, when the queue was read, and at most [`FRESH`] ago.
     async fn current(&self, bucket: BucketId, read: Instant) -> RemoteResult<Arc<Replication>> {
         let mut loaded = self.loaded.lock().await;
-        if let Some((.., replication)) = loaded.as_ref().filter(|(started, ended, _)| *started > read && ended.elapsed() < FRESH)
+        if let Some(earlier) = &*loaded
+            && earlier.started > read
+            && earlier.ended.elapsed() < FRESH
         {
-            return replication.clone();
+            return earlier.replication.clone();
         }
         let started = Instant::now().max(read + Duration::from_nanos(1));
         let load = async {
@@ -229,7 +235,8 @@ impl<'a> Sender<'a> {
             if replication.rules.queue == self.worker.queue { Ok(Arc::new(replication)) } else { Err(changed()) }
         };
         let replication = load.await;
-        loaded.insert((started, Instant::now(), replication)).2.clone()
+        *loaded = Some(Loaded { started, ended: Instant::now(), replication: replication.clone() });
+        replication
     }
 
     /// An error of the destination as a whole counts against no change.
@@ -281,14 +288,17 @@ impl<'a> Sender<'a> {
 
     /// The update that gives a queue without a sample its first one.
     pub fn first_sample(&self, state: &QueueState) -> Option<QueueUpdate> {
-        let latest = self.latest.lock().take_if(|_| state.checks.sample.is_none());
+        if state.checks.sample.is_some() {
+            return None;
+        }
+        let latest = self.latest.lock().take();
         latest.map(|(epoch, sample)| QueueUpdate::Sample(epoch, Some(sample)))
     }
 
     /// Looks for the sample of an idle queue.
     pub async fn check_sample(&self, bucket: BucketId) {
-        if let Some(replication) =
-            self.current(bucket, Instant::now()).await.ok().filter(|one| one.rules.enabled().next().is_some())
+        if let Ok(replication) = self.current(bucket, Instant::now()).await
+            && replication.rules.enabled().next().is_some()
         {
             let _ = self.destination(&replication).await;
         }

@@ -3,7 +3,7 @@
 //! MinIO and SeaweedFS store keys as paths. Both drop a leading slash, and keep no versions of a key that ends in a slash. MinIO
 //! also stores `logs` beside `logs/today`, but then lists only `logs`.
 
-use cairn_s3_wire::client::{ListingKind, ListingPage, header};
+use cairn_s3_wire::client::{ListingKind, ListingPage, ListingQuery, header};
 use cairn_s3_wire::xml;
 use cairn_store::api::ObjectHead;
 use http::{HeaderMap, StatusCode};
@@ -92,9 +92,9 @@ impl Destination {
         }
         let started = self.create_upload(self.upload_request(&probe)).await?;
         self.abort(&probe, &started.id).await;
-        let other = started.key.filter(|understood| *understood != probe);
-        Ok(other
-            .map(|other| format!("{:?}", if key.ends_with('/') { other.strip_suffix('x').unwrap_or(&other) } else { &other })))
+        let Some(other) = started.key.filter(|understood| *understood != probe) else { return Ok(None) };
+        let other = if key.ends_with('/') { other.strip_suffix('x').unwrap_or(&other) } else { &other };
+        Ok(Some(format!("{other:?}")))
     }
 
     /// Fails if a write to the key would destroy the data of its current object.
@@ -121,7 +121,10 @@ impl Destination {
 
     /// The object that keeps MinIO from listing a key. A delete marker does that too.
     pub async fn parent_object<'a>(&self, key: &'a str) -> RemoteResult<Option<&'a str>> {
-        for parent in parents(key).filter(|_| self.software == Software::Minio && !key.starts_with('/')) {
+        if self.software != Software::Minio || key.starts_with('/') {
+            return Ok(None);
+        }
+        for parent in parents(key) {
             if self.directories.lock().contains(parent) {
                 continue;
             }
@@ -142,7 +145,8 @@ impl Destination {
         let folder = format!("{key}/");
         let kind = ListingKind::Versions;
         let _permit = self.remote.requests.acquire().await;
-        match self.bucket.client.fetch(&kind.request(&self.bucket.name, (&folder, None), (None, None), 2)).await? {
+        let query = ListingQuery { prefix: &folder, ..ListingQuery::default() };
+        match self.bucket.client.fetch(&kind.request(&self.bucket.name, query, 2)).await? {
             Ok((_, document)) => {
                 let page = xml::parse(&document, kind.root()).ok().and_then(|root| ListingPage::read(&root).ok());
                 let page =

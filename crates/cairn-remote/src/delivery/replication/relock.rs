@@ -86,10 +86,10 @@ impl Remotes {
         found: Box<Unlocked>,
         apply: bool,
     ) -> ReplicaLock {
-        let name = (replica.key.as_str(), replica.id);
         let mut failure = None;
         if apply {
-            failure = match destination.set_lock(name, &found.headers, found.required, self.now()).await {
+            let result = destination.set_lock(replica.key.as_str(), replica.id, &found.headers, found.required, self.now()).await;
+            failure = match result {
                 Ok(true) => None,
                 Ok(false) => Some("a change from GOVERNANCE to COMPLIANCE needs s3:BypassGovernanceRetention".to_owned()),
                 Err(error) => Some(error.to_string()),

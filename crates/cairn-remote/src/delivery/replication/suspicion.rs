@@ -52,7 +52,7 @@ impl Queued {
         for change in &page.changes {
             let keeps_rows =
                 matches!(change.record.event, Event::PutTags | Event::DeleteTags | Event::PutRetention | Event::PutLegalHold);
-            let attributes_of = change.version_id(bucket).filter(|_| keeps_rows);
+            let attributes_of = if keeps_rows { change.version_id(bucket) } else { None };
             changes
                 .entry(change.record.key.clone())
                 .or_default()
@@ -83,7 +83,8 @@ impl Queued {
         } else if kind == DifferenceKind::Current {
             return self.current(looks);
         }
-        let before = &looks.first[looks.first.binary_search_by(|first| row.sequence.cmp(&first.sequence)).ok()?];
+        let position = looks.first.binary_search_by(|first| row.sequence.cmp(&first.sequence)).ok()?;
+        let before = &looks.first[position];
         match (kind, row.version()?) {
             (DifferenceKind::Pending, version) if version.replica.is_none() => self.unsent(looks.key, before, row, version),
             (DifferenceKind::Pending, _) => self.outdated(looks.key, before, row),
@@ -125,9 +126,11 @@ impl Queued {
             None
         } else if self.may_have_earlier {
             Some(DifferenceKind::Pending)
-        } else {
+        } else if self.is_truncated {
             // Nothing would send them.
-            (!self.is_truncated).then_some(DifferenceKind::Missing)
+            None
+        } else {
+            Some(DifferenceKind::Missing)
         }
     }
 }

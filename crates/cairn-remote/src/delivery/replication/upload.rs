@@ -74,7 +74,9 @@ impl Uploads {
         let mut known = self.other_store.lock();
         known.retain(|_, since| since.elapsed() < OTHER_STORE_FOR);
         // A configuration that is not stored yet has no queue.
-        known.extend((queue != 0).then(|| (queue, Instant::now())));
+        if queue != 0 {
+            known.insert(queue, Instant::now());
+        }
     }
 }
 
@@ -169,10 +171,12 @@ impl Destination {
         let _memory = if is_small { self.remote.uploads.admit_small(head).await } else { None };
         let _permits = self.remote.requests.acquire_many(if is_small { permits(part_length) } else { 0 }).await;
         let uploaded = if is_whole {
-            Uploaded::of(&self.send_data(request, data.take(head.length).await?).await?.0, None)
+            let body = data.take(head.length).await?;
+            let (headers, _) = self.send_data(request, body).await?;
+            Uploaded::of(&headers, None)
         } else {
             let upload = self.create_upload(request).await?.id;
-            let completed = self.upload_parts(key, &upload, (head.length, part_length), data).await;
+            let completed = self.upload_parts(key, &upload, head.length, part_length, data).await;
             if completed.is_err() {
                 self.abort(key, &upload).await;
             }
@@ -210,7 +214,8 @@ impl Destination {
         &self,
         key: &str,
         upload: &str,
-        (length, part_length): (u64, u64),
+        length: u64,
+        part_length: u64,
         mut data: Data,
     ) -> RemoteResult<Uploaded> {
         let mut parts = Vec::new();

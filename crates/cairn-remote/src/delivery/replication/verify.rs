@@ -102,14 +102,15 @@ impl Cursor {
         let mut all = page.replicas(self.reading.as_ref(), last);
         all.retain(|replica| replica.row.is_some());
         let draw = |replica: &Replica<'_>| replica.row.map_or(u64::MAX, |row| self.draw(row));
-        let lowest = all.iter().map(draw).min().filter(|_| self.totals.checked.read == 0);
+        let lowest = if self.totals.checked.read == 0 { all.iter().map(draw).min() } else { None };
         all.retain(|replica| draw(replica) < u64::from(per_million) || Some(draw(replica)) == lowest);
         all
     }
 
     fn add(&mut self, found: &Found) {
         let totals = &mut self.totals;
-        (totals.versions, totals.uncovered) = (totals.versions + found.versions, totals.uncovered + found.uncovered);
+        totals.versions += found.versions;
+        totals.uncovered += found.uncovered;
         totals.checked += found.checked;
         totals.has_unknown_locks |= found.has_unknown_locks;
         for difference in &found.differences {
@@ -145,8 +146,8 @@ impl Remotes {
         }
         let after = page.end_before(read.stopped.as_ref(), cursor.after.as_deref());
         for key in &read.altered {
-            if let Some((rows, _)) = page.keys.get_mut(key) {
-                *rows = replication.rows(key, |_| false).await?;
+            if let Some(joined) = page.keys.get_mut(key) {
+                joined.rows = replication.rows(key, |_| false).await?;
             }
         }
 
@@ -157,13 +158,14 @@ impl Remotes {
         let verifier = Verifier { replication: &replication, destination: &destination, queued, now: self.now() };
         let mut found = Box::pin(verifier.page(&page)).await?;
         Box::pin(verifier.sample_locks(&mut found, &cursor)).await?;
-        (found.checked.read, found.checked.read_bytes) = (read.versions, read.bytes);
+        found.checked.read = read.versions;
+        found.checked.read_bytes = read.bytes;
         found.differences.append(&mut read.unreadable);
         found.differences.sort_by(|first, second| first.key.cmp(&second.key));
 
         cursor.add(&found);
         let time = WallTime(cursor.started);
-        let locks = locks.filter(|_| !cursor.totals.has_unknown_locks);
+        let locks = if cursor.totals.has_unknown_locks { None } else { locks };
         if after.is_none() && prefix == replication.scope() && !cursor.was_comparing {
             let Totals { versions, uncovered, unlocked, checked, .. } = cursor.totals;
             let left_out = uncovered + checked.received;
@@ -172,7 +174,9 @@ impl Remotes {
             let result = Verification { time, differences: cursor.differences, extra: cursor.extra, coverage };
             self.update_queue(bucket, replication.rules.queue, QueueUpdate::Verified(cursor.epoch, result)).await?;
         }
-        (cursor.after, cursor.sequence, cursor.reading) = (after, Some(last), read.stopped.or(cursor.reading.take()));
+        cursor.after = after;
+        cursor.sequence = Some(last);
+        cursor.reading = read.stopped.or(cursor.reading.take());
         let Found { versions, uncovered, checked, differences, .. } = found;
         let next = cursor.after.is_some().then(|| serde_json::json!(cursor).to_string());
         let started = Some(date::iso8601_string(time.0));
@@ -201,11 +205,13 @@ impl Remotes {
 
 impl Verifier<'_> {
     async fn page(&self, page: &JoinedPage) -> RemoteResult<Found> {
-        let keys: Vec<_> = page.keys.iter().map(|(key, (rows, stored))| self.key(key, rows, stored, page.is_listed)).collect();
+        let keys: Vec<_> =
+            page.keys.iter().map(|(key, joined)| self.key(key, &joined.rows, &joined.stored, page.is_listed)).collect();
         let mut keys = stream::iter(keys).buffered(KEYS_AT_ONCE);
         let mut all = Found::default();
         while let Some(found) = keys.try_next().await? {
-            (all.versions, all.uncovered) = (all.versions + found.versions, all.uncovered + found.uncovered);
+            all.versions += found.versions;
+            all.uncovered += found.uncovered;
             all.checked += found.checked;
             all.differences.extend(found.differences);
             all.lockable.extend(found.lockable);

@@ -89,7 +89,11 @@ impl Listing {
             VersionPosition::Name(ListPosition::Key(key)) => (key.as_str(), false),
             VersionPosition::Name(ListPosition::Prefix(prefix)) => (prefix.as_str(), true),
         };
-        self.folder(name).or(is_prefix.then_some(name)).map_or_else(|| name.to_owned(), |folder| format!("{folder}{}", char::MAX))
+        match self.folder(name) {
+            Some(folder) => format!("{folder}{}", char::MAX),
+            None if is_prefix => format!("{name}{}", char::MAX),
+            None => name.to_owned(),
+        }
     }
 }
 
@@ -128,7 +132,8 @@ impl Import {
             drop(checked);
             let Some(next) = next else { break };
             // A full page needs only one more entry, to know that it is not the last.
-            (after, listing.scope.limit) = (Some(next), if entries.len() == limit { 16 } else { PAGE_MAX });
+            after = Some(next);
+            listing.scope.limit = if entries.len() == limit { 16 } else { PAGE_MAX };
         }
         Ok(Page { entries, is_truncated: false })
     }
@@ -143,7 +148,10 @@ impl Import {
             match self.window(&children, after).await? {
                 (found, _) if !found.is_empty() => return Ok(Some(entry)),
                 (_, None) => return Ok(None),
-                (_, next) => (after, children.scope.limit) = (next, PAGE_MAX),
+                (_, next) => {
+                    after = next;
+                    children.scope.limit = PAGE_MAX;
+                }
             }
         }
     }
@@ -175,7 +183,8 @@ impl Import {
         let delimiter = delimiter.as_deref().filter(|delimiter| !delimiter.is_empty());
         let page = self.source.page(prefix, delimiter, marker.as_deref(), *limit).await?;
         let mut names = BTreeMap::new();
-        if let Some(VersionPosition::Version(key, id)) = after.filter(|_| !listing.is_current)
+        if let Some(VersionPosition::Version(key, id)) = after
+            && !listing.is_current
             && key.as_str().starts_with(prefix)
             && listing.folder(key.as_str()).is_none()
         {
@@ -226,7 +235,9 @@ impl Import {
         // request.
         let second = self.local(listing, after.as_ref()).await?;
 
-        let local_end = |page: &VersionPage| page.entries.last().filter(|_| page.is_truncated).map(|last| name(last).to_owned());
+        let local_end = |page: &VersionPage| {
+            if page.is_truncated { page.entries.last().map(|last| name(last).to_owned()) } else { None }
+        };
         let end = [source_end, local_end(&first), local_end(&second)].into_iter().flatten().min();
         let is_within = |name: &str| end.as_deref().is_none_or(|end| name <= end);
         let mut next = end.clone().map(|end| VersionPosition::Name(ListPosition::Key(end)));

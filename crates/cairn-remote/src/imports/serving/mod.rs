@@ -96,7 +96,11 @@ impl ImportingStore {
         let mut found = self.imports.store(bucket.database())?.imported_keys(bucket, keys).await?;
         let record = found.records.pop().flatten();
         let is_unsettled = found.phase == ImportPhase::Switched && !record.as_ref().is_some_and(|record| record.is_settled);
-        Ok((found.phase, key.filter(|_| is_unsettled).map(|key| Known { key: key.clone(), record, versions: None })))
+        let known = match key {
+            Some(key) if is_unsettled => Some(Known { key: key.clone(), record, versions: None }),
+            _ => None,
+        };
+        Ok((found.phase, known))
     }
 
     /// Opens an import that the catalog has just shown as switched.

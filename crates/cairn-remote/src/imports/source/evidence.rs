@@ -1,7 +1,7 @@
 //! What a source says about its objects outside its listing of versions (I6).
 
 use cairn_s3_wire::client::ListingKind::{Objects, Uploads};
-use cairn_s3_wire::client::{EntryKind, ListingPage, Request, header};
+use cairn_s3_wire::client::{EntryKind, ListingPage, ListingQuery, Request, header};
 use cairn_s3_wire::text::date;
 use cairn_types::records::StorageClass;
 use cairn_types::{ETag, ObjectKey, WallTime};
@@ -33,12 +33,12 @@ impl SourceBucket {
         token: Option<&str>,
         limit: u32,
     ) -> RemoteResult<(Vec<CurrentObject>, Option<String>)> {
-        let document =
-            match self.client.fetch(&Objects.request(&self.name, (prefix, None), (token, None), limit as usize)).await? {
-                // The source cannot store such a name.
-                Err(refusal) if refusal.status == StatusCode::BAD_REQUEST && !prefix.is_empty() => return Ok((Vec::new(), None)),
-                answer => answer?.1,
-            };
+        let query = ListingQuery { prefix, after: token, ..ListingQuery::default() };
+        let document = match self.client.fetch(&Objects.request(&self.name, query, limit as usize)).await? {
+            // The source cannot store such a name.
+            Err(refusal) if refusal.status == StatusCode::BAD_REQUEST && !prefix.is_empty() => return Ok((Vec::new(), None)),
+            answer => answer?.1,
+        };
         let page = ListingPage::read(&parse(&document, Objects.root())?).map_err(|error| invalid_entry(error.0))?;
         let next = page.next_marker.filter(|next| page.is_truncated && !next.is_empty() && Some(next.as_str()) != token);
         if page.is_truncated && next.is_none() && prefix.is_empty() {
@@ -73,7 +73,10 @@ impl SourceBucket {
             return Ok(None);
         }
         let may_be_directory = is_plain && version.length == 0 && matches!(software, Software::Seaweedfs | Software::Unknown);
-        Ok((!may_be_directory || self.current_object(key).await?.is_some()).then_some(version))
+        if may_be_directory && self.current_object(key).await?.is_none() {
+            return Ok(None);
+        }
+        Ok(Some(version))
     }
 
     /// How many objects the source itself has counted since a time. Ceph counts at once, and MinIO in the background.
@@ -90,12 +93,12 @@ impl SourceBucket {
         let usage: Value = serde_json::from_slice(&document).unwrap_or_default();
         let is_recent = usage["lastUpdate"].as_str().and_then(date::parse_iso8601).is_some_and(|time| time > since.0 + 1000);
         let counts = ["objectsCount", "versionsCount"].map(|name| usage["bucketsUsageInfo"][&self.name][name].as_u64());
-        Ok(counts.into_iter().flatten().max().filter(|_| is_recent))
+        Ok(if is_recent { counts.into_iter().flatten().max() } else { None })
     }
 
     /// What a plan says about open multipart uploads. MinIO lists those of all buckets, so each needs a confirmation.
     pub async fn open_uploads(&self) -> RemoteResult<Option<&'static str>> {
-        let listed = self.client.fetch(&Uploads.request(&self.name, ("", None), (None, None), UPLOADS_MAX)).await?;
+        let listed = self.client.fetch(&Uploads.request(&self.name, ListingQuery::default(), UPLOADS_MAX)).await?;
         let page = listed.ok().and_then(|(_, document)| ListingPage::read(&parse(&document, Uploads.root()).ok()?).ok());
         let Some(page) = page else { return Ok(None) };
         for upload in page.entries.iter().take(UPLOADS_MAX) {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use cairn_s3_wire::client::ListingKind::{self, Objects, Versions};
-use cairn_s3_wire::client::{InvalidListing, ListingPage, header};
+use cairn_s3_wire::client::ListingKind::{Objects, Versions};
+use cairn_s3_wire::client::{InvalidListing, ListingPage, ListingQuery, header};
 use cairn_s3_wire::xml::Element;
 use cairn_types::records::StorageClass;
 use cairn_types::{ETag, ObjectKey, VersionId, WallTime};
@@ -92,6 +92,12 @@ pub struct SourcePage {
     pub through: Option<String>,
 }
 
+/// Keys that a listing has skipped. They start with `shared`, and the first of them with `narrower`.
+struct Skipped {
+    shared: String,
+    narrower: String,
+}
+
 /// One response, by name. A common prefix has no versions.
 #[derive(Debug, Default)]
 struct RawPage {
@@ -113,6 +119,11 @@ impl SourceBucket {
             entries.push(if versions.is_empty() { Entry::Prefix(name) } else { Entry::Key((object_key(&name)?, versions)) });
         }
         Ok(SourcePage { entries, through })
+    }
+
+    /// Lists as little as possible, to find out whether the source responds.
+    pub async fn probe(&self) -> RemoteResult<SourcePage> {
+        self.page("", None, None, 1).await
     }
 
     /// The versions of one key, newest first. An object that the source serves but does not list comes first.
@@ -198,24 +209,25 @@ impl SourceBucket {
                     || RemoteError::Unavailable("the source returned an empty page of a listing that has not ended".to_owned());
                 let last = entries.keys().next_back().ok_or_else(stuck)?.clone();
                 let skipped = if may_skip { self.first_skipped(prefix, after, &last).await? } else { None };
-                let end = skipped.as_ref().map_or(last, |(shared, _)| shared.clone());
+                let end = skipped.as_ref().map_or(last, |skipped| skipped.shared.clone());
                 // The last key may have more versions.
                 let removed = entries.split_off(&end).remove(&end);
-                through = entries.iter().next_back().map(marker_after);
+                through = entries.iter().next_back().map(|(name, versions)| marker_after(name, versions));
                 if through.is_none() {
                     return match skipped {
-                        Some((shared, narrower)) if shared != narrower => {
+                        Some(Skipped { shared, narrower }) if shared != narrower => {
                             let after = after.filter(|after| after.starts_with(&narrower));
                             let (entries, through) = self.complete_range(&narrower, delimiter, after, limit).await?;
                             Ok((entries, through.or_else(|| Some(format!("{narrower}{}", char::MAX)))))
                         }
                         None if removed.is_some_and(|versions| versions.is_empty()) => {
-                            let through = Some(marker_after((&end, &Vec::new())));
+                            let through = Some(marker_after(&end, &[]));
                             Ok(([(end, Vec::new())].into(), through))
                         }
                         _ => {
                             let versions = self.listed_versions(&end).await?;
-                            Ok(((!versions.is_empty()).then(|| (end.clone(), versions)).into_iter().collect(), Some(end)))
+                            let entries = if versions.is_empty() { BTreeMap::new() } else { [(end.clone(), versions)].into() };
+                            Ok((entries, Some(end)))
                         }
                     };
                 }
@@ -227,9 +239,8 @@ impl SourceBucket {
         })
     }
 
-    /// Finds the first name before `last` that a page in directory order may lack (ADR 40). Returns what it shares with `last`,
-    /// and that with its next character.
-    async fn first_skipped(&self, prefix: &str, after: Option<&str>, last: &str) -> RemoteResult<Option<(String, String)>> {
+    /// Finds the first name before `last` that a page in directory order may lack (ADR 40).
+    async fn first_skipped(&self, prefix: &str, after: Option<&str>, last: &str) -> RemoteResult<Option<Skipped>> {
         for (index, _) in last.char_indices().filter(|(index, character)| *index >= prefix.len().max(1) && *character <= '/') {
             let shared = &last[..index];
             let bound = &last[..=index];
@@ -240,7 +251,7 @@ impl SourceBucket {
             if siblings.is_truncated && after.is_none_or(|after| after < shared) {
                 let own = self.request(&format!("{shared}{VERSIONS_SUFFIX}"), Some("/"), None, None, LOOKUP_PAGE).await?;
                 if own.entries.contains_key(shared) {
-                    return Ok(Some((shared.to_owned(), shared.to_owned())));
+                    return Ok(Some(Skipped { shared: shared.to_owned(), narrower: shared.to_owned() }));
                 }
             }
             // A common prefix that contains the marker is not listed, so it is found from the marker.
@@ -250,7 +261,8 @@ impl SourceBucket {
                 .or(siblings.entries.keys().map(String::as_str).find(|name| name.starts_with(shared)))
                 .filter(|first| *first < bound);
             if let Some(first) = first {
-                return Ok(Some((shared.to_owned(), first[..first.len().min(index + 1)].to_owned())));
+                let narrower = first[..first.len().min(index + 1)].to_owned();
+                return Ok(Some(Skipped { shared: shared.to_owned(), narrower }));
             }
         }
         Ok(None)
@@ -266,11 +278,11 @@ impl SourceBucket {
         after_version: Option<&str>,
         limit: u32,
     ) -> RemoteResult<RawPage> {
-        let (page, software) = self.request_once(prefix, delimiter, (after, after_version), "", limit).await?;
+        let (page, software) = self.request_once(prefix, delimiter, after, after_version, "", limit).await?;
         if page.is_truncated || after.is_none() || !matches!(software, Software::Minio | Software::Unknown) {
             return Ok(page);
         }
-        let (second, _) = self.request_once(prefix, delimiter, (after, after_version), MINIO_MARKER_SUFFIX, limit).await?;
+        let (second, _) = self.request_once(prefix, delimiter, after, after_version, MINIO_MARKER_SUFFIX, limit).await?;
         let size = |page: &RawPage| page.entries.values().map(|versions| versions.len().max(1)).sum::<usize>();
         Ok(if second.is_truncated || size(&second) > size(&page) { second } else { page })
     }
@@ -280,15 +292,18 @@ impl SourceBucket {
         &self,
         prefix: &str,
         delimiter: Option<&str>,
-        (after, after_version): (Option<&str>, Option<&str>),
+        after: Option<&str>,
+        after_version: Option<&str>,
         marker_suffix: &str,
         limit: u32,
     ) -> RemoteResult<(RawPage, Software)> {
         let marker = after.map(|after| format!("{after}{marker_suffix}"));
-        let request = |kind: ListingKind, position| kind.request(&self.name, (prefix, delimiter), position, limit as usize);
-        let (kind, (headers, document)) = match self.client.fetch(&request(Versions, (marker.as_deref(), after_version))).await? {
+        let first_page = ListingQuery { prefix, delimiter, ..ListingQuery::default() };
+        let query = ListingQuery { after: marker.as_deref(), after_id: after_version, ..first_page };
+        let (kind, (headers, document)) = match self.client.fetch(&Versions.request(&self.name, query, limit as usize)).await? {
             Err(refusal) if refusal.status == StatusCode::NOT_IMPLEMENTED => {
-                (Objects, self.client.fetch(&request(Objects, (None, None)).query("start-after", after)).await??)
+                let request = Objects.request(&self.name, first_page, limit as usize).query("start-after", after);
+                (Objects, self.client.fetch(&request).await??)
             }
             // MinIO cannot store such a name, so it has none.
             Err(refusal) if refusal.code.starts_with("XMinioInvalid") && after.is_none() => {
@@ -305,8 +320,8 @@ impl SourceBucket {
 }
 
 /// The marker that resumes after a key, or after everything in a common prefix.
-fn marker_after((name, versions): (&String, &Vec<SourceVersion>)) -> String {
-    if versions.is_empty() { format!("{name}{}", char::MAX) } else { name.clone() }
+fn marker_after(name: &str, versions: &[SourceVersion]) -> String {
+    if versions.is_empty() { format!("{name}{}", char::MAX) } else { name.to_owned() }
 }
 
 pub(super) fn object_key(name: &str) -> RemoteResult<ObjectKey> {
@@ -351,7 +366,11 @@ fn read_page(root: &Element, software: Software) -> RemoteResult<RawPage> {
             source_id: entry.version,
             is_marker,
             is_listed: true,
-            length: entry.size.or(is_marker.then_some(0)).ok_or_else(|| invalid("Size"))?,
+            length: match entry.size {
+                Some(size) => size,
+                None if is_marker => 0,
+                None => return Err(invalid("Size")),
+            },
             etag: entry.etag.unwrap_or_default(),
             storage_class: StorageClass::ALL.into_iter().find(|known| Some(known.name()) == class).unwrap_or_default(),
         };

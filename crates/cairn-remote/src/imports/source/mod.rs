@@ -15,7 +15,7 @@ use http::{HeaderMap, Method};
 
 pub use self::evidence::CurrentObject;
 pub use self::listing::{Entry, SourceVersion, VERSIONS_SUFFIX, fuzz_listing, is_unlisted, unlisted};
-pub use self::object::{Described, content_range, is_plain, not_gone, public_grants};
+pub use self::object::{DescribeOptions, Described, content_range, is_plain, not_gone, public_grants};
 use crate::client::{Answer, S3Client};
 use crate::{RemoteError, RemoteResult, Remotes};
 

@@ -21,6 +21,15 @@ use super::{Software, SourceBucket, SourceVersion, parse};
 use crate::client::Answer;
 use crate::{RemoteError, RemoteResult};
 
+/// What [`SourceBucket::describe`] reads besides a version's tags.
+#[derive(Clone, Copy)]
+pub struct DescribeOptions {
+    pub reads_acl: bool,
+    pub reads_lock: bool,
+    /// Whether what the key may not read counts as absent.
+    pub skips_denied: bool,
+}
+
 /// A version, as the source describes it.
 pub struct Described {
     /// Its ETag is zero unless `has_etag`.
@@ -35,7 +44,8 @@ impl SourceBucket {
     async fn object(
         &self,
         method: Method,
-        (key, version): (&str, Option<&str>),
+        key: &str,
+        version: Option<&str>,
         part: Option<u32>,
         range: Option<&str>,
     ) -> RemoteResult<Answer<Response<Body>>> {
@@ -60,7 +70,7 @@ impl SourceBucket {
     }
 
     pub(super) async fn current_by(&self, method: Method, key: &str) -> RemoteResult<Option<HeaderMap>> {
-        match self.object(method, (key, None), None, None).await? {
+        match self.object(method, key, None, None, None).await? {
             Ok(response) => Ok(Some(response.into_parts().0.headers)),
             Err(refusal) if matches!(refusal.status.as_u16(), 400 | 404 | 405) => Ok(None),
             Err(refusal) => Err(refusal.into()),
@@ -79,7 +89,7 @@ impl SourceBucket {
 
     /// The headers of a version. Errors: [`RemoteError::Untransferable`].
     pub async fn head(&self, key: &str, version: Option<&str>) -> RemoteResult<HeaderMap> {
-        let response = match self.object(Method::HEAD, (key, version), None, None).await? {
+        let response = match self.object(Method::HEAD, key, version, None, None).await? {
             Ok(response) => response,
             // Only the response to a GET says why.
             Err(_) => self.get(key, version, None).await?,
@@ -89,13 +99,13 @@ impl SourceBucket {
 
     /// Opens a version, or one of its parts. Errors: [`RemoteError::Untransferable`].
     pub async fn get(&self, key: &str, version: Option<&str>, part: Option<u32>) -> RemoteResult<Response<Body>> {
-        Ok(self.object(Method::GET, (key, version), part, None).await??)
+        Ok(self.object(Method::GET, key, version, part, None).await??)
     }
 
     /// Opens a range that is not empty. Errors: [`RemoteError::Untransferable`].
     pub async fn get_range(&self, key: &str, version: Option<&str>, range: &Range<u64>) -> RemoteResult<Response<Body>> {
         let range = format!("bytes={}-{}", range.start, range.end.saturating_sub(1));
-        Ok(self.object(Method::GET, (key, version), None, Some(&range)).await??)
+        Ok(self.object(Method::GET, key, version, None, Some(&range)).await??)
     }
 
     /// Why a version cannot be read, if it cannot.
@@ -107,7 +117,10 @@ impl SourceBucket {
             _ => self.get_range(key, id, &(0..1)).await,
         };
         match probe {
-            Ok(response) => Ok(response.into_body().collect(1).await.ok().and(None)),
+            Ok(response) => {
+                let _ = response.into_body().collect(1).await;
+                Ok(None)
+            }
             Err(RemoteError::Untransferable(why)) => Ok(Some(why)),
             Err(error) => Err(error),
         }
@@ -115,7 +128,7 @@ impl SourceBucket {
 
     /// Fails unless the source confirms that a version which its listing lacks is gone (I4).
     pub async fn confirm_gone(&self, key: &str, id: VersionId) -> RemoteResult<()> {
-        match self.object(Method::GET, (key, Some(&id.to_string())), None, Some("bytes=0-0")).await? {
+        match self.object(Method::GET, key, Some(&id.to_string()), None, Some("bytes=0-0")).await? {
             Err(refusal) if matches!(refusal.code.as_str(), "NoSuchKey" | "NoSuchVersion") && !refusal.is_delete_marker => Ok(()),
             // A directory has taken the key's place.
             Ok(response)
@@ -133,15 +146,16 @@ impl SourceBucket {
         }
     }
 
-    /// Completes a version's headers with its tags and, if asked, its ACL and its lock. `skips_denied` takes what the
-    /// key may not read as absent.
+    /// Completes a version's headers with its tags and, if asked, its ACL and its lock.
     pub async fn describe(
         &self,
         bucket: &Bucket,
-        (key, version): (&str, Option<&str>),
+        key: &str,
+        version: Option<&str>,
         headers: &HeaderMap,
-        (reads_acl, reads_lock, skips_denied): (bool, bool, bool),
+        options: DescribeOptions,
     ) -> RemoteResult<Described> {
+        let DescribeOptions { reads_acl, reads_lock, skips_denied } = options;
         let invalid = |what: &str| RemoteError::Invalid(format!("the source's response has {what}"));
         let (mut metadata, storage_class) = foreign::stored_headers(headers).map_err(|error| invalid(error.message()))?;
         let length =
