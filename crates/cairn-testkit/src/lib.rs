@@ -1,9 +1,11 @@
-//! Test support: conformance suites, fault injection, a simulated disk and clock, and an S3 client.
+//! Test support: conformance suites, fault injection, a simulated disk and clock, an S3 client and a gateway launcher.
 
 pub mod catalog_conformance;
 pub mod catalog_invariants;
 pub mod exposition;
 pub mod faulty_zone;
+#[cfg(feature = "s3")]
+pub mod gateway;
 pub mod notes;
 pub mod polling;
 pub mod ports;

@@ -9,16 +9,14 @@ use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::thread::sleep;
 use std::time::Duration;
 
+use crate::polling::Wait;
 use crate::ports::port;
 
 /// The environment variable that names the program.
 pub const PROGRAM_VARIABLE: &str = "CAIRN_WEED";
-/// Polls before a wait times out.
-const POLLS_MAX: u32 = 1_200;
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const WAIT: Wait = Wait::up_to(Duration::from_secs(60));
 /// Lines of each log that are shown when a cluster does not start.
 const LOG_LINES: usize = 15;
 /// Newer volume servers need this flag to copy a volume from a loopback address. Older ones reject it.
@@ -237,13 +235,7 @@ impl Weed {
         let node = &self.volume_servers[number];
         signal(node, "STOP");
         // The signal reaches one thread when that thread is next scheduled, and that thread then stops the others.
-        for _ in 0..POLLS_MAX {
-            if node.child.as_ref().is_some_and(|child| has_stopped(child.id())) {
-                return;
-            }
-            sleep(POLL_INTERVAL);
-        }
-        panic!("{} does not stop", node.log);
+        WAIT.until_blocking(&format!("{} stops", node.log), || node.child.as_ref().is_some_and(|child| has_stopped(child.id())));
     }
 
     /// Resumes a suspended volume server.
@@ -323,17 +315,16 @@ impl Weed {
     }
 
     fn wait(&mut self, timeout_message: &str, condition: impl Fn(&Self) -> bool) {
-        for _ in 0..POLLS_MAX {
+        WAIT.until_blocking("the cluster starts", || {
             if condition(self) {
-                return;
+                return Ok(());
             }
             let mut nodes = self.masters.iter_mut().chain(&mut self.volume_servers);
             if let Some(ended) = nodes.find_map(exit_message) {
                 panic!("{ended}{}", self.logs());
             }
-            sleep(POLL_INTERVAL);
-        }
-        panic!("the cluster did not start: {timeout_message}{}", self.logs());
+            Err(format!("{timeout_message}{}", self.logs()))
+        });
     }
 
     /// The last lines of all logs.

@@ -17,6 +17,7 @@ use tokio::net::{TcpListener, UnixStream};
 use tokio::task::JoinHandle;
 use tokio::time::{Duration, sleep};
 
+use crate::common::WAIT;
 use crate::server::Server;
 
 const FUNCTIONS: &str = include_str!("../../../../charts/cairn/files/cloudnativepg.sql");
@@ -122,7 +123,7 @@ impl Cluster {
     }
 
     async fn vote_until(&self, voter: usize, votes: usize) {
-        eventually(async || {
+        WAIT.until("the votes", async || {
             self.vote(voter, async { true }).await;
             self.votes() == votes
         })
@@ -131,21 +132,17 @@ impl Cluster {
 
     /// Waits for this result of a gateway's attempt to take a new lease.
     async fn expect_readmission(&self, primary: &Primary, expected: &str) {
-        eventually(async || format!("{:?}", self.witness.readmit(primary).await).contains(expected)).await;
+        WAIT.until(expected, async || format!("{:?}", self.witness.readmit(primary).await).contains(expected)).await;
     }
 
     /// Waits for this result about `db-1`. It retries, because a request can time out on a busy machine.
     async fn expect(&self, expected: &str) {
-        let mut result = String::new();
-        for _ in 0..300 {
+        WAIT.until(expected, async || {
             let lease = self.witness.leader_lease_remaining(self.primary()).await.map(|lock| lock.remaining);
-            result = format!("{lease:?}, consults all: {}", self.witness.next_election_consults(self.primary(), 2).await);
-            if result.contains(expected) {
-                return;
-            }
-            sleep(Duration::from_millis(100)).await;
-        }
-        panic!("expected {expected}, got {result}");
+            let result = format!("{lease:?}, consults all: {}", self.witness.next_election_consults(self.primary(), 2).await);
+            if result.contains(expected) { Ok(()) } else { Err(result) }
+        })
+        .await;
     }
 }
 
@@ -156,15 +153,6 @@ fn settings(cluster: &str, api_server: &str) -> CloudNativePgSettings {
         credentials: "missing".into(),
         voting_zone: None,
     }
-}
-
-async fn eventually(condition: impl AsyncFn() -> bool) {
-    let wait = async {
-        while !condition().await {
-            sleep(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), wait).await.expect("the expected result");
 }
 
 async fn forward(listener: TcpListener, socket: std::path::PathBuf) {
@@ -239,7 +227,7 @@ async fn no_gateway_takes_a_lease_while_votes_or_a_fence_may_exist() {
     cluster.expect_readmission(&primary, "Ok(false)").await;
     cluster.fail_api();
     cluster.expect_readmission(&primary, "since the last check for a fence").await;
-    eventually(async || {
+    WAIT.until("a readmission", async || {
         cluster.report("db-1", "db-1");
         cluster.witness.maintain(&primary).await;
         cluster.fail_api();
@@ -343,7 +331,10 @@ async fn receivers_that_wait_for_a_hung_primary_allow_a_vote_and_are_restarted()
     let script = FUNCTIONS.replace("'7 s'", "'1 s'");
     cluster.servers[0].connect().await.batch_execute(&script).await.expect("the chart's function");
     assert_eq!(has_functions().await, [Some(true); 2]);
-    eventually(async || standby.query_one("SELECT cloudnativepg.restart_wal_receiver()", &[]).await.is_ok()).await;
+    WAIT.until("a restart of the WAL receiver", async || {
+        standby.query_one("SELECT cloudnativepg.restart_wal_receiver()", &[]).await.is_ok()
+    })
+    .await;
 
     // Like the kernel of a hung node, it accepts connections and never responds.
     let hung = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -360,9 +351,9 @@ async fn receivers_that_wait_for_a_hung_primary_allow_a_vote_and_are_restarted()
     *cluster.record.lock() = json!({ "metadata": { "resourceVersion": "1" } });
     cluster.report("db-1", "db-1");
     cluster.vote_until(0, 1).await;
-    eventually(async || receiver().await.is_some_and(|pid| Some(pid) != streaming)).await;
+    WAIT.until("a new WAL receiver", async || receiver().await.is_some_and(|pid| Some(pid) != streaming)).await;
     let stuck = receiver().await;
-    eventually(async || {
+    WAIT.until("the recovery of the WAL receiver", async || {
         cluster.witness.recover(&primary).await;
         receiver().await != stuck
     })
@@ -404,14 +395,17 @@ async fn no_gateway_takes_a_lease_behind_the_gates_fence_or_after_another_approv
     for code in [200, 503] {
         cluster.report("db-1", "db-1");
         cluster.response.lock().0 = code;
-        eventually(async || confirmation().await.is_ok_and(|it| it.approvals.is_some_and(|it| it.check(&primary).is_ok()))).await;
+        WAIT.until("the approval", async || {
+            confirmation().await.is_ok_and(|it| it.approvals.is_some_and(|it| it.check(&primary).is_ok()))
+        })
+        .await;
     }
     for (server, timeline, fence, reason) in [("db-1", 1, Some("5"), "has fenced"), ("db-2", 2, None, "not approved timeline 1")]
     {
         cluster.report("db-1", "db-1");
         approve(server, timeline, fence);
-        eventually(async || confirmation().await.is_err_and(|error| error.contains(reason))).await;
-        eventually(async || gateway.readmit(&primary).await.is_err_and(|error| error.contains(reason))).await;
+        WAIT.until(reason, async || confirmation().await.is_err_and(|error| error.contains(reason))).await;
+        WAIT.until(reason, async || gateway.readmit(&primary).await.is_err_and(|error| error.contains(reason))).await;
         assert!(!gateway.next_election_consults(primary.clone(), 2).await);
         // WAL receivers that started behind the fence are no evidence against it.
         gateway.maintain(&primary).await;

@@ -17,6 +17,7 @@ use cairn_catalog::{
 use cairn_disk::{Clock, Environment, SystemClock};
 use cairn_testkit::catalog_conformance::{Subject, attributes, etag, key, replica};
 use cairn_testkit::catalog_invariants;
+use cairn_testkit::polling::Wait;
 use cairn_types::records::{BlobContent, ChunkRecord, ObjectOwnership, UploadAttributes, Versioning};
 use cairn_types::{AccountId, BlobId, BucketId, Incarnation, SessionId, VersionId, ZoneIndex};
 use futures::FutureExt;
@@ -233,20 +234,11 @@ pub async fn put_part(catalog: &PostgresCatalog, session: SessionId, upload: &Up
     ListedPart { part_number, sequence: catalog.commits().put_part(request).await.expect("a part").sequence }
 }
 
-/// Waits until the condition holds.
-pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    for _ in 0..1200 {
-        if condition().await {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    panic!("{what}: not within a minute");
-}
+pub const WAIT: Wait = Wait::up_to(Duration::from_secs(60));
 
 /// Waits until the query returns true.
 pub async fn until_true(client: &tokio_postgres::Client, query: &str) {
-    until(query, async || client.query_one(query, &[]).await.expect("a response").get(0)).await;
+    WAIT.until(query, async || client.query_one(query, &[]).await.expect("a response").get::<_, bool>(0)).await;
 }
 
 #[track_caller]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_catalog::CreateTenant;
 use cairn_catalog::postgres::{PostgresSettings, Replication};
 
-use crate::common::{gateway, until, until_true};
+use crate::common::{WAIT, gateway, until_true};
 use crate::proxy::Proxy;
 use crate::server::Server;
 
@@ -41,7 +41,7 @@ async fn a_diverged_standby_does_not_prove_replication() {
 
     let catalog = gateway(PostgresSettings { replication: Replication::Required, ..new.settings("catalog") });
     let mut false_reports = 0;
-    until("the false reports have lasted for several heartbeats", async || {
+    WAIT.until("the false reports have lasted for several heartbeats", async || {
         assert_eq!(catalog.machine().verified_timeline(), None, "the gateway took a lease");
         false_reports += on_new.query_one(FALSE_REPORTS, &[]).await.expect("a count").get::<_, i64>(0);
         false_reports >= 60

@@ -15,7 +15,7 @@ use futures::future::join_all;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::common::{create_bucket, current, gateway, put, separate_stripes, target, until, until_true};
+use crate::common::{WAIT, create_bucket, current, gateway, put, separate_stripes, target, until_true};
 use crate::proxy::Proxy;
 use crate::standby_reads::{Cluster, Suspended};
 
@@ -46,9 +46,9 @@ impl Partition {
     async fn heal(&self) {
         self.proxy.redirect_to(self.cluster.primary.socket());
         let machine = self.tested.machine();
-        until("probes", async || machine.verified_primary().is_some() && machine.standby_reads_disabled().is_none()).await;
+        WAIT.until("probes", async || machine.verified_primary().is_some() && machine.standby_reads_disabled().is_none()).await;
         let since = Instant::now();
-        until("a heartbeat", async || {
+        WAIT.until("a heartbeat", async || {
             cairn_catalog::Backend::confirmed_settings(machine).is_some_and(|last| last.confirmed > since)
         })
         .await;

@@ -9,7 +9,7 @@ use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresSetting
 use cairn_types::records::Versioning;
 use cairn_types::{BucketId, SessionId};
 
-use crate::common::{assert_unavailable, gateway, names, prepare, put, until, until_true};
+use crate::common::{WAIT, assert_unavailable, gateway, names, prepare, put, until_true};
 use crate::server::Server;
 
 const MIB: i64 = 1 << 20;
@@ -110,7 +110,7 @@ impl Trio {
 
     async fn assert_held(&self, catalog: &PostgresCatalog) {
         let holders = [format!("{}:5432", self.loser.host())];
-        until("the hold", async || catalog.machine().divergence().holders == holders).await;
+        WAIT.until("the hold", async || catalog.machine().divergence().holders == holders).await;
         assert_eq!(catalog.machine().verified_primary(), None);
         assert_unavailable(&self.write(catalog, "refused").await, "lacks acknowledged changes", "the primary is held");
     }
@@ -150,11 +150,11 @@ async fn a_diverged_standby_acknowledges_nothing_under_a_lease() {
         trio.diverge(segment_bytes / 2).await;
         follow(&healthy, &trio.winner).await;
         let catalog = gateway_on(&[&trio.winner]);
-        until("a lease", async || catalog.machine().verified_primary().is_some()).await;
+        WAIT.until("a lease", async || catalog.machine().verified_primary().is_some()).await;
         assert!(position(&healthy).await / segment_bytes > position(&trio.loser).await / segment_bytes);
 
         follow(&trio.loser, &trio.winner).await;
-        until("the false report", async || trio.loser.log().contains("forked off")).await;
+        WAIT.until("the false report", async || trio.loser.log().contains("forked off")).await;
         trio.write(&catalog, "replicated").await.expect("the healthy standby is enough");
         disconnect(&healthy).await;
         let client = trio.winner.connect().await;
@@ -178,7 +178,7 @@ async fn a_standby_that_diverged_by_several_segments_loses_the_next_election() {
     await_replay(&trio.winner, &trio.old).await;
     trio.diverge(12 * MIB).await;
     trio.old.rebuild_from(&trio.winner);
-    until("a lease", async || catalog.machine().verified_timeline() == Some(2)).await;
+    WAIT.until("a lease", async || catalog.machine().verified_timeline() == Some(2)).await;
     trio.write(&catalog, "after").await.expect("a write");
     assert!(position(&trio.old).await > position(&trio.loser).await);
     assert_eq!(trio.objects(&catalog).await, ["after", "before"]);
@@ -197,15 +197,15 @@ async fn a_standby_with_a_reused_timeline_number_is_overtaken_and_proves_nothing
     trio.winner.promote();
     trio.old.rebuild_from(&trio.winner);
     let catalog = trio.gateway();
-    until("a lease", async || catalog.machine().verified_timeline() == Some(2)).await;
+    WAIT.until("a lease", async || catalog.machine().verified_timeline() == Some(2)).await;
     assert!(position(&trio.winner).await < foreign);
 
     trio.loser.restart_as_standby();
     follow(&trio.loser, &trio.winner).await;
-    until("the healthy standby is ahead", async || position(&trio.old).await > foreign + MIB).await;
+    WAIT.until("the healthy standby is ahead", async || position(&trio.old).await > foreign + MIB).await;
     trio.write(&catalog, "replicated").await.expect("a write");
     disconnect(&trio.old).await;
-    until("the end of the lease", async || catalog.machine().verified_primary().is_none()).await;
+    WAIT.until("the end of the lease", async || catalog.machine().verified_primary().is_none()).await;
 }
 
 /// P11: an upgrade protects a store that has just failed over.
@@ -241,7 +241,7 @@ async fn a_wrong_winner_is_held_until_the_server_with_the_changes_is_promoted() 
     trio.winner.crash();
     trio.loser.promote();
     trio.winner.rebuild_from(&trio.loser);
-    until("a lease", async || catalog.machine().verified_primary().is_some()).await;
+    WAIT.until("a lease", async || catalog.machine().verified_primary().is_some()).await;
     trio.write(&catalog, "after").await.expect("a write");
     assert_eq!(trio.objects(&catalog).await, ["after", "kept"]);
 }
@@ -259,7 +259,7 @@ async fn a_hold_outlasts_restarts_until_the_loss_is_accepted() {
 
     trio.loser.restart();
     assert!(catalog.machine().accept_loss().await.expect("an accepted loss"));
-    until("a lease", async || catalog.machine().verified_primary().is_some()).await;
+    WAIT.until("a lease", async || catalog.machine().verified_primary().is_some()).await;
     trio.write(&catalog, "after").await.expect("a write");
     assert_eq!(trio.objects(&trio.gateway()).await, ["after"]);
     assert!(catalog.machine().has_unreviewed_loss().await.expect("the generations"));

@@ -15,7 +15,7 @@ use futures::future::{BoxFuture, join_all};
 use tokio::sync::watch;
 
 use crate::common::{
-    assert_consistent, assert_unavailable, current, gateway, names, open_session, prepare, put, put_blob, until, until_true,
+    WAIT, assert_consistent, assert_unavailable, current, gateway, names, open_session, prepare, put, put_blob, until_true,
 };
 use crate::proxy::Proxy;
 use crate::server::Server;
@@ -207,7 +207,7 @@ async fn a_primary_without_patroni_is_abandoned_before_a_promotion() {
     writers.more(100).await;
     // Patroni is dead. As the witness promised, its lock outlasts every lease.
     witness.elect(None);
-    until("the gateway leaves the unconfirmed primary", async || catalog.machine().verified_timeline().is_none()).await;
+    WAIT.until("the gateway leaves the unconfirmed primary", async || catalog.machine().verified_timeline().is_none()).await;
     split.wait_for_both_standbys().await;
     split.new.promote();
     split.assert_old_primary_commits().await;
@@ -233,7 +233,7 @@ async fn a_later_timeline_on_any_host_ends_the_lease() {
     split.wait_for_both_standbys().await;
     split.new.promote();
     split.assert_old_primary_commits().await;
-    until("the gateway leaves the replaced primary", async || catalog.machine().verified_timeline() == Some(2)).await;
+    WAIT.until("the gateway leaves the replaced primary", async || catalog.machine().verified_timeline() == Some(2)).await;
     catalog.commits().put_version(put(bucket, session, "after", 1, WriteCondition::Absent)).await.expect("a write");
     let everywhere = names(&catalog, bucket).await;
     assert_eq!(everywhere.into_iter().collect::<Vec<_>>(), ["after", "before"]);
@@ -311,7 +311,7 @@ async fn a_loss_is_detected_without_a_clock_rollback() {
     );
     proxy.redirect_to(split.new.socket());
     split.old.crash();
-    until("the loss", async || prompt.machine().generations().await.expect("generations").now > 1).await;
+    WAIT.until("the loss", async || prompt.machine().generations().await.expect("generations").now > 1).await;
     let names = names(&late, bucket).await;
     assert_eq!(names.into_iter().collect::<Vec<_>>(), ["kept"], "the test needs the write to be lost");
     assert!(prompt.machine().has_unreviewed_loss().await.expect("a response"));
@@ -375,10 +375,10 @@ async fn two_servers_on_the_same_timeline_are_distinguished() {
     // The witness confirms an instance with another start time, which is not this server.
     let instance = catalog.machine().verified_primary().expect("a server").instance;
     witness.restrict_to(Some(ServerInstance { started_us: instance.started_us + 1, ..instance }));
-    until("the end of the lease", async || catalog.machine().verified_primary().is_none()).await;
+    WAIT.until("the end of the lease", async || catalog.machine().verified_primary().is_none()).await;
     witness.restrict_to(None);
     witness.elect(Some(other.host()));
-    until("the other one", async || is_at(other)).await;
+    WAIT.until("the other one", async || is_at(other)).await;
     assert_eq!(catalog.machine().verified_timeline(), Some(2));
     assert_eq!(current(&catalog, bucket, "a").await, Err(CatalogError::NoSuchKey), "a response from the first server");
     assert!(
@@ -446,7 +446,7 @@ async fn a_server_that_does_not_wait_for_standbys_is_refused() {
         "a role that cannot see the standbys",
     );
     observer.batch_execute("GRANT pg_read_all_stats TO ordinary").await.expect("a grant");
-    until("the grant", async || ordinary.machine().verified_timeline().is_some()).await;
+    WAIT.until("the grant", async || ordinary.machine().verified_timeline().is_some()).await;
 }
 
 /// S2: during an outage no heartbeat commits, and afterwards catalog time jumps. Each session gets time for a new heartbeat
@@ -466,11 +466,11 @@ async fn an_outage_closes_no_live_session() {
     let before = time().await;
     tokio::time::sleep(Duration::from_secs(8)).await;
     server.set(&observer, "synchronous_standby_names", "").await;
-    until("a later time", async || time().await > before + 6_000).await;
+    WAIT.until("a later time", async || time().await > before + 6_000).await;
     let view = collector.close_silent_sessions(CloseSilentSessions { silent_for }).await.expect("a view");
     assert!(view.newest >= session && !view.is_closed(session), "{view:?}");
     // A session that stays silent is still closed.
-    until("the session is closed", async || {
+    WAIT.until("the session is closed", async || {
         let request = CloseSilentSessions { silent_for };
         collector.close_silent_sessions(request).await.expect("a view").is_closed(session)
     })

@@ -22,7 +22,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use crate::common::{OnPostgres, new_upload, target, until};
+use crate::common::{OnPostgres, WAIT, new_upload, target};
 
 /// Makes both clocks depend only on the test, and creates the view `all_rows`. It omits what depends on the connections.
 const PREPARE: &str = r"UPDATE clock SET catalog_ms = 4e12; DO $do$ DECLARE definition text; BEGIN
@@ -69,7 +69,7 @@ impl Twins {
         let worlds = populate(&self.fast).await;
         populate(&self.reference).await;
         let blob = || NewContent::Blobs(vec![worlds[0].blob(&[1], &[0, 1, 2])]);
-        until("a heartbeat", async || self.is_accepted(Command::PutVersion(worlds[0].put_request("blob", 1, blob()))).await)
+        WAIT.until("a heartbeat", async || self.is_accepted(Command::PutVersion(worlds[0].put_request("blob", 1, blob()))).await)
             .await;
         worlds
     }

@@ -4,7 +4,7 @@
 use cairn_catalog::postgres::gate::{Approval, Permit, Record};
 use cairn_catalog::postgres::{Coverage, PostgresSettings, inspect};
 
-use crate::common::{gateway, open_session, until, until_true};
+use crate::common::{WAIT, gateway, open_session, until_true};
 use crate::elections::{follow, position};
 use crate::server::Server;
 use crate::standby_reads::{Cluster, assert_found, assert_waits};
@@ -27,7 +27,7 @@ impl Cluster {
     }
 
     async fn until_coverage(&self, is_expected: fn(&Coverage) -> bool) {
-        until("the coverage", async || is_expected(&self.catalog.machine().protection().coverage)).await;
+        WAIT.until("the coverage", async || is_expected(&self.catalog.machine().protection().coverage)).await;
     }
 
     /// Crashes the primary, and promotes the most advanced standby without an approval. It becomes the first of the standbys.
@@ -48,7 +48,7 @@ impl Cluster {
             change(record);
         }
         follow(&self.standbys[1], &self.standbys[0]).await;
-        until("a lease", async || self.catalog.machine().verified_timeline() == Some(2)).await;
+        WAIT.until("a lease", async || self.catalog.machine().verified_timeline() == Some(2)).await;
     }
 
     async fn awaits_review(&self) -> bool {
@@ -65,7 +65,7 @@ async fn a_promoted_server_serves_nothing_until_it_is_approved() {
     let machine = cluster.catalog.machine();
     let refusal = format!("on timeline 1, not {} on timeline 2", cluster.standbys[0].host());
     let is_refused = || machine.servers().into_iter().filter_map(|server| server.error).any(|error| error.contains(&refusal));
-    until("the refusal", async || is_refused()).await;
+    WAIT.until("the refusal", async || is_refused()).await;
     let mut read = cluster.read("first");
     assert_waits(&mut read, "the promoted server is not approved").await;
     assert_eq!(machine.verified_primary(), None);

@@ -10,7 +10,7 @@ use cairn_types::records::Versioning;
 use futures::future::join_all;
 
 use crate::common::{
-    assert_consistent, assert_unavailable, current, gateway, names, open_session, prepare, put, separate_stripes, target, until,
+    WAIT, assert_consistent, assert_unavailable, current, gateway, names, open_session, prepare, put, separate_stripes, target,
     until_true,
 };
 use crate::proxy::{Cut, Proxy};
@@ -518,7 +518,7 @@ async fn an_abandoned_command_is_not_started() {
     let (bucket, session) = prepare(&catalog, Versioning::Enabled).await;
     let observer = server.connect().await;
     server.set(&observer, "synchronous_standby_names", "ANY 1 (nobody)").await;
-    until("the end of the lease", async || catalog.machine().verified_timeline().is_none()).await;
+    WAIT.until("the end of the lease", async || catalog.machine().verified_timeline().is_none()).await;
     // There is no verified primary, so neither the fast path write nor the state machine's command is sent.
     let write = catalog.commits().put_version(put(bucket, session, "a", 1, WriteCondition::None));
     assert!(tokio::time::timeout(Duration::from_millis(300), write).await.is_err(), "the write returned");

@@ -2,7 +2,7 @@
 
 use cairn_catalog::postgres::{InactiveSlot, TestCommits, inspect};
 
-use crate::common::until;
+use crate::common::WAIT;
 use crate::server::Server;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -18,7 +18,7 @@ async fn a_test_commit_needs_no_schema_and_waits_for_the_standby() {
     let waiting = "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
     tokio::select! {
         () = async { while commits.commit().await.is_ok() {} } => panic!("a commit failed"),
-        () = until("a commit waits", async || client.query_one(waiting, &[]).await.expect("the sessions").get(0)) => {}
+        () = WAIT.until("a commit waits", async || client.query_one(waiting, &[]).await.expect("the sessions").get::<_, bool>(0)) => {}
     }
     assert!(TestCommits::open(&settings).await.is_err());
 }
@@ -42,10 +42,10 @@ async fn reports_the_wal_limit_and_slots_that_retain_or_have_lost_wal() {
 
     server.set(&client, "max_slot_wal_keep_size", "16MB").await;
     // A checkpoint invalidates the slot only after the checkpointer has read the new setting.
-    until("the slot is lost", async || {
+    WAIT.until("the slot is lost", async || {
         client.batch_execute("CHECKPOINT").await.expect("a checkpoint");
         let lost = "SELECT wal_status = 'lost' FROM pg_replication_slots WHERE slot_name = 'gland'";
-        client.query_one(lost, &[]).await.expect("the slot").get(0)
+        client.query_one(lost, &[]).await.expect("the slot").get::<_, bool>(0)
     })
     .await;
     let inspected = inspect(&settings).await.expect("an inspection");
@@ -62,7 +62,7 @@ async fn reports_the_sizes_and_the_oldest_snapshot() {
     let writer = server.connect().await;
     server.set(&writer, "max_wal_size", "3GB").await;
     let upkeep = async || inspect(&settings).await.expect("an inspection").upkeep;
-    until("the new size", async || upkeep().await.max_wal_mib == 3072).await;
+    WAIT.until("the new size", async || upkeep().await.max_wal_mib == 3072).await;
     let before = upkeep().await;
     assert_eq!(before.held_snapshot, None);
 

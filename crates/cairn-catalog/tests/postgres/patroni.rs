@@ -14,7 +14,7 @@ use cairn_testkit::{ports, process};
 use cairn_types::records::Versioning;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::common::{gateway, prepare, until};
+use crate::common::{WAIT, gateway, prepare};
 use crate::failover::{Writers, verify};
 use crate::server::programs;
 
@@ -165,7 +165,7 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
     let leader = members.iter().find(|member| member.host == old.endpoint.host).expect("its member");
     // While Patroni renews the lock, its remaining time exceeds a heartbeat's lease.
     let mut remaining = Duration::ZERO;
-    until("the remaining time", async || {
+    WAIT.until("the remaining time", async || {
         witness.leader_lease_remaining(old.clone()).await.map(|lock| remaining = lock.remaining).is_ok()
     })
     .await;
@@ -174,8 +174,8 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
     let mut elsewhere = old.clone();
     elsewhere.endpoint.address = Some(format!("{another}:{port}").parse().expect("an address"));
     assert!(witness.leader_lease_remaining(elsewhere).await.is_err(), "that server has no lock");
-    until("strict mode", async || witness.is_strict().await == Some(true)).await;
-    until("the quorum in etcd", async || witness.next_election_consults(old.clone(), 2).await).await;
+    WAIT.until("strict mode", async || witness.is_strict().await == Some(true)).await;
+    WAIT.until("the quorum in etcd", async || witness.next_election_consults(old.clone(), 2).await).await;
     leader.manager.signal("STOP");
     // The remaining time never grows again, and the gateway's lease ends before it runs out.
     let mut last = Duration::from_secs(LOCK_SECONDS);

@@ -12,7 +12,7 @@ use tokio::net::UnixListener;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::common::{assert_consistent, current, gateway, prepare, put, until, until_true};
+use crate::common::{WAIT, assert_consistent, current, gateway, prepare, put, until_true};
 use crate::proxy::Proxy;
 use crate::server::server;
 
@@ -115,7 +115,7 @@ async fn connections_survive_a_lapse_of_the_lease_and_no_commit_is_repeated() {
 
     proxy.set_delay(Duration::from_secs(4));
     let recovery = async {
-        until("the lease has lapsed", async || catalog.machine().verified_primary().is_none()).await;
+        WAIT.until("the lease has lapsed", async || catalog.machine().verified_primary().is_none()).await;
         proxy.set_delay(Duration::ZERO);
     };
     join(write_all(), recovery).await;

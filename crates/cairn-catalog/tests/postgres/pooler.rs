@@ -3,7 +3,7 @@
 use cairn_catalog::postgres::{ConnectionString, PostgresSettings, migrate};
 use cairn_catalog::{CatalogError, CatalogResult};
 
-use crate::common::until;
+use crate::common::WAIT;
 use crate::patroni::{Process, tool};
 use crate::server::{Server, unprivileged};
 
@@ -16,7 +16,7 @@ async fn start_behind(server: &Server, options: &str) -> CatalogResult<()> {
     );
     std::fs::write(home.join("pgbouncer.ini"), configuration).expect("a configuration");
     let _pooler = Process::start(unprivileged(&home, &tool("CAIRN_PGBOUNCER_PROGRAM", "pgbouncer")).arg("pgbouncer.ini"), &home);
-    until("PgBouncer", async || tokio::net::UnixStream::connect(home.join(".s.PGSQL.6432")).await.is_ok()).await;
+    WAIT.until("PgBouncer", async || tokio::net::UnixStream::connect(home.join(".s.PGSQL.6432")).await.is_ok()).await;
     let connection = ConnectionString::new(format!("host={} port=6432 user=cairn dbname=postgres", home.display()));
     migrate(&PostgresSettings { connection, ..server.settings("pooled") }).await
 }

@@ -10,7 +10,7 @@ use cairn_testkit::catalog_conformance::replica;
 use cairn_types::records::Versioning;
 use cairn_types::{BlobId, ChunkId, ZoneIndex};
 
-use crate::common::{assert_consistent, assert_unavailable, current, gateway, names, open_session, prepare, put, until};
+use crate::common::{WAIT, assert_consistent, assert_unavailable, current, gateway, names, open_session, prepare, put};
 use crate::server::{Server, server};
 
 /// R2: a sequence cache would give a later version a lower number. P1: a non-volatile function would see the state from before
@@ -113,7 +113,7 @@ async fn a_catalog_that_has_lost_commits_collects_nothing() {
     // Without the lock, a heartbeat that has already checked the clock would set it forward again.
     let roll_back = "BEGIN; LOCK rolled_back.clock; UPDATE rolled_back.clock SET catalog_ms = catalog_ms - 3600000; COMMIT";
     observer.batch_execute(roll_back).await.expect("an earlier time");
-    until("the rollback is detected", async || other.machine().has_unreviewed_loss().await.expect("a response")).await;
+    WAIT.until("the rollback is detected", async || other.machine().has_unreviewed_loss().await.expect("a response")).await;
     let silent_for = Duration::from_hours(10_000);
     // The collector also checks the candidates that it already has in memory (S2).
     let chunk = ChunkId { blob: BlobId { session, counter: 1 }, ordinal: 0 };
@@ -150,7 +150,7 @@ async fn a_catalog_that_has_lost_commits_collects_nothing() {
     assert!(one.sessions().await.expect("a view").is_closed(session));
     // A dump that is restored into another server is detected by the system identifier.
     observer.batch_execute("UPDATE rolled_back.identity SET system = system + 1").await.expect("another server");
-    until("the change of server is detected", async || one.machine().has_unreviewed_loss().await.expect("a response")).await;
+    WAIT.until("the change of server is detected", async || one.machine().has_unreviewed_loss().await.expect("a response")).await;
 }
 
 /// P5: only a gateway that finds all its commits, in rows that `pg_upgrade` has kept, attests a new system identifier.

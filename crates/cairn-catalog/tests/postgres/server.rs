@@ -8,6 +8,9 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use cairn_catalog::postgres::{ConnectionString, PostgresSettings, Replication, migrate};
+use cairn_testkit::polling::Wait;
+
+const WAIT: Wait = Wait::up_to(Duration::from_secs(60)).every(Duration::from_millis(100));
 
 /// A running server.
 pub struct Server {
@@ -236,14 +239,11 @@ impl Server {
     }
 
     fn wait(&self, home: &Path, port: &str) {
-        for _ in 0..600 {
+        WAIT.until_blocking("PostgreSQL starts", || {
             let mut probe = program(home, "pg_isready");
-            if probe.arg("-h").arg(home).args(["-p", port]).status().is_ok_and(|status| status.success()) {
-                return;
-            }
-            std::thread::sleep(Duration::from_millis(100));
-        }
-        panic!("PostgreSQL does not start: {}", self.log());
+            let is_ready = probe.arg("-h").arg(home).args(["-p", port]).status().is_ok_and(|status| status.success());
+            if is_ready { Ok(()) } else { Err(self.log()) }
+        });
     }
 
     /// The server's log.
@@ -322,13 +322,12 @@ impl Server {
     pub async fn set(&self, client: &tokio_postgres::Client, name: &str, value: &str) {
         client.batch_execute(&format!("ALTER SYSTEM SET {name} = '{value}'")).await.expect("a setting");
         client.batch_execute("SELECT pg_reload_conf()").await.expect("a reload");
-        loop {
-            let now = client.query_one("SELECT current_setting($1)", &[&name]).await.expect("a setting");
-            if now.get::<_, String>(0) == value {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        WAIT.every(Duration::from_millis(10))
+            .until(name, async || {
+                let now = client.query_one("SELECT current_setting($1)", &[&name]).await.expect("a setting");
+                now.get::<_, String>(0) == value
+            })
+            .await;
         // The checkpointer tells the other processes whether commits wait. It reloads its settings before it runs a checkpoint.
         client.batch_execute("CHECKPOINT").await.expect("a checkpoint");
     }

@@ -18,7 +18,7 @@ use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::common::{current, gateway, names, prepare, put, until, until_true};
+use crate::common::{WAIT, current, gateway, names, prepare, put, until_true};
 use crate::server::Server;
 
 /// Longer than a gateway needs to start reading from the standbys.
@@ -85,7 +85,7 @@ impl Suspended {
         let client = server.connect().await;
         let query = format!("SELECT pid::oid FROM pg_stat_activity WHERE {condition}");
         let mut processes: Vec<u32> = Vec::new();
-        until(condition, async || {
+        WAIT.until(condition, async || {
             processes = client.query(&query, &[]).await.expect("processes").iter().map(|row| row.get(0)).collect();
             // A connection attempt may have ended since the query.
             processes.retain(|process| signal(*process, "STOP"));
@@ -148,7 +148,7 @@ impl Cluster {
 
     pub async fn heartbeats(&self, count: u32) {
         let enough = self.manager.confirmations.load(Ordering::SeqCst) + count;
-        until("heartbeats", async || self.manager.confirmations.load(Ordering::SeqCst) >= enough).await;
+        WAIT.until("heartbeats", async || self.manager.confirmations.load(Ordering::SeqCst) >= enough).await;
     }
 
     pub fn write(&self, name: &str) -> JoinHandle<()> {
@@ -168,7 +168,7 @@ impl Cluster {
     }
 
     async fn lease_lapses(&self) {
-        until("the end of the lease", async || self.catalog.machine().verified_primary().is_none()).await;
+        WAIT.until("the end of the lease", async || self.catalog.machine().verified_primary().is_none()).await;
     }
 }
 
@@ -199,7 +199,7 @@ async fn the_most_advanced_standby_serves_reads_after_a_crash() {
     let before = cluster.catalog.confirm_settings(Instant::now()).await.expect("settings");
     sleep(Duration::from_millis(20)).await;
     assert!(cluster.catalog.confirm_settings(Instant::now()).await.expect("settings").time > before.time, "keys must expire");
-    until("a vote", async || cluster.manager.releases.load(Ordering::SeqCst) > 0).await;
+    WAIT.until("a vote", async || cluster.manager.releases.load(Ordering::SeqCst) > 0).await;
 
     let of_primary = |_| cluster.catalog.batch(vec![Query::Changes(ListChanges { queue: 1, after: 0, limit: 1 })]);
     let waiting = futures::future::select_all((0..cluster.settings.connections_max).map(of_primary));
@@ -339,17 +339,17 @@ async fn other_replication_clients_do_not_disable_standby_reads() {
         ),
     ];
     let reports = |clients: &str| machine.standby_reads_disabled().is_some_and(|reason| reason.starts_with(clients));
-    until("a report that `*` matches all three", async || reports("5 replication clients")).await;
+    WAIT.until("a report that `*` matches all three", async || reports("5 replication clients")).await;
 
     primary.set(&observer, "synchronous_standby_names", "ANY 1 (walreceiver)").await;
-    until("a report of the unlisted standby", async || reports("3 replication clients")).await;
+    WAIT.until("a report of the unlisted standby", async || reports("3 replication clients")).await;
     drop(replica);
-    until("standby reads are available", async || machine.standby_reads_disabled().is_none()).await;
+    WAIT.until("standby reads are available", async || machine.standby_reads_disabled().is_none()).await;
     let connected = observer.query_one("SELECT count(*) FROM pg_stat_replication", &[]).await.expect("a count");
     assert_eq!(connected.get::<_, i64>(0), 4);
     primary.crash();
     assert_found(cluster.read("first")).await;
-    until("a vote", async || cluster.manager.releases.load(Ordering::SeqCst) > 0).await;
+    WAIT.until("a vote", async || cluster.manager.releases.load(Ordering::SeqCst) > 0).await;
     for client in &mut clients {
         client.wait().expect("the client ends with its server");
     }

@@ -13,6 +13,7 @@ use cairn_store::api::{Author, BodyFailed, CopyObject, CopyPart, Digests, Object
 use cairn_store::checksum::Hasher;
 use cairn_store::encryption::{CustomerKey, DataKey, EncryptionMode, NewKey, WrappingKey, record_of};
 use cairn_store::{Store, StoreConfig};
+use cairn_testkit::polling::Wait;
 use cairn_types::frame::ChunkEncoder;
 use cairn_types::records::{StorageClass, StorageClassRecord};
 use cairn_types::{Checksum, ChecksumAlgorithm, ObjectMetadata, StoreFormat, WallTime, ZoneIndex};
@@ -61,13 +62,12 @@ pub fn options() -> AuditOptions {
 }
 
 pub async fn wait_for_end(audits: &Audits) -> AuditReport {
-    for _ in 0..600 {
-        if let Some(report) = audits.report().await.unwrap().filter(|report| report.end.is_some()) {
-            return report;
-        }
-        sleep(Duration::from_secs(1)).await;
-    }
-    panic!("the audit does not end: {:?}", audits.report().await);
+    let wait = Wait::up_to(Duration::from_secs(600)).every(Duration::from_secs(1));
+    wait.until("the audit ends", async || match audits.report().await.unwrap() {
+        Some(report) if report.end.is_some() => Ok(report),
+        report => Err(format!("{report:?}")),
+    })
+    .await
 }
 
 /// The keys of the versions that a report names.

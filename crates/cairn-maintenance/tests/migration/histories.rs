@@ -10,7 +10,7 @@ use cairn_types::SessionId;
 use cairn_zone::Zone as _;
 
 use crate::common::{KIB, World, read, sample};
-use crate::in_memory::{Other, never, until};
+use crate::in_memory::{Other, never, until_reported};
 
 const LENGTH: usize = 100 * KIB;
 
@@ -29,7 +29,7 @@ async fn follow(source: &World, target: &Other) -> (Arc<StoreMigration>, tokio::
     moving.begin("store").await.unwrap();
     let running = moving.clone();
     let running = tokio::spawn(async move { running.run(never()).await });
-    until(&moving, |report| report.step == MigrationPhase::Following).await;
+    until_reported(&moving, |report| report.step == MigrationPhase::Following).await;
     (moving, running)
 }
 

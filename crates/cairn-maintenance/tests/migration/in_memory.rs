@@ -18,6 +18,7 @@ use cairn_store::test_support::Unchecked as _;
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::catalog_invariants::violations;
 use cairn_testkit::faulty_zone::{Fault, Operation, Rule};
+use cairn_testkit::polling::Wait;
 use cairn_testkit::sim_environment::SimRandom;
 use cairn_testkit::test_store::register_zones;
 use cairn_types::Incarnation;
@@ -76,12 +77,13 @@ async fn fill(world: &World) {
     world.delete("large/0", None).await;
 }
 
-pub async fn until(moving: &StoreMigration, what: impl Fn(&cairn_maintenance::migration::MigrationReport) -> bool) {
-    let end = tokio::time::Instant::now() + Duration::from_secs(3_600);
-    while !what(&moving.report()) {
-        assert!(tokio::time::Instant::now() < end, "{:?}", moving.report());
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+pub async fn until_reported(moving: &StoreMigration, what: impl Fn(&cairn_maintenance::migration::MigrationReport) -> bool) {
+    let wait = Wait::up_to(Duration::from_secs(3_600)).every(Duration::from_millis(100));
+    wait.until("the migration's report", async || {
+        let report = moving.report();
+        if what(&report) { Ok(()) } else { Err(format!("{report:?}")) }
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -118,7 +120,7 @@ async fn everything_is_migrated_under_load_and_the_source_stays_frozen() {
         }
         tokio::time::sleep(Duration::from_millis(300)).await;
     }
-    until(&moving, |report| report.step == MigrationPhase::Following).await;
+    until_reported(&moving, |report| report.step == MigrationPhase::Following).await;
     moving.end();
     assert!(running.await.unwrap());
     assert_eq!(moving.report().step, MigrationPhase::Done);
@@ -193,7 +195,7 @@ async fn a_key_keeps_its_scope_through_a_new_master_key_and_a_migration() {
     let moving = StoreMigration::new(world.store.clone(), target.clone());
     moving.begin("here").await.unwrap();
     let (is_done, ()) = tokio::join!(moving.run(never()), async {
-        until(&moving, |report| report.step == MigrationPhase::Following).await;
+        until_reported(&moving, |report| report.step == MigrationPhase::Following).await;
         moving.end();
     });
     assert!(is_done);
@@ -277,8 +279,10 @@ async fn the_cutover_is_refused_while_another_gateway_can_write() {
         async move { moving.run(never()).await }
     });
     moving.end();
-    until(&moving, |report| report.problem.as_ref().is_some_and(|problem| problem.contains("another gateway can still write")))
-        .await;
+    until_reported(&moving, |report| {
+        report.problem.as_ref().is_some_and(|problem| problem.contains("another gateway can still write"))
+    })
+    .await;
     world.put("on", &sample(10, 1)).await.unwrap();
     assert_eq!(moved(&*world.catalog).await.unwrap(), MigrationState::No);
     world.catalog.close_session(another).await.unwrap();
@@ -301,8 +305,8 @@ async fn a_cutover_that_fails_early_leaves_nothing_behind() {
         let moving = moving.clone();
         async move { moving.run(never()).await }
     });
-    until(&moving, |report| report.problem.is_some()).await;
-    until(&moving, |report| report.step == MigrationPhase::Following).await;
+    until_reported(&moving, |report| report.problem.is_some()).await;
+    until_reported(&moving, |report| report.step == MigrationPhase::Following).await;
     assert!(world.catalog.open_session(OpenSession { gateway: "another".to_owned() }).await.is_ok());
     running.abort();
 }
@@ -325,9 +329,9 @@ async fn an_accepted_loss_is_migrated_with_everything_else() {
     moving.begin("here").await.unwrap();
     moving.end();
     let accept = async {
-        until(&moving, |report| report.problem.as_ref().is_some_and(|problem| problem.contains("loss accept"))).await;
+        until_reported(&moving, |report| report.problem.as_ref().is_some_and(|problem| problem.contains("loss accept"))).await;
         world.store.accept_losses(false).await.unwrap();
-        until(&moving, |report| report.step == MigrationPhase::Done).await;
+        until_reported(&moving, |report| report.step == MigrationPhase::Done).await;
     };
     assert!(tokio::join!(moving.run(never()), accept).0);
     let figures = target.replicator().verdict().await.figures.unwrap();

@@ -11,6 +11,7 @@ use cairn_s3::{Config, Handshake, HandshakeResult, Limits, Protocol, S3Service, 
 use cairn_store::Store;
 use cairn_store::api::{Author, Bucket, Grant, ObjectStore as _};
 use cairn_store::test_support::Unchecked as _;
+use cairn_testkit::polling::Wait;
 use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, http2, path};
 use cairn_testkit::test_store::{self, ACCOUNT, SECRET, TestStore};
 use cairn_types::records::KeyDetails;
@@ -21,6 +22,8 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+
+pub const WAIT: Wait = Wait::up_to(Duration::from_secs(30)).every(Duration::from_millis(5));
 
 /// A running server.
 pub struct Fixture {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::common::{Fixture, object, refused, small_limits};
+use crate::common::{Fixture, WAIT, object, refused, small_limits};
 use cairn_s3::{Config, Limits};
 use cairn_testkit::s3_client::{BodyMode, S3Request, exchange, read_response};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -226,7 +226,7 @@ async fn unauthenticated_forms_are_limited_and_time_out() {
     for number in 1..=2 {
         let mut raw = Raw::connect(&fixture).await;
         raw.write(begun.as_bytes()).await;
-        eventually("the request is running", || fixture.service.running() == number).await;
+        WAIT.until("the request is running", async || fixture.service.running() == number).await;
         silent.push(raw);
     }
     let mut third = Raw::connect(&fixture).await;
@@ -261,14 +261,14 @@ async fn xml_bodies_reserve_their_full_length() {
         let slow = fixture.client.signed(&request);
         let mut raw = Raw::connect(&fixture).await;
         raw.write(&slow[..slow.len() - 1]).await;
-        eventually("the memory is reserved", || fixture.service.body_bytes() == held).await;
+        WAIT.until("the memory is reserved", async || fixture.service.body_bytes() == held).await;
         if held == LENGTH as u64 {
             // A second large document does not fit, but a small one does.
             assert_eq!(fixture.outcome(&list(vec![b' '; LENGTH])).await, refused(503, "SlowDown"));
             assert_eq!(fixture.outcome(&list(vec![b' '; 10])).await, refused(400, "MalformedXML"));
         }
         drop(raw);
-        eventually("the memory is released", || fixture.service.body_bytes() == 0).await;
+        WAIT.until("the memory is released", async || fixture.service.body_bytes() == 0).await;
     }
 }
 
@@ -280,7 +280,7 @@ async fn excess_requests_get_slow_down() {
     let slow = fixture.client.signed(&object("PUT", "k").body("hello"));
     let mut raw = Raw::connect(&fixture).await;
     raw.write(&slow[..slow.len() - 1]).await;
-    eventually("the request is running", || fixture.service.running() == 1).await;
+    WAIT.until("the request is running", async || fixture.service.running() == 1).await;
     let start = tokio::time::Instant::now();
     let response = fixture.get("k").await;
     assert_eq!((response.status, response.code(), response.header("retry-after")), (503, "SlowDown".into(), Some("1")));
@@ -291,21 +291,12 @@ async fn excess_requests_get_slow_down() {
         let get = object("HEAD", "none");
         async move { client.send(&get).await.unwrap().status }
     });
-    eventually("the request is queued", || fixture.service.waiting() == 1 || waiting.is_finished()).await;
+    WAIT.until("the request is queued", async || fixture.service.waiting() == 1 || waiting.is_finished()).await;
     raw.write(b"o").await;
     assert_eq!(raw.response().await.status, 200);
     assert!(matches!(waiting.await.unwrap(), 404 | 503));
     assert_eq!(fixture.get("k").await.text(), "hello");
     assert_eq!((fixture.service.running(), fixture.service.waiting(), fixture.service.body_bytes()), (0, 0, 0));
-}
-
-/// Waits until `holds` returns true.
-async fn eventually(what: &str, holds: impl Fn() -> bool) {
-    let end = tokio::time::Instant::now() + Duration::from_secs(30);
-    while !holds() {
-        assert!(tokio::time::Instant::now() < end, "{what}: not within 30 s");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }
 
 fn timeouts(fixture: &Fixture, kind: &str) -> u64 {
@@ -339,8 +330,8 @@ async fn client_below_the_minimum_rate_times_out() {
     for _ in 0..64 {
         reader.write(&get).await;
     }
-    eventually("the slow reader times out", || timeouts(&fixture, "reader") == 1).await;
-    eventually("nothing runs", || fixture.service.running() == 0).await;
+    WAIT.until("the slow reader times out", async || timeouts(&fixture, "reader") == 1).await;
+    WAIT.until("nothing runs", async || fixture.service.running() == 0).await;
 }
 
 #[tokio::test]
@@ -441,7 +432,7 @@ async fn large_response_holds_its_permit_until_it_is_read() {
         near.fill_buf().await.unwrap();
         assert_eq!(fixture.service.running(), permits);
         assert_eq!(read_response(&mut near, false).await.unwrap().status, status);
-        eventually("its permit is released", || fixture.service.running() == 0).await;
+        WAIT.until("its permit is released", async || fixture.service.running() == 0).await;
     }
 }
 
@@ -504,7 +495,7 @@ async fn idle_timeout_applies_after_an_immediate_first_request() {
 async fn connections_per_source_are_limited() {
     let limits = Limits { connections_per_source_max: Some(2), ..small_limits() };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
-    eventually("the fixture's connection is closed", || fixture.service.metrics().connections() == 0).await;
+    WAIT.until("the fixture's connection is closed", async || fixture.service.metrics().connections() == 0).await;
     let get = fixture.client.signed(&object("GET", "none"));
     let mut first = Raw::connect(&fixture).await;
     let mut second = Raw::connect(&fixture).await;
@@ -515,7 +506,7 @@ async fn connections_per_source_are_limited() {
     assert!(Raw::connect(&fixture).await.is_closed().await);
     assert_eq!(fixture.service.metrics().connections_refused.get(), 1);
     drop(first);
-    eventually("it is closed", || fixture.service.metrics().connections() == 1).await;
+    WAIT.until("it is closed", async || fixture.service.metrics().connections() == 1).await;
     assert_eq!(fixture.get("none").await.status, 404);
 }
 

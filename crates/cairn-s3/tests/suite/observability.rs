@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::{Fixture, ROOT, bucket, object, small_limits};
+use crate::common::{Fixture, ROOT, WAIT, bucket, object, small_limits};
 use cairn_s3::observe::{AccessLog, AccessLogConfig, AccessLogFilter, AccessLogFormat, OperationCounts};
 use cairn_s3::{Config, Limits};
 use cairn_testkit::s3_client::{BodyMode, Checksum, S3Request, encode, path};
@@ -22,16 +22,6 @@ async fn logged(config: AccessLogConfig) -> (Fixture, Lines) {
 
 fn all(form: AccessLogFormat) -> AccessLogConfig {
     AccessLogConfig { which: AccessLogFilter::All, form, ..AccessLogConfig::default() }
-}
-
-/// Waits until `holds` returns true. A client can read a response slightly before it is recorded.
-async fn eventually(what: &str, holds: impl Fn() -> bool) {
-    let waiting = async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    assert!(tokio::time::timeout(Duration::from_secs(30), waiting).await.is_ok(), "not within 30 s: {what}");
 }
 
 fn counts<T>(fixture: &Fixture, operation: &str, read: impl Fn(&OperationCounts) -> T) -> T {
@@ -58,7 +48,8 @@ async fn every_request_is_counted_once_with_its_bytes() {
     assert_eq!(fixture.send(&bucket("GET").query("requestPayment", "")).await.status, 200);
     assert_eq!(fixture.send(&object("POST", "k").query("select", "")).await.status, 501);
 
-    eventually("all are counted", || fixture.service.running() == 0 && outcomes(&fixture, "NotImplemented")[3] == 1).await;
+    // A client can read a response slightly before it is recorded.
+    WAIT.until("all are counted", async || fixture.service.running() == 0 && outcomes(&fixture, "NotImplemented")[3] == 1).await;
     assert_eq!(outcomes(&fixture, "GetObject"), [3, 1, 1, 0, 0]);
     assert_eq!(outcomes(&fixture, "PutObject"), [1, 0, 0, 0, 0]);
     assert_eq!(outcomes(&fixture, "HeadObject"), [1, 0, 0, 0, 0]);
@@ -74,7 +65,7 @@ async fn every_request_is_counted_once_with_its_bytes() {
     let buckets: Vec<_> = fixture.service.metrics().buckets.each().collect();
     let [(_, name, of_bucket)] = buckets.as_slice() else { panic!("{} buckets", buckets.len()) };
     assert_eq!(name.as_str(), "bucket");
-    eventually("the last is counted", || of_bucket.outcomes.each().nth(2) == Some(("4xx", 2))).await;
+    WAIT.until("the last is counted", async || of_bucket.outcomes.each().nth(2) == Some(("4xx", 2))).await;
     assert_eq!(of_bucket.outcomes.each().map(|(_, count)| count).collect::<Vec<_>>(), [6, 1, 2, 1, 0]);
     assert_eq!(of_bucket.received_bytes.get(), 5_000);
 }
@@ -92,7 +83,7 @@ async fn buckets_beyond_the_limit_share_metrics() {
     let names: Vec<_> = table.each().map(|(_, name, _)| name.to_string()).collect();
     assert_eq!(names.len(), 2, "{names:?}");
     assert!(names.contains(&"one".to_owned()) && names.contains(&"two".to_owned()), "{names:?}");
-    eventually("the others are counted together", || table.other().outcomes.each().next() == Some(("2xx", 2))).await;
+    WAIT.until("the others are counted together", async || table.other().outcomes.each().next() == Some(("2xx", 2))).await;
 }
 
 #[tokio::test]
@@ -100,7 +91,7 @@ async fn client_disconnect_is_counted_and_logged() {
     let (fixture, lines) = logged(all(AccessLogFormat::Json)).await;
     let whole = fixture.client.signed(&object("PUT", "k").body(vec![0; 50_000]));
     fixture.send_all_but(&whole, 10_000).await;
-    eventually("the request is recorded", || !lines.lock().is_empty()).await;
+    WAIT.until("the request is recorded", async || !lines.lock().is_empty()).await;
     let line: Value = serde_json::from_str(&lines.lock()[0]).unwrap();
     // The status depends on whether the gateway notices the short body or the closed connection first.
     assert!(matches!(line["status"].as_u64(), Some(400 | 499)), "{line}");
@@ -108,7 +99,7 @@ async fn client_disconnect_is_counted_and_logged() {
     let counted = outcomes(&fixture, "PutObject");
     assert_eq!(counted.iter().sum::<u64>(), 1, "{counted:?}");
     assert_eq!(counted[2] + counted[4], 1, "{counted:?}");
-    eventually("nothing runs", || fixture.service.running() == 0).await;
+    WAIT.until("nothing runs", async || fixture.service.running() == 0).await;
 }
 
 #[tokio::test]
@@ -117,7 +108,7 @@ async fn log_line_matches_the_response() {
     let response = fixture.send(&object("PUT", "photos/a b.jpg").body("hello").header("user-agent", "test/1 \"x\"")).await;
     let missing = fixture.send(&object("GET", "none")).await;
     let anonymous = fixture.client.with_key("NOBODY", "x").send(&object("GET", "k")).await.unwrap();
-    eventually("three lines", || lines.lock().len() == 3).await;
+    WAIT.until("three lines", async || lines.lock().len() == 3).await;
     let lines: Vec<Value> = lines.lock().iter().map(|line| serde_json::from_str(line).unwrap()).collect();
     let [put, get, refused] = lines.as_slice() else { panic!("{lines:?}") };
     assert_eq!(put["request_id"], response.header("x-amz-request-id").unwrap());
@@ -153,7 +144,7 @@ async fn hostile_names_stay_in_their_field() {
         assert_eq!(fixture.send(&S3Request::new("GET", path(&encode(hostile, false), "k"))).await.status, 400);
         // This key is truncated in the log.
         fixture.put(&"\u{202e}".repeat(300), "x").await;
-        eventually("three lines", || lines.lock().len() == 3).await;
+        WAIT.until("three lines", async || lines.lock().len() == 3).await;
         for line in lines.lock().iter() {
             assert!(line.ends_with('\n') && line.len() < 4_000, "{line}");
             let hidden = |character: char| character.is_control() || matches!(character, '\u{2028}' | '\u{202e}');
@@ -195,7 +186,7 @@ async fn log_contains_no_secret_or_signature() {
         let response = client.send_raw(&request, false).await.unwrap();
         assert_eq!(response.code(), "SignatureDoesNotMatch");
     }
-    eventually("five lines", || lines.lock().len() == 5).await;
+    WAIT.until("five lines", async || lines.lock().len() == 5).await;
     assert!(secrets.iter().skip(1).all(|secret| secret.len() == 64), "{secrets:?}");
     for line in lines.lock().iter() {
         for secret in &secrets {
@@ -213,8 +204,10 @@ async fn log_filters_and_sampling_follow_the_configuration() {
             assert_eq!(fixture.get(key).await.status, 200);
             assert_eq!(fixture.get("none").await.status, 404);
         }
-        eventually("all are counted", || outcomes(fixture, "GetObject") == [4, 0, 4, 0, 0] && fixture.service.running() == 0)
-            .await;
+        WAIT.until("all are counted", async || {
+            outcomes(fixture, "GetObject") == [4, 0, 4, 0, 0] && fixture.service.running() == 0
+        })
+        .await;
     };
     let base = AccessLogConfig::default;
     for (config, expected) in [

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_disk::Environment;
+use cairn_testkit::polling::Wait;
 use cairn_testkit::refusals::expect_refusals_for;
 use cairn_types::{BlobId, ChunkId, Incarnation, SessionId, StoreId, ZoneIndex};
 use futures::future::{BoxFuture, FutureExt as _, join_all};
@@ -133,6 +134,8 @@ async fn opened_on(
 
 /// Far more than a busy machine needs for a request that succeeds.
 const TIMEOUT: Duration = Duration::from_secs(4);
+/// For what a background task of the engine brings about.
+const WAIT: Wait = Wait::up_to(Duration::from_secs(60)).every(Duration::from_millis(5));
 
 /// A write is retried until its timeout, and failures in these tests are permanent.
 fn short_timeouts() -> Settings {
@@ -172,17 +175,6 @@ async fn pending_until<T: std::fmt::Debug>(operation: impl Future<Output = T>, e
     }
 }
 
-/// Waits for a condition that a background task of the engine brings about.
-async fn until(mut done: impl FnMut() -> bool) {
-    for _ in 0..2_000 {
-        if done() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    panic!("timed out");
-}
-
 /// Trap 2: a failed attempt is never retried under the same file ID, because SeaweedFS might report it as unchanged. Whatever the
 /// attempt left is deleted.
 #[tokio::test]
@@ -202,7 +194,7 @@ async fn each_attempt_uses_a_new_file_id() {
     assert_eq!(puts.len(), bad.len() + 1);
     assert_eq!(puts.iter().collect::<BTreeSet<_>>().len(), puts.len(), "{puts:?}");
     let deleted = || fake.logged("delete ").into_iter().collect::<BTreeSet<String>>();
-    until(|| deleted().len() >= bad.len()).await;
+    WAIT.until("the failed needles are deleted", async || deleted().len() >= bad.len()).await;
     assert_eq!(deleted(), puts[..bad.len()].iter().cloned().collect(), "only the failed attempts are deleted");
 }
 
@@ -282,7 +274,7 @@ async fn syncs_are_shared() {
     let gate = fake.hold_syncs();
     let writing = join_all((0..20).map(|counter| write(&zone, counter)));
     let releasing = async {
-        until(|| fake.logged("put ").len() == 20).await;
+        WAIT.until("all needles are sent", async || fake.logged("put ").len() == 20).await;
         gate.add_permits(100);
     };
     let (written, ()) = futures::join!(writing, releasing);
@@ -299,7 +291,7 @@ async fn a_write_waits_for_a_sync_that_began_after_it() {
     let mut first = pin!(write(&zone, 1));
     pending_until(&mut first, fake.sync_requested()).await;
     let mut second = pin!(write(&zone, 2));
-    pending_until(&mut second, until(|| fake.logged("put ").len() == 2)).await;
+    pending_until(&mut second, WAIT.until("both needles are sent", async || fake.logged("put ").len() == 2)).await;
     gate.add_permits(1);
     let (written, ()) = futures::join!(&mut first, pending_until(&mut second, fake.sync_requested()));
     written.expect("the first");
@@ -315,9 +307,9 @@ async fn a_deferred_index_sync_still_runs() {
     let gate = fake.hold_syncs();
     write(&zone, 1).await.expect("it waits for no sync");
     gate.add_permits(10);
-    until(|| fake.logged("sync ").len() == 1).await;
+    WAIT.until("the first sync", async || fake.logged("sync ").len() == 1).await;
     write(&zone, 2).await.expect("writing");
-    until(|| fake.logged("sync ").len() == 2).await;
+    WAIT.until("the second sync", async || fake.logged("sync ").len() == 2).await;
 }
 
 /// Trap 9: "not found" is trusted only from a server that has the volume.

@@ -16,7 +16,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName}
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::capacity::overshoot_throttle;
-use crate::zones::{TestZone, expect_no_write, expect_unavailable, is_healthy, probe_until, settings};
+use crate::zones::{TestZone, WAIT, expect_no_write, expect_unavailable, is_healthy, probe_until, settings};
 
 struct Written(Vec<(ChunkId, Locator, Bytes)>);
 
@@ -47,19 +47,6 @@ impl Written {
     }
 }
 
-/// Retries until the operation succeeds. The master learns of changes only by heartbeat.
-async fn retry_until_ok<T, F: Future<Output = Result<T, ZoneError>>>(mut what: impl FnMut() -> F) -> T {
-    let mut failed = None;
-    for _ in 0..600 {
-        match what().await {
-            Ok(done) => return done,
-            Err(error) => failed = Some(error),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("it did not come back: {failed:?}");
-}
-
 /// Traps 4, 9 and 12: a killed or hung volume server is unavailable. Its chunks are not reported as missing, listings fail, and
 /// no acknowledged write is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -84,7 +71,7 @@ async fn an_offline_volume_server_loses_nothing() {
         async { expect_unavailable(delete(&*zone, &elsewhere, tried_with).await) },
     );
     weed.wake_volume_server(0);
-    retry_until_ok(|| zone.read(&first_locator, id, 0, 10)).await;
+    WAIT.until("a read", || zone.read(&first_locator, id, 0, 10)).await;
     // A probe may have timed out during the hang. Until the next one, the zone would refuse writes for that reason.
     probe_until(&subject, "the server responds again", is_healthy).await;
 
@@ -97,8 +84,8 @@ async fn an_offline_volume_server_loses_nothing() {
     expect_unavailable(zone.usage().await);
 
     weed.start_volume_server(0);
-    retry_until_ok(|| zone.read(&first_locator, id, 0, 10)).await;
-    retry_until_ok(|| zone.enumerate(cairn_types::SessionId(0), None, 100)).await;
+    WAIT.until("a read", || zone.read(&first_locator, id, 0, 10)).await;
+    WAIT.until("a listing", || zone.enumerate(cairn_types::SessionId(0), None, 100)).await;
     kept.assert_readable(&*zone).await;
     assert!(matches!(zone.read(&locator, gone, 0, 1).await, Err(ZoneError::NotFound)), "a deletion outlives a kill");
     // Writes attempted during the outage may exist. Acknowledged ones must.
@@ -106,7 +93,7 @@ async fn an_offline_volume_server_loses_nothing() {
     for (id, locator, _) in &kept.0 {
         assert!(listed.iter().any(|found| found.id == *id && found.locator == *locator));
     }
-    let again = retry_until_ok(|| zone.write(zone_conformance::WRITER, gone, vec![bytes.clone()])).await;
+    let again = WAIT.until("a write", || zone.write(zone_conformance::WRITER, gone, vec![bytes.clone()])).await;
     assert_ne!(again.locator, locator);
 }
 
@@ -144,11 +131,7 @@ async fn volumes_that_refuse_or_move_are_followed() {
     let subject = TestZone::new(Cluster::new(weed.masters()), settings()).await;
     weed.wait_for_warm_up();
     // The master creates the second volume only after its warm-up.
-    retry_until_ok(async || match volumes_of(&weed, &subject.collection()).len() {
-        0 | 1 => Err(ZoneError::Offline("fewer than two volumes".to_owned())),
-        _ => Ok(()),
-    })
-    .await;
+    WAIT.until("a second volume", async || volumes_of(&weed, &subject.collection()).len() >= 2).await;
     let zone = subject.zone();
     let mut kept = Written::write(&*zone, 12, 5_000).await;
     let volumes = volumes_of(&weed, &subject.collection());
@@ -313,7 +296,7 @@ async fn masters_fail_over_without_a_failed_write() {
         number += 1;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    retry_until_ok(|| zone.enumerate(cairn_types::SessionId(0), None, 1)).await;
+    WAIT.until("a listing", || zone.enumerate(cairn_types::SessionId(0), None, 1)).await;
     kept.assert_exactly_listed(&*zone).await;
     // A new zone with empty caches also finds the new leader.
     let fresh = TestZone::new(Cluster::new(weed.masters()), settings()).await;
@@ -443,7 +426,7 @@ async fn replicas_inside_the_zone_are_written_read_and_deleted() {
         expect_no_write(&subject.engine(), id, &bytes).await;
         weed.start_volume_server(number);
         weed.wait_for_volume_servers();
-        retry_until_ok(|| zone.write(zone_conformance::WRITER, chunk_id(500), vec![payload(500, 10)])).await;
+        WAIT.until("a write", || zone.write(zone_conformance::WRITER, chunk_id(500), vec![payload(500, 10)])).await;
     }
     kept.assert_readable(&*zone).await;
 }

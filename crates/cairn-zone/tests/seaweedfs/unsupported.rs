@@ -4,7 +4,7 @@ use cairn_testkit::weed::{Plan, Weed};
 use cairn_testkit::zone_conformance::{Subject as _, chunk_id, delete, expect, payload, put};
 use cairn_zone::seaweedfs::Cluster;
 
-use crate::zones::{TestZone, settings};
+use crate::zones::{TestZone, WAIT, settings};
 
 /// Restarts the only volume server with another kind of index.
 fn restart_with(weed: &mut Weed, index: &str) {
@@ -16,15 +16,13 @@ fn restart_with(weed: &mut Weed, index: &str) {
 /// Probes until the zone accepts writes and reports this many unsupported servers.
 async fn probe_until_serving(subject: &TestZone, unsupported: usize) {
     let zone = subject.engine();
-    for _ in 0..240 {
+    WAIT.until("the zone serves", async || {
         let probed = zone.probe(true).await;
-        let is_serving = probed.is_ok_and(|probed| probed.unverified.is_none() && probed.unknown.is_empty());
-        if is_serving && zone.unsupported_servers().len() == unsupported {
-            return;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(250)).await;
-    }
-    panic!("{:?}, {:?}", zone.probe(true).await, zone.unsupported_servers());
+        let is_serving = probed.as_ref().is_ok_and(|probed| probed.unverified.is_none() && probed.unknown.is_empty());
+        let servers = zone.unsupported_servers();
+        if is_serving && servers.len() == unsupported { Ok(()) } else { Err(format!("{probed:?}, {servers:?}")) }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_disk::Environment;
+use cairn_testkit::polling::Wait;
 use cairn_testkit::refusals::expect_refusals_for;
 use cairn_testkit::zone_conformance::{Subject, WRITER};
 use cairn_types::{ChunkId, Incarnation, StoreId, ZoneIndex};
@@ -15,6 +16,9 @@ use cairn_zone::seaweedfs::{Cluster, Opening, ProbeResult, SeaweedZone, Settings
 use cairn_zone::{Zone, ZoneError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+
+/// The master learns of changes only by heartbeat.
+pub const WAIT: Wait = Wait::up_to(Duration::from_secs(60)).every(Duration::from_millis(100));
 
 /// Each subject is a separate store, so that many can share a cluster.
 static STORES: AtomicU64 = AtomicU64::new(1);
@@ -41,17 +45,13 @@ pub async fn expect_no_write(zone: &SeaweedZone, id: ChunkId, bytes: &Bytes) {
     expect_unavailable(zone.write_while(WRITER, id, vec![bytes.clone()], expect_refusals_for(Duration::from_secs(2))).await);
 }
 
-/// Probes until the condition holds. The master learns of changes only by heartbeat.
+/// Probes until the condition holds.
 pub async fn probe_until(subject: &TestZone, what: &str, condition: impl Fn(&ProbeResult) -> bool) -> ProbeResult {
-    let mut last = None;
-    for _ in 0..600 {
-        match subject.engine().probe(true).await {
-            Ok(probed) if condition(&probed) => return probed,
-            other => last = Some(other),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("it does not come to this: {what}: {last:?}");
+    WAIT.until(what, async || match subject.engine().probe(true).await {
+        Ok(probed) if condition(&probed) => Ok(probed),
+        other => Err(format!("{other:?}")),
+    })
+    .await
 }
 
 pub fn is_healthy(probed: &ProbeResult) -> bool {
@@ -83,6 +83,7 @@ impl TestZone {
         let watching = None;
         let mut subject = Self { cluster, settings, store, incarnation, probe_interval, kept, zone, watching };
         // A new leader needs some time before it responds.
+        // `Wait` would keep this future from being `Send`, which the conformance suite needs.
         for turn in 0.. {
             match subject.open().await {
                 Ok(()) => break,

@@ -20,6 +20,7 @@ use cairn_store::api::{Author, BucketConfigChange, CreateBucket, ObjectOwnership
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Databases, Store, StoreConfig, StoreParts};
 use cairn_testkit::exposition;
+use cairn_testkit::polling::Wait;
 use cairn_testkit::test_store::{ACCOUNT, TestStore};
 use cairn_types::records::{NotificationRecord, NotificationRule};
 use cairn_types::{Incarnation, StoreFormat, TenantId, WallTime, ZoneIndex};
@@ -171,15 +172,7 @@ impl Clock for BuggyClock {
     }
 }
 
-async fn until(what: &str, condition: impl Fn() -> bool) {
-    for _ in 0..600 {
-        if condition() {
-            return;
-        }
-        sleep(Duration::from_millis(50)).await;
-    }
-    panic!("{what}: not within 30 s");
-}
+const WAIT: Wait = Wait::up_to(Duration::from_secs(30));
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
@@ -193,14 +186,14 @@ async fn a_postgres_heartbeat_that_panics_restarts_and_raises_the_alert() {
     let store = start_store(catalog.clone(), false);
     store.jobs().include(catalog.machine().jobs());
     let has_lease = || catalog.machine().verified_primary().is_some();
-    until("the first heartbeat", has_lease).await;
+    WAIT.until("the first heartbeat", async || has_lease()).await;
     let job = listed(&store, "catalog-heartbeat").await;
     assert_eq!((job.state, job.panics, job.is_pausable), (JobState::Idle, 0, false));
 
     bug.arm(true);
-    until("the lease expires (P4)", || !has_lease()).await;
+    WAIT.until("the lease expires (P4)", async || !has_lease()).await;
     bug.arm(false);
-    until("a heartbeat renews the lease", has_lease).await;
+    WAIT.until("a heartbeat renews the lease", async || has_lease()).await;
     catalog.commits().create_tenant(CreateTenant { name: "default".parse().unwrap(), uid: None }).await.unwrap();
     let job = listed(&store, "catalog-heartbeat").await;
     assert!(job.state == JobState::Idle && (1..=4).contains(&job.panics), "{job:?}");

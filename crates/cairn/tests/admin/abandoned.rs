@@ -11,7 +11,7 @@ use crate::backup::{Scratch, get, put};
 use crate::common::{Outcome, create_versioned_bucket};
 use crate::encryption::{CUSTOMER_KEY, SECRET, filled, marked};
 use crate::recovery::{expect, fingerprint, suggested};
-use crate::service::{Service, eventually, succeed};
+use crate::service::{Service, WAIT, succeed};
 
 /// Rolls the store back to the copy `old` of the scratch directory. The other two zones set their contents aside. Returns what
 /// the choice has printed.
@@ -127,7 +127,7 @@ async fn encrypted_and_erasure_coded_versions_are_exported_or_named() {
     succeed(&service.root, cold.body(marked(1_200_000, SECRET))).await;
     let service = service.kill_and_restart();
     let converted = async || service.metrics().await.1.value("cairn_conversion_bytes_total", &[]) > 0.0;
-    eventually("the blob is converted", async || converted().await.then_some(())).await;
+    WAIT.until("the blob is converted", async || converted().await).await;
     let (service, _) = roll_back(service, &scratch);
     let [first, second] = diverged(&service).map(|directory| directory.display().to_string());
     std::fs::write(scratch.path("customer"), CUSTOMER_KEY[0]).unwrap();

@@ -71,7 +71,7 @@ fn the_start_that_creates_a_root_key_reports_the_replaced_one() {
     let service = Service::start();
     let old = service.root.access_key_id.clone();
     let service = service.stop_and_restart(|data| std::fs::remove_file(data.join("root-credentials")).unwrap()).unwrap();
-    assert_contains(&service.banner, &[&format!("`cairn admin key delete {old} --data ")]);
+    assert_contains(&service.gateway.banner, &[&format!("`cairn admin key delete {old} --data ")]);
 }
 
 #[test]
@@ -87,11 +87,11 @@ fn a_replaced_root_key_is_reported_until_it_is_deleted() {
         let file = service.data.join("root-credentials");
         let text = format!("aws_access_key_id = {}\naws_secret_access_key = {}\n", new.access_key_id, new.secret_access_key);
         service = service.stop_and_restart(|_| std::fs::write(file, text).unwrap()).unwrap();
-        for text in [&service.banner, &report(&service, "status"), &report(&service, "doctor")] {
+        for text in [&service.gateway.banner, &report(&service, "status"), &report(&service, "doctor")] {
             assert_contains(text, &[&format!("`cairn admin key delete {old} --data ")]);
             assert!(!text.contains(&spare), "{text}");
         }
-        paste(suggested(&service.banner, "cairn admin key delete"));
+        paste(suggested(&service.gateway.banner, "cairn admin key delete"));
         assert!(!report(&service, "status").contains("root key"));
     }
 }

@@ -2,7 +2,9 @@
 
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::time::Duration;
 
+use cairn_testkit::polling::Wait;
 use cairn_testkit::s3_client::{S3Request, path};
 use serde_json::{Value, json};
 
@@ -148,13 +150,13 @@ async fn a_chunk_that_only_retired_contents_hold_is_under_replicated() {
         corrupt(&data.join("lucerne"), 1);
     };
     let service = service.stop_and_restart(lose_catalog_and_two_copies).unwrap_or_else(|(log, _)| panic!("{log}"));
-    for _ in 0..600 {
-        let zone = &service.json("zone status")["zones"][0];
-        if zone["incarnation"] == 2 && zone["takesReads"] == true {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-    }
+    Wait::up_to(Duration::from_secs(180))
+        .with_backoff()
+        .until("geneva takes reads", async || {
+            let zone = &service.json("zone status")["zones"][0];
+            zone["incarnation"] == 2 && zone["takesReads"] == true
+        })
+        .await;
     let found = audit(&service, 1);
     let counts =
         [&found["chunksWithoutCopy"], &found["damagedObjectCount"], &found["zones"][0]["absent"], &found["zones"][1]["damaged"]];
@@ -164,15 +166,12 @@ async fn a_chunk_that_only_retired_contents_hold_is_under_replicated() {
 
 /// Polls the audit until its report satisfies `condition`.
 async fn wait_for_report(service: &Service, condition: impl Fn(&Value) -> bool) -> Value {
-    let mut report = Value::Null;
-    for _ in 0..1200 {
-        report = serde_json::from_str(&service.run("audit --show --json").output).unwrap();
-        if condition(&report) {
-            return report;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-    }
-    panic!("{report:#}");
+    let wait = Wait::up_to(Duration::from_secs(300)).with_backoff();
+    wait.until("the audit's report", async || {
+        let report: Value = serde_json::from_str(&service.run("audit --show --json").output).unwrap();
+        if condition(&report) { Ok(report) } else { Err(format!("{report:#}")) }
+    })
+    .await
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use crate::common::{Outcome, assert_contains, create_bucket};
 use crate::encryption::{SECRET, assert_intact, contains, filled};
 use crate::operations::Fixture;
-use crate::service::{Service, cairn, eventually, status, succeed};
+use crate::service::{Service, WAIT, cairn, status, succeed};
 
 /// A working directory with the master key file `keys`. The tests put their backup in `backup`.
 pub struct Scratch(TempDir);
@@ -153,7 +153,7 @@ async fn a_backup_under_load_restores_every_acknowledged_write() {
         for _ in 0..2 {
             let start = *steps.borrow();
             let is_ahead = || steps.borrow().iter().zip(start).all(|(now, start)| *now > start + 2 * KEYS);
-            eventually("every key is overwritten", async || is_ahead().then_some(())).await;
+            WAIT.until("every key is overwritten", async || is_ahead()).await;
             let acknowledged = *steps.borrow();
             let mut command = scratch.command(&service.data, "create backup --json");
             let outcome = tokio::task::spawn_blocking(move || Outcome::of(&mut command)).await.unwrap();
@@ -212,7 +212,7 @@ async fn erasure_coded_blobs_and_catalog_time_are_restored() {
     service.text("storage-class set STANDARD --layout erasure-coded --accept-shared-disks");
     let chunks = |service: &Service| service.json("zone status")["zones"][0]["chunks"]["count"].as_u64();
     let converted = async || service.metrics().await.1.value("cairn_conversion_bytes_total", &[]) > 0.0;
-    eventually("the blob is converted", async || converted().await.then_some(())).await;
+    WAIT.until("the blob is converted", async || converted().await).await;
     let scratch = Scratch::of(&service);
     assert_eq!(scratch.json(&service.data, "create backup")["bytesCopied"], body.len());
 
@@ -230,7 +230,7 @@ async fn erasure_coded_blobs_and_catalog_time_are_restored() {
     save(&fields);
     let restored = scratch.restore("");
     assert!(get(&restored.root, "cold").await == Some(body));
-    eventually("each zone has three shards", async || (chunks(&restored) == Some(3)).then_some(())).await;
+    WAIT.until("each zone has three shards", async || chunks(&restored) == Some(3)).await;
     let lag = restored.metrics().await.1.value("cairn_catalog_time_lag_seconds", &[]);
     assert!((863_900.0..864_600.0).contains(&lag), "{lag}");
 

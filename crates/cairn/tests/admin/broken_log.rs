@@ -4,35 +4,26 @@ use std::fs::File;
 use std::io::Write as _;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::process::Child;
 
-use rustix::process::{Pid, Signal, kill_process};
+use cairn_testkit::process::Process;
+use rustix::process::Signal;
 
 use crate::common::Outcome;
-use crate::service::{cairn, eventually};
-
-struct Gateway(Child);
-
-impl Drop for Gateway {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
+use crate::service::{WAIT, cairn};
 
 async fn assert_serves_with(output: OwnedFd) {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     let mut serve = cairn(&data);
     serve.args(["serve", "--listen", "127.0.0.1:0", "--data"]).arg(&data);
-    let mut gateway = Gateway(serve.stdout(output.try_clone().unwrap()).stderr(output).spawn().unwrap());
+    let mut gateway = Process::spawn(serve.stdout(output.try_clone().unwrap()).stderr(output));
     let run = |line: &str| Outcome::of(cairn(&data).args(line.split(' ')).arg("--data").arg(&data));
-    eventually("the gateway serves", async || (run("admin bucket list").code == 0).then_some(())).await;
+    WAIT.until("the gateway serves", async || run("admin bucket list").code == 0).await;
     let created = run("admin bucket create photos");
     assert_eq!(created.code, 0, "{created:?}");
-    eventually("the status reports the log", async || run("status").output.contains("cannot write its log").then_some(())).await;
-    kill_process(Pid::from_child(&gateway.0), Signal::TERM).unwrap();
-    assert!(eventually("the gateway exits", async || gateway.0.try_wait().unwrap()).await.success());
+    WAIT.until("the status reports the log", async || run("status").output.contains("cannot write its log")).await;
+    gateway.signal(Signal::TERM);
+    assert!(WAIT.until("the gateway exits", async || gateway.exit_status()).await.success());
 }
 
 #[tokio::test]

@@ -5,12 +5,13 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
 use cairn_config::escape::is_hidden;
+use cairn_testkit::gateway::address_after;
 use cairn_testkit::s3_client::{S3Request, TestResponse, exchange, path};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::certificates::{Ca, Kind};
-use crate::common::{Outcome, address_after, assert_contains, create_bucket};
+use crate::common::{Outcome, assert_contains, create_bucket};
 use crate::service::{Service, cairn, succeed};
 
 const CONSOLE: &str = "--console-listen=127.0.0.1:0";
@@ -19,7 +20,7 @@ const OTHER_TOKEN: &str = "1f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a
 const TENANT_TOKEN: &str = "2f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
 
 fn console(service: &Service) -> SocketAddr {
-    address_after(&service.banner.replace("localhost", "127.0.0.1"), "The console is at ").unwrap()
+    address_after(&service.gateway.banner.replace("localhost", "127.0.0.1"), "The console is at ").unwrap()
 }
 
 #[derive(Default)]

@@ -5,10 +5,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
+use cairn_testkit::gateway::address_after;
 use cairn_testkit::s3_client::{TestResponse, exchange};
 
-use crate::common::{Outcome, address_after, assert_contains};
-use crate::service::{CAIRN, Service, cairn, eventually};
+use crate::common::{Outcome, assert_contains};
+use crate::service::{CAIRN, Service, WAIT, cairn};
 
 fn run(directory: &Path, line: &str) -> Outcome {
     Outcome::of(cairn(directory).args(line.split(' ')).current_dir(directory))
@@ -23,7 +24,7 @@ fn add_minio_data(directory: &Path) {
 async fn the_health_check_agrees_with_readyz() {
     let service = Service::start();
     let check = || run(&service.data, "status --ready --data .");
-    let until_code = async |code| eventually("the check", async || Some(check()).filter(|outcome| outcome.code == code)).await;
+    let until_code = async |code| WAIT.until("the check", async || Some(check()).filter(|outcome| outcome.code == code)).await;
     assert_eq!(until_code(0).await.output, "ready\n");
 
     service.block_zone("gland").await;
@@ -39,7 +40,7 @@ async fn the_health_check_agrees_with_readyz() {
 }
 
 async fn sign_in_page(service: &Service, headers: &str) -> TestResponse {
-    let console = address_after(&service.banner.replace("localhost", "127.0.0.1"), "The console is at ").unwrap();
+    let console = address_after(&service.gateway.banner.replace("localhost", "127.0.0.1"), "The console is at ").unwrap();
     let request = format!("GET /sign-in HTTP/1.1\r\n{headers}\r\nconnection: close\r\n\r\n");
     exchange(console, request.as_bytes(), false).await.unwrap()
 }

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::common::{ZONES, part_list};
 use crate::doctor::{doctor, levels};
-use crate::service::{Service, eventually, status, succeed};
+use crate::service::{Service, WAIT, status, succeed};
 
 pub const SECRET: &str = "plaintext of an encrypted object";
 /// Empty, inline, at the inline limit, one frame, and several frames.
@@ -92,14 +92,14 @@ async fn no_zone_holds_plaintext_and_objects_survive_the_loss_of_each_zone() {
     for zone in &ZONES[..2] {
         service = service.stop_and_restart(|data| std::fs::remove_dir_all(data.join(zone)).unwrap()).unwrap();
         assert_intact(&service).await;
-        eventually("the zone is rebuilt, with shares of both master keys", async || {
+        WAIT.until("the zone is rebuilt, with shares of both master keys", async || {
             let status = service.json("zone status");
             let is_voting = status["zones"].as_array().unwrap().iter().all(|zone| zone["phase"] == "voting");
-            (is_voting && ZONES.iter().all(|zone| share_count(&service.data, zone) == 2)).then_some(())
+            is_voting && ZONES.iter().all(|zone| share_count(&service.data, zone) == 2)
         })
         .await;
         // The zone votes before repair has copied its chunks.
-        eventually("every copy is intact", async || (service.run("audit --settle-seconds 1").code == 0).then_some(())).await;
+        WAIT.until("every copy is intact", async || service.run("audit --settle-seconds 1").code == 0).await;
     }
     assert_eq!(service.json("master-key status")["masterKeys"].as_array().unwrap().len(), 2);
 
@@ -160,7 +160,7 @@ async fn a_rotation_survives_kill_9() {
         service = service.kill_and_restart();
         rotating.wait().unwrap();
         assert_intact(&service).await;
-        eventually("a rotation succeeds", async || (service.run("master-key rotate").code == 0).then_some(())).await;
+        WAIT.until("a rotation succeeds", async || service.run("master-key rotate").code == 0).await;
     }
     let status = service.json("master-key status");
     let (current, others) = status["masterKeys"].as_array().unwrap().split_first().unwrap();

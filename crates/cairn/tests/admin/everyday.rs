@@ -4,7 +4,7 @@ use cairn_testkit::s3_client::{S3Request, path};
 use serde_json::json;
 
 use crate::common::{Outcome, assert_contains, get};
-use crate::service::{Service, cairn, eventually, succeed};
+use crate::service::{Service, WAIT, cairn, succeed};
 
 #[tokio::test]
 async fn everyday_tasks() {
@@ -145,7 +145,7 @@ async fn a_bulk_deletion_is_logged(service: &Service) {
         S3Request::new("POST", path("photos", "")).query("delete", "").header("content-md5", &digest).body(body),
     )
     .await;
-    eventually("the key is logged", async || service.log().contains("contract.pdf").then_some(())).await;
+    WAIT.until("the key is logged", async || service.log().contains("contract.pdf")).await;
 }
 
 fn a_purge_is_previewed(service: &Service) {

@@ -1,6 +1,6 @@
 //! `cairn admin job`.
 
-use crate::service::Service;
+use crate::service::{Service, WAIT};
 
 /// The state of each instance of a job.
 fn states(service: &Service, name: &str) -> Vec<String> {
@@ -10,13 +10,10 @@ fn states(service: &Service, name: &str) -> Vec<String> {
 }
 
 fn wait_until_paused(service: &Service, name: &str) {
-    for _ in 0..150 {
-        if states(service, name) == ["paused"; 3] {
-            return;
-        }
-        std::thread::sleep(std::time::Duration::from_millis(200));
-    }
-    panic!("{}", service.text("job list"));
+    WAIT.every(std::time::Duration::from_millis(200)).until_blocking(&format!("{name} is paused"), || {
+        let states = states(service, name);
+        if states == ["paused"; 3] { Ok(()) } else { Err(format!("{states:?}")) }
+    });
 }
 
 #[test]

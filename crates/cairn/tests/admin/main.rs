@@ -47,7 +47,7 @@ use std::time::Duration;
 use cairn_testkit::s3_client::{S3Client, S3Request, path};
 use common::{Outcome, ZONES, create_bucket, expect, remove};
 use operations::Fixture;
-use service::{CAIRN, Service, cairn, eventually, status};
+use service::{CAIRN, Service, WAIT, cairn, status};
 
 async fn names_of_buckets(client: &S3Client) -> Vec<String> {
     expect(client, S3Request::new("GET", "/"), 200).await.elements("Name")
@@ -351,10 +351,7 @@ async fn two_shares_recover_the_master_key_and_a_backup_restores_the_store() {
     assert_serves(&service, 200, "first").await;
     assert_serves(&service, 404, "second").await;
     // New shares replace the lost one.
-    eventually("three new shares", async || {
-        ZONES.iter().all(|zone| service.data.join(zone).join("key-share-2").exists()).then_some(())
-    })
-    .await;
+    WAIT.until("three new shares", async || ZONES.iter().all(|zone| service.data.join(zone).join("key-share-2").exists())).await;
 
     // Restoring the whole backup rolls the store back.
     let service = service
@@ -396,7 +393,7 @@ async fn zone_status_and_health_checks_explain_failures() {
     let healthy = service.health("/healthz").await;
     assert_eq!((healthy.status, healthy.text().as_str()), (200, "alive\n"));
     let ready =
-        eventually("ready", async || Some(service.health("/readyz").await).filter(|response| response.status == 200)).await;
+        WAIT.until("ready", async || Some(service.health("/readyz").await).filter(|response| response.status == 200)).await;
     assert_eq!(ready.text(), "ready\n");
     // The health address does not serve the API.
     for path in ["/", "/v1/zones", "/v1/keys", "/metrics", "/healthz/x"] {
@@ -413,7 +410,7 @@ async fn zone_status_and_health_checks_explain_failures() {
     create_bucket(&service.root, "mine").await;
     assert_eq!(status(&service.root, &S3Request::new("PUT", path("mine", "a")).body(vec![7; 1 << 20])).await, 200);
     remove(&service.data.join("gland"));
-    let rebuilt = eventually("gland is rebuilt", async || {
+    let rebuilt = WAIT.until("gland is rebuilt", async || {
         let status = service.json("zone status");
         let zones = status["zones"].as_array().unwrap();
         assert!(zones.iter().all(|zone| zone["name"] == "gland" || zone["incarnation"] == 1), "{status}");
@@ -436,7 +433,7 @@ async fn zone_status_and_health_checks_explain_failures() {
         std::fs::write(service.data.join(zone), "in the way").unwrap();
     }
     let unready =
-        eventually("not ready", async || Some(service.health("/readyz").await).filter(|response| response.status == 503)).await;
+        WAIT.until("not ready", async || Some(service.health("/readyz").await).filter(|response| response.status == 503)).await;
     let expected_text = unready.text();
     assert!(
         expected_text.starts_with("not ready: ") && expected_text.contains("gland is") && expected_text.contains("lucerne is"),

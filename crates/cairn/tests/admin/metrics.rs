@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use cairn_testkit::s3_client::{S3Request, path};
 
 use crate::common::ZONES;
-use crate::service::{Service, eventually, status};
+use crate::service::{Service, WAIT, status};
 
 const PAGE: &str = include_str!("../../../../docs/reference/metrics.md");
 
@@ -23,13 +23,14 @@ async fn metrics_match_the_requests_and_the_documentation() {
     assert_eq!(status(&service.root, &S3Request::new("GET", path("no-such-bucket-name", "none"))).await, 404);
 
     // The third copy can be written after the response (B3).
-    let (text, exposed) = eventually("three copies and all requests are counted", async || {
-        let (text, exposed) = service.metrics().await;
-        let copies: f64 = exposed.find("cairn_zone_chunks", &[]).iter().map(|sample| sample.value).sum();
-        let found = exposed.find("cairn_s3_requests_total", &[("operation", "GetObject"), ("status", "4xx")]);
-        (copies >= 3.0 && found.iter().any(|sample| sample.value >= 2.0)).then_some((text, exposed))
-    })
-    .await;
+    let (text, exposed) = WAIT
+        .until("three copies and all requests are counted", async || {
+            let (text, exposed) = service.metrics().await;
+            let copies: f64 = exposed.find("cairn_zone_chunks", &[]).iter().map(|sample| sample.value).sum();
+            let found = exposed.find("cairn_s3_requests_total", &[("operation", "GetObject"), ("status", "4xx")]);
+            (copies >= 3.0 && found.iter().any(|sample| sample.value >= 2.0)).then_some((text, exposed))
+        })
+        .await;
     let requests = |operation, status| exposed.value("cairn_s3_requests_total", &[("operation", operation), ("status", status)]);
     assert_eq!((requests("PutObject", "2xx"), requests("GetObject", "2xx"), requests("GetObject", "4xx")), (1.0, 3.0, 2.0));
     assert_eq!(exposed.value("cairn_s3_received_bytes_total", &[("operation", "PutObject")]), 100_000.0);

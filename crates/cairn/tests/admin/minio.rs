@@ -3,7 +3,7 @@
 use cairn_testkit::s3_client::{S3Request, exchange, path};
 
 use crate::common::create_bucket;
-use crate::service::{Service, eventually, status};
+use crate::service::{Service, WAIT, status};
 
 async fn probe(service: &Service, method: &str, host: &str, name: &str) -> u16 {
     let request = format!("{method} /minio/health/{name} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n");
@@ -15,7 +15,7 @@ async fn until_statuses(service: &Service, statuses: [u16; 5]) {
     for (name, expected) in ["live", "ready", "cluster", "cluster/read", "cluster?maintenance=true"].into_iter().zip(statuses) {
         // The second host could be a custom domain, which only the catalog knows.
         for (method, host) in [("GET", "localhost"), ("HEAD", "gateway.example")] {
-            eventually(name, async || (probe(service, method, host, name).await == expected).then_some(())).await;
+            WAIT.until(name, async || probe(service, method, host, name).await == expected).await;
         }
     }
 }
@@ -46,6 +46,6 @@ async fn objects_with_the_same_paths_stay_objects() {
         ("GET", "s3.example", "other"),
         ("DELETE", "s3.example", "live"),
     ] {
-        eventually(host, async || (probe(&service, method, host, name).await == 403).then_some(())).await;
+        WAIT.until(host, async || probe(&service, method, host, name).await == 403).await;
     }
 }

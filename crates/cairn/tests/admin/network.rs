@@ -16,7 +16,7 @@ use tokio_rustls::client::TlsStream;
 use crate::certificates::{Ca, Files, Kind, connect, self_signed_client};
 use crate::common::{Outcome, assert_contains, create_bucket};
 use crate::schema;
-use crate::service::{Service, cairn, eventually};
+use crate::service::{Service, WAIT, cairn};
 
 const TOKEN: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
 const OTHER_TOKEN: &str = "1f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
@@ -318,7 +318,7 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
     for (who, expected) in [("token=\"operator\"", 10), ("certificate=\"", 6), ("uid=", 6)] {
         let changes = |log: &str| log.lines().filter(|line| line.contains("administration: done") && line.contains(who)).count();
         let complete_log = async || Some(fixture.service.log()).filter(|log| changes(log) >= expected);
-        let log = crate::service::eventually("the changes are logged", complete_log).await;
+        let log = WAIT.until("the changes are logged", complete_log).await;
         assert_eq!(changes(&log), expected, "{who} in {log}");
     }
     let log = fixture.service.log();
@@ -403,7 +403,7 @@ async fn tokens_and_certificates_are_replaced_while_it_serves() {
     // An unusable file rejects all tokens instead of keeping the old ones. Certificates still work.
     std::fs::set_permissions(&fixture.tokens, std::fs::Permissions::from_mode(0o644)).unwrap();
     assert_eq!((status(TOKEN).await, status(OTHER_TOKEN).await), (503, 503));
-    crate::service::eventually("the cause is logged", async || fixture.service.log().contains("chmod 600").then_some(())).await;
+    WAIT.until("the cause is logged", async || fixture.service.log().contains("chmod 600")).await;
     assert_eq!(fixture.run_with_certificate("tenant list", &fixture.client).code, 0);
     write_tokens(&fixture.tokens, &format!("{TOKEN}\n"));
     assert_eq!(status(TOKEN).await, 200);
@@ -426,10 +426,7 @@ async fn tokens_and_certificates_are_replaced_while_it_serves() {
     // An unusable CA file leaves the previous CA in effect.
     std::fs::write(&fixture.clients.file, "no certificate").unwrap();
     assert_eq!(fixture.run_with_certificate("tenant list", &other_client).code, 0);
-    crate::service::eventually("the cause is logged", async || {
-        fixture.service.log().contains("cannot reload the TLS certificates").then_some(())
-    })
-    .await;
+    WAIT.until("the cause is logged", async || fixture.service.log().contains("cannot reload the TLS certificates")).await;
     std::fs::write(&fixture.clients.file, old).unwrap();
     assert_eq!(fixture.run_with_certificate("tenant list", &fixture.client).code, 0);
 }
@@ -548,13 +545,13 @@ async fn large_requests_and_slow_clients_are_bounded() {
         }
     };
     tokio::time::timeout(Duration::from_secs(120), ended).await.expect("slow connections are held for ever");
-    eventually("connections are accepted again", async || (fixture.run("tenant list").code == 0).then_some(())).await;
+    WAIT.until("connections are accepted again", async || fixture.run("tenant list").code == 0).await;
     assert_eq!(fixture.service.json("tenant list")["items"].as_array().unwrap().len(), 1, "nothing was created");
 }
 
 #[tokio::test]
 async fn shutdown_finishes_a_request_in_progress() {
-    let mut fixture = Fixture::start();
+    let fixture = Fixture::start();
     let mut stream = BufReader::new(fixture.connect(None).await.unwrap());
     let body = r#"{"name":"last"}"#;
     let post = request("POST", "/v1/tenants", &bearer(TOKEN), body);
@@ -564,7 +561,7 @@ async fn shutdown_finishes_a_request_in_progress() {
     let mut silent = TcpStream::connect(fixture.address()).await.unwrap();
     // Once a later request is served, the gateway has read the headers of the first.
     assert_eq!(fixture.run("tenant list").code, 0);
-    fixture.service.begin_to_stop();
+    fixture.service.gateway.begin_to_stop();
     // Idle connections close when the listener has seen the shutdown.
     let mut nothing = Vec::new();
     let _ = idle.read_to_end(&mut nothing).await;

@@ -1,10 +1,10 @@
 //! Startup failures of the real binary: the message gives the cause and the next step, the exit code tells usage errors from
 //! other failures, and no store is created.
 
-use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::Stdio;
+
+use cairn_testkit::gateway::Gateway;
 
 use crate::common::{Outcome, assert_contains};
 use crate::service::cairn;
@@ -105,18 +105,10 @@ fn two_missing_zones_prevent_the_start() {
     let data = root.path().join("cairn-data");
     let mut service = cairn(root.path());
     service.args(["serve", "--listen", "127.0.0.1:0", "--data"]).arg(&data);
-    service.stdout(Stdio::null()).stderr(Stdio::null());
-    let mut running = service.spawn().unwrap();
-    for _ in 0..600 {
-        if data.join("root-credentials").exists() {
-            break;
-        }
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
+    let running = Gateway::start(&mut service, root.path()).unwrap();
     // A second gateway cannot use the same directory.
     assert_fails(&serve(root.path(), &["--listen", "127.0.0.1:0"], &[]), 1, &["another process is using", "Stop it first"]);
-    running.kill().unwrap();
-    running.wait().unwrap();
+    running.kill();
     for zone in ["geneva", "gland"] {
         std::fs::remove_dir_all(data.join(zone)).unwrap();
     }
@@ -217,14 +209,8 @@ fn with_json_logs_the_banner_and_the_shutdown_are_json() {
     let mut command = cairn(root.path());
     command.args(["serve", "--listen", "localhost:0", "--log-format", "json"]).current_dir(root.path());
     command.envs(["CAIRN_DATA", "CAIRN_ROOT_ACCESS_KEY_ID", "CAIRN_ROOT_SECRET_ACCESS_KEY"].map(|name| (name, "")));
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut stdout = BufReader::new(child.stdout.take().unwrap());
-    let mut output = String::new();
-    while !output.contains("Ctrl-C") && stdout.read_line(&mut output).unwrap() > 0 {}
-    rustix::process::kill_process(rustix::process::Pid::from_child(&child), rustix::process::Signal::TERM).unwrap();
-    stdout.read_to_string(&mut output).unwrap();
-    let ended = child.wait_with_output().unwrap();
-    output += &String::from_utf8(ended.stderr).unwrap();
+    let mut output = Gateway::start(&mut command, root.path()).unwrap().stop();
+    output += &std::fs::read_to_string(root.path().join("log")).unwrap();
     let messages = json_messages(&output);
-    assert!(ended.status.success() && messages.contains("Cairn serves S3 at") && messages.contains("Stopped."), "{output}");
+    assert!(messages.contains("Cairn serves S3 at") && messages.contains("Stopped."), "{output}");
 }

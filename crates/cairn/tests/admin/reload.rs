@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 use crate::certificates::{Ca, Files, Kind, connect};
-use crate::service::{Service, eventually};
+use crate::service::{Service, WAIT};
 
 async fn status_on(connection: &mut BufReader<TlsStream<TcpStream>>, client: &S3Client, request: &S3Request) -> u16 {
     connection.get_mut().write_all(&client.signed(request)).await.unwrap();
@@ -43,17 +43,16 @@ async fn certificates_are_replaced_while_it_serves() {
     let certificate = std::fs::read(&own.certificate).unwrap();
     let key = std::fs::read(&own.key).unwrap();
     std::fs::write(&own.certificate, &certificate[..certificate.len() / 2]).unwrap();
-    service.signal(Signal::HUP);
+    service.gateway.process.signal(Signal::HUP);
     let tls = [("listener", "s3")];
-    eventually("the metric reports it", async || (service.metrics().await.1.value("cairn_tls_stale", &tls) == 1.0).then_some(()))
-        .await;
-    let log = eventually("it is logged", async || Some(service.log()).filter(|log| log.contains("cannot reload"))).await;
+    WAIT.until("the metric reports it", async || service.metrics().await.1.value("cairn_tls_stale", &tls) == 1.0).await;
+    let log = WAIT.until("it is logged", async || Some(service.log()).filter(|log| log.contains("cannot reload"))).await;
     assert!(log.contains("ERROR") && log.contains("cannot reload the TLS certificates; keeping the previous ones"), "{log}");
     connect(service.address, &old.file, None, &[]).await.unwrap();
 
     // A certificate from another CA is loaded without a signal.
     replace(&own, &new.issue("service", Kind::Service));
-    eventually("the new one is in force", async || connect(service.address, &new.file, None, &[]).await.ok().map(drop)).await;
+    WAIT.until("the new one is in force", async || connect(service.address, &new.file, None, &[]).await.ok().map(drop)).await;
     assert!(connect(service.address, &old.file, None, &[]).await.is_err());
     assert_eq!(
         status_on(&mut begun, &service.root, &S3Request::new("HEAD", path("photos", ""))).await,
@@ -69,8 +68,8 @@ async fn certificates_are_replaced_while_it_serves() {
     // SIGHUP reloads at once.
     std::fs::write(&own.certificate, certificate).unwrap();
     std::fs::write(&own.key, key).unwrap();
-    service.signal(Signal::HUP);
-    eventually("the old one is in force", async || connect(service.address, &old.file, None, &[]).await.ok().map(drop)).await;
+    service.gateway.process.signal(Signal::HUP);
+    WAIT.until("the old one is in force", async || connect(service.address, &old.file, None, &[]).await.ok().map(drop)).await;
     drop(begun);
     service.stop();
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::certificates::{Ca, Kind};
 use crate::common::{Outcome, assert_contains};
-use crate::service::{Service, cairn, eventually, status, succeed};
+use crate::service::{Service, WAIT, cairn, status, succeed};
 use crate::setup_scripts::{public_policy, save, user_policy, webhook};
 
 /// One document of each kind, as the AWS CLI prints it.
@@ -154,8 +154,8 @@ async fn a_bucket_policy_follows_the_rules_of_s3() {
     for change in [format!("--policy {public}"), "--policy none".to_owned(), format!("--cors {rules}")] {
         assert_contains(&as_tenant(&format!("bucket set files {change}")).error, &["read-only"]);
     }
-    let is_recorded = async || service.text("bucket history files --settings").contains("policy").then_some(());
-    eventually("the history has the change", is_recorded).await;
+    let is_recorded = async || service.text("bucket history files --settings").contains("policy");
+    WAIT.until("the history has the change", is_recorded).await;
     assert_contains(&service.wait_for_log("kind=\"policy\""), &["token=\"ci@default\""]);
 }
 

@@ -1,21 +1,24 @@
 //! Runs the real binary as a gateway in a temporary directory, and runs `cairn admin` against it.
 
 use std::ffi::OsStr;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use cairn_testkit::exposition::Exposed;
+use cairn_testkit::gateway::{Gateway, address_after};
+use cairn_testkit::polling::Wait;
 use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse};
 use serde_json::Value;
 
-use crate::common::{Outcome, address_after, assert_contains, create_bucket, get, isolated, root_client, scrape};
+use crate::common::{Outcome, assert_contains, create_bucket, get, isolated, scrape};
 
 /// The binary under test.
 pub const CAIRN: &str = env!("CARGO_BIN_EXE_cairn");
+pub const WAIT: Wait = Wait::up_to(Duration::from_secs(30)).with_backoff();
 
 /// A running gateway. It is killed when dropped.
 pub struct Service {
@@ -28,11 +31,7 @@ pub struct Service {
     pub metrics: SocketAddr,
     /// The root key.
     pub root: S3Client,
-    /// What the gateway has printed at its start.
-    pub banner: String,
-    child: Child,
-    /// Kept open, or the gateway would fail when it prints its shutdown messages.
-    output: BufReader<ChildStdout>,
+    pub gateway: Gateway,
     directory: tempfile::TempDir,
 }
 
@@ -61,78 +60,48 @@ impl Service {
         variables: &[(&str, &str)],
     ) -> Result<Self, (String, Stopped)> {
         let data = directory.path().join("data");
-        let log = std::fs::File::options().append(true).create(true).open(directory.path().join("log")).unwrap();
-        let mut child = cairn(&data)
+        let mut serve = cairn(&data);
+        serve
             .args(["serve", "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"])
             .args(["--metrics-listen", "127.0.0.1:0", "--data"])
             .arg(&data)
             .args(arguments)
-            .envs(variables.iter().copied())
-            .stdout(Stdio::piped())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        let mut output = BufReader::new(child.stdout.take().unwrap());
-        let mut printed = String::new();
-        while !printed.contains("Ctrl-C") {
-            if output.read_line(&mut printed).unwrap() == 0 {
-                assert_eq!(child.wait().unwrap().code(), Some(1), "{printed}");
-                return Err((std::fs::read_to_string(directory.path().join("log")).unwrap(), Stopped(directory)));
-            }
-        }
-        let after = |text| address_after(&printed, text);
+            .envs(variables.iter().copied());
+        let gateway = match Gateway::start(&mut serve, directory.path()) {
+            Ok(gateway) => gateway,
+            Err(log) => return Err((log, Stopped(directory))),
+        };
+        let after = |text| address_after(&gateway.banner, text);
         let health = after("Health is at ").unwrap();
         let metrics = after("Metrics are at ").unwrap();
         let network = after("The administration API is at ");
-        let root = root_client(&printed, &data);
-        Ok(Self { data, health, network, address: root.address, metrics, root, banner: printed, child, output, directory })
+        let root = gateway.root_client(&data);
+        Ok(Self { data, health, network, address: root.address, metrics, root, gateway, directory })
     }
 
     /// Kills the gateway and starts it again.
-    pub fn kill_and_restart(mut self) -> Self {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
-        let directory = std::mem::replace(&mut self.directory, tempfile::tempdir().unwrap());
-        drop(self);
-        Stopped(directory).restart(|_| {}).unwrap()
+    pub fn kill_and_restart(self) -> Self {
+        self.gateway.kill();
+        Stopped(self.directory).restart(|_| {}).unwrap()
     }
 
     /// Stops the gateway, lets `change` modify its files, and starts it again. The error has the log of a failed start.
-    pub fn stop_and_restart(mut self, change: impl FnOnce(&Path)) -> Result<Self, (String, Stopped)> {
-        let directory = std::mem::replace(&mut self.directory, tempfile::tempdir().unwrap());
-        self.stop();
-        Stopped(directory).restart(change)
+    pub fn stop_and_restart(self, change: impl FnOnce(&Path)) -> Result<Self, (String, Stopped)> {
+        self.gateway.stop();
+        Stopped(self.directory).restart(change)
     }
 
     /// Stops the gateway, and starts it again with these arguments.
-    pub fn stop_and_restart_with(mut self, arguments: &[&str]) -> Self {
-        let directory = std::mem::replace(&mut self.directory, tempfile::tempdir().unwrap());
-        self.stop();
-        Stopped(directory).restart_with(arguments)
-    }
-
-    /// Sends SIGTERM and waits until the shutdown has begun.
-    pub fn begin_to_stop(&mut self) {
-        self.signal(rustix::process::Signal::TERM);
-        let mut printed = String::new();
-        while !printed.contains("Stopping") {
-            assert_ne!(self.output.read_line(&mut printed).unwrap(), 0, "{printed}");
-        }
+    pub fn stop_and_restart_with(self, arguments: &[&str]) -> Self {
+        self.gateway.stop();
+        Stopped(self.directory).restart_with(arguments)
     }
 
     /// Sends SIGTERM and asserts a clean shutdown.
-    pub fn stop(mut self) {
-        self.signal(rustix::process::Signal::TERM);
-        let mut printed = String::new();
-        self.output.read_to_string(&mut printed).unwrap();
-        assert!(self.child.wait().unwrap().success() && printed.contains("Stopped."), "{printed}");
-        // There is no log if the directory was handed over for a restart.
-        let log = std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default();
+    pub fn stop(self) {
+        self.gateway.stop();
+        let log = std::fs::read_to_string(self.directory.path().join("log")).unwrap();
         assert!(!log.contains("panicked"), "{log}");
-    }
-
-    pub fn signal(&self, signal: rustix::process::Signal) {
-        rustix::process::kill_process(rustix::process::Pid::from_child(&self.child), signal).unwrap();
     }
 
     /// The gateway's log so far.
@@ -147,15 +116,10 @@ impl Service {
 
     /// Returns the log once it has this text at least `count` times.
     pub fn wait_for_log_count(&self, text: &str, count: usize) -> String {
-        let end = tokio::time::Instant::now() + Duration::from_secs(30);
-        loop {
+        WAIT.until_blocking(&format!("{count} of {text:?} in the log"), || {
             let log = self.log();
-            if log.ends_with('\n') && log.matches(text).count() >= count {
-                return log;
-            }
-            assert!(tokio::time::Instant::now() < end, "expected {count} of {text:?} within 30 s in:\n{log}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            if log.ends_with('\n') && log.matches(text).count() >= count { Ok(log) } else { Err(log) }
+        })
     }
 
     /// Builds a `cairn admin` command for this gateway from arguments separated by spaces.
@@ -217,14 +181,14 @@ impl Service {
     /// Puts a file in place of a zone's directory, so that the zone cannot be rebuilt, and waits until the gateway notices.
     pub async fn block_zone(&self, name: &str) {
         let directory = self.data.join(name);
-        eventually("the directory is replaced", async || {
+        WAIT.until("the directory is replaced", async || {
             // The gateway may create the directory again between the two steps.
             let _ = std::fs::remove_dir_all(&directory);
             std::fs::write(&directory, "in the way").ok()
         })
         .await;
         let is_out = |zone: &Value| zone["name"] == name && zone["phase"] != "voting";
-        eventually(name, async || self.json("zone status")["zones"].as_array().unwrap().iter().any(is_out).then_some(())).await;
+        WAIT.until(name, async || self.json("zone status")["zones"].as_array().unwrap().iter().any(is_out)).await;
     }
 
     /// Scrapes the metrics and asserts that they are well-formed.
@@ -255,13 +219,6 @@ impl Stopped {
     }
 }
 
-impl Drop for Service {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 /// The binary, without the `CAIRN_*` variables of the test's environment.
 pub fn cairn(home: &Path) -> Command {
     isolated(CAIRN, home)
@@ -277,17 +234,4 @@ pub async fn succeed(client: &S3Client, request: S3Request) -> TestResponse {
     let response = client.send(&request).await.unwrap();
     assert!(response.status < 300, "{} {} {:?}: {}", request.method, request.path, request.query, response.text());
     response
-}
-
-/// Polls for up to 30 s until the probe returns a value.
-pub async fn eventually<T>(what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
-    let end = tokio::time::Instant::now() + Duration::from_secs(30);
-    loop {
-        let began = tokio::time::Instant::now();
-        if let Some(found) = probe().await {
-            return found;
-        }
-        assert!(tokio::time::Instant::now() < end, "not within 30 s: {what}");
-        tokio::time::sleep(cairn_testkit::polling::pause_after(began.elapsed(), Duration::from_millis(50))).await;
-    }
 }

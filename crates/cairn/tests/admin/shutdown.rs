@@ -3,12 +3,12 @@
 use cairn_testkit::s3_client::{S3Request, path};
 
 use crate::common::create_bucket;
-use crate::service::{Service, eventually, status};
+use crate::service::{Service, WAIT, status};
 
 #[tokio::test]
 async fn during_the_shutdown_delay_the_gateway_serves_but_is_not_ready() {
-    let mut service = Service::start_with(&["--shutdown-delay", "10m"], &[]);
-    service.begin_to_stop();
+    let service = Service::start_with(&["--shutdown-delay", "10m"], &[]);
+    service.gateway.begin_to_stop();
     let ready = service.health("/readyz").await;
     assert_eq!((ready.status, ready.text().as_str()), (503, "not ready: the gateway is shutting down\n"));
     assert_eq!(service.health("/healthz").await.status, 200);
@@ -20,7 +20,7 @@ async fn during_the_shutdown_delay_the_gateway_serves_but_is_not_ready() {
 
 #[tokio::test]
 async fn the_listener_closes_after_the_shutdown_delay() {
-    let mut service = Service::start_with(&["--shutdown-delay", "200ms"], &[]);
-    service.begin_to_stop();
-    eventually("the listener is closed", async || tokio::net::TcpStream::connect(service.address).await.err()).await;
+    let service = Service::start_with(&["--shutdown-delay", "200ms"], &[]);
+    service.gateway.begin_to_stop();
+    WAIT.until("the listener is closed", async || tokio::net::TcpStream::connect(service.address).await.err()).await;
 }

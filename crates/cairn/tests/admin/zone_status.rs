@@ -3,7 +3,7 @@
 use cairn_testkit::s3_client::{S3Request, path};
 use serde_json::json;
 
-use crate::service::{Service, eventually, status};
+use crate::service::{Service, WAIT, status};
 
 #[tokio::test]
 async fn a_zone_is_shown_as_rebuilding_until_it_has_its_chunks() {
@@ -23,12 +23,13 @@ async fn a_zone_is_shown_as_rebuilding_until_it_has_its_chunks() {
         std::fs::remove_dir_all(data.join("gland")).unwrap();
     };
     let service = service.stop_and_restart(lose_gland).unwrap();
-    let found = eventually("the scan for lost copies has ended", async || {
-        let found = service.json("zone status");
-        let is_scanned = found["repair"]["rebuilding"] == false && found["repair"]["incompleteBlobs"] == 1;
-        (found["zones"][1]["chunks"].is_object() && found["zones"][1]["phase"] == "voting" && is_scanned).then_some(found)
-    })
-    .await;
+    let found = WAIT
+        .until("the scan for lost copies has ended", async || {
+            let found = service.json("zone status");
+            let is_scanned = found["repair"]["rebuilding"] == false && found["repair"]["incompleteBlobs"] == 1;
+            (found["zones"][1]["chunks"].is_object() && found["zones"][1]["phase"] == "voting" && is_scanned).then_some(found)
+        })
+        .await;
     let total = &found["zones"][0]["chunks"]["bytes"];
     assert_eq!(found["zones"][1]["rebuild"], json!({ "copiedBytes": 0, "totalBytes": total, "percent": 0 }), "{found:#}");
     let text = service.text("zone status");

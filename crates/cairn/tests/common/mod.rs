@@ -5,9 +5,7 @@ use std::fmt::{Display, Write as _};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::sync::Arc;
 
-use cairn_disk::SystemClock;
 use cairn_testkit::exposition::{self, Exposed};
 use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, exchange, path};
 use cairn_types::crc;
@@ -46,30 +44,6 @@ impl Outcome {
 pub fn assert_contains(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "{part:?} is missing in:\n{text}");
-    }
-}
-
-/// The address of the URL that follows this text in a gateway's banner.
-pub fn address_after(banner: &str, text: &str) -> Option<SocketAddr> {
-    let rest = banner.split(text).nth(1)?.split_once("://").unwrap().1;
-    Some(rest.split([' ', '/', '\n']).next().unwrap().trim_end_matches('.').parse().unwrap())
-}
-
-/// A client with the root key of the gateway that printed this banner.
-pub fn root_client(banner: &str, data: &Path) -> S3Client {
-    let address = address_after(banner, "Cairn serves S3 at ").unwrap();
-    let credentials = std::fs::read_to_string(data.join("root-credentials")).unwrap();
-    let value = |name: &str| {
-        let line = credentials.lines().find(|line| line.starts_with(name)).unwrap();
-        line.split('=').nth(1).unwrap().trim().to_owned()
-    };
-    S3Client {
-        address,
-        host: address.to_string(),
-        access_key_id: value("aws_access_key_id"),
-        secret_access_key: value("aws_secret_access_key"),
-        region: "us-east-1".to_owned(),
-        clock: Arc::new(SystemClock::new()),
     }
 }
 

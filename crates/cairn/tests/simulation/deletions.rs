@@ -38,7 +38,7 @@ use http::Method;
 use tokio::time::sleep;
 
 use self::oracle::{ADMINISTRATOR, CLIENT, Commit, Event, Name, Oracle, Reported, compare};
-use crate::remotes::{Endpoint, definition, eventually};
+use crate::remotes::{Endpoint, definition, until_ok};
 use crate::termination::WithoutTokens;
 
 const IMPORTED: &str = "imported";
@@ -250,14 +250,12 @@ impl Gateway {
         for key in KEYS.into_iter().chain(["untouched"]) {
             source.call(put(IMPORTED, key)).await.unwrap();
         }
-        eventually(seed, "adding the remote", async || {
-            self.imports.remotes().add(Author::TEST, "far", definition(), false).await
-        })
-        .await;
+        until_ok(seed, "adding the remote", async || self.imports.remotes().add(Author::TEST, "far", definition(), false).await)
+            .await;
         let to =
             ImportTarget { remote: "far".into(), name: IMPORTED.parse().unwrap(), tenant: TenantId::DEFAULT, owner: ACCOUNT };
         let options = StartOptions { bytes_per_second: None, ignores_etags: false };
-        eventually(seed, "starting the import", async || self.imports.start_import(Author::TEST, &to, options).await).await;
+        until_ok(seed, "starting the import", async || self.imports.start_import(Author::TEST, &to, options).await).await;
     }
 
     /// A fault may make each step fail.

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio_rustls::rustls::ClientConfig;
 
-use crate::remotes::{Endpoint, REGION, definition, eventually, replicate_to};
+use crate::remotes::{Endpoint, REGION, definition, replicate_to, until_ok};
 
 /// The start of the keys that both destinations reject at first.
 const DENIED: &str = "denied";
@@ -183,12 +183,12 @@ impl Trial {
             let queues = self.remotes.queues((0, 0), 10).await.unwrap().0;
             queues.into_iter().find(|queue| queue.lag.is_some()).map_or(Ok(()), |queue| Err(Box::new(queue.record)))
         };
-        eventually(self.seed, "emptying the queues", is_empty).await;
+        until_ok(self.seed, "emptying the queues", is_empty).await;
     }
 
     async fn verify(&self) -> BTreeSet<(String, String, DifferenceKind)> {
         let request = VerifyReplica::default();
-        let page = eventually(self.seed, "verify", async || self.remotes.verify(self.bucket.id, request.clone()).await).await;
+        let page = until_ok(self.seed, "verify", async || self.remotes.verify(self.bucket.id, request.clone()).await).await;
         page.differences.into_iter().map(|found| (found.key, found.version_id.unwrap_or_default(), found.kind)).collect()
     }
 
@@ -289,9 +289,9 @@ async fn run(seed: u64) {
         grants: vec![RemoteGrant { tenant: None, bucket: None }],
         ..definition()
     };
-    eventually(seed, "adding the remote", async || remotes.add(Author::TEST, "far", definition(), false).await).await;
-    eventually(seed, "adding the webhook", async || remotes.add(Author::TEST, "hook", webhook(), false).await).await;
-    eventually(seed, "configuring replication", async || near.call(replicate_to("replica")).await).await;
+    until_ok(seed, "adding the remote", async || remotes.add(Author::TEST, "far", definition(), false).await).await;
+    until_ok(seed, "adding the webhook", async || remotes.add(Author::TEST, "hook", webhook(), false).await).await;
+    until_ok(seed, "configuring replication", async || near.call(replicate_to("replica")).await).await;
     let rule = [leaf("Queue", "arn:aws:sqs:::hook"), leaf("Event", "s3:ObjectCreated:*"), leaf("Event", "s3:ObjectRemoved:*")];
     let rules = node("NotificationConfiguration", [node("QueueConfiguration", rule)]);
     near.call(Request::bucket(Method::PUT, "photos").subresource("notification").document(&rules)).await.unwrap();
@@ -313,7 +313,7 @@ async fn run(seed: u64) {
     trial.write_randomly(seed as usize % 3 * 4).await;
     let written = trial.written(|_| true);
     let has_all = async || same(format!("{:?}", states(&trial.replicated().await)), format!("{:?}", states(&written)));
-    eventually(seed, "filling a new destination", has_all).await;
+    until_ok(seed, "filling a new destination", has_all).await;
     trial.assert_complete("a replacement").await;
 }
 

@@ -28,7 +28,7 @@ use http::{Method, Response};
 use parking_lot::Mutex;
 use tokio_rustls::rustls::ClientConfig;
 
-use crate::remotes::{Endpoint, definition, eventually};
+use crate::remotes::{Endpoint, definition, until_ok};
 
 const BUCKET: &str = "photos";
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
@@ -225,12 +225,12 @@ async fn watch(seed: u64, copy: &Endpoint, source: &Endpoint) {
 
 /// Requests a pass, and returns the state after it, as `import wait` does.
 async fn wait(seed: u64, imports: &Imports, id: BucketId) -> api::Import {
-    eventually(seed, "requesting a pass", async || imports.request_pass(Author::TEST, id).await).await;
+    until_ok(seed, "requesting a pass", async || imports.request_pass(Author::TEST, id).await).await;
     let status = async || {
         let status = imports.status(id).await.unwrap();
         if status.up_to_date { Ok(status) } else { Err(status) }
     };
-    eventually(seed, "a pass", status).await
+    until_ok(seed, "a pass", status).await
 }
 
 /// Leads the remote to another server for a while. The import must stop.
@@ -242,7 +242,7 @@ async fn replace_source(seed: u64, source: &Source, imports: &Imports, id: Bucke
         let error = refusal.or(imports.status(id).await.unwrap().error).unwrap_or_default();
         error.contains("another server").then_some(()).ok_or(error)
     };
-    eventually(seed, "stopping at another server", is_stopped).await;
+    until_ok(seed, "stopping at another server", is_stopped).await;
     assert!(!imports.status(id).await.unwrap().source_can_be_turned_off, "seed {seed}");
     tokio::time::sleep(Duration::from_secs(20)).await;
     source.faults.lock().is_replaced = false;
@@ -274,7 +274,7 @@ async fn run(seed: u64) {
         assert!(!wait(seed, imports, id).await.source_can_be_turned_off, "seed {seed}: complete before the switch");
         write_randomly(real, 4).await;
         source.faults.lock().omissions = omissions;
-        eventually(seed, "the switch", async || imports.switch(Author::TEST, id).await).await;
+        until_ok(seed, "the switch", async || imports.switch(Author::TEST, id).await).await;
         let is_served = chance() && client.call(Request::object(Method::GET, BUCKET, HIDDEN)).await.is_ok();
         if chance() {
             replace_source(seed, source, imports, id).await;
@@ -364,7 +364,7 @@ fn a_stale_listing_is_accepted_only_if_a_get_confirms_the_versions() {
                 let reported = world.imports.reported_keys(id, None, 100).await.unwrap().items;
                 reported.iter().map(|key| key.key.as_str()).eq(contradicted).then_some(()).ok_or(reported)
             };
-            eventually(0, "reporting the contradictions", is_reported).await;
+            until_ok(0, "reporting the contradictions", is_reported).await;
         }
     }));
 }

@@ -15,6 +15,7 @@ use cairn_s3_wire::client::{ErrorResponse, ListingKind, ListingPage, ListingQuer
 use cairn_s3_wire::xml::{self, leaf, node};
 use cairn_store::Databases;
 use cairn_store::api::{Author, ObjectStore};
+use cairn_testkit::polling::Wait;
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
 use cairn_testkit::test_store::{ACCOUNT, ROOT, SECRET, TestStore};
@@ -127,14 +128,9 @@ impl Endpoint {
 }
 
 /// Repeats an attempt until it succeeds, for up to ten simulated minutes.
-pub async fn eventually<T, E: Debug>(seed: u64, what: &str, attempt: impl AsyncFn() -> Result<T, E>) -> T {
-    for _ in 0..600 {
-        if let Ok(value) = attempt().await {
-            return value;
-        }
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-    attempt().await.unwrap_or_else(|error| panic!("seed {seed}: {what} did not succeed: {error:?}"))
+pub async fn until_ok<T, E: Debug>(seed: u64, what: &str, attempt: impl AsyncFn() -> Result<T, E>) -> T {
+    let wait = Wait::up_to(Duration::from_secs(600)).every(Duration::from_secs(1));
+    wait.until(&format!("seed {seed}: {what}"), async || attempt().await.map_err(|error| format!("{error:?}"))).await
 }
 
 pub fn definition() -> Definition {
@@ -172,27 +168,27 @@ async fn run(seed: u64) {
     store.jobs().set_paused(Author::TEST, "import", false).await.unwrap();
     remotes.start_delivery(REGION);
     let near = Endpoint::new(imports.serving(), &environment);
-    eventually(seed, "adding the remote", async || remotes.add(Author::TEST, "far", definition(), false).await).await;
+    until_ok(seed, "adding the remote", async || remotes.add(Author::TEST, "far", definition(), false).await).await;
 
     far.create_versioned("photos").await;
     far.write_randomly("photos").await;
     let to = ImportTarget { remote: "far".into(), name: "photos".parse().unwrap(), tenant: TenantId::DEFAULT, owner: ACCOUNT };
     let options = StartOptions { bytes_per_second: None, ignores_etags: false };
-    eventually(seed, "starting the import", async || imports.start_import(Author::TEST, &to, options).await).await;
+    until_ok(seed, "starting the import", async || imports.start_import(Author::TEST, &to, options).await).await;
     let id: BucketId = store.bucket(TenantId::DEFAULT, "photos").await.unwrap().unwrap().id;
     far.write_randomly("photos").await;
-    eventually(seed, "the switch", async || imports.switch(Author::TEST, id).await).await;
+    until_ok(seed, "the switch", async || imports.switch(Author::TEST, id).await).await;
     let is_imported = async || {
         let status = imports.status(id).await.unwrap();
         status.source_can_be_turned_off.then_some(()).ok_or(status)
     };
-    eventually(seed, "the import", is_imported).await;
+    until_ok(seed, "the import", is_imported).await;
     assert!(near.history("photos").await == far.history("photos").await, "seed {seed}: the imported versions differ");
 
     far.create_versioned("replica").await;
     let refusal = near.call(replicate_to("photos")).await.unwrap_err();
     assert!(refusal.message.contains("may not replicate to photos"), "seed {seed}: N6: {refusal:?}");
-    eventually(seed, "configuring replication", async || near.call(replicate_to("replica")).await).await;
+    until_ok(seed, "configuring replication", async || near.call(replicate_to("replica")).await).await;
     let is_replicated = async || {
         if far.contents("replica").await == near.contents("photos").await {
             return Ok(());
@@ -200,7 +196,7 @@ async fn run(seed: u64) {
         Err(remotes.queues((0, 0), 1).await.unwrap().0.pop().map(|queue| queue.record))
     };
     near.write_randomly("photos").await;
-    eventually(seed, "replication", is_replicated).await;
+    until_ok(seed, "replication", is_replicated).await;
 }
 
 #[test]

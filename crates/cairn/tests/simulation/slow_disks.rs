@@ -10,6 +10,7 @@ use cairn_engines::embedded::{EngineSettings, Engines};
 use cairn_s3_wire::client::Request;
 use cairn_store::jobs::repair::COPIES_REPAIRED;
 use cairn_store::{Store, StoreConfig, StoreParts};
+use cairn_testkit::polling::Wait;
 use cairn_testkit::sim_disk::{Drive, Operation, SimDisk};
 use cairn_testkit::sim_engine::SimEngine;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
@@ -96,11 +97,8 @@ impl Host {
     }
 
     async fn wait_for_repairs(&self, count: u64) {
-        let began = Instant::now();
-        while self.repaired() < count {
-            assert!(began.elapsed() < 120 * SECOND, "{} of {count} copies were repaired", self.repaired());
-            sleep(SECOND / 100).await;
-        }
+        let wait = Wait::up_to(120 * SECOND).every(SECOND / 100);
+        wait.until(&format!("{count} copies are repaired"), async || self.repaired() >= count).await;
     }
 }
 

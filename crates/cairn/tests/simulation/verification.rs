@@ -32,7 +32,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::rustls::ClientConfig;
 
 use crate::delivery::{answer, listing, unreliably};
-use crate::remotes::{Endpoint, REGION, definition, eventually, replicate_to};
+use crate::remotes::{Endpoint, REGION, definition, replicate_to, until_ok};
 
 /// The destination sends a body in pieces of this size, with a pause after each. So a larger one takes several steps to read.
 const PIECE_BYTES: usize = 16 << 10;
@@ -188,7 +188,7 @@ impl Replicated for Trial {
         }
         // A repeated first step keeps the start that the oracle knows.
         let step = async || Box::pin(self.remotes.verify(self.bucket.id, repeated.clone())).await;
-        Ok(eventually(self.seed, "a step of the verification", step).await)
+        Ok(until_ok(self.seed, "a step of the verification", step).await)
     }
 
     async fn compare(&self) -> ClientResult<()> {
@@ -367,10 +367,10 @@ impl Trial {
     async fn lock_again(&self) {
         let seed = self.seed;
         let unlocked = self.unlocked().await;
-        let preview = eventually(seed, "the preview", async || self.lock(false).await).await;
+        let preview = until_ok(seed, "the preview", async || self.lock(false).await).await;
         assert_eq!(preview, unlocked.iter().map(|replica| replica.id.clone()).collect(), "seed {seed}: the preview");
         assert_eq!(self.unlocked().await, unlocked, "seed {seed}: after the preview");
-        eventually(seed, "locking", async || self.lock(true).await).await;
+        until_ok(seed, "locking", async || self.lock(true).await).await;
         assert_eq!(self.unlocked().await, BTreeSet::new(), "seed {seed}: after locking");
     }
 
@@ -414,8 +414,8 @@ async fn run(seed: u64) {
         near.call(request.header("x-amz-replication-status", "REPLICA").body(vec![7; size as usize].into())).await.unwrap();
     }
     remotes.start_delivery(REGION);
-    eventually(seed, "adding the remote", async || remotes.add(Author::TEST, "far", definition(), false).await).await;
-    eventually(seed, "configuring replication", async || near.call(replicate_to("replica")).await).await;
+    until_ok(seed, "adding the remote", async || remotes.add(Author::TEST, "far", definition(), false).await).await;
+    until_ok(seed, "configuring replication", async || near.call(replicate_to("replica")).await).await;
     let bucket = store.bucket(TenantId::DEFAULT, "photos").await.unwrap().unwrap();
     let trial = Trial { seed, near, far, remotes, bucket, written: tokio::sync::Mutex::default(), earlier: Mutex::default() };
 

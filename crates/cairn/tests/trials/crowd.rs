@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use crate::common::get;
 use crate::connection::{Connection, Halves};
 use crate::seed;
-use crate::service::{DEADLINE, Service, TestDirectory, eventually};
+use crate::service::{DEADLINE, Service, TestDirectory, WAIT};
 
 /// The number of normal connections, and also of slow ones.
 const HALF: usize = 1000;
@@ -121,14 +121,14 @@ async fn a_thousand_slow_clients_do_not_block_a_thousand_others() {
     assert_eq!(served, HALF * REQUESTS_EACH);
     println!("crowd: {served} requests on {HALF} connections in {:.1} s beside {HALF} slow ones", start.elapsed().as_secs_f64());
     assert!(slow_now.try_join_next().is_none(), "a slow connection was closed early");
-    eventually("only slow connections remain", async || service.metric("cairn_s3_connections", &[]).await <= HALF as u64 + 1)
+    WAIT.until("only slow connections remain", async || service.metric("cairn_s3_connections", &[]).await <= HALF as u64 + 1)
         .await;
     let run = async || service.metric("cairn_s3_requests_running", &[]).await == 3 * HALF as u64 / 5;
-    eventually("only slow requests are in progress", run).await;
+    WAIT.until("only slow requests are in progress", run).await;
     assert_eq!(service.metric("cairn_s3_requests_slowed_down_total", &[]).await, 0);
     slow_now.abort_all();
     drop(one);
-    eventually("all have gone", async || service.metric("cairn_s3_requests_running", &[]).await == 0).await;
+    WAIT.until("all have gone", async || service.metric("cairn_s3_requests_running", &[]).await == 0).await;
     service.stop().await;
 
     // With short timeouts, every slow connection is closed.
@@ -138,7 +138,7 @@ async fn a_thousand_slow_clients_do_not_block_a_thousand_others() {
     let barrier = Arc::new(Barrier::new(HALF));
     let given_up = tokio::time::timeout(DEADLINE, slow_clients(&service.root, &barrier).join_all()).await;
     assert!(given_up.is_ok(), "some are still there");
-    eventually("none is open", async || service.metric("cairn_s3_connections", &[]).await == 0).await;
+    WAIT.until("none is open", async || service.metric("cairn_s3_connections", &[]).await == 0).await;
     for (waited_for, kinds) in [("head", 2), ("body", 2), ("reader", 1)] {
         // If the machine stalls, a connection may time out in an earlier phase than intended.
         let count = service.metric("cairn_s3_timeouts_total", &[("waited_for", waited_for)]).await;
@@ -187,7 +187,7 @@ async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
         halves.writer.write_all(&bytes[..bytes.len() - 1]).await.unwrap();
         held.push((halves, bytes));
     }
-    eventually("all run", async || service.metric("cairn_s3_requests_running", &[]).await == RUNNING_WRITES as u64).await;
+    WAIT.until("all run", async || service.metric("cairn_s3_requests_running", &[]).await == RUNNING_WRITES as u64).await;
     let mut responses = BTreeMap::<String, usize>::new();
     for response in burst(&service, put).await {
         assert_eq!((response.status, response.header("retry-after")), (503, Some("1")), "{}", response.text());
@@ -196,9 +196,9 @@ async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
     assert_eq!(responses, BTreeMap::from([("SlowDown".to_owned(), BURST)]));
     assert_other_listeners_respond(&service).await;
     let slowed_down = async || service.metric("cairn_s3_requests_slowed_down_total", &[]).await == BURST as u64;
-    eventually("all are counted", slowed_down).await;
+    WAIT.until("all are counted", slowed_down).await;
     let warning = "rejecting requests with SlowDown";
-    eventually("the overload is logged", async || home.log().contains(warning)).await;
+    WAIT.until("the overload is logged", async || home.log().contains(warning)).await;
     let warnings = home.log().matches(warning).count();
     assert!((1..BURST / 10).contains(&warnings), "the log has {warnings} overload warnings");
     for (mut halves, bytes) in held {
@@ -238,7 +238,7 @@ async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
         let got = one.expect(S3Request::new("GET", path("burst", &format!("key-{number}"))), 200).await;
         assert!(got.body == seed::body(seed, number as u64, 20_000), "{number}");
     }
-    eventually("nothing is held", async || service.metric("cairn_s3_body_memory_bytes", &[]).await == 0).await;
+    WAIT.until("nothing is held", async || service.metric("cairn_s3_body_memory_bytes", &[]).await == 0).await;
     service.stop().await;
 }
 

@@ -1,27 +1,26 @@
 //! Starts, kills and queries the real binary in a directory of its own.
 
-use std::fs::File;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Child;
 use std::time::Duration;
 
 use cairn_testkit::exposition::Exposed;
-use cairn_testkit::polling::pause_after;
+use cairn_testkit::gateway::{Gateway, address_after};
+use cairn_testkit::polling::Wait;
 use cairn_testkit::s3_client::{S3Client, read_response};
 use serde_json::Value;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
+use tokio::task::spawn_blocking;
 
-use crate::common::{Outcome, ZONES, address_after, isolated, root_client, scrape};
+use crate::common::{Outcome, ZONES, isolated, scrape};
 
-/// How long the gateway may take to print its banner.
-const START_MAX: Duration = Duration::from_secs(90);
 /// How long the store may take to become fully replicated again.
 const REPLICATION_DEADLINE: Duration = Duration::from_secs(180);
 /// The deadline for anything that must happen eventually.
 pub const DEADLINE: Duration = Duration::from_secs(300);
+pub const WAIT: Wait = Wait::up_to(DEADLINE).every(Duration::from_millis(100)).with_backoff();
 
 /// The binary under test.
 fn binary() -> PathBuf {
@@ -105,10 +104,8 @@ impl Drop for TestDirectory {
 pub struct Service {
     /// A client with the root key.
     pub root: S3Client,
-    /// The startup banner.
-    banner: String,
+    pub gateway: Gateway,
     data: PathBuf,
-    child: Process,
 }
 
 impl Service {
@@ -124,35 +121,16 @@ impl Service {
 
     async fn try_start_with(home: &TestDirectory, arguments: &[&str]) -> Result<Self, String> {
         let data = home.data();
-        let log = File::options().append(true).create(true).open(home.beside("log")).unwrap();
-        let logged_before = log.metadata().unwrap().len();
-        let output = home.beside("output");
         let mut command = isolated(binary(), &data);
         if let Some(cgroup) = &home.cgroup {
             command = isolated("sh", &data);
             command.args(["-c", r#"echo $$ >"$0/cgroup.procs" && exec "$@""#]).arg(cgroup).arg(binary());
         }
-        let child = command
-            .args(["serve", "--listen", "127.0.0.1:0", "--data"])
-            .arg(&data)
-            .args(arguments)
-            .stdout(File::create(&output).unwrap())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        let mut child = Process(child);
-        let mut banner = String::new();
-        let end = tokio::time::Instant::now() + START_MAX;
-        while !banner.contains("Ctrl-C") {
-            if let Some(status) = child.0.try_wait().unwrap() {
-                assert_eq!(status.code(), Some(1), "it ended badly");
-                return Err(home.log().split_off(usize::try_from(logged_before).unwrap()));
-            }
-            assert!(tokio::time::Instant::now() < end, "not started within {START_MAX:?}");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-            banner = std::fs::read_to_string(&output).unwrap();
-        }
-        Ok(Self { root: root_client(&banner, &data), banner, data, child })
+        command.args(["serve", "--listen", "127.0.0.1:0", "--data"]).arg(&data).args(arguments);
+        let directory = home.path.clone();
+        // The test's clients keep running while the gateway starts or stops.
+        let gateway = spawn_blocking(move || Gateway::start(&mut command, &directory)).await.unwrap()?;
+        Ok(Self { root: gateway.root_client(&data), gateway, data })
     }
 
     /// Starts a gateway, and panics if that fails.
@@ -172,42 +150,24 @@ impl Service {
     }
 
     /// Sends SIGKILL and waits for the exit.
-    pub fn kill(mut self) {
-        self.child.0.kill().unwrap();
-        self.child.0.wait().unwrap();
+    pub fn kill(self) {
+        self.gateway.kill();
     }
 
     /// Sends SIGTERM and checks for a clean exit.
-    pub async fn stop(mut self) {
-        rustix::process::kill_process(self.process(), rustix::process::Signal::TERM).unwrap();
-        let end = tokio::time::Instant::now() + Duration::from_secs(60);
-        loop {
-            if let Some(status) = self.child.0.try_wait().unwrap() {
-                assert!(status.success(), "{status}");
-                return;
-            }
-            assert!(tokio::time::Instant::now() < end, "not stopped within a minute");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    }
-
-    pub fn process(&self) -> rustix::process::Pid {
-        rustix::process::Pid::from_child(&self.child.0)
+    pub async fn stop(self) {
+        let gateway = self.gateway;
+        spawn_blocking(move || gateway.stop()).await.unwrap();
     }
 
     /// The address that follows this text in the banner.
     pub fn address_after(&self, message: &str) -> SocketAddr {
-        address_after(&self.banner, message).unwrap()
-    }
-
-    /// The exit status, if the process has exited. It never should by itself.
-    pub fn ended(&mut self) -> Option<std::process::ExitStatus> {
-        self.child.0.try_wait().unwrap()
+        address_after(&self.gateway.banner, message).unwrap()
     }
 
     /// A field of `/proc/PID/status` in KiB.
     pub fn kibibytes(&self, name: &str) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.0.id())).unwrap();
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.gateway.process.id())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap();
         line.trim().trim_end_matches(" kB").parse().unwrap()
     }
@@ -226,16 +186,15 @@ impl Service {
     /// Each zone must have at least the given incarnation. Returns the time taken.
     pub async fn until_replicated(&self, incarnations: [u64; 3]) -> Duration {
         let start = tokio::time::Instant::now();
-        loop {
-            let began = tokio::time::Instant::now();
-            let status = self.status().await;
-            let has_incarnation = |zone: usize| status["zones"][zone]["incarnation"].as_u64() >= Some(incarnations[zone]);
-            if is_replicated(&status) && (0..3).all(has_incarnation) {
-                return start.elapsed();
-            }
-            assert!(start.elapsed() < REPLICATION_DEADLINE, "not fully replicated within {REPLICATION_DEADLINE:?}: {status:#}");
-            tokio::time::sleep(pause_after(began.elapsed(), Duration::from_millis(50))).await;
-        }
+        Wait::up_to(REPLICATION_DEADLINE)
+            .with_backoff()
+            .until("the store is fully replicated", async || {
+                let status = self.status().await;
+                let has_incarnation = |zone: usize| status["zones"][zone]["incarnation"].as_u64() >= Some(incarnations[zone]);
+                if is_replicated(&status) && (0..3).all(has_incarnation) { Ok(()) } else { Err(format!("{status:#}")) }
+            })
+            .await;
+        start.elapsed()
     }
 }
 
@@ -249,29 +208,6 @@ fn is_replicated(status: &Value) -> bool {
         && repair["rebuilding"] == false
         && repair["incompleteBlobs"] == 0
         && repair["damageWaiting"] == 0
-}
-
-/// A child process that is killed on drop.
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-/// Waits until a condition holds.
-pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let end = tokio::time::Instant::now() + DEADLINE;
-    loop {
-        let began = tokio::time::Instant::now();
-        if holds().await {
-            return;
-        }
-        assert!(tokio::time::Instant::now() < end, "{what}: not within {DEADLINE:?}");
-        tokio::time::sleep(pause_after(began.elapsed(), Duration::from_millis(100))).await;
-    }
 }
 
 /// The disk space that the files under a directory occupy, by allocated blocks.

@@ -8,7 +8,7 @@ use cairn_catalog::postgres::{ServerInstance, Witness as _};
 use serde_json::{Value, json};
 
 use super::{Cluster, FUNCTIONS};
-use crate::common::{until, until_true};
+use crate::common::{WAIT, until_true};
 
 const COMPLETE: &str = "cairn/complete-primary";
 const REQUEST: &str = "cairn/repair-request";
@@ -80,7 +80,7 @@ impl Cluster {
 
     /// Lets hours pass until the gateway reports this, and checks that it has discarded nothing.
     async fn expect_untouched(&self, why: &str, leased: Option<ServerInstance>, expected: StuckStandbys) {
-        until(why, async || {
+        WAIT.until(why, async || {
             self.witness.repair_standbys(leased, Duration::from_hours(1)).await;
             assert!(self.is_standby(2) && self.take_annotation(REQUEST).is_none(), "{why}");
             self.witness.standby_repairs().expect("a report").stuck == Some(expected)
@@ -90,7 +90,7 @@ impl Cluster {
 
     async fn repair_until(&self, primary: usize, annotation: &str) {
         let leased = self.lease_on(primary).await;
-        until(annotation, async || {
+        WAIT.until(annotation, async || {
             self.witness.repair_standbys(Some(leased), Duration::from_mins(1)).await;
             self.record.lock()["metadata"]["annotations"].get(annotation).is_some()
         })
@@ -133,7 +133,7 @@ async fn a_diverged_standby_is_rewound_only_with_the_proof_of_a_fence() {
     assert!(!cluster.holds(1, REWIND).await, "a primary");
     cluster.servers[0].crash();
     cluster.follow(2, 1).await;
-    until("the history file", async || cluster.holds(2, "EXISTS (SELECT FROM cloudnativepg.forks(2))").await).await;
+    WAIT.until("the history file", async || cluster.holds(2, "EXISTS (SELECT FROM cloudnativepg.forks(2))").await).await;
     assert!(!cluster.holds(2, &REWIND.replace("bigint", "bigint + 1")).await, "another position than the gateway saw");
 
     cluster.report("db-2", "db-2");
@@ -162,7 +162,7 @@ async fn a_diverged_standby_is_rewound_only_with_the_proof_of_a_fence() {
     assert_eq!(cluster.witness.standby_repairs().expect("a report").stuck, None);
 
     cluster.report("db-2", "db-2");
-    until("the standby has stopped for its rewind", async || {
+    WAIT.until("the standby has stopped for its rewind", async || {
         cluster.witness.repair_standbys(None, Duration::from_secs(2)).await;
         !cluster.is_standby(2) && cluster.servers[2].log().contains("database system is shut down")
     })
@@ -177,7 +177,7 @@ async fn a_diverged_standby_is_rewound_only_with_the_proof_of_a_fence() {
         *body = resource.to_string();
     };
     park(3);
-    until("a standby on an unknown timeline is kept", async || {
+    WAIT.until("a standby on an unknown timeline is kept", async || {
         cluster.witness.repair_standbys(None, Duration::from_mins(1)).await;
         assert_eq!(cluster.take_annotation(REQUEST), None);
         cluster.witness.standby_repairs().expect("a report").stuck == Some(KEPT)
@@ -201,7 +201,7 @@ async fn a_standby_that_has_outlived_its_slot_is_cloned_beside_another_copy() {
     cluster.expect_untouched("the primary keeps its WAL", leased, WAITING).await;
 
     cluster.set(0, "max_slot_wal_keep_size", "0").await;
-    until("the slot is lost", async || {
+    WAIT.until("the slot is lost", async || {
         cluster.run(0, "SELECT pg_switch_wal()").await;
         cluster.commit(0).await;
         cluster.run(0, "CHECKPOINT").await;
@@ -217,8 +217,10 @@ async fn a_standby_that_has_outlived_its_slot_is_cloned_beside_another_copy() {
     cluster.expect_untouched("a hold", leased, KEPT).await;
     cluster.run(0, "DELETE FROM holds").await;
     cluster.set(0, "synchronous_standby_names", "").await;
-    until("an asynchronous standby", async || cluster.holds(0, "bool_and(sync_state = 'async') FROM pg_stat_replication").await)
-        .await;
+    WAIT.until("an asynchronous standby", async || {
+        cluster.holds(0, "bool_and(sync_state = 'async') FROM pg_stat_replication").await
+    })
+    .await;
     cluster.expect_untouched("no other synchronous standby", leased, WAITING).await;
     cluster.set(0, "synchronous_standby_names", "ANY 1 (*)").await;
     cluster.expect_clone(0).await;

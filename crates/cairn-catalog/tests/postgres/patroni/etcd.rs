@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use super::{Process, tool};
-use crate::common::until;
+use crate::common::WAIT;
 
 /// One etcd member.
 pub struct Server {
@@ -39,7 +39,7 @@ impl Server {
             format!("--initial-cluster=one={peers}"),
         ]);
         let process = Process::start(&mut command, directory.path());
-        until("etcd", async || tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_ok()).await;
+        WAIT.until("etcd", async || tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_ok()).await;
         Self { port, url, _process: process, _directory: directory }
     }
 
@@ -90,7 +90,7 @@ fn primary() -> Primary {
 
 /// Requests are retried throughout, because etcd can time out on a busy machine.
 async fn assert_confirms(witness: &Patroni) {
-    until("a confirmation", async || witness.leader_lease_remaining(primary()).await.is_ok()).await;
+    WAIT.until("a confirmation", async || witness.leader_lease_remaining(primary()).await.is_ok()).await;
 }
 
 async fn refuses(witness: &Patroni, text: &str) -> bool {
@@ -102,7 +102,7 @@ async fn refuses(witness: &Patroni, text: &str) -> bool {
 }
 
 async fn assert_refuses(witness: &Patroni, text: &str) {
-    until(text, async || refuses(witness, text).await).await;
+    WAIT.until(text, async || refuses(witness, text).await).await;
 }
 
 /// Lets each gateway vote, and then act on the votes.
@@ -129,7 +129,7 @@ async fn the_record_of_approvals_comes_with_the_lock() {
         (r#""system":1"#, r#""system":2"#, false, false),
     ] {
         etcd.put("cairn-approval", &record.replace(from, to)).await;
-        until(to, async || {
+        WAIT.until(to, async || {
             let approvals = witness.leader_lease_remaining(primary()).await.ok().and_then(|lock| lock.approvals);
             approvals.is_some_and(|approvals| approvals.check(&primary()).is_ok() == is_permitted)
                 && witness.next_election_consults(primary(), 2).await == allows_reads
@@ -139,7 +139,7 @@ async fn the_record_of_approvals_comes_with_the_lock() {
     etcd.post("kv/deleterange", json!({ "key": key("leader") })).await;
     etcd.put("cairn-gate/two", r#"{"problem":"one is silent","waits_for":["one"]}"#).await;
     let waits = |state| matches!(state, GateState::On { blocked: Some(blocked), .. } if blocked.waits_for == ["one"]);
-    until("the refusal, without a leader", async || waits(witness.gate().await)).await;
+    WAIT.until("the refusal, without a leader", async || waits(witness.gate().await)).await;
 
     etcd.elect().await;
     etcd.put("cairn-approval", "{}").await;
@@ -161,7 +161,7 @@ async fn the_lock_is_released_only_behind_an_unbroken_fence() {
     assert!(etcd.has("leader").await && !refuses(&without_option, "have voted").await, "one zone is no fence");
 
     let fence = async || {
-        until("the fence", async || {
+        WAIT.until("the fence", async || {
             vote(&[&geneva, &gland], false).await;
             refuses(&without_option, "have voted").await
         })
@@ -169,7 +169,7 @@ async fn the_lock_is_released_only_behind_an_unbroken_fence() {
     };
     fence().await;
     assert!(etcd.has("leader").await, "a gateway may still hold a lease");
-    until("the lock behind the fence", async || geneva.next_election_consults(primary(), 2).await).await;
+    WAIT.until("the lock behind the fence", async || geneva.next_election_consults(primary(), 2).await).await;
     assert!(!geneva.next_election_consults(primary(), 3).await, "the third standby is no voter");
 
     // The gateway is paused after it has checked the standbys. Meanwhile the fence ends, and another gateway takes a lease.
@@ -189,7 +189,7 @@ async fn the_lock_is_released_only_behind_an_unbroken_fence() {
     let member = async || etcd.post("kv/range", json!({ "key": key("members/one") })).await["kvs"][0].take();
     let before = member().await;
     assert_eq!(before["version"], "1", "only a release changes the member");
-    until("the release", async || {
+    WAIT.until("the release", async || {
         vote(&[&geneva, &gland], true).await;
         !etcd.has("leader").await
     })
@@ -252,7 +252,7 @@ async fn a_user_with_a_password_reads_and_votes() {
     assert_confirms(&geneva).await;
     // The token expires.
     tokio::time::sleep(Duration::from_secs(4)).await;
-    until("the release", async || {
+    WAIT.until("the release", async || {
         vote(&[&geneva, &gland], true).await;
         refuses(&geneva, "no member holds the leader lock").await
     })

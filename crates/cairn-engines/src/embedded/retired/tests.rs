@@ -10,6 +10,7 @@ use cairn_store::api::{
 };
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
+use cairn_testkit::polling::Wait;
 use cairn_testkit::sim_disk::{Operation, SimDisk};
 use cairn_testkit::sim_engine::SimEngine;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
@@ -182,15 +183,14 @@ impl Running {
 
     /// Waits until gland votes in this incarnation.
     async fn votes(&self, incarnation: u64) {
-        for _ in 0..600 {
+        let wait = Wait::up_to(Duration::from_secs(60)).every(Duration::from_millis(100));
+        wait.until("gland votes", async || {
             let status = self.engines.log.zones()[1].borrow().clone();
             let current = status.directory.map(|directory| directory.identity().incarnation.0);
-            if status.phase == ZonePhase::Voting && current == Some(incarnation) {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        panic!("gland does not vote: {:?}", self.engines.log.zones()[1].borrow().phase);
+            let is_voting = status.phase == ZonePhase::Voting && current == Some(incarnation);
+            if is_voting { Ok(()) } else { Err(format!("{:?}", status.phase)) }
+        })
+        .await;
     }
 
     /// Deletes gland's identity file and leaves its chunks intact.

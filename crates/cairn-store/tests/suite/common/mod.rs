@@ -20,6 +20,7 @@ use cairn_store::api::{
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::faulty_zone::FaultyZone;
+use cairn_testkit::polling::Wait;
 use cairn_testkit::sim_environment::{SimClock, SimRandom};
 use cairn_testkit::test_store::register_zones;
 use cairn_types::{AccountId, ChunkId, ETag, Incarnation, ObjectKey, ObjectMetadata, TenantId, VersionId};
@@ -195,25 +196,18 @@ impl World {
 
     /// Waits, in virtual time, until every zone stores exactly the referenced chunks, each once.
     pub async fn settled(&self, at_most: Duration) {
-        let end = tokio::time::Instant::now() + at_most;
-        loop {
-            let referenced: BTreeSet<ChunkId> = self.referenced().await.into_iter().map(|(id, _)| id).collect();
-            let mut settled = self.referenced().await.iter().all(|(_, count)| *count == 3);
-            for zone in 0..3 {
-                settled &= self.stored(zone).await == referenced;
+        let wait = Wait::up_to(at_most).every(Duration::from_secs(5));
+        wait.until("each zone stores the referenced chunks", async || {
+            let copies = self.referenced().await;
+            let has_all_copies = copies.iter().all(|(_, count)| *count == 3);
+            let referenced: BTreeSet<ChunkId> = copies.iter().map(|(id, _)| *id).collect();
+            let stored = [self.stored(0).await, self.stored(1).await, self.stored(2).await];
+            if has_all_copies && stored.iter().all(|chunks| *chunks == referenced) {
+                return Ok(());
             }
-            if settled {
-                return;
-            }
-            if tokio::time::Instant::now() > end {
-                let mut stored = Vec::new();
-                for zone in 0..3 {
-                    stored.push(self.stored(zone).await);
-                }
-                panic!("referenced: {:?}, stored: {stored:?}, {:?}", self.referenced().await, self.store.status());
-            }
-            tokio::time::sleep(Duration::from_secs(5)).await;
-        }
+            Err(format!("referenced: {copies:?}, stored: {stored:?}, {:?}", self.store.status()))
+        })
+        .await;
     }
 }
 

@@ -46,15 +46,6 @@ async fn reach(zone: &SeaweedZone, servers: usize) {
     panic!("the writes reached only {reached:?}");
 }
 
-async fn until(what: &str, condition: impl Fn() -> bool) {
-    let wait = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), wait).await.expect(what);
-}
-
 #[tokio::test]
 async fn writes_reach_all_servers_and_those_that_are_added() {
     let (fake, zone) = zone_of(2, 8, patient()).await;
@@ -92,7 +83,8 @@ async fn a_write_overtakes_two_hung_servers_and_leaves_one_needle() {
     let placed = write(&zone, 2).await.expect("writing");
     assert!(!hung.contains(&volume_of(&placed.locator).expect("a volume")));
     fake.servers().hung.send_replace(BTreeSet::new());
-    until("both late needles are deleted", || fake.logged("put ").len() == 3 && fake.logged("delete ").len() == 2).await;
+    WAIT.until("both late needles are deleted", async || fake.logged("put ").len() == 3 && fake.logged("delete ").len() == 2)
+        .await;
     assert_eq!(zone.read(&placed.locator, id(2), 0, 4).await.expect("reading"), "some");
 }
 
@@ -107,7 +99,7 @@ async fn a_cancelled_read_still_finds_its_server_slow() {
     zone.read(&chunks[0], id(1), 0, 0).await.expect("reading");
     fake.servers().hung.send_replace(volume_of(&chunks[0]).into_iter().collect());
     assert!(zone.read(&chunks[0], id(1), 0, 0).now_or_never().is_none());
-    until("the server is avoided", || zone.core.health.is_avoided(&disk)).await;
+    WAIT.until("the server is avoided", async || zone.core.health.is_avoided(&disk)).await;
 }
 
 /// Requests a volume on the only server, and lets the request time out once `waiting` has ended.
@@ -138,7 +130,7 @@ async fn no_volume_is_requested_on_a_hung_disk_or_from_a_master_that_waits() {
     assert_eq!(fake.logged("grow ").len(), 0);
 
     fake.release_syncs();
-    failed_growth(&zone, until("a volume is requested", || fake.logged("grow ").len() == 1)).await;
+    failed_growth(&zone, WAIT.until("a volume is requested", async || fake.logged("grow ").len() == 1)).await;
     assert_eq!(failed_growth(&zone, std::future::pending()).await, "the master has stopped creating volumes");
     assert_eq!(fake.logged("grow ").len(), 1);
 }
@@ -155,7 +147,7 @@ async fn a_restart_is_noticed_while_another_server_hangs() {
     }
     let before = zone.core.failures.count(&fake.grpc);
     fake.end_connections().await;
-    until("the restart is noticed", || zone.core.failures.count(&fake.grpc) > before).await;
+    WAIT.until("the restart is noticed", async || zone.core.failures.count(&fake.grpc) > before).await;
 }
 
 /// L13: each probe still notices a fault of any server.

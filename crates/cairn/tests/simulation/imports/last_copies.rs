@@ -29,7 +29,7 @@ use http::Method;
 use tokio::time::sleep;
 
 use super::{BUCKET, World, versions, wait};
-use crate::remotes::{Endpoint, eventually};
+use crate::remotes::{Endpoint, until_ok};
 
 /// The trash's retention.
 const RETENTION: Duration = Duration::from_mins(5);
@@ -184,7 +184,7 @@ impl Case {
             let status = self.status().await;
             if status.up_to_date || status.blocked { Ok(status) } else { Err(status) }
         };
-        eventually(0, "a pass", has_ended).await
+        until_ok(0, "a pass", has_ended).await
     }
 
     async fn assert_stops(&self, counts: &str) {

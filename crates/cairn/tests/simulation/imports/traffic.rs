@@ -14,7 +14,7 @@ use cairn_types::BucketId;
 use http::Method;
 
 use super::{BUCKET, Faults, World, versions, wait, write};
-use crate::remotes::{Endpoint, eventually};
+use crate::remotes::{Endpoint, until_ok};
 
 /// An application overwrites this key with data of varying length.
 const STATE: &str = "state";
@@ -150,14 +150,14 @@ async fn wait_after_the_switch(seed: u64, world: &World, id: BucketId, is_versio
     let application = async |number: u64| {
         tokio::time::sleep(Duration::from_millis(real.random_below(200))).await;
         let key = contested.get(number as usize).map_or_else(|| format!("new{number}"), ToString::to_string);
-        eventually(seed, "a client's write", async || client.call(put(&key, "client".to_owned())).await).await;
+        until_ok(seed, "a client's write", async || client.call(put(&key, "client".to_owned())).await).await;
     };
     let administrator = async {
         let is_complete = async || {
             let status = wait(seed, imports, id).await;
             if status.last_pass.unwrap().failed_keys == 0 { Ok(status) } else { Err(status) }
         };
-        eventually(seed, "the import", is_complete).await
+        until_ok(seed, "the import", is_complete).await
     };
     let status = during(application, administrator).await;
 

@@ -180,7 +180,7 @@ impl Run {
                 std::future::pending::<()>().await;
             } => {}
         }
-        if let Some(status) = service.ended() {
+        if let Some(status) = service.gateway.process.exit_status() {
             return Err(format!("the service ended by itself: {status}"));
         }
         world.over.store(true, Ordering::SeqCst);

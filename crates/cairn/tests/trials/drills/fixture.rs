@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cairn_testkit::polling::Wait;
 use cairn_testkit::s3_client::{S3Request, path};
 
 use crate::common::{ZONES, assert_contains, create_bucket, remove};
 use crate::connection::Connection;
 use crate::seed;
-use crate::service::{Service, TestDirectory, eventually};
+use crate::service::{Service, TestDirectory, WAIT};
 
 /// How long a message may take to appear.
-const MESSAGE_DEADLINE: Duration = Duration::from_secs(30);
+const MESSAGE_WAIT: Wait = Wait::up_to(Duration::from_secs(30)).every(Duration::from_millis(20));
 
 /// The store of one drill.
 pub struct Fixture {
@@ -105,7 +106,7 @@ impl Fixture {
     pub async fn stop_and_corrupt_inline_object(&self, service: Service, zone: usize) {
         service.stop().await;
         let bodies = self.home.zone(zone).join("checkpoint-0/tree/blobs");
-        eventually("the small object is in the checkpoint", async || {
+        WAIT.until("the small object is in the checkpoint", async || {
             if files(&bodies).is_empty() {
                 let service = Service::start(&self.home).await;
                 service.until_replicated(self.incarnations).await;
@@ -119,25 +120,23 @@ impl Fixture {
 
     /// Waits until the gateway's log contains the text.
     pub async fn until_logged(&self, message: &str) {
-        let end = tokio::time::Instant::now() + MESSAGE_DEADLINE;
-        while !self.home.log().contains(message) {
-            assert!(tokio::time::Instant::now() < end, "never logged: {message}\n{}", self.home.log());
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        MESSAGE_WAIT
+            .until(message, async || {
+                let log = self.home.log();
+                if log.contains(message) { Ok(()) } else { Err(log) }
+            })
+            .await;
     }
 
     /// Waits until `cairn admin zone status` contains the text, and returns its output.
     pub async fn until_status(&self, message: &str) -> String {
-        let end = tokio::time::Instant::now() + MESSAGE_DEADLINE;
-        loop {
-            let began = tokio::time::Instant::now();
-            let text = self.home.admin("zone status");
-            if text.contains(message) {
-                return text;
-            }
-            assert!(tokio::time::Instant::now() < end, "never shown: {message}\n{text}\n{}", self.home.log());
-            tokio::time::sleep(cairn_testkit::polling::pause_after(began.elapsed(), Duration::from_millis(20))).await;
-        }
+        MESSAGE_WAIT
+            .with_backoff()
+            .until(message, async || {
+                let text = self.home.admin("zone status");
+                if text.contains(message) { Ok(text) } else { Err(format!("{text}\n{}", self.home.log())) }
+            })
+            .await
     }
 }
 

@@ -9,11 +9,11 @@ mod two_gone;
 
 use cairn_testkit::s3_client::{S3Request, path};
 use fixture::{Fixture, contents, copy, flip, flip_one_bit, replace, zone};
-use rustix::process::{Signal, kill_process};
+use rustix::process::Signal;
 
 use crate::common::{assert_contains, remove};
 use crate::connection::Connection;
-use crate::service::{Service, TestDirectory, eventually};
+use crate::service::{Service, TestDirectory, WAIT};
 
 const LENGTHS: [usize; 3] = [100, 100_000, 8_500_000];
 
@@ -163,7 +163,7 @@ async fn the_scrub_finds_a_corrupt_inline_object() {
     let options = ["--scrub-rest-s", "1", "--scrub-mib-per-second", "1000", "--metrics-listen", "127.0.0.1:0"];
     let service = Service::start_with(&fixture.home, &options).await;
     fixture.until_logged("replacing the zone's catalog with a copy from another zone zone=gland").await;
-    eventually("chunks are scrubbed again", async || service.metric("cairn_scrub_walks_total", &[]).await >= 2).await;
+    WAIT.until("chunks are scrubbed again", async || service.metric("cairn_scrub_walks_total", &[]).await >= 2).await;
     fixture.assert_replicated(service, gland).await;
 }
 
@@ -190,7 +190,7 @@ async fn a_batch_of_one_zone_only_comes_back_after_others() {
     let geneva = zone("geneva");
     let others = [zone("gland"), zone("lucerne")];
     // Pause the process while the other two zones are removed, so that the next batch reaches only geneva.
-    kill_process(service.process(), Signal::STOP).unwrap();
+    service.gateway.process.signal(Signal::STOP);
     for other in others {
         copy(&fixture.home.zone(other), &fixture.home.beside(&format!("copy-{other}")));
         remove(&fixture.home.zone(other));
@@ -198,7 +198,7 @@ async fn a_batch_of_one_zone_only_comes_back_after_others() {
         std::fs::write(fixture.home.zone(other), "in the way").unwrap();
     }
     let synced = newest_log_bytes(&fixture.home, geneva);
-    kill_process(service.process(), Signal::CONT).unwrap();
+    service.gateway.process.signal(Signal::CONT);
     let put = |key: &str, body: &str| S3Request::new("PUT", path("drill", key)).body(body);
     let root = service.root.clone();
     let ghost = tokio::spawn(async move { Connection::new(root).send(&put("ghost", "of one zone only")).await });

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use cairn_testkit::polling::Wait;
 use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, path};
 use parking_lot::Mutex;
 use rand::Rng;
@@ -96,11 +97,9 @@ impl Load {
 
     /// Waits until `count` writes that were sent after `since` are acknowledged.
     async fn until_acknowledged(&self, since: Instant, count: usize) {
-        let end = Instant::now() + Duration::from_secs(120);
-        while self.puts.lock().iter().filter(|put| put.status == 200 && put.sent >= since).count() < count {
-            assert!(Instant::now() < end, "{count} writes were not acknowledged within two minutes");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let acknowledged = || self.puts.lock().iter().filter(|put| put.status == 200 && put.sent >= since).count();
+        let wait = Wait::up_to(Duration::from_secs(120)).every(Duration::from_millis(20));
+        wait.until(&format!("{count} writes are acknowledged"), async || acknowledged() >= count).await;
     }
 
     async fn stop(self) -> (u64, Vec<Put>) {

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cairn_testkit::polling::Wait;
 use client::Client;
 use level::Allowance;
 use model::{pieces, stored_bytes};
@@ -148,21 +149,20 @@ async fn load(plan: &Plan, home: &TestDirectory, service: &Service, world: &Arc<
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until each zone stores exactly `bytes`: every live piece once, and nothing that was deleted, overwritten, aborted,
-/// truncated or moved. The deadline is a number of polls, so time in which the machine stalls does not count.
+/// truncated or moved.
 async fn until_nothing_else_is_stored(service: &Service, bytes: u64, at_most: Duration) -> Duration {
     let begun = tokio::time::Instant::now();
-    let mut stored = [sample::NONE; ZONES.len()];
-    for _ in 0..at_most.as_millis() / POLL_INTERVAL.as_millis() {
-        let exposed = service.metrics().await;
-        stored = ZONES.map(|zone| sample::stored(&exposed, zone));
-        #[allow(clippy::cast_precision_loss, reason = "2^53 bytes are many")]
-        let is_all = stored.iter().all(|stored| (stored - bytes as f64).abs() < 0.5);
-        if is_all {
-            return begun.elapsed();
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    panic!("{stored:?} bytes are stored in the zones {:?} after the load, and {bytes} are in use", begun.elapsed());
+    Wait::up_to(at_most)
+        .every(POLL_INTERVAL)
+        .until("the zones store only live data", async || {
+            let exposed = service.metrics().await;
+            let stored = ZONES.map(|zone| sample::stored(&exposed, zone));
+            #[allow(clippy::cast_precision_loss, reason = "2^53 bytes are many")]
+            let is_all = stored.iter().all(|stored| (stored - bytes as f64).abs() < 0.5);
+            if is_all { Ok(()) } else { Err(format!("{stored:?} bytes are stored, and {bytes} are in use")) }
+        })
+        .await;
+    begun.elapsed()
 }
 
 /// Checks that the store holds exactly the clients' data, using reads, listings, the zones' stored bytes and the store's audit.
