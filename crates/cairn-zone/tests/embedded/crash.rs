@@ -54,6 +54,27 @@ impl Model {
     }
 }
 
+/// Why a check of the zone has not passed.
+enum CheckError {
+    /// The zone is offline, which is expected after a power failure.
+    Offline(String),
+    Violation(String),
+}
+
+impl CheckError {
+    fn of_zone(operation: &str, error: &ZoneError) -> Self {
+        let message = format!("{operation}: {error}");
+        if matches!(error, ZoneError::Offline(_)) { Self::Offline(message) } else { Self::Violation(message) }
+    }
+}
+
+impl From<CheckError> for String {
+    fn from(error: CheckError) -> Self {
+        let (CheckError::Offline(message) | CheckError::Violation(message)) = error;
+        message
+    }
+}
+
 /// One client: random writes, reads and deletions until the zone goes offline.
 async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: ChaCha8Rng) -> Result<(), String> {
     loop {
@@ -93,7 +114,7 @@ async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: C
                 }
             }
             9 => match move_some(&zone, &model).await {
-                Err(message) if message.contains("the zone is unavailable") => return Ok(()),
+                Err(CheckError::Offline(_)) => return Ok(()),
                 result => result?,
             },
             6..9 => {
@@ -139,7 +160,7 @@ async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: C
                 };
                 if let Some((number, write)) = write {
                     match check_one(&*zone, &model, number, &write).await {
-                        Err(message) if message.contains("the zone is unavailable") => return Ok(()),
+                        Err(CheckError::Offline(_)) => return Ok(()),
                         result => result?,
                     }
                 }
@@ -152,8 +173,8 @@ async fn client(zone: Arc<EmbeddedZone>, model: Arc<Mutex<Model>>, mut random: C
 }
 
 /// Moves some chunks of sparse segments as the compactor does: the new copy is acknowledged before the old one is deleted.
-async fn move_some(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), String> {
-    let page = zone.sparse(None, 3).await.map_err(|error| error.to_string())?;
+async fn move_some(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), CheckError> {
+    let page = zone.sparse(None, 3).await.map_err(|error| CheckError::of_zone("finding sparse segments", &error))?;
     for found in page.found {
         let old = {
             let model = model.lock();
@@ -173,7 +194,7 @@ async fn move_some(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), Stri
         let placed = match zone.write(WRITER, found.id, vec![write.bytes.clone()]).await {
             Ok(placed) => placed,
             Err(ZoneError::Full(_)) => return Ok(()),
-            Err(error) => return Err(format!("moving {number}: {error}")),
+            Err(error) => return Err(CheckError::of_zone(&format!("moving {number}"), &error)),
         };
         {
             let mut model = model.lock();
@@ -187,34 +208,34 @@ async fn move_some(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), Stri
         }
         match zone.delete(&[(found.locator.clone(), found.id)]).await.remove(0) {
             Ok(()) => model.lock().writes.entry(number).and_modify(|write| write.outcome = Outcome::Gone(found.locator)),
-            Err(error) => return Err(format!("deleting {number} where it was: {error}")),
+            Err(error) => return Err(CheckError::of_zone(&format!("deleting {number} where it was"), &error)),
         };
     }
     Ok(())
 }
 
 /// Checks one write against the zone.
-async fn check_one(zone: &dyn Zone, model: &Mutex<Model>, number: u64, write: &Write) -> Result<(), String> {
+async fn check_one(zone: &dyn Zone, model: &Mutex<Model>, number: u64, write: &Write) -> Result<(), CheckError> {
     let (Outcome::Live(locator) | Outcome::Going(locator) | Outcome::Gone(locator)) = &write.outcome else { return Ok(()) };
     let read = zone.read(locator, chunk_id(write.chunk), 0, write.bytes.len()).await;
     // Another client may have deleted it in the meantime.
     let outcome = model.lock().writes.get(&number).map(|write| write.outcome.clone());
     match (read, &write.outcome) {
-        (Ok(_), Outcome::Gone(_)) => Err(format!("{number} was deleted and is back")),
-        (Ok(bytes), _) if bytes != write.bytes => Err(format!("{number} came back changed")),
+        (Ok(_), Outcome::Gone(_)) => Err(CheckError::Violation(format!("{number} was deleted and is back"))),
+        (Ok(bytes), _) if bytes != write.bytes => Err(CheckError::Violation(format!("{number} came back changed"))),
         (Ok(_), _) | (Err(ZoneError::NotFound), Outcome::Going(_) | Outcome::Gone(_)) => Ok(()),
         (Err(ZoneError::NotFound), Outcome::Live(_)) if !matches!(outcome, Some(Outcome::Live(_))) => Ok(()),
-        (Err(error), _) => Err(format!("{number} ({:?}): {error}", write.outcome)),
+        (Err(error), _) => Err(CheckError::of_zone(&format!("{number} ({:?})", write.outcome), &error)),
     }
 }
 
 /// Checks the whole model against a freshly opened zone.
-async fn check_all(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), String> {
+async fn check_all(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), CheckError> {
     while zone.opening().is_some() && zone.incarnation().is_some() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     if zone.position() < model.lock().position {
-        return Err(format!("position {} is behind {}", zone.position(), model.lock().position));
+        return Err(CheckError::Violation(format!("position {} is behind {}", zone.position(), model.lock().position)));
     }
     let writes: Vec<_> = model.lock().writes.iter().map(|(number, write)| (*number, write.clone())).collect();
     for (number, write) in &writes {
@@ -223,10 +244,10 @@ async fn check_all(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), Stri
     let mut listed = BTreeMap::new();
     let mut from = None;
     loop {
-        let page = zone.enumerate(SessionId(0), from, 7).await.map_err(|error| format!("listing: {error}"))?;
+        let page = zone.enumerate(SessionId(0), from, 7).await.map_err(|error| CheckError::of_zone("listing", &error))?;
         for found in page.found {
             if listed.insert(found.locator.clone(), found).is_some() {
-                return Err("a chunk is listed twice".into());
+                return Err(CheckError::Violation("a chunk is listed twice".into()));
             }
         }
         from = page.next;
@@ -234,10 +255,10 @@ async fn check_all(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), Stri
             break;
         }
     }
-    let usage = zone.usage().await.map_err(|error| error.to_string())?;
+    let usage = zone.usage().await.map_err(|error| CheckError::of_zone("usage", &error))?;
     let bytes: u64 = listed.values().map(|found| found.length).sum();
     if (usage.chunks, usage.bytes) != (listed.len() as u64, bytes) {
-        return Err(format!("{usage:?}, but {} chunks of {bytes} bytes are listed", listed.len()));
+        return Err(CheckError::Violation(format!("{usage:?}, but {} chunks of {bytes} bytes are listed", listed.len())));
     }
     for (number, write) in &writes {
         match &write.outcome {
@@ -246,7 +267,9 @@ async fn check_all(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), Stri
                 match (&write.outcome, listed.remove(locator)) {
                     (Outcome::Live(_) | Outcome::Going(_), Some(one)) if one.id == chunk_id(write.chunk) => {}
                     (Outcome::Going(_) | Outcome::Gone(_), None) => {}
-                    (outcome, found) => return Err(format!("{number} is {outcome:?}, and listed as {found:?}")),
+                    (outcome, found) => {
+                        return Err(CheckError::Violation(format!("{number} is {outcome:?}, and listed as {found:?}")));
+                    }
                 }
             }
         }
@@ -255,14 +278,14 @@ async fn check_all(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), Stri
         let Some(one) = listed.values().find(|found| found.id == chunk_id(write.chunk)).cloned() else { continue };
         // An unacknowledged chunk that exists must be complete, and then stays.
         if one.length != write.bytes.len() as u64 {
-            return Err(format!("{number} was not confirmed and is there in part"));
+            return Err(CheckError::Violation(format!("{number} was not confirmed and is there in part")));
         }
         listed.remove(&one.locator);
         let whole = Write { outcome: Outcome::Live(one.locator), ..write.clone() };
-        check_one(zone, model, *number, &whole).await.map_err(|message| format!("not confirmed: {message}"))?;
+        check_one(zone, model, *number, &whole).await?;
         model.lock().writes.insert(*number, whole);
     }
-    if listed.is_empty() { Ok(()) } else { Err(format!("nobody wrote {listed:?}")) }
+    if listed.is_empty() { Ok(()) } else { Err(CheckError::Violation(format!("nobody wrote {listed:?}"))) }
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -309,7 +332,7 @@ fn run(seed: u64, options: Options) -> Result<(u64, u64), String> {
                     return Err(format!("corruption reported on an intact disk: {corruption:?}"));
                 }
                 Ok(Opened::Behind { position, recorded }) => return Err(format!("behind: {position} of {recorded}")),
-                Err(error) if error.to_string().contains("is dead") => {
+                Err(_) if !machine.disk.is_alive() => {
                     machine.disk = machine.disk.boot();
                     continue;
                 }
@@ -317,7 +340,7 @@ fn run(seed: u64, options: Options) -> Result<(u64, u64), String> {
             };
             match check_all(&zone, &model).await {
                 // Power failed during the check.
-                Err(message) if message.contains("the zone is unavailable") || message.contains("dead") => {}
+                Err(CheckError::Offline(_)) => {}
                 result => result?,
             }
             let failing = random.random_bool(0.2).then(|| machine.disk.fail_sync_and_forget(Path::new(DIRECTORY), 30));
