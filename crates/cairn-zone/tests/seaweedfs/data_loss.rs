@@ -10,11 +10,13 @@ use bytes::Bytes;
 use cairn_testkit::weed::{Plan, Weed};
 use cairn_testkit::zone_conformance::{Subject as _, WRITER, chunk_id, delete, expect, payload, put};
 use cairn_types::{ChunkId, Locator, SessionId};
+use cairn_zone::disk_health::SLOW_AFTER;
 use cairn_zone::seaweedfs::format::NeedleAddress;
 use cairn_zone::seaweedfs::{Cluster, ProbeResult, Settings};
 use cairn_zone::{Zone, ZoneError};
+use futures::future::join_all;
 
-use crate::zones::{TestZone, expect_no_write, expect_unavailable, is_healthy, probe_until, settings};
+use crate::zones::{TestZone, WAIT, expect_no_write, expect_unavailable, is_healthy, probe_until, settings};
 
 /// A probe interval so long that only the test probes.
 const NEVER: Duration = Duration::from_secs(3_600);
@@ -31,6 +33,17 @@ impl Written {
         for number in from..from + count {
             let bytes = payload(number, 3_000);
             kept.0.push((chunk_id(number), put(zone, chunk_id(number), &bytes).await, bytes));
+        }
+        kept
+    }
+
+    async fn write_on(zone: &dyn Zone, server: &str, from: u64, count: u64) -> Self {
+        let mut kept = Self(Vec::new());
+        for number in from..from + count {
+            let id = chunk_id(number);
+            let bytes = payload(number, 3_000);
+            let placed = WAIT.until("a write", || zone.write_on(server, WRITER, id, vec![bytes.clone()])).await;
+            kept.0.push((id, placed.locator, bytes));
         }
         kept
     }
@@ -60,10 +73,40 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// One of two servers is rolled back and gets writes at full speed as soon as it returns, with no probe in between.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Hedging {
+    Off,
+    On,
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: seaweedfs"]
 async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
+    roll_back_one_of_two_servers(Hedging::Off).await;
+}
+
+/// The server's last needles belong to overtaken attempts, which the gateway deletes in the background.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: seaweedfs"]
+async fn a_rollback_after_hedged_writes_is_detected() {
+    roll_back_one_of_two_servers(Hedging::On).await;
+}
+
+/// Writes concurrently while the first server hangs, so that the attempts on it become overdue. The server wakes after a fixed
+/// time, so each write succeeds even if the gateway is avoiding the other server.
+async fn write_during_a_hang(weed: &Weed, zone: &dyn Zone) -> Written {
+    weed.hang_volume_server(0);
+    let writes = join_all((400_000..400_016).map(|number| Written::write(zone, number, 1)));
+    let wake = async {
+        tokio::time::sleep(SLOW_AFTER * 8).await;
+        weed.wake_volume_server(0);
+    };
+    let (written, ()) = tokio::join!(writes, wake);
+    Written(written.into_iter().flat_map(|one| one.0).collect())
+}
+
+/// One of two servers is rolled back and gets writes at full speed as soon as it returns, with no probe in between.
+async fn roll_back_one_of_two_servers(hedging: Hedging) {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan { volume_servers: 2, ..Plan::default() });
     // Enough volumes that both servers get some.
@@ -72,6 +115,7 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
         assign_count: 4,
         volume_growth_count: 12,
         volumes_in_use: 4,
+        slow_after: if hedging == Hedging::On { SLOW_AFTER } else { settings().slow_after },
         ..prompt_retries()
     };
     let subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), eager).await;
@@ -101,9 +145,18 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
     let mut later = Written(Vec::new());
     let mut round = 100;
     while later.0.iter().filter(|(_, locator, _)| held.contains(&volume_of(locator))).count() < 5 {
-        later.0.extend(Written::write(&*zone, round * 1_000, 10).await.0);
+        let written = match hedging {
+            Hedging::Off => Written::write(&*zone, round * 1_000, 10).await,
+            // On a busy machine the server can count as slow, and then gets no ordinary writes.
+            Hedging::On => Written::write_on(&*zone, &on_first, round * 1_000, 10).await,
+        };
+        later.0.extend(written.0);
         round += 1;
         assert!(round < 200, "nothing goes to {held:?} any more");
+    }
+    if hedging == Hedging::On {
+        later.0.extend(write_during_a_hang(&weed, &*zone).await.0);
+        probe_until(&subject, "the server responds again", is_healthy).await;
     }
     subject.engine().probe(true).await.expect("a probe");
 
