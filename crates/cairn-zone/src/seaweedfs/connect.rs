@@ -5,6 +5,7 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -24,17 +25,30 @@ use super::settings::Tls;
 /// killed and may return as another instance or with less data (L7), so it must be verified again. An idle timeout also counts,
 /// which only costs one extra check.
 #[derive(Debug, Default)]
-pub struct Failures(Mutex<HashMap<String, u64>>);
+pub struct Failures {
+    by_address: Mutex<HashMap<String, u64>>,
+    timeouts: AtomicU64,
+}
 
 impl Failures {
     /// Records a failure.
     pub fn add(&self, address: &str) {
-        *self.0.lock().entry(address.to_owned()).or_default() += 1;
+        *self.by_address.lock().entry(address.to_owned()).or_default() += 1;
     }
 
     /// The number of failures so far.
     pub fn count(&self, address: &str) -> u64 {
-        self.0.lock().get(address).copied().unwrap_or(0)
+        self.by_address.lock().get(address).copied().unwrap_or(0)
+    }
+
+    /// Records that a connection attempt or a request has timed out.
+    pub fn add_timeout(&self) {
+        self.timeouts.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The number of timeouts so far, at all addresses.
+    pub fn timeouts(&self) -> u64 {
+        self.timeouts.load(Ordering::Relaxed)
     }
 }
 
@@ -78,10 +92,11 @@ impl Connector {
                 }
             }
         };
-        match tokio::time::timeout(self.timeout, connecting).await {
-            Ok(transport) => transport.map(|transport| TokioIo::new(Stream { transport, lost: Some((address, self.failures)) })),
-            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {:?}", self.timeout))),
-        }
+        let Ok(transport) = tokio::time::timeout(self.timeout, connecting).await else {
+            self.failures.add_timeout();
+            return Err(io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {:?}", self.timeout)));
+        };
+        transport.map(|transport| TokioIo::new(Stream { transport, lost: Some((address, self.failures)) }))
     }
 }
 

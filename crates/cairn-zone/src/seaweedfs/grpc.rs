@@ -55,6 +55,7 @@ impl From<CallError> for ZoneError {
 /// A gRPC client for one cluster.
 pub struct GrpcClient {
     connector: Connector,
+    failures: Arc<Failures>,
     idle_for: Duration,
     scheme: &'static str,
     /// One for each address. A failure must not close the connections that show when other servers restart (L13).
@@ -64,9 +65,9 @@ pub struct GrpcClient {
 impl GrpcClient {
     /// Creates a client for the cluster's masters and volume servers.
     pub fn new(cluster: &Cluster, settings: &Settings, failures: Arc<Failures>) -> Self {
-        let connector = Connector::new(cluster.grpc_tls.as_ref(), b"h2", settings.connect_timeout, failures);
+        let connector = Connector::new(cluster.grpc_tls.as_ref(), b"h2", settings.connect_timeout, failures.clone());
         let scheme = if cluster.grpc_tls.is_some() { "https" } else { "http" };
-        Self { connector, idle_for: settings.idle_for, scheme, clients: RwLock::default() }
+        Self { connector, failures, idle_for: settings.idle_for, scheme, clients: RwLock::default() }
     }
 
     fn client(&self, server: &str) -> Arc<Client<Connector, Pieces>> {
@@ -104,10 +105,10 @@ impl GrpcClient {
         timeout: Duration,
     ) -> Result<T, CallError> {
         let used = self.client(server);
-        let response = match tokio::time::timeout(timeout, calling).await {
-            Ok(response) => response,
-            Err(_) => Err(CallError::NoResponse(format!("{server} did not respond within {timeout:?}"))),
-        };
+        let response = tokio::time::timeout(timeout, calling).await.unwrap_or_else(|_| {
+            self.failures.add_timeout();
+            Err(CallError::NoResponse(format!("{server} did not respond within {timeout:?}")))
+        });
         if let Err(CallError::NoResponse(_)) = &response {
             let mut clients = self.clients.write();
             if clients.get(server).is_some_and(|current| Arc::ptr_eq(current, &used)) {

@@ -138,12 +138,13 @@ pub struct HttpClient {
     client: Client<Connector, Pieces>,
     scheme: &'static str,
     timeout: Duration,
+    failures: Arc<Failures>,
 }
 
 impl HttpClient {
     /// Creates a client for the cluster's volume servers.
     pub fn new(cluster: &Cluster, settings: &Settings, failures: Arc<Failures>) -> Self {
-        let connector = Connector::new(cluster.http_tls.as_ref(), b"http/1.1", settings.connect_timeout, failures);
+        let connector = Connector::new(cluster.http_tls.as_ref(), b"http/1.1", settings.connect_timeout, failures.clone());
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .timer(TokioTimer::new())
@@ -151,7 +152,7 @@ impl HttpClient {
             .pool_max_idle_per_host(settings.idle_connections_max)
             .build(connector);
         let scheme = if cluster.http_tls.is_some() { "https" } else { "http" };
-        Self { client, scheme, timeout: settings.request_timeout }
+        Self { client, scheme, timeout: settings.request_timeout, failures }
     }
 
     /// Sends a request and reads the whole response.
@@ -172,8 +173,10 @@ impl HttpClient {
                 read_body(body, response_bytes_max).await.map_err(|why| HttpError::Aborted(format!("{server}: {why}")))?;
             Ok(HttpResponse { status: parts.status, headers: parts.headers, pieces })
         };
-        let late = |_| HttpError::Unreachable(format!("{server} did not respond within {:?}", self.timeout));
-        tokio::time::timeout(self.timeout, request).await.map_err(late)?
+        tokio::time::timeout(self.timeout, request).await.unwrap_or_else(|_| {
+            self.failures.add_timeout();
+            Err(HttpError::Unreachable(format!("{server} did not respond within {:?}", self.timeout)))
+        })
     }
 }
 

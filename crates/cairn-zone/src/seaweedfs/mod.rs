@@ -74,6 +74,7 @@ pub use settings::{Cluster, IndexSync, Settings, SigningKeys, Tls};
 pub use topology::{ListedServer, volume_servers};
 pub use unsupported::KindsInUse;
 pub use vacuum_reserve::VacuumReserve;
+pub use write::AttemptFailure;
 
 use self::core::Core;
 use self::format::NeedleAddress;
@@ -195,17 +196,17 @@ impl SeaweedZone {
         self.core.unsupported.messages()
     }
 
-    /// Like [`Zone::write`], but passes the cause of each failed attempt to `should_retry`, which can end the write early.
+    /// Like [`Zone::write`], but passes each failed attempt's cause and message to `should_retry`, which can end the write.
     ///
     /// # Errors
     ///
-    /// Those of [`Zone::write`]. A write that ends early returns [`ZoneError::Offline`] with the last cause.
+    /// Those of [`Zone::write`]. A write that ends early returns [`ZoneError::Offline`] with the last message.
     pub async fn write_while(
         &self,
         session: SessionId,
         id: ChunkId,
         pieces: Vec<Bytes>,
-        should_retry: impl FnMut(&str) -> bool + Send,
+        should_retry: impl FnMut(AttemptFailure, &str) -> bool + Send,
     ) -> Result<Placed, ZoneError> {
         self.core.write(None, session, id, pieces, should_retry).await
     }
@@ -226,7 +227,7 @@ impl Zone for SeaweedZone {
     }
 
     fn write(&self, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> BoxFuture<'_, Result<Placed, ZoneError>> {
-        self.write_while(session, id, pieces, |_| true).boxed()
+        self.write_while(session, id, pieces, |_, _| true).boxed()
     }
 
     fn disks(&self) -> Vec<String> {
@@ -248,7 +249,7 @@ impl Zone for SeaweedZone {
         id: ChunkId,
         pieces: Vec<Bytes>,
     ) -> BoxFuture<'a, Result<Placed, ZoneError>> {
-        self.core.write(Some(disk), session, id, pieces, |_| true).boxed()
+        self.core.write(Some(disk), session, id, pieces, |_, _| true).boxed()
     }
 
     fn read<'a>(

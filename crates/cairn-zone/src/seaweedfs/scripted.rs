@@ -156,7 +156,7 @@ async fn write(zone: &SeaweedZone, counter: u64) -> Result<crate::Placed, ZoneEr
 
 /// Asserts that the zone refuses a write and its retries. An attempt that times out fails the test.
 async fn expect_no_write(zone: &SeaweedZone, counter: u64) {
-    let refusals = expect_refusals_for(Duration::from_millis(600));
+    let refusals = expect_refusals_for(Duration::from_millis(600), super::AttemptFailure::Refused);
     probes::expect_unavailable(
         zone.write_while(SessionId(9), id(counter), vec![Bytes::from_static(b"some bytes")], refusals).await,
     );

@@ -48,6 +48,15 @@ struct Needle {
 
 type Attempt = BoxFuture<'static, Result<Fid, Failed>>;
 
+/// How a retryable attempt to write has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AttemptFailure {
+    /// The gateway or a server has declined the write, or a connection has failed.
+    Refused,
+    /// The write has reached its deadline, or a request to the cluster has timed out during the attempt.
+    TimedOut,
+}
+
 /// Why an attempt failed.
 enum Failed {
     /// Retryable: another volume may work.
@@ -65,14 +74,14 @@ fn retry(why: impl Into<String>, backoff: Duration) -> Failed {
 }
 
 impl Core {
-    /// Stores a chunk on this server, or on any. `should_retry` gets the cause of each attempt that could be retried.
+    /// Stores a chunk on this server, or on any. `should_retry` gets the cause and the message of each attempt that could be retried.
     pub async fn write(
         self: &Arc<Self>,
         server: Option<&str>,
         session: SessionId,
         id: ChunkId,
         pieces: Vec<Bytes>,
-        mut should_retry: impl FnMut(&str) -> bool + Send,
+        mut should_retry: impl FnMut(AttemptFailure, &str) -> bool + Send,
     ) -> Result<Placed, ZoneError> {
         let length: usize = pieces.iter().map(Bytes::len).sum();
         let longest = self.settings.chunk_bytes_max;
@@ -88,6 +97,7 @@ impl Core {
         let mut tried = Vec::new();
         let mut full = 0;
         loop {
+            let timeouts_before = self.failures.timeouts();
             let attempt = match server {
                 Some(server) => self.attempt_on(self.target_on(server, needle.bytes as u64)?, &needle),
                 None => self.attempt_anywhere(&needle, &mut tried).boxed(),
@@ -108,7 +118,10 @@ impl Core {
                 Err(_) => (format!("the write timed out after {:?}", self.settings.write_timeout), Duration::MAX),
             };
             tracing::debug!(%why, "retrying a chunk write");
-            if !should_retry(&why) || deadline.saturating_duration_since(Instant::now()) <= backoff {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            let has_timed_out = time_left.is_zero() || self.failures.timeouts() != timeouts_before;
+            let cause = if has_timed_out { AttemptFailure::TimedOut } else { AttemptFailure::Refused };
+            if !should_retry(cause, &why) || time_left <= backoff {
                 return Err(ZoneError::Offline(why));
             }
             tokio::time::sleep(backoff).await;

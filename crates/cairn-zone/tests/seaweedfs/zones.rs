@@ -12,7 +12,7 @@ use cairn_testkit::refusals::expect_refusals_for;
 use cairn_testkit::zone_conformance::{Subject, WRITER};
 use cairn_types::{ChunkId, Incarnation, StoreId, ZoneIndex};
 use cairn_zone::seaweedfs::record::{ClusterRecord, MemoryRecordStore, RecordCache};
-use cairn_zone::seaweedfs::{Cluster, Opening, ProbeResult, SeaweedZone, Settings};
+use cairn_zone::seaweedfs::{AttemptFailure, Cluster, Opening, ProbeResult, SeaweedZone, Settings};
 use cairn_zone::{Zone, ZoneError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -42,7 +42,8 @@ pub fn expect_unavailable<T: std::fmt::Debug>(result: Result<T, ZoneError>) {
 
 /// Asserts that the zone refuses a write and its retries. An attempt that times out fails the test.
 pub async fn expect_no_write(zone: &SeaweedZone, id: ChunkId, bytes: &Bytes) {
-    expect_unavailable(zone.write_while(WRITER, id, vec![bytes.clone()], expect_refusals_for(Duration::from_secs(2))).await);
+    let refusals = expect_refusals_for(Duration::from_secs(2), AttemptFailure::Refused);
+    expect_unavailable(zone.write_while(WRITER, id, vec![bytes.clone()], refusals).await);
 }
 
 /// Probes until the condition holds.
