@@ -3,6 +3,7 @@
 pub mod arguments;
 pub mod commands;
 pub mod endpoint;
+#[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod older_gateways;
 pub mod output;

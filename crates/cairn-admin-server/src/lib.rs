@@ -22,6 +22,7 @@ pub mod console;
 mod endpoints;
 mod error;
 mod following;
+#[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod handlers;
 mod health;

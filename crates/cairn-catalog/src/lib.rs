@@ -29,6 +29,7 @@ mod commits;
 pub mod embedded;
 mod error;
 mod limits;
+#[cfg(feature = "test-support")]
 mod memory;
 pub mod notes;
 mod pages;
@@ -46,6 +47,7 @@ pub use catalog::{Catalog, WRITES_FROZEN};
 pub use commits::Commits;
 pub use error::CatalogError;
 pub use limits::Limits;
+#[cfg(feature = "test-support")]
 pub use memory::{InMemoryCatalog, MemoryMachine};
 pub use pages::Pages;
 

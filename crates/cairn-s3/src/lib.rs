@@ -6,7 +6,7 @@
 //! - No operation runs before the request is authenticated and authorized ([`auth`]). Nothing is committed before its body is
 //!   verified ([`body`]).
 //! - Unsupported S3 features return `NotImplemented` ([`feature`]). Invalid input gets AWS's code and status ([`error`]), changes
-//!   nothing and never panics. Every parser of untrusted input has a fuzz target ([`fuzz`]).
+//!   nothing and never panics. Every parser of untrusted input has a fuzz target in the module `fuzz`.
 //! - Every limit is explicit ([`config::Limits`]), and memory per request is bounded. Bodies are streamed in both directions, and
 //!   only XML documents are buffered.
 //!
@@ -19,6 +19,7 @@ pub mod config;
 pub mod error;
 pub mod feature;
 pub mod form;
+#[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 pub mod http;
 mod iam;

@@ -6,6 +6,7 @@
 
 pub mod disk_health;
 pub mod embedded;
+#[cfg(feature = "test-support")]
 pub mod memory;
 pub mod seaweedfs;
 

@@ -18,6 +18,7 @@ mod databases;
 mod doctor;
 mod encryption;
 mod foundation;
+#[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod grammar;
 mod limits;

@@ -25,6 +25,7 @@ use tokio::time::Instant;
 
 use self::feed::Feed;
 pub(crate) use self::filter::TraceFilter;
+#[cfg(feature = "fuzz")]
 pub(crate) use self::reader::fuzz;
 use self::relay::Relay;
 use crate::Admin;

@@ -176,6 +176,7 @@ async fn fetch(
 }
 
 /// Panics unless a cursor, and a filter in the form that gateways share, survive a round trip.
+#[cfg(feature = "fuzz")]
 pub(crate) fn fuzz(text: &str) {
     if let Ok(cursor) = Cursor::parse(text) {
         assert!(Cursor::parse(&cursor.text()).is_ok_and(|again| again.nonce == cursor.nonce && again.read == cursor.read));

@@ -18,6 +18,7 @@ mod failure;
 mod fast_path;
 mod fence;
 mod folders;
+#[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod housekeeping;
 mod idle;

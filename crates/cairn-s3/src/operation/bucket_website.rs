@@ -224,6 +224,7 @@ fn parse_host_name(element: &Element) -> S3Result<String> {
 }
 
 /// Checks that a configuration is written as a document that parses to the same configuration.
+#[cfg(any(test, feature = "fuzz"))]
 pub(crate) fn assert_round_trips(website: &WebsiteRecord) {
     assert_eq!(parse_website(&document(website).finish()).ok().as_ref(), Some(website));
 }

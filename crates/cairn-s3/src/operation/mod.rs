@@ -84,6 +84,7 @@ pub use bucket_encryption::parse_encryption;
 pub use bucket_logging::with_target as with_logging_target;
 pub use bucket_policy::KeepsBinding;
 pub use bucket_versioning::parse_versioning;
+#[cfg(any(test, feature = "fuzz"))]
 pub(crate) use bucket_website::assert_round_trips as assert_website_round_trips;
 pub use bucket_website::parse_website;
 pub use complete_multipart_upload::parse_part_list;

@@ -244,6 +244,7 @@ impl Incoming<'_> {
 }
 
 /// Fuzzes the parameters of a request, a web identity token and a key set.
+#[cfg(any(test, feature = "fuzz"))]
 pub(crate) fn fuzz(data: &[u8]) {
     let query = Query::default();
     if let Ok(form) = parameters::parse_form(data)

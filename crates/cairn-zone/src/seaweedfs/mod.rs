@@ -22,6 +22,7 @@ mod disks;
 mod drain;
 mod foreign;
 pub mod format;
+#[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod grpc;
 pub mod hardware;

@@ -106,6 +106,7 @@ fn default_output(file: &Path) -> PathBuf {
 }
 
 /// A fuzz target: every error has a valid position.
+#[cfg(feature = "fuzz")]
 pub fn fuzz(text: &str) {
     crate::doctor::fuzz(text);
     let checked = ClusterFile::parse(text, None).and_then(|layout| render::check_gateway_settings(&layout));

@@ -162,6 +162,7 @@ impl Machine {
 }
 
 /// Panics unless every field of a parsed line of `mountinfo` is one word.
+#[cfg(feature = "fuzz")]
 pub fn fuzz(line: &str) {
     if let Some(Mount { device, kind, source, options, .. }) = Mount::parse(line) {
         assert!([device, kind, source, options].iter().all(|field| !field.contains(' ')));

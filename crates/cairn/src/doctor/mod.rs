@@ -103,6 +103,7 @@ pub fn run(options: &DoctorOptions) -> ExitCode {
 }
 
 /// A fuzz target for the parsers of other programs' output.
+#[cfg(feature = "fuzz")]
 pub fn fuzz(text: &str) {
     file_system::fuzz(text);
     assert!(versions::numbers(text).len() <= text.matches('.').count() + 1);

@@ -150,6 +150,7 @@ fn escape(text: &str) -> String {
 }
 
 /// Panics unless any text can be described as a document, and stays one rule's text as a prefix.
+#[cfg(feature = "fuzz")]
 pub fn fuzz(input: &str) {
     let _ = Rules::of(Some(input)).describe();
     let mut rules = Rules::of(None);

@@ -150,6 +150,7 @@ fn entries_in(directory: &Path, list: &Path) -> Result<Vec<Entry>, KeyValueError
 
 /// Fuzz target: parses the two halves of `data` as the sections of a manifest, and checks that the entries are bounded by its
 /// size.
+#[cfg(feature = "fuzz")]
 pub fn fuzz_manifest(data: &[u8]) {
     let (tables, blobs) = data.split_at(data.len() / 2);
     if let Ok(entries) = entries_of(Path::new(""), Path::new(""), tables, blobs) {

@@ -10,15 +10,18 @@
 //! * **Corruption is an error.** A file that fails its checksum is reported as [`KeyValueError::Corrupt`] with its path, never as
 //!   a panic or as wrong data. [`KeyValue::trouble`] reports errors found in the background.
 //!
-//! There are two engines: [`lsm_tree`] on disk, and [`model`], an in-memory map for the simulation that can simulate a crash.
-//! [`conformance`] checks an engine against these guarantees.
+//! There are two engines: [`lsm_tree`] on disk, and `model`, an in-memory map for the simulation that can simulate a crash.
+//! `conformance` checks an engine against these guarantees. Both need the feature `test-support`.
 
+#[cfg(feature = "test-support")]
 pub mod conformance;
 pub mod lsm_tree;
 mod manifest;
+#[cfg(feature = "test-support")]
 pub mod model;
 
 pub use crate::state::{Table, Write};
+#[cfg(feature = "fuzz")]
 pub use manifest::fuzz_manifest;
 
 use std::{

@@ -30,6 +30,7 @@ use self::early_failover::Evidence;
 use self::lease::PrimaryLease;
 use self::receivers::{Receiver, Receivers};
 use self::rejoin::Rejoin;
+#[cfg(feature = "fuzz")]
 pub use self::status::fuzz_status;
 use self::status::{ClusterStatus, Verdict};
 use crate::StandbyRepairs;

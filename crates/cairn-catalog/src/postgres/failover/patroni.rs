@@ -423,6 +423,7 @@ async fn points_to(connection: &str, address: SocketAddr) -> bool {
 
 /// A fuzz target. The input is tried as an endpoint, as an etcd response, and as seven lines with the values of the leader key,
 /// the configuration, the member `one`, a vote, the synchronous state, the history and the record of approvals.
+#[cfg(feature = "fuzz")]
 pub fn fuzz_etcd(data: &[u8]) {
     let _ = EtcdEndpoint::of(&String::from_utf8_lossy(data), None);
     let rows = ["leader", "config", "members/one", "cairn-failover/a", "sync", "history", RECORD_KEY].into_iter().zip(data.split(|byte| *byte == b'\n')).map(|(key, value)| {

@@ -171,6 +171,7 @@ impl ClusterStatus {
 }
 
 /// A fuzz target: no status confirms two servers.
+#[cfg(feature = "fuzz")]
 pub fn fuzz_status(data: &[u8]) {
     let Ok(status) = ClusterStatus::parse(data) else { return };
     let confirmed = status.addresses().into_iter().filter(|address| status.verdict(*address) == Verdict::Confirmed);
