@@ -115,7 +115,7 @@ impl RestoreOptions {
 
 /// The result of `verify` and `restore`.
 #[derive(Serialize)]
-struct Report {
+struct BackupReport {
     #[serde(flatten)]
     contents: BackupContents,
     /// What is wrong with each damaged blob file.
@@ -127,7 +127,7 @@ struct Report {
     restored: Option<Restored>,
 }
 
-impl Report {
+impl BackupReport {
     /// Returns the exit status for a command that succeeds.
     fn print(
         output: Output,
@@ -241,7 +241,7 @@ async fn verify(
         (0, None, None) => format!("{subject} is intact. Add --master-key-file to check the keys too."),
         _ => "The backup is DAMAGED.".to_owned(),
     };
-    let status = Report::print(output, &backup, findings, restored, &summary)?;
+    let status = BackupReport::print(output, &backup, findings, restored, &summary)?;
     if damaged == 0 {
         return Ok(status);
     }
@@ -270,10 +270,10 @@ async fn restore(
     }
     let zones = configured_locations(&data, &options.zones, file_zones).map_err(Failure::invalid)?;
     let directories: Vec<&Path> = zones.iter().map(|zone| zone.path.as_path()).chain([data.as_path()]).collect();
-    check_empty(&directories, &options.directory)?;
+    check_empty(&directories, &data, &options.directory)?;
     let locked = DataDirectory::open(&data, "--data").await.map_err(failed)?;
     // A gateway may have created a store before the lock was taken.
-    check_empty(&directories, &options.directory)?;
+    check_empty(&directories, &data, &options.directory)?;
     let zones = configured_locations(&locked.path, &options.zones, file_zones).map_err(Failure::invalid)?;
     let fill = async |engines: &Engines, store: &Store| {
         locked.record_store(Some((engines.log.store(), &zones))).map_err(failed)?;
@@ -305,7 +305,7 @@ async fn restore(
         data.display(),
         describe_omissions(&backup, &data)
     );
-    Report::print(output, &backup, findings, None, &summary)
+    BackupReport::print(output, &backup, findings, None, &summary)
 }
 
 /// A line for each difference from the original that the restored store's gateway will have.
@@ -326,10 +326,8 @@ fn describe_omissions(backup: &Backup, data: &Path) -> String {
 }
 
 /// Checks that the store's directories are outside the backup, and hold nothing but each other and the files that a backup omits.
-/// The data directory is the last one.
-fn check_empty(directories: &[&Path], backup: &Path) -> ClientResult<()> {
-    let of_data = |data: &&Path| [data.join(root_key::FILE_NAME), manifests::credentials_directory(data), data.join(SOCKET_NAME)];
-    let kept: Vec<PathBuf> = directories.last().into_iter().flat_map(of_data).collect();
+fn check_empty(directories: &[&Path], data: &Path, backup: &Path) -> ClientResult<()> {
+    let kept = [data.join(root_key::FILE_NAME), manifests::credentials_directory(data), data.join(SOCKET_NAME)];
     let backup = backup.canonicalize().map_err(failed)?;
     for directory in directories {
         let refused = |reason: &str| Failure::invalid(format!("{} {reason}. Nothing was changed.", directory.display()));

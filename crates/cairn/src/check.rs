@@ -37,15 +37,16 @@ pub fn run(options: &CheckOptions) -> ExitCode {
         }
     }
     // The manifests are checked together, because a Secret can be in another file than its Bucket.
-    match (!manifests.is_empty()).then(|| manifest::read(&manifests, None, CHECKS)) {
-        Some(Ok(found)) => {
-            for warning in &found.warnings {
-                Output::Text.warning(warning);
+    if !manifests.is_empty() {
+        match manifest::read(&manifests, None, CHECKS) {
+            Ok(found) => {
+                for warning in &found.warnings {
+                    Output::Text.warning(warning);
+                }
+                valid.push(format!("{} valid.\n", count(found.buckets.len() as u64, "Bucket is", "Buckets are")));
             }
-            valid.push(format!("{} valid.\n", count(found.buckets.len() as u64, "Bucket is", "Buckets are")));
+            Err(found) => errors.extend(found),
         }
-        Some(Err(found)) => errors.extend(found),
-        None => {}
     }
     if let Err(failure) = Output::Text.verbatim(&(), || valid.concat()) {
         return Output::Text.failure(&failure);

@@ -65,7 +65,7 @@ impl CloudNativePgOptions {
         if early_failover && own_zone.is_none() {
             return Err(invalid("cloudnativepg.early_failover needs own_zone, because each zone has one vote"));
         }
-        let voting_zone = own_zone.filter(|_| early_failover).map(|zone| zone.as_str().to_ascii_lowercase());
+        let voting_zone = if early_failover { own_zone.map(|zone| zone.as_str().to_ascii_lowercase()) } else { None };
         let settings = CloudNativePgSettings { cluster, api_server, credentials, voting_zone };
         let witness = CloudNativePg::new(&settings, database.clone());
         database.witness = Some(Arc::new(witness.map_err(|reason| invalid(&reason))?));
@@ -77,10 +77,11 @@ impl CloudNativePgOptions {
 pub fn gate_driver(name: &str) -> Result<Option<GateDriver>, ServeError> {
     let credentials = PathBuf::from(SERVICE_ACCOUNT);
     // With a kubeconfig, the operator manages another cluster than that of its pod.
-    let api_server = api_server_of_pod().filter(|_| std::env::var_os("KUBECONFIG").is_none());
-    let (Some(api_server), Ok(namespace)) = (api_server, std::fs::read_to_string(credentials.join("namespace"))) else {
+    if std::env::var_os("KUBECONFIG").is_some() {
         return Ok(None);
-    };
+    }
+    let Some(api_server) = api_server_of_pod() else { return Ok(None) };
+    let Ok(namespace) = std::fs::read_to_string(credentials.join("namespace")) else { return Ok(None) };
     let cluster = format!("{}/{name}", namespace.trim());
     let driver = GateDriver::new(&CloudNativePgSettings { cluster, api_server, credentials, voting_zone: None });
     driver.map(Some).map_err(|reason| ServeError(format!("cannot start the promotion gate: {reason}")))

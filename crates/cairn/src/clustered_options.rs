@@ -72,16 +72,19 @@ fn additional(
     own_zone: Option<&ZoneName>,
 ) -> Result<Database, ServeError> {
     let own = database.clone();
-    let first = first.clone();
+    let mut first = first.clone();
     let patroni_etcd = own.patroni_etcd.unwrap_or(first.patroni_etcd);
     let is_encrypted = patroni_etcd.iter().any(|endpoint| !is_plain(endpoint));
+    if !is_encrypted {
+        first.patroni_etcd_ca = None;
+        first.patroni_etcd_cert = None;
+        first.patroni_etcd_key = None;
+    }
     let options = PostgresqlOptions {
         password_file: own.password_file.or(first.password_file),
         ca: own.ca.or(first.ca),
         schema: own.schema.unwrap_or(first.schema),
-        patroni_etcd_ca: own.patroni_etcd_ca.or(first.patroni_etcd_ca.filter(|_| is_encrypted)),
-        patroni_etcd_cert: first.patroni_etcd_cert.filter(|_| is_encrypted),
-        patroni_etcd_key: first.patroni_etcd_key.filter(|_| is_encrypted),
+        patroni_etcd_ca: own.patroni_etcd_ca.or(first.patroni_etcd_ca),
         patroni_early_failover: first.patroni_early_failover && !patroni_etcd.is_empty(),
         patroni_etcd,
         patroni_scope: own.patroni_scope.unwrap_or(first.patroni_scope),
@@ -138,7 +141,7 @@ fn patroni(options: &PostgresqlOptions, own_zone: Option<&ZoneName>) -> Result<O
     };
     let namespace = options.patroni_namespace.clone();
     let scope = options.patroni_scope.clone();
-    let voting_zone = own_zone.filter(|_| options.patroni_early_failover).map(|zone| zone.as_str().to_ascii_lowercase());
+    let voting_zone = if options.patroni_early_failover { own_zone.map(|zone| zone.as_str().to_ascii_lowercase()) } else { None };
     Patroni::new(PatroniSettings { endpoints, namespace, scope, tls, user, voting_zone })
         .map(Some)
         .map_err(|message| invalid(&message))

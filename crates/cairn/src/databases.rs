@@ -43,7 +43,8 @@ impl Services {
         environment: &Environment,
         engines: &Engines,
         first: &Arc<Store>,
-        (keys, config): (&KeyRing, &StoreConfig),
+        keys: &KeyRing,
+        config: &StoreConfig,
         options: &ServeOptions,
     ) -> Self {
         let additional = (1..).zip(engines.additional()).map(|(database, engines)| {
@@ -121,7 +122,7 @@ impl Services {
 /// Creates the router, and starts the job that reconciles its bucket names.
 fn shard(engines: &Engines, databases: &Databases) -> Arc<ShardedStore> {
     let takes_buckets = std::iter::once(engines.takes_buckets()).chain(engines.additional().iter().map(|one| one.takes_buckets));
-    let for_new_buckets = takes_buckets.enumerate().filter_map(|(number, takes)| takes.then_some(number));
+    let for_new_buckets = takes_buckets.enumerate().filter(|(_, takes)| *takes).map(|(number, _)| number);
     let sharded = ShardedStore::new(databases.clone(), for_new_buckets.collect());
     if !databases.additional().is_empty() {
         sharded.start_reconciliation();

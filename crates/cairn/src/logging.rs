@@ -82,11 +82,19 @@ pub fn health() -> Health {
 /// The finding for `cairn status`.
 pub fn warning() -> Option<String> {
     let Health { dropped, stalled_for, error } = health();
-    let stall = (stalled_for >= STALL_MIN).then(|| format!("it has accepted no line for {} s", stalled_for.as_secs()));
-    let fault = error.or(stall).map(|cause| format!("The gateway cannot write its log: {cause}. Check its standard error."));
+    let cause = match error {
+        None if stalled_for >= STALL_MIN => Some(format!("it has accepted no line for {} s", stalled_for.as_secs())),
+        error => error,
+    };
+    let mut sentences = Vec::new();
+    if let Some(cause) = cause {
+        sentences.push(format!("The gateway cannot write its log: {cause}. Check its standard error."));
+    }
     let lost = dropped[Log::Audit as usize];
-    let loss = (lost > 0).then(|| format!("The gateway has dropped {lost} of the audit log's lines since it started."));
-    fault.into_iter().chain(loss).reduce(|fault, loss| format!("{fault} {loss}"))
+    if lost > 0 {
+        sentences.push(format!("The gateway has dropped {lost} of the audit log's lines since it started."));
+    }
+    if sentences.is_empty() { None } else { Some(sentences.join(" ")) }
 }
 
 /// Adds the metrics of the log, which every service has.
@@ -100,13 +108,16 @@ pub fn expose(exposition: &mut Exposition) {
 }
 
 /// The subscriber's output. It gets each event in one write, and reports no error, because the subscriber would then panic.
-struct Events(Log, LogFormat);
+struct Events {
+    log: Log,
+    format: LogFormat,
+}
 
 impl Write for Events {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         // A line of text can have colours, so `EscapedFields` has escaped it.
-        let is_json = self.1 == LogFormat::Json;
-        write(self.0, if is_json { escape::json(&String::from_utf8_lossy(line)).as_bytes().to_vec() } else { line.to_vec() });
+        let is_json = self.format == LogFormat::Json;
+        write(self.log, if is_json { escape::json(&String::from_utf8_lossy(line)).as_bytes().to_vec() } else { line.to_vec() });
         Ok(line.len())
     }
 
@@ -119,11 +130,12 @@ impl MakeWriter<'_> for Events {
     type Writer = Self;
 
     fn make_writer(&self) -> Self {
-        Self(self.0, self.1)
+        Self { log: self.log, format: self.format }
     }
 
     fn make_writer_for(&self, event: &tracing::Metadata<'_>) -> Self {
-        Self(if event.target() == AUDIT_LOG { Log::Audit } else { self.0 }, self.1)
+        let log = if event.target() == AUDIT_LOG { Log::Audit } else { self.log };
+        Self { log, format: self.format }
     }
 }
 
@@ -168,7 +180,10 @@ impl LogFormat {
         let filter = cairn_config::variable("CAIRN_LOG").map(|filter| EnvFilter::try_new(with_audit_log(&filter))).transpose();
         let invalid = filter.as_ref().err().map(ToString::to_string);
         let filter = filter.ok().flatten().unwrap_or_else(|| DEFAULT_FILTER.into());
-        let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(Events(Log::General, self)).with_target(false);
+        let log = tracing_subscriber::fmt()
+            .with_env_filter(filter)
+            .with_writer(Events { log: Log::General, format: self })
+            .with_target(false);
         match self {
             Self::Text => log.with_ansi(std::io::stderr().is_terminal()).fmt_fields(EscapedFields).init(),
             Self::Json => {

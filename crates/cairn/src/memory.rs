@@ -60,7 +60,7 @@ impl Budget {
         *OF_PROCESS.get_or_init(|| Self::detect(None))
     }
 
-    /// The budget of a migration's destination, which runs beside the source.
+    /// The budget of a migration's target, which runs beside the source.
     pub fn for_second_store(self) -> Self {
         Self { bytes: (self.bytes / 4).min(STANDARD), ..self }
     }
@@ -74,7 +74,9 @@ impl Budget {
         let _ = OF_PROCESS.set(self);
         let wants_huge_pages = allocator::configure(self.bytes);
         let mut builder = Builder::new_multi_thread();
-        if let Some(workers) = self.reduced_workers(cores()).filter(|_| std::env::var_os("TOKIO_WORKER_THREADS").is_none()) {
+        if std::env::var_os("TOKIO_WORKER_THREADS").is_none()
+            && let Some(workers) = self.reduced_workers(cores())
+        {
             builder.worker_threads(workers);
         }
         let runtime = builder.max_blocking_threads(self.blocking_threads()).enable_all().build()?;
@@ -95,7 +97,7 @@ impl Budget {
             warnings.push(format!("the memory budget is {self}, but the process can get only {} MiB", limit / MIB));
         }
         let sizes = [
-            ("catalog.cache_size", options.catalog_cache_size.filter(|_| options.postgresql.connection.is_none())),
+            ("catalog.cache_size", if options.postgresql.connection.is_none() { options.catalog_cache_size } else { None }),
             ("chunks.cache_size", options.chunk_cache_size),
             ("limits.max_body_memory", options.limits.max_body_memory),
             ("limits.http2_upload_memory", options.limits.http2_upload_memory),

@@ -82,14 +82,19 @@ pub async fn check_directories(environment: &Environment, options: &ServeOptions
     let mut of_minio = data.join(SYSTEM_DIRECTORY).exists().then_some(data);
     let may_create = options.postgresql.connection.is_none() && last_store::may_create(data);
     // The caller reports invalid zones.
-    let zones = configured_locations(data, &options.zones, &options.file_zones).ok().filter(|_| may_create);
+    let zones = if may_create { configured_locations(data, &options.zones, &options.file_zones).ok() } else { None };
     let mut is_new = zones.is_some();
     let zones = zones.as_ref().map_or(&[][..], |zones| &zones[..]);
     for (zone, names) in zones.iter().zip(join_all(zones.iter().map(|zone| list(environment, &zone.path))).await) {
         let has = |wanted: &str| names.iter().flatten().any(|name| name == wanted);
         // A disk that hangs may hold a store.
-        is_new &= !has("identity") && !names.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::TimedOut);
-        of_minio = of_minio.or(has(SYSTEM_DIRECTORY).then_some(zone.path.as_path()));
+        let hangs = names.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::TimedOut);
+        if hangs || has("identity") {
+            is_new = false;
+        }
+        if of_minio.is_none() && has(SYSTEM_DIRECTORY) {
+            of_minio = Some(zone.path.as_path());
+        }
     }
     let Some(directory) = of_minio else { return Ok(()) };
     let found = format!("{} holds the data of a MinIO server ({SYSTEM_DIRECTORY}), which Cairn cannot read", directory.display());

@@ -23,7 +23,7 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::admin::{load_destination, network};
+use crate::admin::{load_target, network};
 use crate::banner::Banner;
 use crate::cli::ServeOptions;
 use crate::data_directory::{self, DataDirectory};
@@ -86,7 +86,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
     let proxy_port = proxy_port(&options)?;
     let endpoints = endpoints(&options, listener.local_addr().unwrap_or(options.listen), tls.is_some());
     let root = root_key::load(&data.path)?;
-    let admin = Admin::new(zones.clone(), load_destination);
+    let admin = Admin::new(zones.clone(), load_target);
     if let Some(root) = &root {
         admin.set_root_key(root.credentials.clone());
     }
@@ -125,8 +125,8 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
         let mut config = store_config(&engines, preference, &options);
         config.zones.names = zones.each_ref().map(|(name, _)| name.to_string());
         let (store, root) =
-            open_store(&environment, &engines, &data.path, root, (&keys, &config), options.encrypt_new_store).await?;
-        let services = Services::start(&environment, &engines, &store, (&keys, &config), &options);
+            open_store(&environment, &engines, &data.path, root, &keys, &config, options.encrypt_new_store).await?;
+        let services = Services::start(&environment, &engines, &store, &keys, &config, &options);
         services.databases.follow().await;
         let lacks_key_backup = encryption::prepare(&store, &engines).await?;
         services.history.register().await;
@@ -318,7 +318,8 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     let databases = 1 + engines.additional().len();
     config.has_history = true;
     // Reads and writes that wait for additional databases each get a quarter of the gateway's requests.
-    config.waiting_requests_max = (options.limits.limits(Budget::of_process()).requests_max / 4 / (databases - 1).max(1)).max(1);
+    let requests_max = options.limits.limits(Budget::of_process()).requests_max;
+    config.waiting_requests_max = (requests_max / 4 / (databases - 1).max(1)).max(1);
     config.replicator.preference = preference;
     config.replicator.has_own_zone = options.own_zone.is_some();
     if let Some(bytes) = options.chunk_cache_size {
@@ -327,8 +328,10 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     config.deletion.deletes_per_second = options.garbage_deletes_per_second;
     config.compaction.moves_per_second = options.garbage_moves_per_second;
     config.scrub.bytes_per_second = options.scrub_rate;
-    (config.scrub.period, config.scrub.pause) = (options.scrub_period, options.scrub_pause());
-    (config.repair.bytes_per_second, config.quarantine.bytes_per_second) = (options.repair_rate, options.repair_rate);
+    config.scrub.period = options.scrub_period;
+    config.scrub.pause = options.scrub_pause();
+    config.repair.bytes_per_second = options.repair_rate;
+    config.quarantine.bytes_per_second = options.repair_rate;
     config.repair.is_adaptive = !options.sources.is_set("repair.rate");
     config.repair.memory_max /= databases;
     config.replicator.shared_clients = Some(Arc::default());
@@ -361,7 +364,8 @@ async fn open_store(
     engines: &Engines,
     data: &Path,
     root: Option<RootKey>,
-    (keys, config): (&KeyRing, &StoreConfig),
+    keys: &KeyRing,
+    config: &StoreConfig,
     encrypts_new_store: bool,
 ) -> Result<(Arc<Store>, Option<RootKey>), ServeError> {
     let store = Store::start(StoreParts {
@@ -390,7 +394,7 @@ async fn open_store(
                 cairn_config::command::complete("`cairn admin key create --root`")
             );
         }
-        return Ok((store, root.filter(|_| known)));
+        return Ok((store, if known { root } else { None }));
     }
     let root = match root {
         Some(root) => root,

@@ -71,10 +71,10 @@ impl Files {
 }
 
 /// The certificates in use, and the result of the latest read.
-struct State {
+struct ReloadState {
     config: Arc<ServerConfig>,
     /// The start and end of the certificate's validity in Unix seconds, if they could be parsed.
-    validity: Option<(u64, u64)>,
+    validity: Option<certificate::Validity>,
     /// The CAs with which `config` verifies clients.
     client_cas: Vec<CertificateDer<'static>>,
     /// The hash of the contents that were read last, valid or not.
@@ -89,7 +89,7 @@ struct State {
 pub struct Certificates {
     purpose: Purpose,
     files: Files,
-    state: Mutex<State>,
+    state: Mutex<ReloadState>,
     replaced: Counter,
     failed: Counter,
 }
@@ -114,8 +114,8 @@ impl Certificates {
     /// Loads the certificates. Blocks on disk I/O.
     pub fn load(purpose: Purpose, files: Files) -> Result<Self, String> {
         let contents = Contents::read(&files)?;
-        let (config, validity, client_cas) = contents.config(purpose, &files)?;
-        let state = State { config, validity, client_cas, seen: contents.hash(), is_unreadable: false, is_unusable: false };
+        let Loaded { config, validity, client_cas } = contents.config(purpose, &files)?;
+        let state = ReloadState { config, validity, client_cas, seen: contents.hash(), is_unreadable: false, is_unusable: false };
         Ok(Self { purpose, files, state: Mutex::new(state), replaced: Counter::new(), failed: Counter::new() })
     }
 
@@ -131,16 +131,16 @@ impl Certificates {
             replaced: self.replaced.get(),
             failed: self.failed.get(),
             is_stale: state.is_unreadable || state.is_unusable,
-            not_after_seconds: state.validity.map(|(_, not_after)| not_after),
-            not_before_seconds: state.validity.map(|(not_before, _)| not_before),
+            not_after_seconds: state.validity.map(|validity| validity.not_after),
+            not_before_seconds: state.validity.map(|validity| validity.not_before),
         }
     }
 
     /// An expired certificate must not replace one that is still valid.
-    fn not_expired(&self, usable: Loaded, in_use: Option<(u64, u64)>) -> Result<Loaded, String> {
+    fn not_expired(&self, usable: Loaded, in_use: Option<certificate::Validity>) -> Result<Loaded, String> {
         let now = UnixTime::now().as_secs();
-        let is_expired = |validity: Option<(u64, u64)>| validity.is_some_and(|(_, not_after)| not_after < now);
-        if is_expired(usable.1) && !is_expired(in_use) {
+        let is_expired = |validity: Option<certificate::Validity>| validity.is_some_and(|validity| validity.not_after < now);
+        if is_expired(usable.validity) && !is_expired(in_use) {
             return Err(format!("{} cannot be used: the certificate in it has expired", self.files.certificate.display()));
         }
         Ok(usable)
@@ -178,7 +178,7 @@ impl Certificates {
             }
         };
         match outcome {
-            Ok((config, validity, client_cas)) => {
+            Ok(Loaded { config, validity, client_cas }) => {
                 tracing::info!(listener, "reloaded the TLS certificates");
                 self.replaced.add(1);
                 state.config = config;
@@ -216,7 +216,7 @@ impl ClientCas for Certificates {
         };
         let ca = cas.iter().find(verifies)?;
         // An issuer that has expired already was not needed for the verification.
-        let expiries = client.chain.iter().filter_map(|der| Some(certificate::validity(der)?.1));
+        let expiries = client.chain.iter().filter_map(|der| Some(certificate::validity(der)?.not_after));
         Some((fingerprint(ca), expiries.filter(|expiry| *expiry >= now.as_secs()).min().unwrap_or(u64::MAX)))
     }
 }
@@ -309,7 +309,11 @@ const HTTP2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
 
 /// A server configuration, its certificate's validity period and the CAs of its clients.
-type Loaded = (Arc<ServerConfig>, Option<(u64, u64)>, Vec<CertificateDer<'static>>);
+struct Loaded {
+    config: Arc<ServerConfig>,
+    validity: Option<certificate::Validity>,
+    client_cas: Vec<CertificateDer<'static>>,
+}
 
 /// The files' contents, in the order of [`Files::all`].
 struct Contents(Vec<Zeroizing<String>>);
@@ -366,7 +370,7 @@ impl Contents {
                 config.send_tls13_tickets = 0;
             }
         }
-        Ok((Arc::new(config), validity, client_cas))
+        Ok(Loaded { config: Arc::new(config), validity, client_cas })
     }
 }
 

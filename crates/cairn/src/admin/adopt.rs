@@ -15,7 +15,7 @@ use cairn_admin_client::output::Output;
 
 /// The output of the command.
 #[derive(Debug, Serialize)]
-struct Report {
+struct AdoptionReport {
     done: bool,
     zones: Vec<Zone>,
 }
@@ -68,11 +68,11 @@ pub async fn run(
             ))
         })?;
     }
-    let report = Report { done: confirm, zones };
+    let report = AdoptionReport { done: confirm, zones };
     output.result(&report, || text(&report))
 }
 
-fn text(report: &Report) -> String {
+fn text(report: &AdoptionReport) -> String {
     let mut text = String::new();
     for Zone { name, path, batch, incarnation, .. } in &report.zones {
         let line = match (batch, incarnation) {

@@ -1,4 +1,4 @@
-//! Opens the destination store of a migration for the admin server.
+//! Opens the target store of a migration for the admin server.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use crate::foundation::{Engines, Foundation};
 use crate::master_key::{self, KeyFile};
 use crate::memory::Budget;
 
-/// Reads the configuration file of a migration's destination store.
-pub fn load_destination(configuration: &Path) -> Result<Box<dyn Destination>, String> {
+/// Reads the configuration file of a migration's target store.
+pub fn load_target(configuration: &Path) -> Result<Box<dyn Destination>, String> {
     let options = crate::config::of_file(configuration)?;
     let budget = Budget::of_process().for_second_store();
     let foundation = Foundation::of(&options.data, &options, budget).map_err(|error| error.0)?;
@@ -27,22 +27,22 @@ pub fn load_destination(configuration: &Path) -> Result<Box<dyn Destination>, St
                 .to_owned(),
         );
     }
-    Ok(Box::new(ConfiguredDestination { data: options.data, foundation, key_file }))
+    Ok(Box::new(ConfiguredTarget { data: options.data, foundation, key_file }))
 }
 
-struct ConfiguredDestination {
+struct ConfiguredTarget {
     data: PathBuf,
     foundation: Foundation,
     key_file: Option<KeyFile>,
 }
 
-struct OpenDestination {
+struct OpenTarget {
     environment: Environment,
     engines: Engines,
     directory: Option<DataDirectory>,
 }
 
-impl Destination for ConfiguredDestination {
+impl Destination for ConfiguredTarget {
     fn open(self: Box<Self>) -> BoxFuture<'static, Result<Box<dyn DestinationEngines>, String>> {
         Box::pin(async move {
             let environment = Environment::real();
@@ -58,12 +58,12 @@ impl Destination for ConfiguredDestination {
                 None => self.foundation.open(&environment, keys).await,
             };
             let engines = engines.map_err(|error| error.0)?;
-            Ok(Box::new(OpenDestination { environment, engines, directory }) as _)
+            Ok(Box::new(OpenTarget { environment, engines, directory }) as _)
         })
     }
 }
 
-impl DestinationEngines for OpenDestination {
+impl DestinationEngines for OpenTarget {
     fn catalog(&self) -> AdminCatalog {
         AdminCatalog::new(self.engines.catalog())
     }

@@ -32,7 +32,7 @@ use crate::master_key::ExportedKeyOptions;
 /// The output of the command.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Report {
+struct ChoiceReport {
     done: bool,
     histories: Vec<Summary>,
     /// The directories that received the contents of the other zones.
@@ -111,7 +111,8 @@ pub async fn run(
     data: &Path,
     zones: &[(ZoneName, PathBuf)],
     name: Option<ZoneName>,
-    (confirm, accepts_data_loss): (bool, bool),
+    confirm: bool,
+    accepts_data_loss: bool,
     keys: &ExportedKeyOptions,
     output: Output,
 ) -> ClientResult<()> {
@@ -121,7 +122,7 @@ pub async fn run(
     let histories = candidates.histories.clone();
     let chosen = name.map(|name| candidates.history_of(&name).cloned()).transpose().map_err(Failure::invalid)?;
     let summaries = histories.iter().map(|history| Summary::of(history, Some(history) == chosen.as_ref())).collect();
-    let mut report = Report { done: confirm, histories: summaries, ..Report::default() };
+    let mut report = ChoiceReport { done: confirm, histories: summaries, ..ChoiceReport::default() };
     let Some(chosen) = chosen else {
         return output.result(&report, || match &report.histories[..] {
             [only] if only.zones.len() > 1 => only.line() + "The zones agree, so there is nothing to choose.\n",
@@ -178,7 +179,7 @@ fn export_command(history: &History, zones: &[ZoneLocation], kept: &[PathBuf], s
     let directories: Vec<String> = kept.iter().filter(is_own).map(|path| quoted_path(path)).collect();
     let directories = directories.join(" ");
     let since = iso8601_string(since_ms);
-    (!directories.is_empty()).then(|| format!("cairn admin zone export {directories} --since {since} --to DIR"))
+    if directories.is_empty() { None } else { Some(format!("cairn admin zone export {directories} --since {since} --to DIR")) }
 }
 
 fn describe(cost: &Cost) -> String {
@@ -200,7 +201,7 @@ fn describe(cost: &Cost) -> String {
     text
 }
 
-fn text(report: &Report) -> String {
+fn text(report: &ChoiceReport) -> String {
     let mut text = String::new();
     for history in &report.histories {
         let _ = write!(text, "{} {}", if history.chosen { "Keep:     " } else { "Set aside:" }, history.line());

@@ -335,7 +335,7 @@ async fn dispatch(options: AdminOptions, output: Output) -> ClientResult<ExitCod
         AdminCommand::Zone(ZoneCommand::Export(options)) => Box::pin(export::run(*options, output)).await,
         AdminCommand::Zone(ZoneCommand::ChooseHistory { name, options, accept_data_loss, keys }) => {
             let zones = options.zones(&data, &file_zones);
-            Box::pin(choose::run(&data, &zones, name, (options.confirmation.apply, accept_data_loss), &keys, output)).await
+            Box::pin(choose::run(&data, &zones, name, options.confirmation.apply, accept_data_loss, &keys, output)).await
         }
         AdminCommand::Zone(ZoneCommand::AdoptDirectory { names, options }) => {
             adopt::run(&data, &options.zones(&data, &file_zones), &names, options.confirmation.apply, output).await

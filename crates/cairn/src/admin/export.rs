@@ -28,7 +28,7 @@ use futures::StreamExt as _;
 use serde::Serialize;
 use zeroize::Zeroizing;
 
-use self::destination::{Destination, INDEX, NUMBERED};
+use self::destination::{ExportDirectory, INDEX, NUMBERED};
 use super::rows::{self, Rows, Version};
 use crate::data_directory::resolve_outside;
 use crate::master_key::ExportedKeyOptions;
@@ -56,7 +56,7 @@ pub struct ZoneExportOptions {
 /// A line of the listing or of the index.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Entry {
+struct ExportedVersion {
     tenant: String,
     bucket: String,
     in_trash: bool,
@@ -76,7 +76,7 @@ struct Entry {
     problem: Option<String>,
 }
 
-impl Entry {
+impl ExportedVersion {
     fn of(rows: &Rows, version: &Version) -> rows::Result<Self> {
         let bucket: BucketRecord =
             record(rows, BUCKETS, &tables::bucket_key(version.bucket))?.ok_or("a version's bucket has no record")?;
@@ -128,7 +128,7 @@ fn headers(metadata: &ObjectMetadata) -> BTreeMap<String, String> {
 /// The result of an export.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Report {
+struct ExportReport {
     exported: u64,
     bytes: u64,
     /// The exported versions whose files have a number for a name.
@@ -168,7 +168,7 @@ pub async fn run(options: ZoneExportOptions, output: Output) -> ClientResult<()>
             !version.as_ref().is_ok_and(|version| Duration::from_millis(version.record.summary.last_modified.0) < since)
         })
         .filter_map(|version| {
-            let found = version.and_then(|version| Ok((Entry::of(&rows, &version)?, version)));
+            let found = version.and_then(|version| Ok((ExportedVersion::of(&rows, &version)?, version)));
             is_complete &= found.is_ok();
             found.inspect_err(|error| output.warning(&format!("Some rows of the catalog cannot be read: {error}."))).ok()
         });
@@ -203,7 +203,7 @@ fn read_customer_key(path: &Path) -> ClientResult<CustomerKey> {
 }
 
 /// Prints one line for each version, as text or as JSON.
-fn list(entries: impl Iterator<Item = Entry>, output: Output) -> ClientResult<()> {
+fn list(entries: impl Iterator<Item = ExportedVersion>, output: Output) -> ClientResult<()> {
     let mut versions = 0;
     let mut size = 0;
     for entry in entries {
@@ -229,12 +229,12 @@ fn list(entries: impl Iterator<Item = Entry>, output: Output) -> ClientResult<()
 
 async fn copy_all(
     reader: &Reader<'_>,
-    entries: impl Iterator<Item = (Entry, Version)>,
+    entries: impl Iterator<Item = (ExportedVersion, Version)>,
     to: &Path,
     output: Output,
-) -> io::Result<Report> {
-    let mut destination = Destination::create(to)?;
-    let mut report = Report::default();
+) -> io::Result<ExportReport> {
+    let mut destination = ExportDirectory::create(to)?;
+    let mut report = ExportReport::default();
     let mut progress = Progress::new(output);
     for (mut entry, version) in entries {
         progress.show(&format!("Exporting. {} so far.", bytes(report.bytes)), None);
@@ -257,7 +257,7 @@ async fn copy_all(
         destination.add_to_index(&entry)?;
     }
     destination.sync()?;
-    Ok(Report { numbered: destination.numbered, ..report })
+    Ok(ExportReport { numbered: destination.numbered, ..report })
 }
 
 /// Reads versions as a gateway does, so every frame is verified (B1, C3).
@@ -305,7 +305,7 @@ impl Reader<'_> {
 
 const NO_DATA: &str = "its data is corrupt, or not in these directories. Name the other zones' directories of this history too";
 
-fn text(report: &Report, to: &Path) -> String {
+fn text(report: &ExportReport, to: &Path) -> String {
     let exported = count(report.exported, "version", "versions");
     let numbered = match report.numbered {
         0 => String::new(),

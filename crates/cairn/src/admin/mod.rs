@@ -8,4 +8,4 @@ mod export;
 pub mod network;
 mod rows;
 
-pub use self::backend::load_destination;
+pub use self::backend::load_target;

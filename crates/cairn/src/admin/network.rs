@@ -19,9 +19,9 @@ pub fn settings(options: &ServeOptions) -> Result<Option<(Settings, Arc<Certific
     let api = &options.admin_api;
     let Some(address) = api.listen else { return Ok(None) };
     let refuse = |reason: &str| ServeError(format!("cannot serve the admin API on {address}: {reason}."));
-    let (((Some(certificate), Some(key)), _) | (_, (Some(certificate), Some(key)))) =
-        ((&api.tls_cert, &api.tls_key), (&options.tls_cert, &options.tls_key))
-    else {
+    let own_files = api.tls_cert.as_ref().zip(api.tls_key.as_ref());
+    let s3_files = options.tls_cert.as_ref().zip(options.tls_key.as_ref());
+    let Some((certificate, key)) = own_files.or(s3_files) else {
         return Err(refuse(
             "it requires TLS, and no certificate is set. Set --admin-api-tls-cert and --admin-api-tls-key, or --tls-cert and \
              --tls-key to use one certificate for S3 too",

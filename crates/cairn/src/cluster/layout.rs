@@ -119,7 +119,10 @@ impl ClusterFile {
                         layout.load_balancers.push(network.to_string());
                     }
                 }
-                "tls" => (layout.tls, layout.tls_offset) = (boolean(&single).map_err(|error| invalid(&error))?, offset),
+                "tls" => {
+                    layout.tls = boolean(&single).map_err(|error| invalid(&error))?;
+                    layout.tls_offset = offset;
+                }
                 "volume_size" => {
                     layout.volume_mib = size_in(64 * MIB..=VOLUME_MIB_MAX * MIB)(&single).map_err(|error| invalid(&error))? / MIB;
                 }
@@ -214,7 +217,8 @@ impl ClusterFile {
         let database = match keys.get("database") {
             Some(value) if is_first => Some(directory(string("database", value)?, value)?),
             Some(value) => return error_at(value.span().start, "only the first host of a zone runs PostgreSQL; remove database"),
-            None => is_first.then(|| "/var/lib".to_owned()),
+            None if is_first => Some("/var/lib".to_owned()),
+            None => None,
         };
         let disks = keys.get("disks").map(disks).transpose()?.unwrap_or_default();
         self.hosts.push(Host { name, zone, address, disks, database, offset });

@@ -22,7 +22,7 @@ use self::layout::ClusterFile;
 use self::output::Output;
 use self::rotation::Step;
 use self::secrets::Secrets;
-use self::state::State;
+use self::state::InstalledCluster;
 use crate::config::values::ParseError;
 
 /// The size limit of the cluster file.
@@ -76,7 +76,7 @@ fn init(options: &InitOptions, environment: &Environment) -> Result<String, Stri
     let mut layout = ClusterFile::parse(&text, options.file.parent()).map_err(located)?;
     let output = Output::open(options.output.clone().unwrap_or_else(|| default_output(&options.file)))?;
     let previous = output.state()?;
-    let mut state = State::after(previous.as_ref(), &mut layout, options.allow_removal).map_err(located)?;
+    let mut state = InstalledCluster::after(previous.as_ref(), &mut layout, options.allow_removal).map_err(located)?;
     render::check_gateway_settings(&layout).map_err(located)?;
     if let Some(step) = options.rotate {
         if previous.is_none() {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use cairn_config::file::{Cause, FileError, read_text};
 
 use super::secrets::Secrets;
-use super::state::State;
+use super::state::InstalledCluster;
 
 const STATE: &str = "state.json";
 const SECRETS: &str = "secrets";
@@ -44,7 +44,7 @@ impl Output {
     }
 
     /// What the previous run recorded.
-    pub fn state(&self) -> Result<Option<State>, String> {
+    pub fn state(&self) -> Result<Option<InstalledCluster>, String> {
         let path = self.directory.join(STATE);
         let damaged = |cause: &dyn std::fmt::Display| format!("{} is {cause}. Restore it from your backup", path.display());
         match read(&path)? {
@@ -68,7 +68,7 @@ impl Output {
     }
 
     /// Writes the secrets first, so that no host's directory holds one that the next run would generate anew.
-    pub fn write(&self, secrets: &Secrets, state: &State, files: &Files) -> Result<(), String> {
+    pub fn write(&self, secrets: &Secrets, state: &InstalledCluster, files: &Files) -> Result<(), String> {
         let write_all = || {
             for (name, text) in &secrets.files {
                 replace(&self.secret_path(name), text)?;

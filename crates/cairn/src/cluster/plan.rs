@@ -5,7 +5,7 @@ use super::output::{Files, HOSTS, Output};
 use super::ports::{HealthPort, PROXY_PROTOCOL};
 use super::render::{GATEWAY_FILE, S3_CERTIFICATE, Service, connections, services};
 use super::rotation::{Rotation, Step, secret_name};
-use super::state::State;
+use super::state::InstalledCluster;
 
 const WAIT: &str = "sudo cairn admin --config /etc/cairn/cairn.toml zone wait";
 const NO_BACKUP: &str = "\nwarning: the catalog has no backup, and the objects cannot be read without it. Set backup.destination \
@@ -15,7 +15,7 @@ const NO_BALANCERS: &str = "\nwarning: behind a load balancer, policies and logs
 const PATRONICTL: &str = "sudo patronictl -c /etc/cairn/patroni";
 
 /// Compares the new files with those in the output directory, so it must run before they are written.
-pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>, files: &Files) -> String {
+pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&InstalledCluster>, files: &Files) -> String {
     let directory = output.directory.display();
     let install = |host: &Host| installation(output, host);
     let changed_below = |prefix: &str| -> Vec<&String> {
@@ -34,7 +34,9 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
         // A load balancer must leave a port before the gateways close it, and must not use one before they have opened it.
         let are_balancers_first = previous.has_proxy_protocol && layout.load_balancers.is_empty();
         let mut update = has_changed("haproxy").then(|| format!("Update the load balancers, and reload them: {balancers}"));
-        steps.extend(update.take_if(|_| are_balancers_first));
+        if are_balancers_first {
+            steps.extend(update.take());
+        }
         let hosts = layout.hosts.len();
         let needed = connections(layout.hosts.len());
         if needed > connections(previous.hosts.len()) {

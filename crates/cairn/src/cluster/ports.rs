@@ -41,8 +41,11 @@ impl HealthPort {
 
 /// The key of `gateway_settings` that takes the port of the PROXY protocol, if the cluster needs that port.
 pub fn proxy_protocol_conflict(layout: &ClusterFile) -> Option<String> {
+    if layout.load_balancers.is_empty() {
+        return None;
+    }
     let taken = own_listeners(layout).into_iter().find(|(_, address)| address.port() == PROXY_PROTOCOL);
-    taken.filter(|_| !layout.load_balancers.is_empty()).map(|(key, _)| key)
+    taken.map(|(key, _)| key)
 }
 
 /// Invalid settings have none. They are reported with the whole gateway's file.

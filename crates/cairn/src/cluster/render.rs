@@ -90,7 +90,9 @@ pub fn services(layout: &ClusterFile, host: &Host) -> Vec<Service> {
         services.push(Service { port: Some(8079 + disk.number), ..server });
     }
     services.push(service("cairn", "gateway", "cairn", "gateway", "/var/lib", "cairn"));
-    if let Some(database) = host.database.as_ref().filter(|_| layout.backup.is_some()) {
+    if layout.backup.is_some()
+        && let Some(database) = &host.database
+    {
         services.push(service("cairn-backup", "backup", "postgres", "backup", database, "cairn-backup"));
     }
     services.push(service("cairn-upkeep", "upkeep", "root", "upkeep", "/var/lib", "cairn-upkeep"));
@@ -213,7 +215,11 @@ pub fn all(layout: &ClusterFile, secrets: &Secrets, output: &Path) -> Result<Fil
                 ],
                 _ => Vec::new(),
             };
-            own.extend(tls_files(secrets, host).filter(|_| !matches!(service.kind, "backup" | "gate")).into_iter().flatten());
+            if !matches!(service.kind, "backup" | "gate")
+                && let Some(tls) = tls_files(secrets, host)
+            {
+                own.extend(tls);
+            }
             for (name, text) in own {
                 add(&format!("etc/{}/{name}", service.configuration), text);
             }

@@ -31,7 +31,8 @@ impl Rotation {
         match self.0 % 3 {
             1 => Some(Step::Trust),
             2 => Some(Step::Switch),
-            _ => (self.0 > 0).then_some(Step::Retire),
+            _ if self.0 > 0 => Some(Step::Retire),
+            _ => None,
         }
     }
 

@@ -13,7 +13,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use super::layout::{ClusterFile, Host};
 use super::output::Output;
 use super::rotation::{Rotation, secret_name};
-use super::state::State;
+use super::state::InstalledCluster;
 use crate::doctor::certificate::validity;
 use crate::root_key;
 
@@ -56,7 +56,7 @@ impl Secrets {
     pub fn load(
         output: &Output,
         layout: &ClusterFile,
-        previous: Option<&State>,
+        previous: Option<&InstalledCluster>,
         rotation: Rotation,
         environment: &Environment,
     ) -> Result<Self, String> {
@@ -166,7 +166,8 @@ impl Loader<'_> {
         parameters.distinguished_name.push(DnType::OrganizationName, "Cairn");
         parameters.distinguished_name.push(DnType::OrganizationalUnitName, unit);
         let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(self.now.as_secs());
-        (parameters.not_before, parameters.not_after) = (now - BACKDATE, now + lifetime);
+        parameters.not_before = now - BACKDATE;
+        parameters.not_after = now + lifetime;
         Ok(parameters)
     }
 
@@ -199,7 +200,7 @@ impl Loader<'_> {
         let file = format!("{prefix}-{}.pem", host.name);
         let is_current = |text: &String| {
             let period = CertificateDer::from_pem_slice(text.as_bytes()).ok().and_then(|certificate| validity(&certificate));
-            text.starts_with(&header) && period.is_some_and(|(_, end)| end > (self.now + RENEW_BEFORE).as_secs())
+            text.starts_with(&header) && period.is_some_and(|period| period.not_after > (self.now + RENEW_BEFORE).as_secs())
         };
         let text = if let Some(text) = self.output.secret(&file)?.filter(|text| self.is_in_use && is_current(text)) {
             text

@@ -13,7 +13,7 @@ const REMOVAL: &str = "Drain or abandon its volumes (docs/operations/zones.md), 
 
 /// The contents of `state.json`.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct State {
+pub struct InstalledCluster {
     tls: bool,
     pub hosts: Vec<KnownHost>,
     /// Whether a run has generated the passphrase of the backups.
@@ -36,7 +36,7 @@ pub struct KnownHost {
     disks: BTreeMap<String, usize>,
 }
 
-impl State {
+impl InstalledCluster {
     /// Checks the layout against the previous run, and gives its disks the numbers that they had then.
     pub fn after(previous: Option<&Self>, layout: &mut ClusterFile, allows_removal: bool) -> Result<Self, ParseError> {
         if let Some(previous) = previous {
@@ -88,7 +88,7 @@ impl KnownHost {
             return error_at(host.offset, format!("{} holds data of zone {}, and cannot move to another", self.name, self.zone));
         }
         let missing = self.disks.keys().find(|path| host.disks.iter().all(|disk| disk.path != **path));
-        if let Some(path) = missing.filter(|_| !allows_removal) {
+        if !allows_removal && let Some(path) = missing {
             return error_at(host.offset, format!("the disk {path} of {} is missing. {REMOVAL}", self.name));
         }
         let mut unused = (1..=2 * DISKS_MAX).filter(|number| !self.disks.values().any(|used| used == number));

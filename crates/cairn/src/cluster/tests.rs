@@ -241,7 +241,8 @@ fn the_s3_certificate_suits_apple_and_is_renewed_without_a_restart() {
     workstation.run(example(), false).unwrap();
     let pem = || workstation.read("hosts/gland-1/etc/gateway/s3.pem");
     let before = pem();
-    let (from, to) = crate::doctor::certificate::validity(&CertificateDer::from_pem_slice(before.as_bytes()).unwrap()).unwrap();
+    let crate::doctor::certificate::Validity { not_before: from, not_after: to } =
+        crate::doctor::certificate::validity(&CertificateDer::from_pem_slice(before.as_bytes()).unwrap()).unwrap();
     assert!((800 * 86_400..=825 * 86_400).contains(&(to - from)));
     let report = workstation.run(example().replacen("10.0.9.10", "10.0.9.11", 1), false).unwrap();
     assert!(report.contains("gland-1/install.sh") && !report.contains("restart") && pem() != before, "{report}");

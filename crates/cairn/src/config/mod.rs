@@ -184,7 +184,8 @@ impl<'a> Resolver<'a> {
                     self.warnings
                         .push(format!("the data directory is {data}, and not {} of the configuration file", ignored.display()));
                 }
-                (options.file_zones, options.file_databases) = (file.zones, file.databases);
+                options.file_zones = file.zones;
+                options.file_databases = file.databases;
                 options.oidc.file_issuers = file.issuers;
                 options.sources = self.sources.clone();
                 options.check().map_err(usage_error)?;
@@ -255,12 +256,11 @@ impl<'a> Resolver<'a> {
             let id = arg.get_id().as_str();
             let flag = format!("--{}", arg.get_long().unwrap_or_default());
             if is_flag(matches, id) {
-                matches
-                    .get_raw(id)
-                    .into_iter()
-                    .flatten()
-                    .for_each(|value| self.warn_of_unit(arg, &flag, &value.to_string_lossy()));
-                self.sources.record(id, flag, matches.get_raw(id).into_iter().flatten().any(|value| !value.is_empty()));
+                let values: Vec<_> = matches.get_raw(id).into_iter().flatten().collect();
+                for value in &values {
+                    self.warn_of_unit(arg, &flag, &value.to_string_lossy());
+                }
+                self.sources.record(id, flag, values.iter().any(|value| !value.is_empty()));
             } else if let Some(Setting { name, value }) = self.setting(arg, matches)?.or_else(|| file.get(id).cloned()) {
                 self.warn_of_unit(arg, &name, &std::ffi::OsStr::new(&value).to_string_lossy());
                 self.sources.record(id, name, !value.is_empty());
@@ -291,12 +291,22 @@ impl<'a> Resolver<'a> {
     /// Returns the first of the option's old flag, its variable and its old variable that is set.
     fn setting(&self, arg: &Arg, matches: &ArgMatches) -> Result<Option<Setting>, String> {
         let old = Renamed::of(arg.get_id().as_str());
-        let variable = |name: String, unit| self.variables.get(&name).map(|value| (name, value.as_os_str(), unit));
-        let found = old
-            .and_then(|old| Some((format!("--{}", old.flag), matches.get_raw(old.flag)?.next()?, old.unit)))
-            .or_else(|| variable(arg.get_env()?.to_str()?.to_owned(), ""))
-            .or_else(|| variable(old?.variable(), old?.unit));
-        found.map(|(name, value, unit)| Setting::new(arg, name, value, unit)).transpose()
+        if let Some(old) = old
+            && let Some(value) = matches.get_raw(old.flag).and_then(|mut values| values.next())
+        {
+            return Setting::new(arg, format!("--{}", old.flag), value, old.unit).map(Some);
+        }
+        if let Some(name) = arg.get_env().and_then(OsStr::to_str)
+            && let Some(value) = self.variables.get(name)
+        {
+            return Setting::new(arg, name.to_owned(), value, "").map(Some);
+        }
+        if let Some(old) = old
+            && let Some(value) = self.variables.get(&old.variable())
+        {
+            return Setting::new(arg, old.variable(), value, old.unit).map(Some);
+        }
+        Ok(None)
     }
 
     /// Finds the log format without clap, so that a usage error can be reported in that format too.

@@ -23,14 +23,24 @@ pub(super) fn of(root: &Command, matches: &ArgMatches, sources: &Sources) -> Tar
     let names_data = sources.is_set("data") && matches!(sources.name("data"), "--data" | "CAIRN_DATA");
     // Such a command tolerates an unreadable file in the variable, but not in the flag.
     let is_optional = names_data && matches!(name, "admin" | "status") && sources.name("config") == "CAIRN_CONFIG";
-    target.config = path("config").filter(|_| !is_optional);
+    if !is_optional {
+        target.config = path("config");
+    }
     // A gateway's messages are read in another shell, where the default may be another directory.
-    target.data = path("data").filter(|_| names_data || (name == "serve" && !sources.is_set("data")));
-    target.remote = own.try_get_one::<String>("admin_endpoint").ok().flatten().map(|url| {
-        let files = ["token_file", "ca_cert", "client_cert", "client_key"].into_iter();
-        let files = files.filter_map(|id| Some(path_option(&format!("--{}", id.replace('_', "-")), &path(id)?)));
-        option("--admin-endpoint", url) + &files.collect::<String>()
-    });
+    let serves_default_data = name == "serve" && !sources.is_set("data");
+    if names_data || serves_default_data {
+        target.data = path("data");
+    }
+    if let Ok(Some(url)) = own.try_get_one::<String>("admin_endpoint") {
+        let mut remote = option("--admin-endpoint", url);
+        for id in ["token_file", "ca_cert", "client_cert", "client_key"] {
+            if let Some(file) = path(id) {
+                let flag = format!("--{}", id.replace('_', "-"));
+                remote += &path_option(&flag, &file);
+            }
+        }
+        target.remote = Some(remote);
+    }
     target.tenant = tenant(root, matches);
     target.zones = zones(matches);
     target

@@ -151,14 +151,13 @@ fn zone(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<ZoneSett
     if zone_directory.is_some() {
         return error_at(offset, format!("{name} has both a directory and masters; keep one of them"));
     }
+    let grpc_name = texts.remove("grpc_name");
+    let https_name = texts.remove("https_name");
     let mut file = |key| texts.remove(key).map(PathBuf::from);
     let write_key_file = file("write_key_file");
     let read_key_file = file("read_key_file");
-    let grpc = (file("grpc_ca"), file("grpc_cert"), file("grpc_key"));
-    let https = (file("https_ca"), file("https_cert"), file("https_key"));
-    let tls = |(ca, cert, key), name| TlsFiles { ca, cert, key, name };
-    let grpc_tls = tls(grpc, texts.remove("grpc_name"));
-    let https_tls = tls(https, texts.remove("https_name"));
+    let grpc_tls = TlsFiles { ca: file("grpc_ca"), cert: file("grpc_cert"), key: file("grpc_key"), name: grpc_name };
+    let https_tls = TlsFiles { ca: file("https_ca"), cert: file("https_cert"), key: file("https_key"), name: https_name };
     let mut text = |key| texts.remove(key).unwrap_or_default();
     let replication = text("replication");
     let disk_type = text("disk_type");

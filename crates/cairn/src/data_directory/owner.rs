@@ -47,7 +47,10 @@ fn closed_file(path: &Path, user: u32, depth: u32) -> Option<(PathBuf, u32)> {
     if owner != user && rustix::fs::access(path, Access::READ_OK | Access::WRITE_OK) == Err(Errno::ACCESS) {
         return Some((path.to_owned(), owner));
     }
-    let entries = path.read_dir().ok().filter(|_| depth < DEPTH_MAX)?.flatten();
+    if depth >= DEPTH_MAX {
+        return None;
+    }
+    let entries = path.read_dir().ok()?.flatten();
     entries
         .filter(|entry| depth > 0 || OWN_NAMES.iter().any(|start| entry.file_name().to_string_lossy().starts_with(start)))
         .find_map(|entry| closed_file(&entry.path(), user, depth + 1))

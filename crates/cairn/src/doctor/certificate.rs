@@ -3,14 +3,23 @@
 use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use der::{Decode as _, SliceReader, Tag, Tagged as _};
 
-/// Returns `notBefore` and `notAfter` in seconds since 1970, or `None` if `der` is not a certificate. Verifies nothing.
-pub fn validity(der: &[u8]) -> Option<(u64, u64)> {
+/// A validity period, in seconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Validity {
+    pub not_before: u64,
+    pub not_after: u64,
+}
+
+/// Returns `None` if `der` is not a certificate. Verifies nothing.
+pub fn validity(der: &[u8]) -> Option<Validity> {
     let certificate = values(der).next()?;
     let signed = fields(certificate)?.next()?;
     // After the optional version come the serial number, the signature algorithm and the issuer.
     let validity = fields(signed)?.skip_while(|field| field.tag().is_context_specific()).nth(3)?;
     let mut times = fields(validity)?.map(seconds);
-    Some((times.next()??, times.next()??))
+    let not_before = times.next()??;
+    let not_after = times.next()??;
+    Some(Validity { not_before, not_after })
 }
 
 /// The DER values at the start of `bytes`.
@@ -20,7 +29,7 @@ fn values(bytes: &[u8]) -> impl Iterator<Item = AnyRef<'_>> {
 }
 
 fn fields(sequence: AnyRef<'_>) -> Option<impl Iterator<Item = AnyRef<'_>>> {
-    (sequence.tag() == Tag::Sequence).then(|| values(sequence.value()))
+    if sequence.tag() == Tag::Sequence { Some(values(sequence.value())) } else { None }
 }
 
 fn seconds(time: AnyRef<'_>) -> Option<u64> {
@@ -46,7 +55,7 @@ mod tests {
             parameters.not_before = rcgen::date_time_ymd(from.0, from.1, from.2);
             parameters.not_after = rcgen::date_time_ymd(to.0, to.1, to.2);
             let certificate = parameters.self_signed(&key).unwrap();
-            assert_eq!(validity(certificate.der()), Some(seconds));
+            assert_eq!(validity(certificate.der()), Some(Validity { not_before: seconds.0, not_after: seconds.1 }));
         }
     }
 

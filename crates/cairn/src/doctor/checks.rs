@@ -398,7 +398,8 @@ fn certificate_file(check: &'static str, chain: &Path, key: &Path, now: u64) -> 
         );
     }
     let first = cairn_config::file::read_pem(chain).ok().and_then(|pem| CertificateDer::from_pem_slice(pem.as_bytes()).ok());
-    let Some((from, to)) = first.and_then(|first| certificate::validity(&first)) else {
+    let Some(certificate::Validity { not_before: from, not_after: to }) = first.and_then(|first| certificate::validity(&first))
+    else {
         let found = format!("Cannot read the validity period of the certificate in {file}.");
         return Finding::warning(check, found, "Clients may reject it.", "Inspect it with openssl x509 -text.");
     };
@@ -468,18 +469,22 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
     for zone in &status.zones {
         let is_healthy =
             zone.phase.is_online() && zone.chunks.is_some() && zone.takes_writes && zone.takes_reads && zone.rebuild.is_none();
-        findings.push(if let Some(notices) = super::redundancy::notices(zone).filter(|_| zone.phase.is_online()) {
-            notices
-        } else if is_healthy {
-            Finding::good("zoneState", format!("Zone {} is online and accepts reads and writes.", zone.name))
-        } else {
-            Finding::warning(
-                "zoneState",
-                format!("Zone {} is not healthy.", zone.name),
-                "New data is stored only in the other two zones.",
-                "Run `cairn admin zone status`, which shows the next step for each zone.",
-            )
-        });
+        findings.push(
+            if zone.phase.is_online()
+                && let Some(notices) = super::redundancy::notices(zone)
+            {
+                notices
+            } else if is_healthy {
+                Finding::good("zoneState", format!("Zone {} is online and accepts reads and writes.", zone.name))
+            } else {
+                Finding::warning(
+                    "zoneState",
+                    format!("Zone {} is not healthy.", zone.name),
+                    "New data is stored only in the other two zones.",
+                    "Run `cairn admin zone status`, which shows the next step for each zone.",
+                )
+            },
+        );
     }
     findings.push(super::redundancy::data(&status));
     findings.extend(status.erasure_coding.as_ref().map(super::redundancy::erasure_coding));

@@ -31,7 +31,8 @@ const ADDITIONAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs all checks of a clustered store.
 pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec<Finding> {
-    let mut findings = database(&settings.database.postgres, (!settings.additional.is_empty()).then_some(0)).await;
+    let first_number = if settings.additional.is_empty() { None } else { Some(0) };
+    let mut findings = database(&settings.database.postgres, first_number).await;
     for (number, additional) in (1..).zip(&settings.additional) {
         findings.extend(database(&additional.postgres, Some(number)).await);
     }
@@ -259,8 +260,14 @@ async fn cluster(opened: &SeaweedZone, zone: &ClusteredZone) -> Finding {
     }
 }
 
+#[derive(Clone, Copy)]
+struct ChunkTimes {
+    written: Duration,
+    read: Duration,
+}
+
 /// Returns the durations of a write and a read.
-async fn write_and_read(zone: &SeaweedZone) -> Result<(Duration, Duration), ZoneError> {
+async fn write_and_read(zone: &SeaweedZone) -> Result<ChunkTimes, ZoneError> {
     let id = ChunkId { blob: BlobId { session: SessionId(1), counter: 1 }, ordinal: 0 };
     let bytes = Bytes::from(vec![0x5a; TEST_CHUNK_BYTES]);
     // The first write opens the connections and is not timed.
@@ -277,10 +284,11 @@ async fn write_and_read(zone: &SeaweedZone) -> Result<(Duration, Duration), Zone
     for deleted in zone.delete(&[(first.locator, id), (second.locator, id)]).await {
         deleted?;
     }
-    Ok((written, read_after))
+    Ok(ChunkTimes { written, read: read_after })
 }
 
-fn timed(zone: &ClusteredZone, (written, read): (Duration, Duration)) -> Finding {
+fn timed(zone: &ClusteredZone, times: ChunkTimes) -> Finding {
+    let ChunkTimes { written, read } = times;
     let ms = |duration: Duration| format!("{}.{} ms", duration.as_millis(), duration.as_micros() % 1000 / 100);
     let found = format!(
         "Zone {} (SeaweedFS at {}): wrote, read and deleted {} KiB. The write took {} and the read {}.",

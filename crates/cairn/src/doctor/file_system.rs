@@ -82,7 +82,10 @@ impl Machine {
     }
 
     fn devices_below(&self, device: &Path, layer: u32) -> BTreeSet<String> {
-        let Some(mut device) = device.canonicalize().ok().filter(|_| layer < LAYERS_MAX) else { return BTreeSet::new() };
+        if layer >= LAYERS_MAX {
+            return BTreeSet::new();
+        }
+        let Ok(mut device) = device.canonicalize() else { return BTreeSet::new() };
         if device.join("partition").exists() {
             device.pop();
         }

@@ -18,7 +18,9 @@ const GUIDE: &str = "See docs/operations/failover.md#the-promotion-gate.";
 pub async fn check(settings: &PostgresSettings, has_ungated_sessions: Option<bool>, database: Option<usize>) -> Finding {
     let mut protection = Protection::of(settings.gate().await, has_ungated_sessions);
     // Only a usable primary shows the sessions, and a published refusal can outlast the outage.
-    protection.blocked.take_if(|_| has_ungated_sessions.is_some());
+    if has_ungated_sessions.is_some() {
+        protection.blocked = None;
+    }
     finding(&gate_view(protection), database)
 }
 

@@ -41,8 +41,10 @@ pub async fn keys(
             )];
         }
     };
-    let mut findings =
-        Vec::from_iter(keys.has_wrapped().then(|| Finding::good(FILE_CHECK, "Vault unwraps the keys of the master key file.")));
+    let mut findings = Vec::new();
+    if keys.has_wrapped() {
+        findings.push(Finding::good(FILE_CHECK, "Vault unwraps the keys of the master key file."));
+    }
     if let Some(locations) = stopped {
         findings.extend(shares(environment, locations, &keys).await);
     }

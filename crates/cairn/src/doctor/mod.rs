@@ -37,7 +37,7 @@ use crate::cli::DoctorOptions;
 
 /// The JSON output.
 #[derive(Debug, Serialize)]
-struct Report<'a> {
+struct DoctorReport<'a> {
     level: Level,
     findings: &'a [Finding],
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -49,7 +49,8 @@ fn become_gateway_user(data: &Path) {
     let Some(owner) = data.metadata().ok().filter(|owner| owner.uid() != 0 && rustix::process::geteuid().is_root()) else {
         return;
     };
-    let (user, Ok(program)) = (owner.uid().to_string(), std::env::current_exe()) else { return };
+    let user = owner.uid().to_string();
+    let Ok(program) = std::env::current_exe() else { return };
     let as_owner = |groups: &str| {
         let mut command = Command::new("setpriv");
         command.args(["--reuid", &user, "--regid", &owner.gid().to_string(), groups]).arg(&program);
@@ -87,7 +88,7 @@ pub fn run(options: &DoctorOptions) -> ExitCode {
     runtime.shutdown_background();
     let worst = findings.iter().map(|finding| finding.level).max().unwrap_or(Level::Good);
     let printed = if options.json {
-        let report = Report { level: worst, findings: &findings, hardware: hardware.as_ref() };
+        let report = DoctorReport { level: worst, findings: &findings, hardware: hardware.as_ref() };
         serde_json::to_string_pretty(&report).map(|text| text + "\n").unwrap_or_default()
     } else {
         hardware.as_ref().map(hardware::Results::tables).unwrap_or_default() + &cairn_config::command::complete(&text(&findings))
@@ -158,7 +159,7 @@ WARNING  geneva and gland are on one disk.
 "
         );
         assert!(text(&findings[..1]).ends_with("\n\nAll checks passed.\n"));
-        let json = serde_json::to_value(Report { level: Level::Warning, findings: &findings, hardware: None }).unwrap();
+        let json = serde_json::to_value(DoctorReport { level: Level::Warning, findings: &findings, hardware: None }).unwrap();
         assert_eq!(json["findings"][1]["do"], "Give each a disk of its own.");
         assert_eq!((&json["level"], &json["findings"][0].get("do")), (&"warning".into(), &None));
     }

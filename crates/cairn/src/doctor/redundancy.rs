@@ -24,9 +24,11 @@ const BACKUP_AGE_SECONDS_MAX: u64 = 15 * 60;
 /// `places` is the check of a clustered store's placement.
 pub fn weak_points(environment: &Environment, foundation: &Foundation, places: Option<Arc<PlacementCheck>>) -> WeakPointCheck {
     if let Foundation::Directories(locations, _) = foundation {
-        let inputs = (environment.clone(), locations.clone());
+        let environment = environment.clone();
+        let locations = locations.clone();
         return Box::new(move |_| {
-            let (environment, locations) = inputs.clone();
+            let environment = environment.clone();
+            let locations = locations.clone();
             Box::pin(async move {
                 WeakPoints { reasons: reasons(&[checks::same_disk(&environment, &locations).await]), placement: None }
             })
@@ -114,14 +116,14 @@ pub(super) async fn corrupt_catalogs(environment: &Environment, locations: &[Zon
     for ZoneLocation { name, path } in locations {
         let Ok(Inspection::Identity(identity)) = zone_directory::inspect(&*environment.disk, path).await else { continue };
         let marker = path.join(format!("checkpoint-{}", identity.catalog)).join(CORRUPT_MARKER);
-        findings.extend(environment.disk.metadata(&marker).await.is_ok().then(|| {
-            Finding::warning(
+        if environment.disk.metadata(&marker).await.is_ok() {
+            findings.push(Finding::warning(
                 "catalogCopy",
                 format!("Zone {name}: {CORRUPT_CATALOG_NOTICE}."),
                 "Another zone may hold the last copy of some metadata or small objects.",
                 "Start Cairn with all three zones, and run `cairn admin zone wait`.",
-            )
-        }));
+            ));
+        }
     }
     findings
 }
@@ -229,10 +231,13 @@ pub(super) fn backup_risks(first: &CatalogStatus) -> impl Iterator<Item = Findin
 
 /// The problems with a zone's SeaweedFS volumes, catalog or master key shares, if it has any.
 pub(super) fn notices(zone: &cairn_admin_api::Zone) -> Option<Finding> {
+    if zone.notices.is_empty() {
+        return None;
+    }
     let report = if zone.missing_volumes.is_empty() { Finding::warning } else { Finding::problem };
-    let found = || format!("Zone {}: {}.", zone.name, zone.notices.join("; "));
+    let found = format!("Zone {}: {}.", zone.name, zone.notices.join("; "));
     let remedy = "Do not take another zone offline until `cairn admin zone wait` succeeds.";
-    (!zone.notices.is_empty()).then(|| report("zoneState", found(), "The loss of another zone may lose data.", remedy))
+    Some(report("zoneState", found, "The loss of another zone may lose data.", remedy))
 }
 
 /// Whether erasure-coded data survives the loss of a zone and one more disk.

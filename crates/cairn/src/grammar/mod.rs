@@ -66,7 +66,8 @@ fn invoked<'a>(root: &'a Command, words: &[OsString]) -> (&'a Command, String) {
     let mut path = root.get_name().to_owned();
     for word in words.iter().skip(1) {
         if let Some(subcommand) = command.find_subcommand(word) {
-            (command, path) = (subcommand, format!("{path} {}", subcommand.get_name()));
+            command = subcommand;
+            path = format!("{path} {}", subcommand.get_name());
         }
     }
     (command, path)

@@ -19,12 +19,12 @@ const BRIEF_WAIT_SHARE: u32 = 100;
 const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub struct Stream {
-    state: Mutex<State>,
+    state: Mutex<StreamState>,
     pushed: Condvar,
     written: Condvar,
 }
 
-struct State {
+struct StreamState {
     queue: Queue,
     /// The lowest line number in the running write.
     writing: Option<u64>,
@@ -37,7 +37,7 @@ struct State {
     spent_until: Instant,
 }
 
-impl State {
+impl StreamState {
     fn stalled_for(&self) -> Duration {
         self.waiting_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
@@ -63,7 +63,8 @@ impl Stream {
         notice: impl Fn(Counts) -> String + Send + 'static,
     ) -> io::Result<Arc<Self>> {
         let queue = Queue::new(bytes_max);
-        let state = State { queue, writing: None, waiting_since: None, error: None, failures: 0, spent_until: Instant::now() };
+        let state =
+            StreamState { queue, writing: None, waiting_since: None, error: None, failures: 0, spent_until: Instant::now() };
         let stream = Arc::new(Self { state: Mutex::new(state), pushed: Condvar::new(), written: Condvar::new() });
         let own = stream.clone();
         cairn_jobs::spawn_essential_thread("log", move || own.run(Output { inner: output, is_torn: false }, notice))?;
@@ -91,7 +92,7 @@ impl Stream {
         }
     }
 
-    fn wait(&self, state: &mut MutexGuard<'_, State>, at_most: Duration) {
+    fn wait(&self, state: &mut MutexGuard<'_, StreamState>, at_most: Duration) {
         let last = state.queue.last_number;
         let failures = state.failures;
         if state.error.is_some() || state.stalled_for() < at_most {

@@ -48,7 +48,7 @@ pub struct ExportOptions {
 }
 
 #[derive(Serialize)]
-struct Report {
+struct ApplyReport {
     /// False for a preview.
     applied: bool,
     /// Whether the store differed from the manifests.
@@ -56,7 +56,7 @@ struct Report {
     buckets: Vec<Outcome>,
 }
 
-impl Report {
+impl ApplyReport {
     fn failed(&self) -> usize {
         self.buckets.iter().filter(|bucket| !bucket.errors.is_empty()).count()
     }
@@ -99,7 +99,7 @@ pub async fn apply(client: Client, output: Output, options: ApplyOptions, data: 
     let mut buckets = Vec::new();
     let gateway = Gateway::without_probes(client);
     manifest::apply(&gateway, &manifests.buckets, mode, directory.as_deref(), |outcome| buckets.push(outcome)).await?;
-    let report = Report { applied, changed: buckets.iter().any(|bucket| !bucket.changes.is_empty()), buckets };
+    let report = ApplyReport { applied, changed: buckets.iter().any(|bucket| !bucket.changes.is_empty()), buckets };
     output.verbatim(&report, || report.text())?;
     let differs = if options.strict { report.changed || report.has_undeclared() } else { options.exit_code && report.changed };
     match report.failed() as u64 {

@@ -124,7 +124,9 @@ impl Startup {
             }
             if outcome.errors.is_empty() {
                 failed -= 1;
-                done.extend(outcome.skipped.is_empty().then_some([outcome.tenant, outcome.bucket]));
+                if outcome.skipped.is_empty() {
+                    done.insert([outcome.tenant, outcome.bucket]);
+                }
                 if let Some(progress) = &progress {
                     progress.send_replace(());
                 }

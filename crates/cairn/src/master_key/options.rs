@@ -92,7 +92,9 @@ impl VaultOptions {
             if request.token.is_none() {
                 return Err("another Vault needs a token, because it must not get the gateway's credentials".to_owned());
             }
-            (options.address, options.ca, options.namespace) = (request.vault_address, request.ca.map(PathBuf::from), None);
+            options.address = request.vault_address;
+            options.ca = request.ca.map(PathBuf::from);
+            options.namespace = None;
         } else if request.ca.is_some() {
             return Err("a CA certificate needs the address of another Vault".to_owned());
         }

@@ -522,15 +522,17 @@ fn verdict(text: &mut Exposition, verdict: api::Verdict) {
 fn storage_classes(text: &mut Exposition, first: &Database, coding: api::ErasureCoding) {
     let reports: Vec<_> = first.databases().filter_map(|database| database.store.recent_class_report().1).collect();
     let mut samples = text.family(&CLASS_BYTES);
-    for (index, class) in StorageClass::ALL.into_iter().enumerate().filter(|_| !reports.is_empty()) {
-        let mut sum = |kind, bytes: fn(&ClassUsage) -> u64| {
-            samples.sample(&[class.name(), kind], reports.iter().map(|report| bytes(&report.usage[index])).sum::<u64>());
-        };
-        sum("logical", |usage| usage.logical_bytes);
-        sum("physical", |usage| usage.physical_bytes);
-        sum("erasure_coded", |usage| usage.erasure_coded_bytes);
-        sum("waiting", |usage| usage.waiting_bytes);
-        sum("shared_disks", |usage| usage.shared_disk_bytes);
+    if !reports.is_empty() {
+        for (index, class) in StorageClass::ALL.into_iter().enumerate() {
+            let mut sum = |kind, bytes: fn(&ClassUsage) -> u64| {
+                samples.sample(&[class.name(), kind], reports.iter().map(|report| bytes(&report.usage[index])).sum::<u64>());
+            };
+            sum("logical", |usage| usage.logical_bytes);
+            sum("physical", |usage| usage.physical_bytes);
+            sum("erasure_coded", |usage| usage.erasure_coded_bytes);
+            sum("waiting", |usage| usage.waiting_bytes);
+            sum("shared_disks", |usage| usage.shared_disk_bytes);
+        }
     }
     text.single(&SHARED_DISKS, coding.unaccepted_bytes);
 }

@@ -55,7 +55,7 @@ pub struct CosiOptions {
 fn driver_name(text: &str) -> Result<String, String> {
     let name = text.trim().to_ascii_lowercase();
     let is_name = name.len() <= 63 && format!("{name}.a").parse::<ApiGroup>().is_ok();
-    is_name.then_some(name).ok_or_else(|| "expected a domain name of at most 63 characters".to_owned())
+    if is_name { Ok(name) } else { Err("expected a domain name of at most 63 characters".to_owned()) }
 }
 
 /// Runs the driver until SIGTERM or SIGINT.

@@ -185,7 +185,10 @@ fn block_on(command: impl Future<Output = Result<(), ServeError>>) -> Result<(),
 
 /// Reads the failpoint that tests set. Release builds ignore it.
 fn failpoint() -> Failpoint {
-    let writes = std::env::var("CAIRN_TEST_CHANGES_MAX").ok().filter(|_| cfg!(debug_assertions));
+    if !cfg!(debug_assertions) {
+        return Failpoint::default();
+    }
+    let writes = std::env::var("CAIRN_TEST_CHANGES_MAX").ok();
     writes.and_then(|writes| writes.parse().ok()).map_or_else(Failpoint::default, Failpoint::after_writes)
 }
 

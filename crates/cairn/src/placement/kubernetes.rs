@@ -65,8 +65,10 @@ impl Namespace {
     /// `None` if the store does not run on Kubernetes.
     pub fn of(options: &ServeOptions) -> Option<Self> {
         let api_server = options.cloudnativepg.api_server.clone().or_else(api_server_of_pod);
-        (api_server.is_some() || options.kubernetes.namespace.is_some())
-            .then(|| Self { options: options.kubernetes.clone(), api_server })
+        if api_server.is_none() && options.kubernetes.namespace.is_none() {
+            return None;
+        }
+        Some(Self { options: options.kubernetes.clone(), api_server })
     }
 
     /// The pods that a Service selects.

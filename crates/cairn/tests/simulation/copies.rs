@@ -54,8 +54,8 @@ fn run(seed: u64) -> Result<(), String> {
         }
     };
     world.run_process(true)?;
-    for zone in restored.into_iter().filter(|_| has_writes) {
-        if simulate(diverged(&world.disk, &path(zone))).map_err(|error| error.to_string())?.is_empty() {
+    for zone in restored {
+        if has_writes && simulate(diverged(&world.disk, &path(zone))).map_err(|error| error.to_string())?.is_empty() {
             return Err(format!("the writes of the copy in zone {zone} were not kept"));
         }
     }

@@ -124,7 +124,7 @@ pub async fn listing(endpoint: &Endpoint, bucket: &str) -> Rows {
     let page = endpoint.call(ListingKind::Versions.request(bucket, ListingQuery::default(), 1000)).await.unwrap();
     let mut all = BTreeMap::<_, Vec<_>>::new();
     for entry in ListingPage::read(&xml::parse(&page, ListingKind::Versions.root()).unwrap()).unwrap().entries {
-        let row = (entry.version.clone().unwrap(), entry.size.filter(|_| !entry.is_marker()));
+        let row = (entry.version.clone().unwrap(), if entry.is_marker() { None } else { entry.size });
         all.entry(entry.key).or_default().insert(0, row);
     }
     all

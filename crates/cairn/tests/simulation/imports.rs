@@ -107,7 +107,9 @@ impl Source {
         page.children.retain(|entry| entry.child_text("Key").is_none_or(|key| !omitted.contains(&key)));
         let faults = self.faults.lock();
         page.children.retain(|entry| !faults.hidden_versions.iter().any(|id| entry.child_text("VersionId") == Some(id.as_str())));
-        if let Some(stale) = faults.stale_objects.as_ref().filter(|_| page.name == "ListBucketResult") {
+        if page.name == "ListBucketResult"
+            && let Some(stale) = &faults.stale_objects
+        {
             return stale.clone();
         }
         if let Some(date) = faults.listed_date {
@@ -263,7 +265,12 @@ async fn run(seed: u64) {
     let id = world.start_import(None).await;
 
     let scenario = async {
-        let omissions: Vec<_> = KEYS.into_iter().filter(|_| chance()).collect();
+        let mut omissions = Vec::new();
+        for key in KEYS {
+            if chance() {
+                omissions.push(key);
+            }
+        }
         // Only these keys may need an administrator.
         let mut suspect: BTreeSet<&str> = omissions.iter().copied().chain([HALF_HIDDEN, HIDDEN]).collect();
         *source.faults.lock() = Faults { is_lossy: true, omissions: omissions.clone(), ..Faults::default() };

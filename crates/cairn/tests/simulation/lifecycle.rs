@@ -179,7 +179,7 @@ impl Client {
                 catalog.commits().put_version(request).await.map(drop)
             }
             40..55 => {
-                let version_id = id.filter(|_| random.random());
+                let version_id = if id.is_some() && random.random() { id } else { None };
                 let target =
                     DeleteTarget { key: key(name), version_id, condition: WriteCondition::None, bypasses_governance: false };
                 catalog.commits().delete_version(DeleteVersion { bucket, target }).await.map(drop)

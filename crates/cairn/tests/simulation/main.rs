@@ -52,7 +52,9 @@ fn acknowledged_writes_are_intact_and_no_write_is_partial() {
     let failed: Mutex<BTreeMap<u64, String>> = Mutex::default();
     let counts: Mutex<BTreeMap<&'static str, u64>> = Mutex::default();
     let work = || {
-        while let Some(seed) = next_seed().filter(|_| failed.lock().len() < 10) {
+        while let Some(seed) = next_seed()
+            && failed.lock().len() < 10
+        {
             let outcome = std::panic::catch_unwind(|| world::run(seed, None));
             let outcome = outcome.unwrap_or_else(|_| world::Outcome::panicked());
             for (what, count) in outcome.counts {

@@ -110,7 +110,10 @@ fn random_schedule(seed: u64) -> Schedule {
     for _ in 0..random.random_range(2..=3) {
         // Faults in different zones are the dangerous ones.
         zone = (zone + usize::from(!random.random_bool(0.15))) % 3;
-        let fault = aimed.filter(|_| random.random_bool(0.55)).unwrap_or_else(|| *FAULTS.choose(random).unwrap());
+        let fault = match aimed {
+            Some(aimed) if random.random_bool(0.55) => aimed,
+            _ => *FAULTS.choose(random).unwrap(),
+        };
         match (stages.last_mut(), random.random_range(0..4)) {
             (Some(stage), 0) if stage.while_serving.is_none() => stage.faults.push((fault, zone)),
             (Some(stage), 1) if WHILE_SERVING.contains(&fault) => stage.while_serving = Some((fault, zone)),
@@ -127,7 +130,10 @@ fn random_schedule(seed: u64) -> Schedule {
         }
     }
     // The free space of such a disk is sized for small chunks.
-    if let Some(stage) = stages.last_mut().filter(|_| subject != Subject::Frames && random.random_bool(0.25)) {
+    if let Some(stage) = stages.last_mut()
+        && subject != Subject::Frames
+        && random.random_bool(0.25)
+    {
         stage.faults.push((ShortOfSpace, zone));
     }
     let has_backups = random.random_bool(0.4);

@@ -72,8 +72,10 @@ struct Faulty {
 /// The name of the setting, if the command records that a deletion has begun.
 fn beginning(command: &Command) -> Option<String> {
     let Command::ChangeStoreSetting(request) = command else { return None };
-    let value =
-        request.change.value.as_ref().filter(|_| request.change.kind == <TenantLimitsRecord as Registered<OfStore>>::KIND);
+    if request.change.kind != <TenantLimitsRecord as Registered<OfStore>>::KIND {
+        return None;
+    }
+    let value = request.change.value.as_ref();
     TenantLimitsRecord::decode(value?).ok()?.termination?.has_begun.then(|| request.name.clone())
 }
 
@@ -181,11 +183,16 @@ impl World {
         // A run lasts for minutes, so whatever polls the disks does it rarely.
         let mut engine_settings = settings::engines(self.engine.boot(&self.disk));
         let rarely = Duration::from_secs(60);
-        (engine_settings.supervision.check_interval, engine_settings.log.supervisor.check_interval) = (rarely, rarely);
+        engine_settings.supervision.check_interval = rarely;
+        engine_settings.log.supervisor.check_interval = rarely;
         let mut config = settings::store();
-        (config.scrub.pause, config.compaction.idle_pause, config.repair.idle_pause) = (DECADE, rarely, rarely);
-        (config.session.heartbeat_interval, config.request_timeout) = (Duration::from_secs(2), 3 * BEGIN_DELAY);
-        (config.lifecycle.check_interval, config.lifecycle.start_delay) = (Duration::from_secs(3), START_DELAY);
+        config.scrub.pause = DECADE;
+        config.compaction.idle_pause = rarely;
+        config.repair.idle_pause = rarely;
+        config.session.heartbeat_interval = Duration::from_secs(2);
+        config.request_timeout = 3 * BEGIN_DELAY;
+        config.lifecycle.check_interval = Duration::from_secs(3);
+        config.lifecycle.start_delay = START_DELAY;
 
         let environment = environment(&self.disk, clock.clone(), self.random.random());
         let engines =
@@ -297,7 +304,10 @@ impl World {
     }
 
     async fn act(&mut self, process: &mut Process) -> Checked {
-        let beginning = self.faults.lock().beginning.take().filter(|_| self.random.random_bool(0.25));
+        let mut beginning = self.faults.lock().beginning.take();
+        if beginning.is_some() && !self.random.random_bool(0.25) {
+            beginning = None;
+        }
         let is_beginning = |customer: &Customer| Some(TenantLimitsRecord::name(customer.belongings.tenant.id)) == beginning;
         if let Some(index) = self.customers.iter().position(is_beginning) {
             self.count("raced");

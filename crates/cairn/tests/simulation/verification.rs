@@ -105,8 +105,8 @@ impl FarState {
         }
         let (mut head, mut body) = self.store.serve(request).await.into_parts();
         head.headers.insert("server", "MinIO".parse().unwrap());
-        if let Some(id) =
-            header(&head.headers, "x-amz-version-id").filter(|_| head.headers.contains_key("etag")).map(str::to_owned)
+        if head.headers.contains_key("etag")
+            && let Some(id) = header(&head.headers, "x-amz-version-id").map(str::to_owned)
         {
             if let Some(etag) = self.etag(&id) {
                 head.headers.insert("etag", etag.parse().unwrap());

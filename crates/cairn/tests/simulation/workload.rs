@@ -221,7 +221,7 @@ impl StoreHandle {
             if let Some((stranger, _)) = shown.iter().find(|(key, _)| !KEYS.contains(&key.as_str())) {
                 history.violation(format!("the key {stranger:?} was never written"));
             }
-            let last = shown.last().map(|(key, _)| key.clone()).filter(|_| page.is_truncated);
+            let last = if page.is_truncated { shown.last().map(|(key, _)| key.clone()) } else { None };
             for key in KEYS {
                 let is_covered =
                     after.as_deref().is_none_or(|after| key > after) && last.as_deref().is_none_or(|last| key <= last);

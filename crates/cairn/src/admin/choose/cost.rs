@@ -59,7 +59,7 @@ impl Cost {
 
 /// The state of a version's worst chunk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum State {
+enum Protection {
     Complete,
     LessProtected,
     Unreadable(Layout),
@@ -118,24 +118,31 @@ async fn count_into(
         let old = [zone_directory::retired(disk, path).await?, zone_directory::diverged(disk, path).await?].concat();
         let mut current = Vec::new();
         let mut aside = old.iter().map(|name| path.join(name)).collect::<Vec<_>>();
-        if chosen.zones.contains(name) { &mut current } else { &mut aside }.push(path.clone());
-        let contents = [(); 2].map(|()| Retired::new(environment.clone(), store, index));
-        futures::try_join!(contents[0].load(current), contents[1].load(aside))?;
+        if chosen.zones.contains(name) {
+            current.push(path.clone());
+        } else {
+            aside.push(path.clone());
+        }
+        let contents = ZoneContents {
+            current: Retired::new(environment.clone(), store, index),
+            aside: Retired::new(environment.clone(), store, index),
+        };
+        futures::try_join!(contents.current.load(current), contents.aside.load(aside))?;
         disks.zones.push(contents);
     }
     for version in versions(&kept) {
         let version = version?.record;
-        let mut state = State::Complete;
+        let mut state = Protection::Complete;
         for blob in blobs(&kept, &version.details.body)? {
             let record: BlobRecord = record(&kept, BLOBS, &tables::blob_key(blob))?.ok_or("a version's blob has no record")?;
             state = state.max(disks.state(blob, &record).await);
         }
         match state {
-            State::Complete => {}
-            State::LessProtected => cost.less_protected.add(&version),
-            State::Unreadable(_) => cost.unreadable.add(&version),
+            Protection::Complete => {}
+            Protection::LessProtected => cost.less_protected.add(&version),
+            Protection::Unreadable(_) => cost.unreadable.add(&version),
         }
-        if state == State::Unreadable(Layout::ErasureCoded) {
+        if state == Protection::Unreadable(Layout::ErasureCoded) {
             cost.unreadable_erasure_coded.add(&version);
         }
     }
@@ -161,7 +168,8 @@ fn count_missing(cost: &mut Cost, rows: &Rows, shared: u64, known: &[&Rows]) -> 
             }
         }
         cost.only_in_other_histories.add(&version);
-        cost.abandoned_since_ms = Some(version.summary.last_modified.0.min(cost.abandoned_since_ms.unwrap_or(u64::MAX)));
+        let earliest_ms = cost.abandoned_since_ms.unwrap_or(u64::MAX);
+        cost.abandoned_since_ms = Some(earliest_ms.min(version.summary.last_modified.0));
     }
     Ok(())
 }
@@ -182,44 +190,51 @@ fn blobs(rows: &Rows, body: &Body) -> Result<Vec<BlobId>> {
 
 /// The segments as they would be after the choice.
 struct Disks {
-    /// Each zone's current contents, and those that are set aside or retired.
-    zones: Vec<[Retired; 2]>,
+    zones: Vec<ZoneContents>,
     /// The catalogs of the histories that are set aside.
     others: Vec<Rows>,
 }
 
+struct ZoneContents {
+    current: Retired,
+    /// The contents that are set aside or retired.
+    aside: Retired,
+}
+
 impl Disks {
-    async fn state(&self, id: BlobId, blob: &BlobRecord) -> State {
+    async fn state(&self, id: BlobId, blob: &BlobRecord) -> Protection {
         let content = &blob.content;
-        let mut state = State::Complete;
+        let mut state = Protection::Complete;
         for chunk in content.ordinals() {
             let slots = content.layout.slots(chunk);
             let placed =
                 slots.iter().filter_map(|&(ordinal, zone)| Some((ordinal, zone, &content.replica(ordinal, zone)?.locator)));
             let (current, rest): (Vec<_>, Vec<_>) =
-                placed.partition(|(_, zone, locator)| self.zones[zone.get()][0].copy_state(locator) == CopyState::Retired);
+                placed.partition(|(_, zone, locator)| self.zones[zone.get()].current.copy_state(locator) == CopyState::Retired);
             let mut readable = current.len();
-            for copy in rest {
-                readable += usize::from(readable < content.layout.needed() && self.is_kept_aside(id, copy).await);
+            for (ordinal, zone, locator) in rest {
+                if readable < content.layout.needed() && self.is_kept_aside(id, ordinal, zone, locator).await {
+                    readable += 1;
+                }
             }
             if readable < content.layout.needed() {
-                return State::Unreadable(content.layout);
+                return Protection::Unreadable(content.layout);
             }
             if current.len() < slots.len() {
-                state = State::LessProtected;
+                state = Protection::LessProtected;
             }
         }
         state
     }
 
     /// Another history may have deleted the copy. Its catalog usually shows that it has not, which saves a read.
-    async fn is_kept_aside(&self, id: BlobId, (ordinal, zone, locator): (u32, ZoneIndex, &Locator)) -> bool {
+    async fn is_kept_aside(&self, id: BlobId, ordinal: u32, zone: ZoneIndex, locator: &Locator) -> bool {
         let is_referenced = |rows: &Rows| {
             let blob = record::<BlobRecord>(rows, BLOBS, &tables::blob_key(id)).ok().flatten();
             let blob = blob.filter(|blob| blob.pending_deletion.is_none());
             blob.is_some_and(|blob| blob.content.replica(ordinal, zone).is_some_and(|copy| copy.locator == *locator))
         };
-        let aside = &self.zones[zone.get()][1];
+        let aside = &self.zones[zone.get()].aside;
         aside.copy_state(locator) == CopyState::Retired
             && ((!self.others.is_empty() && self.others.iter().all(is_referenced)) || aside.read(locator, 0, 1).await.is_ok())
     }

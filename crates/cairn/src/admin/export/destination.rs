@@ -20,7 +20,7 @@ pub const INDEX: &str = "_index.jsonl";
 pub const NUMBERED: &str = "_numbered";
 const PARTIAL: &str = "_partial";
 
-pub struct Destination {
+pub struct ExportDirectory {
     path: PathBuf,
     index: File,
     /// The number of files in [`NUMBERED`].
@@ -46,7 +46,7 @@ fn is_about_the_name(error: &io::Error) -> bool {
     matches!(error.kind(), AlreadyExists | InvalidFilename | InvalidInput | NotADirectory)
 }
 
-impl Destination {
+impl ExportDirectory {
     /// Claims a new or empty directory. Of two exports to the same one, only one can create the index.
     pub fn create(path: &Path) -> io::Result<Self> {
         create_directory(path)?;
@@ -56,7 +56,7 @@ impl Destination {
         Ok(Self { path: path.to_owned(), index: create_file(&path.join(INDEX))?, numbered: 0 })
     }
 
-    /// Starts a file. End it with [`Destination::keep`] or [`Destination::discard`].
+    /// Starts a file. End it with [`ExportDirectory::keep`] or [`ExportDirectory::discard`].
     pub fn begin(&self) -> io::Result<File> {
         create_file(&self.path.join(PARTIAL))
     }

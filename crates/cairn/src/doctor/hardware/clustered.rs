@@ -14,7 +14,7 @@ use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use tokio::time::Instant;
 
-use super::measure::{Incomplete, Limit, Measured, OPERATION_TIMEOUT, Operation, Scratch, State, Timed, timed, within};
+use super::measure::{Incomplete, Limit, Measured, OPERATION_TIMEOUT, Operation, Scratch, TestVerdict, Timed, timed, within};
 use super::{CATALOG, Results, Run, outliers, progress};
 use crate::doctor::finding::Finding;
 
@@ -110,7 +110,7 @@ async fn commits(run: &Run<'_>, number: usize, settings: &PostgresSettings, find
             findings.push(Finding::good("hardwareCommit", format!("Commits to catalog database {number} wait for no standby.")));
         }
         if !primary.is_synced {
-            measured.mark(State::Unknown, "fsync is off, so a commit does not wait for the disk".to_owned());
+            measured.mark(TestVerdict::Unknown, "fsync is off, so a commit does not wait for the disk".to_owned());
         }
         measured.sample(Operation::RoundTrip, run.limit, async |_| Ok(timed(primary.round_trip()).await?.took)).await?;
         measured.sample(Operation::Commit, run.limit, async |_| Ok(timed(primary.commit()).await?.took)).await
@@ -202,13 +202,13 @@ impl ZoneTest<'_> {
             return Err(Incomplete::Unknown("there is no spare volume slot for test writes".to_owned()));
         }
         if contents.directories > 1 {
-            measured.mark(State::Unknown, "test writes reach only one of the server's data directories".to_owned());
+            measured.mark(TestVerdict::Unknown, "test writes reach only one of the server's data directories".to_owned());
         }
         limit.check()?;
         let mut volume = Volume { cluster, server, id: cluster.create_volume(server).await? };
         let result = within(VOLUME_TIMEOUT, measured.write_and_read(&mut volume, &self.run.payload, limit)).await;
         if let Err(ZoneError::Offline(reason)) = cluster.remove_volumes(server).await {
-            measured.mark(State::Failed, format!("its test volume may remain until the next run ({reason})"));
+            measured.mark(TestVerdict::Failed, format!("its test volume may remain until the next run ({reason})"));
         }
         result
     }

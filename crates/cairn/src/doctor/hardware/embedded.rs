@@ -13,7 +13,7 @@ use futures::future::try_join_all;
 use rustix::fs::{OFlags, fcntl_setfl};
 use tokio::time::Instant;
 
-use super::measure::{Incomplete, Measured, OPERATION_TIMEOUT, Operation, SMALL_BYTES, Scratch, State, Timed, within};
+use super::measure::{Incomplete, Measured, OPERATION_TIMEOUT, Operation, SMALL_BYTES, Scratch, TestVerdict, Timed, within};
 use super::{CATALOG, Results, Run, outliers, progress};
 use crate::doctor::checks::{existing, same_disk};
 use crate::doctor::disk;
@@ -121,7 +121,7 @@ pub async fn test(run: &Run<'_>, locations: &[ZoneLocation]) -> Results {
     outliers::mark(&mut results.disks, again).await;
 
     let mut working = locations.to_vec();
-    for (failed, _) in selected.iter().zip(&results.disks).filter(|(_, disk)| disk.state == State::Failed) {
+    for (failed, _) in selected.iter().zip(&results.disks).filter(|(_, disk)| disk.state == TestVerdict::Failed) {
         working.retain(|location| location.name != failed.name);
     }
     if run.selects(CATALOG) {
@@ -133,7 +133,7 @@ pub async fn test(run: &Run<'_>, locations: &[ZoneLocation]) -> Results {
         results.findings.push(Finding::good("hardwareCommit", found));
     }
     // These explain figures that are too good, or that describe the wrong disk.
-    if run.only.is_none() && results.disks.iter().all(|disk| disk.state != State::Failed) && run.limit.check().is_ok() {
+    if run.only.is_none() && results.disks.iter().all(|disk| disk.state != TestVerdict::Failed) && run.limit.check().is_ok() {
         let machine = Machine::this();
         let findings = locations.iter().map(|location| machine.durability(location));
         let shared = same_disk(&run.environment, locations).await;

@@ -95,7 +95,7 @@ pub enum Incomplete {
 /// The verdict, from best to worst.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub enum State {
+pub enum TestVerdict {
     #[default]
     Good,
     Unknown,
@@ -110,7 +110,7 @@ pub struct Measured {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
     pub name: String,
-    pub state: State,
+    pub state: TestVerdict,
     /// Why the state is not good.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<String>,
@@ -190,7 +190,7 @@ impl Payload {
 }
 
 impl Measured {
-    pub fn mark(&mut self, state: State, reason: String) {
+    pub fn mark(&mut self, state: TestVerdict, reason: String) {
         self.state = self.state.max(state);
         self.reasons.push(reason);
     }
@@ -198,8 +198,8 @@ impl Measured {
     pub fn conclude(mut self, result: Result<(), Incomplete>) -> Self {
         match result {
             Ok(()) => {}
-            Err(Incomplete::Unknown(reason)) => self.mark(State::Unknown, reason),
-            Err(Incomplete::Failed(reason)) => self.mark(State::Failed, reason),
+            Err(Incomplete::Unknown(reason)) => self.mark(TestVerdict::Unknown, reason),
+            Err(Incomplete::Failed(reason)) => self.mark(TestVerdict::Failed, reason),
         }
         self
     }

@@ -127,7 +127,10 @@ pub async fn run(options: &DoctorOptions) -> Results {
             "Its results are incomplete.",
             "Repeat it.",
         ));
-    } else if let Some(only) = run.only.filter(|_| results.disks.is_empty() && results.catalogs.is_empty()) {
+    } else if let Some(only) = run.only
+        && results.disks.is_empty()
+        && results.catalogs.is_empty()
+    {
         results.findings.push(Finding::problem(
             "hardware",
             format!("No zone and no connected volume server is named {only:?}."),

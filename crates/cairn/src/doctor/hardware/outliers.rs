@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::measure::{Measured, Operation, State};
+use super::measure::{Measured, Operation, TestVerdict};
 use super::report::milliseconds;
 
 /// An outlier takes more than this many times as long as the median of its peers.
@@ -59,7 +59,7 @@ fn slowness(group: &[Measured], index: usize) -> Option<String> {
 /// can delay any disk once.
 pub async fn mark(group: &mut [Measured], mut again: impl AsyncFnMut(usize) -> Measured) {
     for index in 0..group.len() {
-        if group[index].state == State::Failed || slowness(group, index).is_none() {
+        if group[index].state == TestVerdict::Failed || slowness(group, index).is_none() {
             continue;
         }
         let second = again(index).await;
@@ -69,11 +69,11 @@ pub async fn mark(group: &mut [Measured], mut again: impl AsyncFnMut(usize) -> M
                 *kept = timing;
             }
         }
-        if second.state == State::Failed {
-            group[index].mark(State::Failed, second.reasons.join("; "));
+        if second.state == TestVerdict::Failed {
+            group[index].mark(TestVerdict::Failed, second.reasons.join("; "));
         }
         if let Some(reason) = slowness(group, index) {
-            group[index].mark(State::Slow, reason);
+            group[index].mark(TestVerdict::Slow, reason);
         }
     }
 }

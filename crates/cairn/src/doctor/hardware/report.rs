@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::measure::{Measured, Operation, State};
+use super::measure::{Measured, Operation, TestVerdict};
 use crate::doctor::finding::Finding;
 
 const CHECK: &str = "hardware";
@@ -39,10 +39,10 @@ pub fn table(group: &[Measured]) -> String {
     let mut rows: Vec<Vec<String>> = vec![headings.map(str::to_uppercase).collect()];
     for measured in group {
         let state = match measured.state {
-            State::Good => "good",
-            State::Unknown => "UNKNOWN",
-            State::Slow => "SLOW",
-            State::Failed => "FAILED",
+            TestVerdict::Good => "good",
+            TestVerdict::Unknown => "UNKNOWN",
+            TestVerdict::Slow => "SLOW",
+            TestVerdict::Failed => "FAILED",
         };
         let start = measured.zone.iter().cloned().chain([measured.name.clone(), state.to_owned()]);
         rows.push(start.chain(operations.iter().map(|operation| cell(measured, *operation))).collect());
@@ -81,20 +81,20 @@ pub fn findings<'a>(all: impl Iterator<Item = &'a Measured>) -> Vec<Finding> {
         }
         let names = names.join(", ");
         findings.push(match state {
-            State::Good => Finding::good(CHECK, format!("Disks and catalogs that passed: {count}.")),
-            State::Unknown => Finding::warning(
+            TestVerdict::Good => Finding::good(CHECK, format!("Disks and catalogs that passed: {count}.")),
+            TestVerdict::Unknown => Finding::warning(
                 CHECK,
                 format!("The speed of {names} is unknown: {reason}."),
                 "The test is incomplete, and may have missed a slow disk.",
                 "Remove the cause and repeat the test. --only selects one zone or server.",
             ),
-            State::Slow => Finding::warning(
+            TestVerdict::Slow => Finding::warning(
                 CHECK,
                 format!("Slow: {names}: {reason}."),
                 "Requests and repairs that need it wait longer. A disk that has become slow may be failing.",
                 "Check its load, its link, its SMART data and the kernel log (docs/operations/hardware.md).",
             ),
-            State::Failed => Finding::problem(
+            TestVerdict::Failed => Finding::problem(
                 CHECK,
                 format!("The test of {names} failed: {reason}."),
                 "Its speed is unknown, and a gateway on this host may be unable to use it.",

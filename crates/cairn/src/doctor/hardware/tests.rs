@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::measure::{Incomplete, Operation, Scratch, State, Timed};
+use super::measure::{Incomplete, Operation, Scratch, TestVerdict, Timed};
 use super::*;
 
 #[derive(Default)]
@@ -57,7 +57,7 @@ impl Bench {
             all.push(self.test(&mut disk(*sync)).await);
         }
         outliers::mark(&mut all, async |index| self.test(&mut disk(second[index])).await).await;
-        (0..all.len()).filter(|index| all[*index].state == State::Slow).collect()
+        (0..all.len()).filter(|index| all[*index].state == TestVerdict::Slow).collect()
     }
 }
 
@@ -83,19 +83,19 @@ async fn a_distant_server_is_not_slow() {
     let round_trip = measure::Timing { median: Duration::from_millis(120), ..all[0].timings[&Operation::SmallWrite] };
     all[0].timings.insert(Operation::RoundTrip, round_trip);
     outliers::mark(&mut all, async |_| Measured::default()).await;
-    assert_eq!(all[0].state, State::Good);
+    assert_eq!(all[0].state, TestVerdict::Good);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_test_writes_little_checks_it_and_stops_when_interrupted() {
     let bench = Bench::new(DEFAULT_TIMEOUT);
     let mut fast = disk(0);
-    assert_eq!(bench.test(&mut fast).await.state, State::Good);
+    assert_eq!(bench.test(&mut fast).await.state, TestVerdict::Good);
     assert!(fast.written.iter().map(Bytes::len).sum::<usize>() <= 20 << 20);
-    assert_eq!(bench.test(&mut Disk { loses_writes: true, ..disk(1) }).await.state, State::Failed);
+    assert_eq!(bench.test(&mut Disk { loses_writes: true, ..disk(1) }).await.state, TestVerdict::Failed);
     bench.is_interrupted.set(true);
     let mut untouched = disk(1);
-    assert_eq!(bench.test(&mut untouched).await.state, State::Unknown);
+    assert_eq!(bench.test(&mut untouched).await.state, TestVerdict::Unknown);
     assert!(untouched.written.is_empty());
 }
 
@@ -108,9 +108,9 @@ async fn a_large_zone_with_hung_servers_ends_on_time_and_the_rest_is_unknown() {
         clustered::each_server(667, |done| reports.push(done), async |index| bench.test(&mut disk(sync(index))).await).await;
     assert!(Instant::now() <= bench.deadline + OPERATION_TIMEOUT);
     assert!(reports.len() >= 5 && reports.is_sorted(), "{reports:?}");
-    assert!(all[..3].iter().all(|server| server.state == State::Failed));
-    assert!(all[3..40].iter().all(|server| server.state == State::Good));
-    assert!(all[100..667].iter().all(|server| server.state == State::Unknown && server.timings.is_empty()));
+    assert!(all[..3].iter().all(|server| server.state == TestVerdict::Failed));
+    assert!(all[3..40].iter().all(|server| server.state == TestVerdict::Good));
+    assert!(all[100..667].iter().all(|server| server.state == TestVerdict::Unknown && server.timings.is_empty()));
     assert_eq!(report::findings(all.iter()).len(), 3);
     assert!(report::table(&all).trim_end().ends_with("unknown"));
 }

@@ -72,7 +72,8 @@ impl Site {
                 if let Some(number) = lacking.iter().find(|number| self.backups.holds(**number)) {
                     return Err(format!("the backup has discarded its copy of object {number}"));
                 }
-                (self.backups.objects, self.backups.lacking) = (self.objects.clone(), lacking);
+                self.backups.objects = self.objects.clone();
+                self.backups.lacking = lacking;
             }
             Err(error) if demand == Demand::Succeeds && self.disk.is_alive() => {
                 let named: BTreeSet<usize> =
@@ -102,7 +103,8 @@ impl Site {
 
     async fn check_restore(&mut self) -> Result<(), String> {
         let mut restored = Self::empty(self.random.random(), Stored::Copies, self.subject);
-        (restored.key, restored.wall) = (self.key.clone(), self.wall);
+        restored.key = self.key.clone();
+        restored.wall = self.wall;
         let Backups { disk, objects, lacking } = &self.backups;
         let backup = Backup::open(Arc::new(disk.clone()), Path::new(DIRECTORY)).await.map_err(text)?;
         let verified = backup.verify(drop).await.map_err(text)?;

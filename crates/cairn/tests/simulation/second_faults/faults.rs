@@ -11,7 +11,7 @@ use rand::Rng;
 use rand::seq::IndexedRandom;
 
 use super::objects::COPY;
-use super::oracle::{FRAME_BYTES, RECORD_HEADER_BYTES, Record, Scan};
+use super::oracle::{DiskScan, FRAME_BYTES, RECORD_HEADER_BYTES, Record};
 use super::shares;
 use super::site::{DELETED_BY_DIVERGED_COPY, Site};
 use crate::settings::path;
@@ -151,7 +151,9 @@ impl Site {
             self.abandon_catalog(zone);
         }
         self.zones[zone].may_be_rebuilt |= fault.costs_vote();
-        if let Some(copy) = self.diverged.as_ref().filter(|_| fault == Fault::DivergedAndChosen) {
+        if fault == Fault::DivergedAndChosen
+            && let Some(copy) = &self.diverged
+        {
             self.objects = copy.objects.clone();
             // The backup directory belongs to the other history (S7).
             self.backups = super::backups::Backups::new();
@@ -180,11 +182,10 @@ impl Site {
         tracing::info!("{} is unreadable", file.display());
         let kind = *[ErrorKind::PermissionDenied, ErrorKind::Other].choose(&mut self.random).unwrap();
         self.disk.fail(file, &[Operation::Lookup, Operation::Read], kind, 1);
-        let store = file
-            .ancestors()
-            .nth(2)
-            .filter(|_| file.ends_with(cairn_testkit::sim_engine::FILE))
-            .and_then(|directory| self.engine.number(directory));
+        let store = match file.ancestors().nth(2) {
+            Some(directory) if file.ends_with(cairn_testkit::sim_engine::FILE) => self.engine.number(directory),
+            _ => None,
+        };
         if let Some(store) = store {
             self.engine.damage(store).lock().is_unreadable = true;
         }
@@ -211,14 +212,14 @@ impl Site {
     }
 
     /// The zone's current shards of the target chunk or, if it has none, its copies. Faults in several zones hit the same chunk.
-    fn targets<'scan>(&self, scan: &'scan Scan, zone: usize) -> Vec<&'scan Record> {
+    fn targets<'scan>(&self, scan: &'scan DiskScan, zone: usize) -> Vec<&'scan Record> {
         let is_target = |record: &&Record| record.holds.is_some_and(|(chunk, _)| chunk == self.target);
         let records = scan.records.iter().filter(|record| record.zone == zone && record.is_current).filter(is_target);
         let (copies, shards): (Vec<_>, Vec<_>) = records.partition(|record| record.holds.is_some_and(|holds| holds.1 == COPY));
         if shards.is_empty() { copies } else { shards }
     }
 
-    fn zero_last_header(&mut self, scan: &Scan, zone: usize) {
+    fn zero_last_header(&mut self, scan: &DiskScan, zone: usize) {
         let records = scan.records.iter().filter(|record| record.zone == zone && record.is_current);
         let Some(record) = records.max_by_key(|record| record.sequence) else { return };
         let files = self.disk.backup(record.file.parent().unwrap());
@@ -226,7 +227,11 @@ impl Site {
         for bit in (0..512 * 8).filter(|bit| sector[bit / 8] >> (bit % 8) & 1 == 1) {
             self.disk.flip_bit(&record.file, (record.offset * 8 + bit) as u64);
         }
-        self.silent.extend(record.holds.filter(|_| record.is_sealed).map(|(chunk, piece)| (chunk, zone, piece)));
+        if record.is_sealed
+            && let Some((chunk, piece)) = record.holds
+        {
+            self.silent.insert((chunk, zone, piece));
+        }
     }
 
     /// Flips a bit in each of the first sectors of the current log's files.

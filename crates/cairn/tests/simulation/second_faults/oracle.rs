@@ -46,7 +46,7 @@ impl Record {
 }
 
 /// What the disks held at one moment.
-pub struct Scan {
+pub struct DiskScan {
     pub records: Vec<Record>,
     /// Each chunk once. One that objects share is named after the first of them.
     pub chunks: Vec<Chunk>,
@@ -67,12 +67,15 @@ fn records(file: &[u8]) -> impl Iterator<Item = (usize, &[u8], &[u8])> {
         let (header, rest) = file[offset..].split_at_checked(RECORD_HEADER_BYTES)?;
         // The nonce excludes what an earlier use of the file left behind.
         let is_live = header.starts_with(b"CAIRNREC") && number(header, 8, 8) == LIVE && header[32..40] == file[48..56];
-        let payload = rest.get(..usize::try_from(number(header, 84, 4)).ok()?).filter(|_| is_live)?;
+        if !is_live {
+            return None;
+        }
+        let payload = rest.get(..usize::try_from(number(header, 84, 4)).ok()?)?;
         Some((offset, header, payload))
     })
 }
 
-impl Scan {
+impl DiskScan {
     pub fn of(disk: &SimDisk, objects: &Objects) -> Self {
         let mut scan = Self { records: Vec::new(), chunks: Vec::new(), needs: Vec::new(), rows: Vec::new() };
         // A copy and its first shard start with the same frame, so the key also has the length of the whole piece.

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::backups::Demand;
 use super::faults::Fault;
 use super::objects::{INLINE, Subject, UPLOAD};
-use super::oracle::{Scan, files_aside};
+use super::oracle::{DiskScan, files_aside};
 use super::site::{CHECK_INTERVAL, End, Gateway, Pace, Site, Stored};
 use crate::world::confirm;
 
@@ -105,7 +105,7 @@ impl Schedule {
 
     /// Does what the runbook says after a loss.
     async fn end_losses(&self, site: &mut Site, gateway: &Gateway, lost: &BTreeSet<usize>) -> Result<(), String> {
-        let are_reported = async |site: &mut Site, scan: &Scan| Ok(reports_losses(site, gateway, scan).await);
+        let are_reported = async |site: &mut Site, scan: &DiskScan| Ok(reports_losses(site, gateway, scan).await);
         site.wait(gateway, "the losses are reported again", are_reported).await?;
         site.back_up(gateway, Demand::Succeeds).await?;
         if self.accepts_losses {
@@ -128,7 +128,7 @@ impl Schedule {
 
     /// Waits until Cairn has repaired what it can and reports the rest. Returns the lost objects.
     async fn settle(&self, site: &mut Site, gateway: &Gateway) -> Result<BTreeSet<usize>, String> {
-        let resumes = async |_: &mut Site, _: &Scan| Ok(gateway.set_paused("recovery", self.pauses_recovery).await.is_ok());
+        let resumes = async |_: &mut Site, _: &DiskScan| Ok(gateway.set_paused("recovery", self.pauses_recovery).await.is_ok());
         site.wait(gateway, "the catalog accepts a write", resumes).await?;
         // After faults in two zones, the store may look like a copy.
         confirm(&gateway.engines).await?;
@@ -203,7 +203,7 @@ pub async fn watch(site: &mut Site, gateway: &Gateway, length: Duration) -> Resu
 }
 
 /// Reads every object, and fails at a wrong byte. Returns whether each object that has enough copies was readable.
-pub async fn read_all(site: &Site, gateway: &Gateway, scan: &Scan) -> Result<bool, String> {
+pub async fn read_all(site: &Site, gateway: &Gateway, scan: &DiskScan) -> Result<bool, String> {
     let lost = scan.lost_objects();
     let mut are_readable = true;
     for (number, object) in site.objects.iter().filter(|(number, _)| **number != UPLOAD) {
@@ -221,7 +221,7 @@ pub async fn read_all(site: &Site, gateway: &Gateway, scan: &Scan) -> Result<boo
 
 /// Whether exactly the lost objects are listed, and the verdict counts every lost chunk. It may count the other chunks of those
 /// objects too, since no ETag can prove them.
-async fn reports_losses(site: &Site, gateway: &Gateway, scan: &Scan) -> bool {
+async fn reports_losses(site: &Site, gateway: &Gateway, scan: &DiskScan) -> bool {
     let most = scan.lost_objects().iter().map(|number| site.objects[number].chunks.len() as u64).sum();
     let figures = gateway.verdict().await.figures;
     figures.is_some_and(|figures| (scan.lost().len() as u64..=most).contains(&figures.unreadable.chunks))

@@ -57,7 +57,10 @@ impl Shares {
         for (zone, factor) in [6, 3, 2].into_iter().enumerate() {
             for (file, _) in disk.files(&path(zone)) {
                 let is_usable = is_share(&file) && is_readable(&file) && !file.to_string_lossy().contains("/diverged-");
-                let Some(key) = key.filter(|_| is_usable) else { continue };
+                if !is_usable {
+                    continue;
+                }
+                let Some(key) = key else { continue };
                 let bytes = disk.backup(&file).into_values().next().unwrap();
                 if bytes.len() == FILE_BYTES && bytes.ends_with(&crc::of(&bytes[..FILE_BYTES - 4]).to_le_bytes()) {
                     let line = bytes[VALUE_OFFSET..].iter().zip(key.expose()).map(|(share, key)| times(share ^ key, factor));

@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep};
 
 use super::backups::Backups;
 use super::objects::{Client, EXCERPT, INLINE, LARGE, Object, Objects, SOURCE, Subject, UPLOAD, number_of};
-use super::oracle::{Chunk, Scan, files_aside};
+use super::oracle::{Chunk, DiskScan, files_aside};
 use super::shares::Shares;
 use crate::settings::{self, locations, path};
 use crate::world::set_up;
@@ -258,7 +258,9 @@ impl Site {
         };
         if has_diverged_copy {
             let mut copy = Self { objects: site.objects.clone(), key: site.key.clone(), ..Self::empty(!seed, stored, subject) };
-            (copy.engine, copy.next_object, copy.wall) = (site.engine.boot(&copy.disk), site.next_object, site.wall);
+            copy.engine = site.engine.boot(&copy.disk);
+            copy.next_object = site.next_object;
+            copy.wall = site.wall;
             (0..3).for_each(|zone| copy.install(zone, &site.engine.backup(&site.older, &path(zone))));
             copy.run(Pace::Fast, End::Shutdown, async |copy, gateway| {
                 copy.delete(gateway, DELETED_BY_DIVERGED_COPY).await?;
@@ -275,8 +277,8 @@ impl Site {
     /// The scenario proves nothing about B13 unless the diverged copy has other data under this store's chunk IDs.
     fn check_ids_are_reused(&self) -> Result<(), String> {
         let Some(copy) = &self.diverged else { return Ok(()) };
-        let own = Scan::of(&self.disk, &self.objects);
-        let other = Scan::of(&copy.disk, &self.objects);
+        let own = DiskScan::of(&self.disk, &self.objects);
+        let other = DiskScan::of(&copy.disk, &self.objects);
         let ids: BTreeSet<_> = own.records.iter().filter(|record| record.holds.is_some()).map(|record| &record.id).collect();
         let is_reused = other.records.iter().any(|record| record.holds.is_none() && ids.contains(&record.id));
         if is_reused { Ok(()) } else { Err("the diverged copy reuses no chunk ID".to_owned()) }
@@ -379,7 +381,8 @@ impl Site {
     pub fn engine_settings(&self, pace: Pace) -> EngineSettings {
         let mut settings = settings::engines(self.engine.boot(&self.disk).scrubbing(pace == Pace::Fast));
         if self.subject == Subject::Frames {
-            (settings.segments.chunk_bytes_max, settings.segments.segment_bytes) = (self.subject.chunk_bytes(), 400 << 10);
+            settings.segments.chunk_bytes_max = self.subject.chunk_bytes();
+            settings.segments.segment_bytes = 400 << 10;
         }
         settings
     }
@@ -387,8 +390,8 @@ impl Site {
     async fn open(&self, environment: &Environment, pace: Pace) -> Result<(Engines, KeyRing), String> {
         let engines = Engines::open(environment, &locations(), self.engine_settings(pace)).await;
         let engines = engines.map_err(|error| error.to_string())?;
-        let exported = self.key.iter().filter(|_| self.needs_key_file);
-        let file: FileKeys = exported.map(|key| FileKey { key: key.clone(), ciphertext: None }).collect();
+        let exported = if self.needs_key_file { self.key.as_slice() } else { &[] };
+        let file: FileKeys = exported.iter().map(|key| FileKey { key: key.clone(), ciphertext: None }).collect();
         let keys = load_with_file(&engines, &file).await.map_err(|error| error.to_string())?;
         Ok((engines, keys))
     }
@@ -488,8 +491,8 @@ impl Site {
         self.zones.iter_mut().fold(false, |was_short, zone| std::mem::take(&mut zone.is_short) | was_short)
     }
 
-    pub fn scan(&self) -> Scan {
-        let mut scan = Scan::of(&self.disk, &self.objects);
+    pub fn scan(&self) -> DiskScan {
+        let mut scan = DiskScan::of(&self.disk, &self.objects);
         scan.rows = self.intact_rows();
         scan
     }
@@ -507,7 +510,7 @@ impl Site {
     }
 
     /// Checks that Cairn has deleted nothing that it needs, and has rebuilt no zone without a reason.
-    pub fn check_disks(&mut self) -> Result<Scan, String> {
+    pub fn check_disks(&mut self) -> Result<DiskScan, String> {
         let scan = self.scan();
         if let Some(chunk) =
             scan.chunks.iter().find(|chunk| self.margins.get(chunk).is_some_and(|min| scan.margin(**chunk) < *min))
@@ -529,7 +532,7 @@ impl Site {
     }
 
     /// Checks the disks, and that they agree with a healthy verdict.
-    pub async fn check(&mut self, gateway: &Gateway) -> Result<Scan, String> {
+    pub async fn check(&mut self, gateway: &Gateway) -> Result<DiskScan, String> {
         let is_healthy = gateway.verdict().await.is_healthy();
         let scan = self.check_disks()?;
         if is_healthy {
@@ -551,7 +554,7 @@ impl Site {
         &mut self,
         gateway: &Gateway,
         what: &str,
-        mut holds: impl AsyncFnMut(&mut Self, &Scan) -> Result<bool, String>,
+        mut holds: impl AsyncFnMut(&mut Self, &DiskScan) -> Result<bool, String>,
     ) -> Result<(), String> {
         let end = Instant::now() + if self.subject == Subject::Inline { CATALOG_DEADLINE } else { DEADLINE };
         loop {

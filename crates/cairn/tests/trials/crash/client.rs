@@ -403,7 +403,10 @@ impl Client {
         // Use only parts with a known state, and only large ones before the last.
         let mut parts: Vec<(u32, Piece)> = Vec::new();
         for (number, part) in &upload.parts {
-            let Some(piece) = part.acknowledged.filter(|_| part.unknown.is_empty()) else { continue };
+            let Some(piece) = part.acknowledged else { continue };
+            if !part.unknown.is_empty() {
+                continue;
+            }
             if parts.last().is_none_or(|(_, (_, length))| *length >= PART_BYTES_MIN) {
                 parts.push((*number, piece));
             }

@@ -33,7 +33,7 @@ pub struct Version {
 }
 
 /// A key's versions, newest first. At most one without versioning.
-pub type State = Vec<Version>;
+pub type KeyVersions = Vec<Version>;
 
 /// The condition of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,14 +79,14 @@ pub struct Operation {
     pub version: Option<String>,
 }
 
-fn latest(state: &State) -> Option<ValueId> {
+fn latest(state: &KeyVersions) -> Option<ValueId> {
     match state.first()?.content {
         Content::Value(id) => Some(id),
         Content::Marker => None,
     }
 }
 
-fn holds(condition: &Condition, state: &State) -> bool {
+fn holds(condition: &Condition, state: &KeyVersions) -> bool {
     match condition {
         Condition::Always => true,
         Condition::IfNone => latest(state).is_none(),
@@ -95,7 +95,7 @@ fn holds(condition: &Condition, state: &State) -> bool {
 }
 
 /// Returns the state after an operation, or `None` if the operation is impossible in `state`.
-fn after(state: &State, operation: &Operation, is_versioned: bool) -> Option<State> {
+fn after(state: &KeyVersions, operation: &Operation, is_versioned: bool) -> Option<KeyVersions> {
     let with = |content| {
         let version = Version { id: operation.version.clone(), content };
         let kept = if is_versioned { state.as_slice() } else { &[] };
@@ -115,7 +115,7 @@ fn after(state: &State, operation: &Operation, is_versioned: bool) -> Option<Sta
 }
 
 /// Whether a computed state matches the observed one. An unknown version id matches any.
-fn is_seen(state: &State, seen: &State) -> bool {
+fn is_seen(state: &KeyVersions, seen: &KeyVersions) -> bool {
     let agree = |(computed, seen): (&Version, &Version)| {
         computed.content == seen.content && (computed.id.is_none() || computed.id == seen.id)
     };
@@ -123,7 +123,7 @@ fn is_seen(state: &State, seen: &State) -> bool {
 }
 
 /// Finds an order of the operations that leads from `first` to `last`. If there is none, the error lists the history.
-pub fn explain(first: &State, operations: &[Operation], last: &State, is_versioned: bool) -> Result<(), String> {
+pub fn explain(first: &KeyVersions, operations: &[Operation], last: &KeyVersions, is_versioned: bool) -> Result<(), String> {
     let mut search = Search { operations, last, is_versioned, tried: BTreeSet::new() };
     let none = vec![0; operations.len().div_ceil(64)];
     if search.from(&none, first) {
@@ -138,13 +138,13 @@ pub fn explain(first: &State, operations: &[Operation], last: &State, is_version
 
 struct Search<'a> {
     operations: &'a [Operation],
-    last: &'a State,
+    last: &'a KeyVersions,
     is_versioned: bool,
-    tried: BTreeSet<(Vec<u64>, State)>,
+    tried: BTreeSet<(Vec<u64>, KeyVersions)>,
 }
 
 impl Search<'_> {
-    fn from(&mut self, done: &[u64], state: &State) -> bool {
+    fn from(&mut self, done: &[u64], state: &KeyVersions) -> bool {
         let is_done = |index: usize| done[index / 64] >> (index % 64) & 1 == 1;
         let open = || (0..self.operations.len()).filter(|index| !is_done(*index));
         // An operation cannot precede one that ended before it began.
@@ -175,7 +175,7 @@ fn the_checker_rejects_impossible_histories() {
     let put = |begun, ended, id| Operation { begun, ended, action: Action::Put(Condition::Always, id), version: None };
     let saw = |begun, ended, seen| Operation { begun, ended: Some(ended), action: Action::Saw(seen), version: None };
     let holds = |id: ValueId| vec![Version { id: None, content: Content::Value(id) }];
-    let is_linearizable = |operations: &[Operation], last: &State| explain(&Vec::new(), operations, last, false).is_ok();
+    let is_linearizable = |operations: &[Operation], last: &KeyVersions| explain(&Vec::new(), operations, last, false).is_ok();
 
     assert!(is_linearizable(&[put(1, Some(2), 7)], &holds(7)));
     assert!(!is_linearizable(&[put(1, Some(2), 7)], &Vec::new()), "an acknowledged write is lost");

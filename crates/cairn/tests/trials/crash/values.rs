@@ -17,11 +17,11 @@ pub const NAME: &str = "x-amz-meta-value";
 #[derive(Default)]
 pub struct Values {
     seed: u64,
-    state: Mutex<State>,
+    state: Mutex<ValueRegistry>,
 }
 
 #[derive(Default)]
-struct State {
+struct ValueRegistry {
     last: u32,
     values: BTreeMap<ValueId, Arc<Object>>,
     classes: BTreeMap<String, u32>,
@@ -29,7 +29,7 @@ struct State {
 
 impl Values {
     pub fn new(seed: u64) -> Self {
-        Self { seed, state: Mutex::new(State::default()) }
+        Self { seed, state: Mutex::new(ValueRegistry::default()) }
     }
 
     fn insert(&self, id: ValueId, value: Object) {

@@ -8,7 +8,7 @@ use cairn_testkit::s3_client::{S3Request, TestResponse};
 use rand::Rng;
 
 use super::client::check_parts;
-use super::model::{Action, Content, State, Version, explain};
+use super::model::{Action, Content, KeyVersions, Version, explain};
 use super::world::{KEYS, Part, Target, UploadState, World, key};
 use crate::connection::Connection;
 use crate::s3::BUCKETS;
@@ -59,7 +59,7 @@ impl Verifier<'_> {
     /// Checks everything. The observed state becomes the initial state of the next round.
     pub async fn run(&mut self) -> Verdict<()> {
         self.uploads().await?;
-        let mut seen: BTreeMap<Target, State> = BTreeMap::new();
+        let mut seen: BTreeMap<Target, KeyVersions> = BTreeMap::new();
         for (number, state) in self.plain().await? {
             seen.insert((0, number), state);
         }
@@ -67,7 +67,7 @@ impl Verifier<'_> {
             seen.insert((1, number), state);
         }
         let history = std::mem::take(&mut *self.world.history.lock());
-        let nothing = State::new();
+        let nothing = KeyVersions::new();
         for target in (0..BUCKETS.len()).flat_map(|bucket| (0..KEYS).map(move |number| (bucket, key(number)))) {
             let states = self.world.states.lock();
             let first = states.get(&target).unwrap_or(&nothing);
@@ -119,7 +119,7 @@ impl Verifier<'_> {
         Ok(id)
     }
 
-    async fn plain(&mut self) -> Verdict<Vec<(String, State)>> {
+    async fn plain(&mut self) -> Verdict<Vec<(String, KeyVersions)>> {
         let listed = self.objects(0).await?;
         let mut states = Vec::new();
         for number in 0..KEYS {
@@ -134,7 +134,7 @@ impl Verifier<'_> {
         if states.len() == listed.len() { Ok(states) } else { Err(format!("a listing has unknown keys: {listed:?}")) }
     }
 
-    async fn versioned(&mut self) -> Verdict<Vec<(String, State)>> {
+    async fn versioned(&mut self) -> Verdict<Vec<(String, KeyVersions)>> {
         let mut versions: Vec<(String, Listed)> = Vec::new();
         let page = self.random.random_range(1..200).to_string();
         let mut marker: Option<(String, String)> = None;
@@ -157,7 +157,7 @@ impl Verifier<'_> {
             return Err("a list of versions that is not sorted".to_owned());
         }
         let objects: BTreeMap<_, _> = self.objects(1).await?.into_iter().collect();
-        let mut states: Vec<(String, State)> = Vec::new();
+        let mut states: Vec<(String, KeyVersions)> = Vec::new();
         for (key, listed) in versions {
             let target = (1, key.clone());
             let is_first = states.last().is_none_or(|(last, _)| *last != key);
@@ -171,7 +171,7 @@ impl Verifier<'_> {
                 if listed.object.is_none() {
                     self.expect_status(request_on("GET", 1, &key), 404).await?;
                 }
-                states.push((key.clone(), State::new()));
+                states.push((key.clone(), KeyVersions::new()));
             }
             let content = match &listed.object {
                 Some(object) => Content::Value(self.read(&target, Some(&listed.id), object).await?),
@@ -185,7 +185,7 @@ impl Verifier<'_> {
     }
 
     /// Deletes old versions to keep a long run small.
-    async fn trim(&mut self, seen: &mut BTreeMap<Target, State>) -> Verdict<()> {
+    async fn trim(&mut self, seen: &mut BTreeMap<Target, KeyVersions>) -> Verdict<()> {
         for (target, state) in seen.iter_mut().filter(|(_, state)| state.len() > VERSIONS_MAX) {
             for version in state.split_off(VERSIONS_MAX) {
                 let id = version.id.unwrap_or_default();

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::model::{Moment, Operation, State, ValueId};
+use super::model::{KeyVersions, Moment, Operation, ValueId};
 use super::values::Values;
 use crate::s3::Piece;
 
@@ -64,7 +64,7 @@ pub struct World {
     /// Requests of this round by key.
     pub history: Mutex<BTreeMap<Target, Vec<Operation>>>,
     /// The state of every key when the round began.
-    pub states: Mutex<BTreeMap<Target, State>>,
+    pub states: Mutex<BTreeMap<Target, KeyVersions>>,
     /// The latest observed value and the known version ids of each key, so that requests can target existing data.
     pub known: Mutex<BTreeMap<Target, (ValueId, Vec<String>)>>,
     /// Uploads that no client is using.

@@ -171,7 +171,8 @@ async fn verify_everything(plan: &Plan, home: &TestDirectory, service: &Service,
     let mut bytes = 0;
     for client in clients.iter_mut() {
         let read = client.read_everything(service.root.clone()).await.unwrap_or_else(|what| panic!("{what}"));
-        (objects, bytes) = (objects + read.0, bytes + read.1);
+        objects += read.0;
+        bytes += read.1;
     }
     println!("soak: {objects} versions read back whole, {} MiB; lists are as they must be", bytes >> 20);
 

@@ -15,7 +15,7 @@ use super::{History, Living, Method, Universe};
 use crate::second_faults::backups::text;
 use crate::second_faults::faults::Fault;
 use crate::second_faults::objects::Objects;
-use crate::second_faults::oracle::Scan;
+use crate::second_faults::oracle::DiskScan;
 use crate::second_faults::site::{End, Gateway, Pace, Site};
 use crate::second_faults::{FAULTS, WHILE_SERVING};
 use crate::world::{confirm, ensure_bucket};
@@ -38,7 +38,7 @@ pub struct Turn<'a> {
 }
 
 fn records(site: &Site) -> Records {
-    Scan::of(&site.disk, &Objects::new()).records.into_iter().map(|record| (record.zone, record.id)).collect()
+    DiskScan::of(&site.disk, &Objects::new()).records.into_iter().map(|record| (record.zone, record.id)).collect()
 }
 
 impl Universe {
