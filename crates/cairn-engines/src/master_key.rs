@@ -155,9 +155,17 @@ impl ShareSupervisor {
         log: Arc<Replicated<CatalogMachine>>,
         zones: &[ZoneLocation; ZONE_COUNT],
     ) -> Arc<Self> {
-        let (keys, holders, problems) = Default::default();
         let paths = zones.each_ref().map(|zone| zone.path.clone());
-        Arc::new(Self { environment, log, paths, problems, keys, file: OnceLock::new(), store: OnceLock::new(), holders })
+        Arc::new(Self {
+            environment,
+            log,
+            paths,
+            problems: parking_lot::Mutex::default(),
+            keys: tokio::sync::Mutex::default(),
+            file: OnceLock::new(),
+            store: OnceLock::new(),
+            holders: parking_lot::Mutex::default(),
+        })
     }
 
     /// Reports that the store has started, which proves that the ring has every key that it needs. Until then, no wrapped key

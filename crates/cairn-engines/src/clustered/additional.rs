@@ -15,7 +15,7 @@ use cairn_types::{Incarnation, StoreId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{Engines, Incarnations, Member, RETRY_INTERVAL, Site, membership};
+use super::{CheckedDatabase, Engines, Incarnations, Member, RETRY_INTERVAL, Site, membership};
 use crate::ServeError;
 
 /// How long a starting gateway waits for the checks of the databases that accept connections.
@@ -59,7 +59,7 @@ pub(super) async fn open_all(site: &Arc<Site>, first: &mut Engines) -> Result<()
             engines.jobs.start(Registration::new("identity-check", RETRY_INTERVAL, move |_| check.clone()).cancellable());
             engines
         } else {
-            let (_, store, incarnations) = site.check(database, Some(&member)).await?;
+            let CheckedDatabase { store, incarnations, .. } = site.check(database, Some(&member)).await?;
             catalog.machine().open();
             site.start(database, catalog, store, watch::Sender::new(incarnations), Some(&*first))
         };
@@ -116,7 +116,7 @@ impl IdentityCheck {
             Err(error) => Err(ServeError(format!("cannot use additional catalog database {}: {error}", self.member.number))),
         };
         match checked {
-            Ok((_, _, incarnations)) => {
+            Ok(CheckedDatabase { incarnations, .. }) => {
                 self.catalog.machine().open();
                 self.incarnations.send_replace(incarnations);
                 Checked::Passed

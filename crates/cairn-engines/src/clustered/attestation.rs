@@ -58,7 +58,11 @@ impl Attestation {
         let machine = self.catalog.machine();
         let catalog: &Catalog = &*self.catalog;
         let Some(approved) = machine.approved_timelines().await? else { return Ok(true) };
-        if self.do_seals_match() && is_short_outage(LAST_SERVED.load(catalog).await?.1, self.clock.wall().as_secs()) {
+        if !self.do_seals_match() {
+            return Ok(false);
+        }
+        let (_, last_served) = LAST_SERVED.load(catalog).await?;
+        if is_short_outage(last_served, self.clock.wall().as_secs()) {
             // The last probes may have compared the zones with the catalog from before a restore.
             futures::future::join_all(self.states.iter().map(|state| state.refresh())).await;
             if self.do_seals_match() {

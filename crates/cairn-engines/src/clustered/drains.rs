@@ -28,7 +28,10 @@ impl FirstZone {
     /// Returns `false` while the first database's record may be outdated. A record of another incarnation is ignored.
     pub async fn copy_drains(&self, index: ZoneIndex, catalog: &Catalog, zone: &SeaweedZone) -> Result<bool, JobError> {
         self.state.wait_for_first_probe().await;
-        let Some(first) = self.state.zone().filter(|_| self.state.phase() == Phase::Serving) else { return Ok(false) };
+        let Some(first) = self.state.zone() else { return Ok(false) };
+        if self.state.phase() != Phase::Serving {
+            return Ok(false);
+        }
         if first.incarnation() == zone.incarnation() {
             let original = Drains { catalog: &*self.catalog, zone: &first };
             follow(&format!("drains {}", index.0), &original, &Drains { catalog, zone }).await?;

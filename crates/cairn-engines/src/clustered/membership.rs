@@ -43,18 +43,25 @@ pub async fn listed(first: &Catalog) -> Result<Vec<StoreId>, ServeError> {
     Ok(with_retries(CANNOT_READ, || LIST.load(first)).await?.1.unwrap_or_default().stores)
 }
 
+/// A catalog database with the ID of the store that it holds.
+#[derive(Clone, Copy)]
+pub struct StoreCatalog<'a> {
+    pub catalog: &'a Catalog,
+    pub store: StoreId,
+}
+
 /// Adds a database to the store under `number`, or verifies that it already has that number.
 ///
 /// The first database's list is authoritative, so a database is marked only after it is listed.
-pub async fn join(first: (&Catalog, StoreId), number: usize, own: (&Catalog, StoreId)) -> Result<(), ServeError> {
+pub async fn join(first: StoreCatalog<'_>, number: usize, own: StoreCatalog<'_>) -> Result<(), ServeError> {
     let mismatch = |message: String| {
         Err(ServeError(format!("{message}. Nothing was changed. List the databases in the order in which they were added.")))
     };
-    if own.1 == first.1 {
+    if own.store == first.store {
         return mismatch(format!("additional database {number} is the same as the first database"));
     }
-    let part = Member { format: MEMBERSHIP.version, first: first.1, number };
-    let found = with_retries(CANNOT_READ, || MEMBER.load(own.0)).await?.1;
+    let part = Member { format: MEMBERSHIP.version, first: first.store, number };
+    let found = with_retries(CANNOT_READ, || MEMBER.load(own.catalog)).await?.1;
     match &found {
         Some(found) if *found != part => {
             let Member { first, number: other, .. } = found;
@@ -63,19 +70,19 @@ pub async fn join(first: (&Catalog, StoreId), number: usize, own: (&Catalog, Sto
         Some(_) => {}
         None => {
             // A database with tenants is a separate store.
-            let tenants = || own.0.list_tenants(ListAfter { after: None, limit: 1 });
+            let tenants = || own.catalog.list_tenants(ListAfter { after: None, limit: 1 });
             if !with_retries("cannot query an additional database", tenants).await?.entries.is_empty() {
-                return mismatch(format!("additional database {number} holds a separate store, {}", own.1));
+                return mismatch(format!("additional database {number} holds a separate store, {}", own.store));
             }
         }
     }
     loop {
-        let (revision, list) = with_retries(CANNOT_READ, || LIST.load(first.0)).await?;
+        let (revision, list) = with_retries(CANNOT_READ, || LIST.load(first.catalog)).await?;
         let mut list = list.unwrap_or_default();
         match list.stores.get(number - 1) {
-            Some(store) if *store == own.1 => break,
+            Some(store) if *store == own.store => break,
             Some(store) => {
-                return mismatch(format!("the store's database {number} is {store}, but the configured one is {}", own.1));
+                return mismatch(format!("the store's database {number} is {store}, but the configured one is {}", own.store));
             }
             None if list.stores.len() + 1 != number => {
                 return mismatch(format!(
@@ -85,14 +92,14 @@ pub async fn join(first: (&Catalog, StoreId), number: usize, own: (&Catalog, Sto
             }
             None => {
                 list.format = DATABASES.version;
-                list.stores.push(own.1);
-                with_retries(CANNOT_SAVE, || LIST.save(first.0, revision, &list)).await?;
+                list.stores.push(own.store);
+                with_retries(CANNOT_SAVE, || LIST.save(first.catalog, revision, &list)).await?;
             }
         }
     }
     if found.is_none() {
         // Another gateway may already have saved the same note.
-        with_retries(CANNOT_SAVE, || MEMBER.save(own.0, 0, &part)).await?;
+        with_retries(CANNOT_SAVE, || MEMBER.save(own.catalog, 0, &part)).await?;
     }
     Ok(())
 }
@@ -103,6 +110,10 @@ mod tests {
     use cairn_disk::Environment;
 
     use super::*;
+
+    fn holding(catalog: &Catalog, store: StoreId) -> StoreCatalog<'_> {
+        StoreCatalog { catalog, store }
+    }
 
     fn catalog() -> InMemoryCatalog {
         InMemoryCatalog::in_memory(Limits::default(), Environment::real().clock)
@@ -116,26 +127,26 @@ mod tests {
         let stores = [StoreId(1), StoreId(2), StoreId(3)];
         let [of_first, of_one, of_two] = stores;
         assert!(listed(&first).await.unwrap().is_empty());
-        let gap = join((&first, of_first), 2, (&two, of_two)).await.unwrap_err();
+        let gap = join(holding(&first, of_first), 2, holding(&two, of_two)).await.unwrap_err();
         assert!(gap.0.contains("has 0 additional databases"), "{gap}");
-        let again = join((&first, of_first), 1, (&first, of_first)).await.unwrap_err();
+        let again = join(holding(&first, of_first), 1, holding(&first, of_first)).await.unwrap_err();
         assert!(again.0.contains("is the same as the first database"), "{again}");
         // The rejected databases were not marked.
         for _ in 0..2 {
-            join((&first, of_first), 1, (&one, of_one)).await.unwrap();
-            join((&first, of_first), 2, (&two, of_two)).await.unwrap();
+            join(holding(&first, of_first), 1, holding(&one, of_one)).await.unwrap();
+            join(holding(&first, of_first), 2, holding(&two, of_two)).await.unwrap();
         }
         assert_eq!(listed(&first).await.unwrap(), [of_one, of_two]);
 
-        let swapped = join((&first, of_first), 1, (&two, of_two)).await.unwrap_err();
+        let swapped = join(holding(&first, of_first), 1, holding(&two, of_two)).await.unwrap_err();
         assert!(swapped.0.contains("additional database 1 is database 2 of store"), "{swapped}");
         let as_first = listed(&one).await.unwrap_err();
         assert!(as_first.0.contains("additional database 1 of store"), "{as_first}");
-        let emptied = join((&first, of_first), 1, (&catalog(), StoreId(9))).await.unwrap_err();
+        let emptied = join(holding(&first, of_first), 1, holding(&catalog(), StoreId(9))).await.unwrap_err();
         assert!(emptied.0.contains("the store's database 1 is"), "{emptied}");
         let other = catalog();
         other.commits().create_tenant(CreateTenant { name: "default".parse().unwrap(), uid: None }).await.unwrap();
-        let own = join((&first, of_first), 3, (&other, StoreId(4))).await.unwrap_err();
+        let own = join(holding(&first, of_first), 3, holding(&other, StoreId(4))).await.unwrap_err();
         assert!(own.0.contains("holds a separate store"), "{own}");
     }
 

@@ -80,7 +80,7 @@ impl Engines {
         Box::pin(async move {
             let site = Arc::new(Site { environment: environment.clone(), settings, keys: keys.clone() });
             let database = &site.settings.database;
-            let (catalog, store, incarnations) = site.check(database, None).await?;
+            let CheckedDatabase { catalog, store, incarnations } = site.check(database, None).await?;
             let mut first = site.start(database, catalog, store, watch::Sender::new(incarnations), None);
             if let Err(error) = additional::open_all(&site, &mut first).await {
                 first.close().await;
@@ -140,6 +140,13 @@ impl Member {
     }
 }
 
+/// A catalog database that belongs to this store.
+struct CheckedDatabase {
+    catalog: Arc<PostgresCatalog>,
+    store: StoreId,
+    incarnations: Incarnations,
+}
+
 impl Site {
     fn closed_catalog(&self, database: &Database) -> Arc<PostgresCatalog> {
         let clock = self.environment.clock.clone();
@@ -148,11 +155,7 @@ impl Site {
 
     /// Checks that a database belongs to the store, or creates a store in it. Returns an open catalog, its store id and the
     /// zones' incarnations.
-    async fn check(
-        &self,
-        database: &Database,
-        member: Option<&Member>,
-    ) -> Result<(Arc<PostgresCatalog>, StoreId, Incarnations), ServeError> {
+    async fn check(&self, database: &Database, member: Option<&Member>) -> Result<CheckedDatabase, ServeError> {
         let Self { environment, settings, keys } = self;
         with_retries("cannot use the catalog database", || migrate(&database.postgres)).await?;
         let catalog = self.closed_catalog(database);
@@ -174,12 +177,13 @@ impl Site {
         let store = identity::load_or_create(&*catalog, may_create, &names, master_key, &*environment.random).await?;
         let mut minimum = [Incarnation(1); ZONE_COUNT];
         if let Some(member) = member {
-            membership::join((&*member.first, member.first_store), member.number, (&*catalog, store)).await?;
+            let first = membership::StoreCatalog { catalog: &*member.first, store: member.first_store };
+            membership::join(first, member.number, membership::StoreCatalog { catalog: &*catalog, store }).await?;
             minimum = incarnations_of(&with_retries("cannot read the zones' incarnations", || member.first.zones()).await?);
         }
         with_retries("cannot check where the catalog was served", || origin::check(&catalog, &*environment.random)).await?;
         let incarnations = incarnations_of(&initial_incarnations(&*catalog, minimum).await?);
-        Ok((catalog, store, incarnations))
+        Ok(CheckedDatabase { catalog, store, incarnations })
     }
 
     /// Starts the jobs of one database. Each zone is opened once its incarnation is known, which 0 is not.

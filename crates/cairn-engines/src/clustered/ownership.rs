@@ -62,7 +62,9 @@ struct Mismatch {
 impl Ownership {
     /// Skips the observation, because the catalog has just started the incarnation or taken the cluster over.
     pub fn confirm(&mut self) {
-        (self.is_confirmed, self.seals, self.mismatch) = (true, Seals::Match, None);
+        self.is_confirmed = true;
+        self.seals = Seals::Match;
+        self.mismatch = None;
     }
 
     pub fn seals(&self) -> Seals {
@@ -86,7 +88,9 @@ impl Ownership {
 
     /// Records a probe that could not verify the cluster.
     pub fn probe_failed(&mut self) {
-        (self.seals, self.matches_since, self.mismatch) = (Seals::Unknown, None, None);
+        self.seals = Seals::Unknown;
+        self.matches_since = None;
+        self.mismatch = None;
     }
 
     /// Records a probe of a verified cluster. `others` are the results of the other zones.
@@ -102,7 +106,10 @@ impl Ownership {
             self.seals = Seals::Match;
             // Another zone, or a volume that is not checked yet, may be the first to show that this catalog is a copy.
             let is_undisputed = !another_differs && probe.unchecked == 0;
-            self.is_confirmed |= now - *self.matches_since.get_or_insert(now) >= OBSERVATION_PERIOD && is_undisputed;
+            let matches_since = *self.matches_since.get_or_insert(now);
+            if is_undisputed && now - matches_since >= OBSERVATION_PERIOD {
+                self.is_confirmed = true;
+            }
             return if self.is_confirmed && is_undisputed { Decision::Own } else { Decision::Observe };
         }
         let is_ahead = !probe.ahead.is_disjoint(&volumes) || before.as_ref().is_some_and(|before| before.is_ahead);
@@ -116,13 +123,17 @@ impl Ownership {
             watched
                 .any(|(volume, size)| *size > EMPTY_VOLUME_BYTES && before.sizes.get(volume).is_none_or(|earlier| size > earlier))
         });
-        let unchanged_since = before.as_ref().filter(|_| !has_grown).map_or(now, |before| before.unchanged_since);
+        let unchanged_since = match &before {
+            Some(before) if !has_grown => before.unchanged_since,
+            _ => now,
+        };
         let foreign_writes = before.map_or(0, |before| before.foreign_writes) + u32::from(has_grown);
         let is_idle = now - unchanged_since >= OBSERVATION_PERIOD;
         let is_refused = is_ahead || is_disputed;
         let sizes = probe.sizes.clone();
         self.mismatch = Some(Mismatch { volumes, is_ahead, is_refused, sizes, foreign_writes, unchanged_since, is_idle });
-        (self.seals, self.matches_since) = (Seals::Differ, None);
+        self.seals = Seals::Differ;
+        self.matches_since = None;
         self.is_confirmed &= !is_refused;
         match (is_idle && !is_disputed, is_refused) {
             (true, _) => Decision::Quarantine,

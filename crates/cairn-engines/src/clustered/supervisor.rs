@@ -47,8 +47,14 @@ pub enum Phase {
     Unproven(String),
 }
 
-/// The state of a zone's cluster, shared with the admin API. It also has the request for a probe, and when the last one began.
-pub struct ClusterState(pub(super) RwLock<Observation>, Notify, watch::Sender<Option<Instant>>);
+/// The state of a zone's cluster, shared with the admin API.
+pub struct ClusterState {
+    pub(super) observation: RwLock<Observation>,
+    /// Wakes the supervisor for an early probe.
+    probe_request: Notify,
+    /// When the last finished probe began.
+    last_probe_began: watch::Sender<Option<Instant>>,
+}
 
 pub(super) struct Observation {
     pub ownership: Ownership,
@@ -80,75 +86,75 @@ impl ClusterState {
             quarantined: BTreeSet::new(),
             zone: None,
         };
-        Self(RwLock::new(observation), Notify::new(), watch::Sender::default())
+        Self { observation: RwLock::new(observation), probe_request: Notify::new(), last_probe_began: watch::Sender::default() }
     }
 
     /// Requests a probe, and waits for its result. A failure to open the cluster counts as a result.
     pub async fn refresh(&self) {
         let requested = Instant::now();
-        self.1.notify_one();
-        let _ = self.2.subscribe().wait_for(|began| *began >= Some(requested)).await;
+        self.probe_request.notify_one();
+        let _ = self.last_probe_began.subscribe().wait_for(|began| *began >= Some(requested)).await;
     }
 
     pub(super) async fn wait_for_first_probe(&self) {
-        let _ = self.2.subscribe().wait_for(Option::is_some).await;
+        let _ = self.last_probe_began.subscribe().wait_for(Option::is_some).await;
     }
 
     pub(super) fn request(&self, takeover: Takeover) {
-        self.0.write().takeover = Some(takeover);
-        self.1.notify_one();
+        self.observation.write().takeover = Some(takeover);
+        self.probe_request.notify_one();
     }
 
     /// Whether some volume lacks the seal that the catalog has recorded, and is not quarantined yet (P8).
     pub fn differs_from_catalog(&self) -> bool {
-        self.0.read().ownership.seals() == Seals::Differ
+        self.observation.read().ownership.seals() == Seals::Differ
     }
 
     /// Whether the latest probe has checked every volume, and has found the seals that the catalog records (P8).
     pub(super) fn has_every_seal(&self) -> bool {
-        let seen = self.0.read();
+        let seen = self.observation.read();
         seen.phase == Phase::Serving && seen.ownership.seals() == Seals::Match && seen.unchecked == 0 && seen.notices.is_empty()
     }
 
     /// The result of the latest probe.
     pub fn phase(&self) -> Phase {
-        self.0.read().phase.clone()
+        self.observation.read().phase.clone()
     }
 
     /// How long the phase has lasted. A change of its reason does not restart the count.
     pub fn lasts(&self) -> Duration {
-        self.0.read().since.elapsed()
+        self.observation.read().since.elapsed()
     }
 
     /// One sentence for each problem with the cluster's volumes.
     pub fn notices(&self) -> Vec<String> {
-        self.0.read().notices.clone()
+        self.observation.read().notices.clone()
     }
 
     /// Volumes that have lost data and are being verified.
     pub fn quarantined(&self) -> BTreeSet<u32> {
-        self.0.read().quarantined.clone()
+        self.observation.read().quarantined.clone()
     }
 
     /// Volumes that are on no server, or whose server cannot read their seals.
     pub fn missing(&self) -> BTreeSet<u32> {
-        self.0.read().missing.clone()
+        self.observation.read().missing.clone()
     }
 
     /// The number of unsupported volume servers that the zone uses or has refused.
     pub fn unsupported_servers(&self) -> usize {
-        self.0.read().zone.as_ref().map_or(0, |zone| zone.unsupported_servers().len())
+        self.observation.read().zone.as_ref().map_or(0, |zone| zone.unsupported_servers().len())
     }
 
     /// The zone's engine, while its cluster is open.
     pub fn zone(&self) -> Option<SeaweedZone> {
-        self.0.read().zone.clone()
+        self.observation.read().zone.clone()
     }
 
     /// Declares missing volumes lost. Fails if one of them is not missing.
     pub async fn decommission(&self, volumes: &BTreeSet<u32>) -> Result<(), String> {
         let (zone, missing) = {
-            let seen = self.0.read();
+            let seen = self.observation.read();
             (seen.zone.clone(), seen.missing.clone())
         };
         let zone = zone.ok_or("its cluster is not open")?;
@@ -162,11 +168,12 @@ impl ClusterState {
     }
 
     fn record_probe(&self, zone: &ZoneName, probe: Result<ProbeResult, ZoneError>) {
-        let mut seen = self.0.write();
+        let mut seen = self.observation.write();
         let phase = match probe {
             Ok(probe) => {
                 seen.notices = notices(zone, &probe);
-                (seen.missing, seen.quarantined) = (&probe.missing | &probe.unreadable, probe.quarantined_volumes);
+                seen.missing = &probe.missing | &probe.unreadable;
+                seen.quarantined = probe.quarantined_volumes;
                 seen.unchecked = probe.unchecked;
                 probe.unverified.map_or(Phase::Serving, Phase::Unproven)
             }
@@ -268,7 +275,7 @@ impl ClusterSupervisor {
         }
         let (zone, memory) = self.open(incarnation).await.inspect_err(|error| {
             self.state.record_probe(&self.name, Err(error.clone()));
-            self.state.2.send_replace(Some(began));
+            self.state.last_probe_began.send_replace(Some(began));
             self.slot.clear(error.to_string());
         })?;
         self.start_observing(&zone);
@@ -284,7 +291,7 @@ impl ClusterSupervisor {
 
     /// Stops all writes to the open cluster, if there is one. A panic leaves it open.
     fn close(&self, reason: &str) {
-        let Some(zone) = self.state.0.write().zone.take() else { return };
+        let Some(zone) = self.state.observation.write().zone.take() else { return };
         zone.close();
         self.slot.clear(reason.to_owned());
     }
@@ -304,8 +311,10 @@ impl ClusterSupervisor {
     }
 
     fn start_observing(&self, zone: &SeaweedZone) {
-        let mut seen = self.state.0.write();
-        (seen.zone, seen.ownership, seen.takeover) = (Some(zone.clone()), Ownership::default(), None);
+        let mut seen = self.state.observation.write();
+        seen.zone = Some(zone.clone());
+        seen.ownership = Ownership::default();
+        seen.takeover = None;
         if seen.is_backup_test {
             zone.set_access(Access::ReadOnly(BACKUP_TEST.to_owned()));
         } else if zone.is_new() {
@@ -325,38 +334,39 @@ impl ClusterSupervisor {
         loop {
             self.context.record_progress();
             let began = Instant::now();
-            let takeover = self.state.0.read().takeover;
+            let takeover = self.state.observation.read().takeover;
             if let Some(takeover) = takeover {
                 self.take_over(zone, takeover).await;
             }
             let had_full_access = zone.has_full_access();
-            let can_renew = had_full_access && self.state.0.read().ownership.seals() == Seals::Match;
+            let can_renew = had_full_access && self.state.observation.read().ownership.seals() == Seals::Match;
             let renews = self.renews_seals(can_renew).await || zone.is_new();
             let mut probe = if renews { zone.probe_and_renew().await } else { zone.probe(false).await };
             // A catalog failure says nothing about the cluster, so the previous state stays.
             if probe.is_ok() || !memory.has_failed() {
                 match &mut probe {
                     Ok(probe) if probe.unverified.is_none() => probe.unverified = self.limit_access(zone, probe).await,
-                    _ => self.state.0.write().ownership.probe_failed(),
+                    _ => self.state.observation.write().ownership.probe_failed(),
                 }
                 self.state.record_probe(&self.name, probe);
             }
             self.follow_drains(zone, is_in_use, is_new).await;
             self.slot.fill(Arc::new(zone.clone()));
             is_in_use = true;
-            self.state.2.send_replace(Some(began));
+            self.state.last_probe_began.send_replace(Some(began));
             if takeover.is_some() {
-                self.state.0.write().takeover = None;
+                self.state.observation.write().takeover = None;
             }
             // Two renewals right after the observation outdate a copy of the catalog whose gateway started just after this one,
             // before that gateway has finished its own observation.
-            let is_first_renewal = had_full_access && renews && !std::mem::replace(&mut has_renewed, true);
+            let is_first_renewal = had_full_access && renews && !has_renewed;
+            has_renewed |= is_first_renewal;
             if is_first_renewal || (!had_full_access && zone.has_full_access()) {
                 continue;
             }
             tokio::select! {
                 () = zone.wait_for_next_probe(self.probe_interval) => {}
-                () = self.state.1.notified() => {}
+                () = self.state.probe_request.notified() => {}
             }
         }
     }
@@ -386,12 +396,16 @@ impl ClusterSupervisor {
 
     /// Sets the access that a probe justifies (P8). Returns the reason if the cluster is read-only.
     async fn limit_access(&self, zone: &SeaweedZone, probe: &ProbeResult) -> Option<String> {
-        let others: Vec<Seals> = self.others.iter().map(|other| other.0.read().ownership.seals()).collect();
+        let others: Vec<Seals> = self.others.iter().map(|other| other.observation.read().ownership.seals()).collect();
         let (decision, unsealed, is_backup_test) = {
-            let mut seen = self.state.0.write();
+            let mut seen = self.state.observation.write();
             (seen.ownership.decide(probe, &others), seen.ownership.unsealed(), seen.is_backup_test)
         };
-        let reason = if is_backup_test { Some(BACKUP_TEST) } else { (decision == Decision::Refuse).then_some(OTHER_CATALOG) };
+        let reason = match decision {
+            _ if is_backup_test => Some(BACKUP_TEST),
+            Decision::Refuse => Some(OTHER_CATALOG),
+            _ => None,
+        };
         zone.set_access(match (reason, decision) {
             (Some(reason), _) => Access::ReadOnly(reason.to_owned()),
             (None, Decision::Own) => Access::FullUntil(probe.began + OBSERVATION_PERIOD),
@@ -425,11 +439,11 @@ impl ClusterSupervisor {
 
     /// A volume that cannot be resealed stays quarantined. After any other failure, the next probe finds the same difference.
     async fn take_over(&self, zone: &SeaweedZone, takeover: Takeover) {
-        let volumes = self.state.0.read().ownership.unsealed();
+        let volumes = self.state.observation.read().ownership.unsealed();
         if let Err(error) = zone.quarantine(&volumes, "the catalog was restored").await {
             return tracing::warn!(zone = %self.name, %error, "cannot take over the SeaweedFS cluster");
         }
-        self.state.0.write().ownership.confirm();
+        self.state.observation.write().ownership.confirm();
         zone.set_access(Access::FullUntil(Instant::now()));
         if zone.disregard_foreign_volumes(&volumes).await || takeover == Takeover::Quarantine {
             return;

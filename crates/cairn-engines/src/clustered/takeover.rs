@@ -26,12 +26,12 @@ pub(super) enum Takeover {
 /// Takes over the clusters of one catalog database, and returns when they accept this gateway's writes. Returns at once if they
 /// match the catalog.
 pub async fn take_over(states: &[Arc<ClusterState>]) -> Result<(), String> {
-    if states.iter().any(|state| state.0.read().is_backup_test) {
+    if states.iter().any(|state| state.observation.read().is_backup_test) {
         return Err("this gateway runs with --test-backup and never changes the SeaweedFS clusters. To restore the store from \
                     this backup, stop all gateways and start one without that option"
             .to_owned());
     }
-    let foreign_writes = |state: &Arc<ClusterState>| state.0.read().ownership.foreign_writes();
+    let foreign_writes = |state: &Arc<ClusterState>| state.observation.read().ownership.foreign_writes();
     let deadline = Instant::now() + TIMEOUT;
     let before: Vec<u32> = states.iter().map(foreign_writes).collect();
     let mut is_requested = false;
@@ -43,16 +43,17 @@ pub async fn take_over(states: &[Arc<ClusterState>]) -> Result<(), String> {
                     .to_owned(),
             );
         }
-        let differing: Vec<_> = states.iter().filter(|state| state.0.read().ownership.seals() == Seals::Differ).collect();
+        let differing: Vec<_> =
+            states.iter().filter(|state| state.observation.read().ownership.seals() == Seals::Differ).collect();
         let is_busy = states.iter().any(|state| {
             let is_opening = state.phase() == Phase::Opening;
-            let seen = state.0.read();
+            let seen = state.observation.read();
             is_opening || seen.takeover.is_some() || seen.unchecked > 0
         });
         if differing.is_empty() && !is_busy {
             return Ok(());
         }
-        if !is_requested && !is_busy && differing.iter().all(|state| state.0.read().ownership.is_idle()) {
+        if !is_requested && !is_busy && differing.iter().all(|state| state.observation.read().ownership.is_idle()) {
             is_requested = true;
             let takeover = if differing.len() > 1 { Takeover::Reseal } else { Takeover::Quarantine };
             for state in differing {

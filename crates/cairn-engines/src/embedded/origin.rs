@@ -45,7 +45,10 @@ fn found_at_start(catalog: &LogCatalog) -> Directories {
 /// Where the zones last served, by their identity files. These forget a move at once, so the catalog's own record comes first.
 fn recorded_in_identities(catalog: &LogCatalog) -> Directories {
     let voters = catalog.machine().log().first_voters().clone();
-    voters.map(|voter| Some(Directory { origin: voter?.identity.origin?, copies: 0 }))
+    voters.map(|voter| {
+        let origin = voter?.identity.origin?;
+        Some(Directory { origin, copies: 0 })
+    })
 }
 
 /// Two zones that have stayed in their directories have every acknowledged write, whatever has replaced the third.

@@ -51,7 +51,11 @@ pub(super) struct RetiredContents {
 }
 
 /// A `retired-…` directory. Names are used again, so the inode identifies it.
-type Directory = (String, u64);
+#[derive(Clone)]
+pub(super) struct RetiredDirectory {
+    name: String,
+    inode: u64,
+}
 
 /// The job that checks one zone's retired contents.
 pub(super) struct Check {
@@ -74,7 +78,7 @@ impl Job for Check {
 
 impl RetiredContents {
     /// Makes the zone's present contents readable, and returns the retired ones, oldest first.
-    pub(super) async fn load(&self) -> io::Result<Vec<Directory>> {
+    pub(super) async fn load(&self) -> io::Result<Vec<RetiredDirectory>> {
         let disk = self.environment.disk.clone();
         let path = self.path.clone();
         let store = self.store;
@@ -83,13 +87,13 @@ impl RetiredContents {
             for name in zone_directory::retired(&*disk, &path).await? {
                 let contents = path.join(&name);
                 if !is_of_another_store(&*disk, &contents, store).await {
-                    retired.push((name, disk.metadata(&contents).await?.inode));
+                    retired.push(RetiredDirectory { name, inode: disk.metadata(&contents).await?.inode });
                 }
             }
             Ok((zone_directory::diverged(&*disk, &path).await?, retired))
         };
         let (mut names, retired) = blocking(&self.environment, listing).await?;
-        names.extend(retired.iter().map(|(name, _)| name.clone()));
+        names.extend(retired.iter().map(|directory| directory.name.clone()));
         self.chunks.load(names.iter().map(|name| self.path.join(name)).collect()).await?;
         self.slot.set_kept_aside(names);
         Ok(retired)
@@ -112,7 +116,10 @@ impl RetiredContents {
         }
         // They are listed before the verdict, which then covers their retirement.
         let retired = self.load().await?;
-        let Some(replicator) = self.replicator.lock().upgrade().filter(|_| !retired.is_empty()) else { return Ok(()) };
+        if retired.is_empty() {
+            return Ok(());
+        }
+        let Some(replicator) = self.replicator.lock().upgrade() else { return Ok(()) };
         if replicator.awaits_review().await {
             return Ok(());
         }
@@ -121,7 +128,7 @@ impl RetiredContents {
         let is_healthy = are_all_online && replicator.needs_no_retired_copy().await;
         if !holds(Rule::B14) || (is_healthy && self.remove_verified(&replicator, &retired, context).await?) {
             for directory in &retired {
-                tracing::info!(zone = %self.name, contents = directory.0, "the store is healthy again: deleting retired contents");
+                tracing::info!(zone = %self.name, contents = directory.name, "the store is healthy again: deleting retired contents");
                 self.remove(directory, Removal::Everything).await?;
             }
         } else if is_short {
@@ -133,10 +140,16 @@ impl RetiredContents {
     }
 
     /// Deletes each segment as soon as its chunks are verified, so that a restart repeats little. Returns whether none is left.
-    async fn remove_verified(&self, replicator: &Replicator, retired: &[Directory], context: &Context) -> Result<bool, JobError> {
+    async fn remove_verified(
+        &self,
+        replicator: &Replicator,
+        retired: &[RetiredDirectory],
+        context: &Context,
+    ) -> Result<bool, JobError> {
         let mut has_unlisted = false;
-        for directory in retired.iter().filter(|_| holds(Rule::B14Verified)) {
-            for file in self.chunks.files(&self.path.join(&directory.0)) {
+        let to_verify = if holds(Rule::B14Verified) { retired } else { &[] };
+        for directory in to_verify {
+            for file in self.chunks.files(&self.path.join(&directory.name)) {
                 match self.chunks.chunks(&file).await {
                     None => has_unlisted = true,
                     Some(chunks) if replicator.are_intact(&chunks, context).await? => {
@@ -149,14 +162,14 @@ impl RetiredContents {
         Ok((!has_unlisted || replicator.is_everything_intact(context).await?) && replicator.needs_no_retired_copy().await)
     }
 
-    async fn free_space(&self, replicator: &Replicator, retired: &[Directory]) -> Result<(), JobError> {
+    async fn free_space(&self, replicator: &Replicator, retired: &[RetiredDirectory]) -> Result<(), JobError> {
         if ZoneIndex::ALL.into_iter().all(|zone| zone == self.zone || self.votes(zone)) {
             for directory in retired {
                 self.remove(directory, Removal::Catalog).await?;
             }
         }
         for directory in retired {
-            'files: for file in self.chunks.files(&self.path.join(&directory.0)) {
+            'files: for file in self.chunks.files(&self.path.join(&directory.name)) {
                 if self.free_bytes().await? >= self.free_bytes_min.saturating_mul(FREED_FACTOR) {
                     return Ok(());
                 }
@@ -173,12 +186,13 @@ impl RetiredContents {
         Ok(())
     }
 
-    async fn remove(&self, directory: &Directory, removal: Removal) -> io::Result<()> {
+    async fn remove(&self, directory: &RetiredDirectory, removal: Removal) -> io::Result<()> {
         let disk = self.environment.disk.clone();
         let path = self.path.clone();
         let directory = directory.clone();
-        let owner = (self.store, self.name.clone());
-        blocking(&self.environment, async move { remove(&*disk, &path, (owner.0, &owner.1), &directory, removal).await }).await
+        let store = self.store;
+        let zone = self.name.clone();
+        blocking(&self.environment, async move { remove(&*disk, &path, store, &zone, &directory, removal).await }).await
     }
 }
 
@@ -189,14 +203,16 @@ fn segment(file: &Path) -> Removal {
 async fn remove(
     disk: &dyn Disk,
     path: &Path,
-    owner: (StoreId, &ZoneName),
-    (name, inode): &Directory,
+    store: StoreId,
+    zone: &ZoneName,
+    directory: &RetiredDirectory,
     removal: Removal,
 ) -> io::Result<()> {
     // The path may lead to a different directory by now. If the zone has no identity file yet, the retired contents' own identity
     // decides.
+    let RetiredDirectory { name, inode } = directory;
     let contents = path.join(name);
-    let is_own = is_of(disk, path, owner).await? || is_of(disk, &contents, owner).await?;
+    let is_own = is_of(disk, path, store, zone).await? || is_of(disk, &contents, store, zone).await?;
     if !is_own || disk.metadata(&contents).await?.inode != *inode {
         return Err(io::Error::other(format!("{} is not this zone's retired directory", contents.display())));
     }
@@ -207,7 +223,7 @@ async fn is_of_another_store(disk: &dyn Disk, contents: &Path, store: StoreId) -
     matches!(zone_directory::inspect(disk, contents).await, Ok(Inspection::Identity(identity)) if identity.store != store)
 }
 
-async fn is_of(disk: &dyn Disk, path: &Path, (store, zone): (StoreId, &ZoneName)) -> io::Result<bool> {
+async fn is_of(disk: &dyn Disk, path: &Path, store: StoreId, zone: &ZoneName) -> io::Result<bool> {
     let inspection = zone_directory::inspect(disk, path).await?;
     Ok(matches!(inspection, Inspection::Identity(identity) if identity.store == store && identity.zone == *zone))
 }

@@ -64,7 +64,7 @@ impl FileKeys {
 
     /// The key's ciphertext, if it is wrapped.
     pub fn ciphertext(&self, id: MasterKeyId) -> Option<&str> {
-        self.wrapped().find_map(|(own, ciphertext)| (own == id).then_some(ciphertext))
+        self.wrapped().find(|(own, _)| *own == id).map(|(_, ciphertext)| ciphertext)
     }
 
     /// Whether the file has this key only in wrapped form.

@@ -52,7 +52,8 @@ impl MissingShares {
         let needed = [&both, in_use, &own].into_iter().find(|ids| !ids.is_empty());
         let lacking = match needed {
             Some(ids) => ids.iter().find(|id| !is_in_zones(**id) && !file.contains(**id)).map(|id| format!("Master key {id}")),
-            None => (wrapped.is_empty() && recover(&found).is_err()).then(|| "The master key".to_owned()),
+            None if wrapped.is_empty() && recover(&found).is_err() => Some("The master key".to_owned()),
+            None => None,
         };
         if let Some(key) = lacking {
             let step = if file.keys().next().is_some() {

@@ -62,7 +62,7 @@ async fn remove_all(environment: &Environment, inode_offset: u64) -> Vec<String>
     let disk = &*environment.disk;
     for name in zone_directory::retired(disk, &path(1)).await.unwrap() {
         let inode = disk.metadata(&path(1).join(&name)).await.unwrap().inode + inode_offset;
-        let _ = remove(disk, &path(1), (STORE, &gland()), &(name, inode), Removal::Everything).await;
+        let _ = remove(disk, &path(1), STORE, &gland(), &RetiredDirectory { name, inode }, Removal::Everything).await;
     }
     zone_directory::retired(disk, &path(1)).await.unwrap()
 }
