@@ -73,7 +73,8 @@ impl Connection {
             stream.set_nodelay(true)?;
             stream.set_read_timeout(Some(TIMEOUT))?;
             stream.set_write_timeout(Some(TIMEOUT))?;
-            (self.start, self.end) = (0, 0);
+            self.start = 0;
+            self.end = 0;
             self.stream = Some(stream);
         }
         // A service may reject a request before reading its body. The response then explains the send error.
@@ -155,7 +156,8 @@ impl Connection {
             }
             ensure!(read.len() < HEAD_BYTES_MAX, "a response line exceeds {HEAD_BYTES_MAX} bytes");
             self.buffer.copy_within(self.start..self.end, 0);
-            (self.start, self.end) = (0, self.end - self.start);
+            self.end -= self.start;
+            self.start = 0;
             self.fill()?;
         }
     }
@@ -169,7 +171,8 @@ impl Connection {
         let mut left = length;
         while left > 0 {
             if self.start == self.end {
-                (self.start, self.end) = (0, 0);
+                self.start = 0;
+                self.end = 0;
                 self.fill()?;
             }
             let ready = &self.buffer[self.start..self.end];

@@ -220,7 +220,8 @@ impl Worker<'_> {
                 Err(error) => {
                     results.failed += 1;
                     results.first_failure.get_or_insert_with(|| format!("{error:#}"));
-                    (self.continuation, self.listed) = (None, 0);
+                    self.continuation = None;
+                    self.listed = 0;
                 }
             }
             started = ended;
@@ -277,7 +278,8 @@ impl Worker<'_> {
 
     /// The next object's number, if any is left.
     fn next(&self) -> Option<u64> {
-        Some(self.next.fetch_add(1, Ordering::Relaxed)).filter(|next| *next < self.load.objects)
+        let next = self.next.fetch_add(1, Ordering::Relaxed);
+        if next < self.load.objects { Some(next) } else { None }
     }
 
     fn put(&mut self, key: impl Fn(&Keys, u64) -> String) -> anyhow::Result<ControlFlow<(), u64>> {

@@ -11,7 +11,9 @@ impl Worker<'_> {
             0..45 => self.get_random(),
             45..75 => self.head(),
             percent => {
-                if let Some(path) = self.written.pop_if(|_| percent >= 90) {
+                if percent >= 90
+                    && let Some(path) = self.written.pop()
+                {
                     return self.delete_path(&path);
                 }
                 let number = self.next.fetch_add(1, Ordering::Relaxed);

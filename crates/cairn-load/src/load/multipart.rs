@@ -18,7 +18,8 @@ impl Worker<'_> {
         self.signer.head(&mut self.head, "POST", &path, "uploads=", signature::EMPTY, Some(0));
         let created = self.expect(200, b"")?;
         let id = created.split_once("<UploadId>").and_then(|(_, rest)| rest.split_once('<'));
-        let upload = format!("uploadId={}", signature::encode(id.with_context(|| format!("no upload ID: {created}"))?.0));
+        let (id, _) = id.with_context(|| format!("no upload ID: {created}"))?;
+        let upload = format!("uploadId={}", signature::encode(id));
         let mut document = String::from("<CompleteMultipartUpload>");
         let mut bytes = 0;
         let parts = self.load.bytes.div_ceil(PART_BYTES) as u64;
