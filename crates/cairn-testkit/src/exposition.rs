@@ -76,7 +76,7 @@ pub fn parse(text: &str) -> Result<Exposed, String> {
             exposed.families.push((name.to_owned(), kind.to_owned()));
         } else {
             let sample = sample(line).ok_or_else(|| wrong("not a sample"))?;
-            let (family, kind) = exposed.families.last().filter(|_| helped.is_none()).ok_or_else(|| wrong("of no family"))?;
+            let (Some((family, kind)), None) = (exposed.families.last(), &helped) else { return Err(wrong("of no family")) };
             let suffix = sample.name.strip_prefix(family.as_str()).ok_or_else(|| wrong("of another family"))?;
             let is_suffix = if kind == "histogram" { matches!(suffix, "_bucket" | "_sum" | "_count") } else { suffix.is_empty() };
             if !is_suffix || (suffix == "_bucket") != sample.labels.iter().any(|(name, _)| name == "le") {

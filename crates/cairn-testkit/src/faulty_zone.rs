@@ -117,12 +117,12 @@ impl Rule {
 #[derive(Clone)]
 pub struct FaultyZone {
     inner: Arc<dyn Zone>,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<FaultState>>,
     /// Counts releases. A hung call waits for the next one.
     released: Arc<watch::Sender<u64>>,
 }
 
-struct State {
+struct FaultState {
     random: ChaCha8Rng,
     rules: Vec<Rule>,
     away: Option<String>,
@@ -132,10 +132,10 @@ struct State {
 }
 
 /// Counts a call while it hangs, and stops counting if it is cancelled.
-struct Hanging(Arc<Mutex<State>>);
+struct Hanging(Arc<Mutex<FaultState>>);
 
 impl Hanging {
-    fn new(state: &Arc<Mutex<State>>) -> Self {
+    fn new(state: &Arc<Mutex<FaultState>>) -> Self {
         state.lock().hanging += 1;
         Self(state.clone())
     }
@@ -151,7 +151,7 @@ impl FaultyZone {
     /// Wraps a zone. The seed decides which calls probabilistic rules hit, and which bits flip.
     #[must_use]
     pub fn new(inner: Arc<dyn Zone>, seed: u64) -> Self {
-        let state = State {
+        let state = FaultState {
             random: ChaCha8Rng::seed_from_u64(seed),
             rules: Vec::new(),
             away: None,

@@ -15,13 +15,13 @@ fn bucket(world: &World<'_>) -> MeteredBucket {
     MeteredBucket { tenant: world.tenant, id: world.bucket, name: "photos".parse().unwrap() }
 }
 
-fn reads(world: &World<'_>, (writer, batch): (u64, u64), hour: Hour, reads: u64) -> AddTraffic {
+fn reads(world: &World<'_>, writer: u64, batch: u64, hour: Hour, reads: u64) -> AddTraffic {
     AddTraffic { writer, batch, hour, buckets: vec![(bucket(world), Traffic { reads, ..Traffic::default() })] }
 }
 
 /// Raises the format, and returns the current day by the catalog's wall clock.
 async fn begin(world: &World<'_>) -> u64 {
-    let refused = world.catalog.add_traffic(reads(world, (1, 1), Hour(0), 1)).await;
+    let refused = world.catalog.add_traffic(reads(world, 1, 1, Hour(0), 1)).await;
     assert!(matches!(refused, Err(CatalogError::UpgradeRequired(_))), "U1: {refused:?}");
     world.catalog.raise_format(StoreFormat::V3).await.unwrap();
     Hour::of(WallTime(world.catalog.time().await.unwrap().0)).day()
@@ -37,7 +37,7 @@ async fn periods(world: &World<'_>, resolution: Resolution, day: u64, value: fn(
 pub async fn count_each_batch_once(world: &World<'_>) {
     let day = begin(world).await;
     let hour = |number| Hour(Hour::first_of(day).0 + number);
-    let batches = [reads(world, (1, 1), hour(3), 1), reads(world, (1, 2), hour(4), 20), reads(world, (2, 1), hour(3), 300)];
+    let batches = [reads(world, 1, 1, hour(3), 1), reads(world, 1, 2, hour(4), 20), reads(world, 2, 1, hour(3), 300)];
     for batch in batches.iter().chain(&batches) {
         let twice = [batch, batch].map(|batch| world.catalog.add_traffic(batch.clone()));
         futures::future::try_join_all(twice).await.unwrap();
@@ -64,7 +64,7 @@ pub async fn prune_only_what_is_too_old(world: &World<'_>) {
     let today = begin(world).await;
     let ages = [34, 37, 396, 399];
     for age in ages {
-        world.catalog.add_traffic(reads(world, (age, 1), Hour::first_of(today - age), 1)).await.unwrap();
+        world.catalog.add_traffic(reads(world, age, 1, Hour::first_of(today - age), 1)).await.unwrap();
     }
     assert_eq!(world.catalog.prune_meters().await, Ok(false));
     for (resolution, expected) in [(Resolution::Hours, [1, 0, 0, 0]), (Resolution::Days, [1, 1, 1, 0])] {

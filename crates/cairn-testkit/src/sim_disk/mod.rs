@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub use drive::{Drive, DriveCounts};
-use state::State;
+use state::DiskState;
 
 /// The kinds of call that a fault can affect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,7 +96,7 @@ pub struct SimDisk {
 type End = fn(&mut Machine);
 
 struct Machine {
-    state: State,
+    state: DiskState,
     process: u64,
     faults: BTreeMap<FaultId, Fault>,
     fault_next: u64,
@@ -114,7 +114,7 @@ impl SimDisk {
     /// A machine with one empty file system, and its first process.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self::with_state(State::new(seed))
+        Self::with_state(DiskState::new(seed))
     }
 
     /// Another machine, whose disks are block snapshots of this one's frozen file systems. It has the same inodes, and none of
@@ -124,7 +124,7 @@ impl SimDisk {
         Self::with_state(self.machine.lock().state.snapshot(seed))
     }
 
-    fn with_state(state: State) -> Self {
+    fn with_state(state: DiskState) -> Self {
         Self {
             machine: Arc::new(Mutex::new(Machine {
                 state,

@@ -12,7 +12,7 @@ use rand_chacha::ChaCha8Rng;
 pub(super) type Inode = u64;
 
 #[derive(Clone)]
-pub(super) struct State {
+pub(super) struct DiskState {
     pub(super) random: ChaCha8Rng,
     files: BTreeMap<Inode, FileNode>,
     directories: BTreeMap<Inode, DirectoryNode>,
@@ -102,7 +102,7 @@ fn sectors(change: &Change) -> Vec<Change> {
     }
 }
 
-impl State {
+impl DiskState {
     pub(super) fn new(seed: u64) -> Self {
         let root = 2;
         let mut mounts = BTreeMap::new();
