@@ -88,7 +88,7 @@ fn change(source: &EditMaterial<'_>, edited: &mut Edited, reader: &mut Reader<'_
     let other = |reader: &mut Reader<'_>| {
         let which = reader.u8();
         let number = reader.u8();
-        let from = if which % 2 == 0 { source.pristine } else { source.earlier };
+        let from = if which.is_multiple_of(2) { source.pristine } else { source.earlier };
         let name = if which % 4 < 2 { Some(path.clone()) } else { choose(from, number) };
         name.and_then(|name| from.get(&name)).cloned().unwrap_or_default()
     };

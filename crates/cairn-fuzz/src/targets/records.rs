@@ -166,7 +166,7 @@ fn run(input: &[u8]) {
 
 fn seeds() -> Vec<Vec<u8>> {
     let lines = FORMAT_1.lines().filter(|line| !line.starts_with('#'));
-    lines.filter_map(|line| seed(line.split_once(' ')?)).collect()
+    lines.filter_map(|line| line.split_once(' ')).filter_map(|(name, digits)| seed(name, digits)).collect()
 }
 
 /// The seeds of versions and delete markers, the first two [`KINDS`].
@@ -174,7 +174,7 @@ pub(super) fn version_seeds() -> Vec<Vec<u8>> {
     seeds().iter().filter(|seed| seed[0] < 2).map(|seed| seed[1..].to_vec()).collect()
 }
 
-fn seed((name, digits): (&str, &str)) -> Option<Vec<u8>> {
+fn seed(name: &str, digits: &str) -> Option<Vec<u8>> {
     let kind = KINDS.iter().position(|(kind, _)| name.split('-').next() == Some(*kind))?;
     let bytes = digits.as_bytes().chunks(2).filter_map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());
     Some(std::iter::once(kind as u8).chain(bytes).collect())
