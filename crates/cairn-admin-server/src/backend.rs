@@ -1,4 +1,4 @@
-//! What the admin server needs from the storage engines. The binary implements the traits for a migration's destination and
+//! What the admin server needs from the storage engines. The binary implements the traits for a migration's target and
 //! for Vault.
 
 use std::path::Path;
@@ -25,17 +25,17 @@ use tokio::sync::watch;
 
 use cairn_admin_api as api;
 
-/// Reads and validates the configuration file of a migration's destination store. Opens nothing.
-pub type LoadDestination = fn(&Path) -> Result<Box<dyn Destination>, String>;
+/// Reads and validates the configuration file of a migration's target store. Opens nothing.
+pub type LoadTarget = fn(&Path) -> Result<Box<dyn MigrationTarget>, String>;
 
-/// The destination store of a migration, before it is opened.
-pub trait Destination: Send {
+/// The target store of a migration, before it is opened.
+pub trait MigrationTarget: Send {
     /// Opens its engines, and waits for those that are unreachable. Dropping the future cancels the wait.
-    fn open(self: Box<Self>) -> BoxFuture<'static, Result<Box<dyn DestinationEngines>, String>>;
+    fn open(self: Box<Self>) -> BoxFuture<'static, Result<Box<dyn TargetEngines>, String>>;
 }
 
-/// The open engines of a migration's destination store.
-pub trait DestinationEngines: Send + Sync {
+/// The open engines of a migration's target store.
+pub trait TargetEngines: Send + Sync {
     /// Its catalog.
     fn catalog(&self) -> AdminCatalog;
     /// Starts a store that runs no background jobs and has no chunk cache.

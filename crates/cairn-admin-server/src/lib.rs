@@ -62,7 +62,7 @@ use futures::future::BoxFuture;
 
 pub use self::admission::Turn;
 pub use self::authority::Authority;
-pub use self::backend::{Backend, Destination, DestinationEngines, KeyVault, LoadDestination, Mode};
+pub use self::backend::{Backend, KeyVault, LoadTarget, MigrationTarget, Mode, TargetEngines};
 pub use self::backups::{Backups, backup_contents, backup_objects};
 pub use self::endpoints::{Endpoints, PublicUrl};
 pub use self::error::{ApiError, ApiResult};
@@ -167,7 +167,7 @@ pub struct Admin {
     vault: OnceLock<Arc<dyn KeyVault>>,
     /// The most recent migration since the gateway started.
     migration: parking_lot::Mutex<Option<Arc<migration::Migration>>>,
-    load_destination: LoadDestination,
+    load_target: LoadTarget,
     /// The backups of an embedded store.
     pub backups: Backups,
     /// The OpenID Connect issuers that roles may name.
@@ -188,7 +188,7 @@ pub struct Admin {
 
 impl Admin {
     /// Creates the state of a gateway that is starting.
-    pub fn new(zone_locations: impl IntoIterator<Item = (ZoneName, String)>, load_destination: LoadDestination) -> Arc<Self> {
+    pub fn new(zone_locations: impl IntoIterator<Item = (ZoneName, String)>, load_target: LoadTarget) -> Arc<Self> {
         Arc::new(Self {
             zone_locations: zone_locations.into_iter().collect(),
             masters: OnceLock::new(),
@@ -204,7 +204,7 @@ impl Admin {
             manifest_findings: parking_lot::Mutex::default(),
             locks: locks::Locks::default(),
             admission: admission::Admission::default(),
-            load_destination,
+            load_target,
             backups: Backups::default(),
             oidc_issuers: OnceLock::new(),
             console: OnceLock::new(),

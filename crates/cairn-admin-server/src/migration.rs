@@ -12,7 +12,7 @@ use cairn_store::Store;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::{Database, Destination};
+use crate::{Database, MigrationTarget};
 use cairn_admin_api::{self as api, MigrationState};
 
 /// How long the target store may take to finish its uploads and close its session.
@@ -39,8 +39,8 @@ impl Migration {
     pub fn start(
         database: &Database,
         configuration: PathBuf,
-        destination: Box<dyn Destination>,
-        for_logs: Box<dyn Destination>,
+        target: Box<dyn MigrationTarget>,
+        for_logs: Box<dyn MigrationTarget>,
     ) -> Arc<Self> {
         let migration = Arc::new(Self {
             configuration,
@@ -52,7 +52,7 @@ impl Migration {
         });
         let store = database.store.clone();
         let name = database.backend.store().to_string();
-        cairn_jobs::spawn_bounded(migration.run.task(migration.clone().move_into(store, name, destination, for_logs)));
+        cairn_jobs::spawn_bounded(migration.run.task(migration.clone().move_into(store, name, target, for_logs)));
         migration
     }
 
@@ -122,15 +122,15 @@ impl Migration {
         self: Arc<Self>,
         from: Arc<Store>,
         name: String,
-        destination: Box<dyn Destination>,
-        for_logs: Box<dyn Destination>,
+        target: Box<dyn MigrationTarget>,
+        for_logs: Box<dyn MigrationTarget>,
     ) -> Result<RunEnd, String> {
         let mut stop = self.run.stop_signal();
         // `open` waits for unreachable engines, so it must be cancellable.
         let engines = tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => return Ok(RunEnd::Stopped),
-            engines = destination.open() => engines?,
+            engines = target.open() => engines?,
         };
         let store = match engines.start_store().await {
             Ok(store) => store,
@@ -182,8 +182,8 @@ impl Migration {
 
     /// The frozen source cannot store the lines of its last requests. The target is opened again for them, as a gateway
     /// would open it, because the session and the caches of the copy are older than the copied rows.
-    async fn deliver_last_logs(&self, destination: Box<dyn Destination>) -> Result<(), String> {
-        let engines = tokio::time::timeout(LOGS_AFTER_MAX, destination.open()).await.map_err(|_| "it did not open in time")??;
+    async fn deliver_last_logs(&self, target: Box<dyn MigrationTarget>) -> Result<(), String> {
+        let engines = tokio::time::timeout(LOGS_AFTER_MAX, target.open()).await.map_err(|_| "it did not open in time")??;
         let delivered = async {
             let store = engines.start_store().await?;
             let delivered = self.logs.hand_over(&store, LOGS_AFTER_MAX).await;

@@ -37,11 +37,11 @@ fn start(admin: &Admin, database: &Database, request: NewMigration) -> ApiResult
     if !configuration.is_absolute() {
         return Err(ApiError::invalid("the configuration path must be absolute, because the gateway reads the file"));
     }
-    let load = || (admin.load_destination)(&configuration).map_err(ApiError::invalid);
-    let destination = load()?;
+    let load = || (admin.load_target)(&configuration).map_err(ApiError::invalid);
+    let target = load()?;
     // At the cutover, the file may be gone or describe another store.
     let for_logs = load()?;
-    let migration = Migration::start(database, configuration, destination, for_logs);
+    let migration = Migration::start(database, configuration, target, for_logs);
     *slot = Some(migration.clone());
     Ok(migration.shown())
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cairn_admin_server::{Destination, DestinationEngines};
+use cairn_admin_server::{MigrationTarget, TargetEngines};
 use cairn_catalog::AdminCatalog;
 use cairn_disk::Environment;
 use cairn_store::{Store, StoreParts};
@@ -15,7 +15,7 @@ use crate::master_key::{self, KeyFile};
 use crate::memory::Budget;
 
 /// Reads the configuration file of a migration's target store.
-pub fn load_target(configuration: &Path) -> Result<Box<dyn Destination>, String> {
+pub fn load_target(configuration: &Path) -> Result<Box<dyn MigrationTarget>, String> {
     let options = crate::config::of_file(configuration)?;
     let budget = Budget::of_process().for_second_store();
     let foundation = Foundation::of(&options.data, &options, budget).map_err(|error| error.0)?;
@@ -42,8 +42,8 @@ struct OpenTarget {
     directory: Option<DataDirectory>,
 }
 
-impl Destination for ConfiguredTarget {
-    fn open(self: Box<Self>) -> BoxFuture<'static, Result<Box<dyn DestinationEngines>, String>> {
+impl MigrationTarget for ConfiguredTarget {
+    fn open(self: Box<Self>) -> BoxFuture<'static, Result<Box<dyn TargetEngines>, String>> {
         Box::pin(async move {
             let environment = Environment::real();
             let keys = master_key::unwrap_once(self.key_file.as_ref()).await?;
@@ -63,7 +63,7 @@ impl Destination for ConfiguredTarget {
     }
 }
 
-impl DestinationEngines for OpenTarget {
+impl TargetEngines for OpenTarget {
     fn catalog(&self) -> AdminCatalog {
         AdminCatalog::new(self.engines.catalog())
     }
