@@ -36,14 +36,13 @@ enum Verdict {
 
 pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let console = &administrator.visit.console;
-    let catalog = if_in_time(administrator.call(endpoints::GetCatalog()));
-    let weak_points = if_in_time(administrator.call(endpoints::GetWeakPoints()));
-    let upgrade = if_in_time(administrator.call(endpoints::GetUpgrade()));
-    let root_keys = if_in_time(administrator.call(endpoints::GetRootKeys()));
+    let catalog = if_in_time(Box::pin(administrator.call(endpoints::GetCatalog())));
+    let weak_points = if_in_time(Box::pin(administrator.call(endpoints::GetWeakPoints())));
+    let upgrade = if_in_time(Box::pin(administrator.call(endpoints::GetUpgrade())));
+    let root_keys = if_in_time(Box::pin(administrator.call(endpoints::GetRootKeys())));
     let (status, catalog, weak_points, upgrade, root_keys) =
         tokio::join!(administrator.call(endpoints::GetZones()), catalog, weak_points, upgrade, root_keys);
     let status = status?;
-
     let (weak_points, placement) = weak_points.map(|found| (found.reasons, found.placement)).unzip();
     let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).cloned().collect();
     let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();

@@ -125,8 +125,11 @@ mod tests {
 
     #[test]
     fn an_interval_counts_only_its_own_requests() {
-        let earlier = Totals { bytes: 10, errors: 1, latencies: vec![(250, 0), (500, 0), (1000, 900)] };
-        let later = Totals { bytes: 50, errors: 3, latencies: vec![(250, 98), (500, 1), (1000, 901)] };
+        let latencies = |counts: [u64; 3]| {
+            [250, 500, 1000].into_iter().zip(counts).map(|(bound, requests)| LatencyBucket { bound, requests }).collect()
+        };
+        let earlier = Totals { bytes: 10, errors: 1, latencies: latencies([0, 0, 900]) };
+        let later = Totals { bytes: 50, errors: 3, latencies: latencies([98, 1, 901]) };
         assert_eq!(later.since(&earlier), [100, 40, 500, 2]);
         assert_eq!(later.since(&later), [0; 4]);
     }

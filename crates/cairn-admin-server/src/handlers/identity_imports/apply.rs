@@ -178,10 +178,10 @@ impl Import<'_> {
         let new = NewAccessKey { account, grants: wanted.grants(), expires, description, details };
         match self.database.directory.import_key(author, new, &wanted.credentials).await {
             Err(AdministrationError::Refused(Refusal::Exists, _)) => {
-                plan.conclude(Conflict, "A key with this ID exists since the import started.")
+                plan.conclude(Conflict, "A key with this ID exists since the import started.");
             }
             Err(AdministrationError::Refused(Refusal::Invalid, why)) => {
-                plan.conclude(Conflict, format!("Cairn cannot store it: {why}."))
+                plan.conclude(Conflict, format!("Cairn cannot store it: {why}."));
             }
             outcome => {
                 let tenant = self.tenant.name.as_str();
