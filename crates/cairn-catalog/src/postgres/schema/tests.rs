@@ -135,7 +135,7 @@ fn count_blobs_finds_the_layout_at_offset_4() {
     for (layout, start) in [(Layout::ThreeCopies, [1, 0, 0, 0, 1]), (Layout::ErasureCoded, [1, 0, 0, 0, 2])] {
         let content = BlobContent { layout, ..BlobContent::replicated(FrameKind::Crc32c, Vec::new()) };
         let blob = BlobRecord { references: 300, pending_deletion: None, indexed_missing: ZoneSet::ALL, content };
-        assert_eq!(blob_columns(blob).4[..5], start);
+        assert_eq!(blob_columns(blob).content[..5], start);
     }
 }
 
