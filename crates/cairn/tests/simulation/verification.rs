@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_admin_api::{DifferenceKind, LockReplicas, VerifiedPage, VerifyReplica};
 use cairn_admin_client::ClientResult;
-use cairn_admin_client::commands::replication::Report;
+use cairn_admin_client::commands::replication::VerificationReport;
 use cairn_admin_client::commands::replication::waiting::{self, Backlog, Replicated};
 use cairn_admin_client::output::Output;
 use cairn_http::{Body, Error, Limits, Origin};
@@ -242,7 +242,7 @@ impl Trial {
     }
 
     /// Returns a report, the sizes of the versions that it must cover, and the size and the kind of each difference.
-    async fn judged(&self, report: Report) -> (Report, BTreeSet<u64>, BTreeSet<(u64, DifferenceKind)>) {
+    async fn judged(&self, report: VerificationReport) -> (VerificationReport, BTreeSet<u64>, BTreeSet<(u64, DifferenceKind)>) {
         let earlier = self.earlier.lock().take().unwrap();
         let sizes: BTreeMap<String, u64> =
             versions(&self.near, "photos").await.into_iter().map(|one| (one.id, one.size)).collect();
@@ -256,13 +256,13 @@ impl Trial {
         &self,
         pause: Duration,
         read_per_million: Option<u32>,
-    ) -> (Report, BTreeSet<u64>, BTreeSet<(u64, DifferenceKind)>) {
+    ) -> (VerificationReport, BTreeSet<u64>, BTreeSet<(u64, DifferenceKind)>) {
         let request = VerifyReplica { read_per_million, ..VerifyReplica::default() };
         self.judged(self.under_traffic(pause, Box::pin(waiting::verify(self, Output::Json, request))).await.unwrap()).await
     }
 
     /// `wait` starts behind a backlog. It must find no difference, and every earlier version must then have an intact replica.
-    async fn run_wait(&self) -> (Report, BTreeSet<u64>) {
+    async fn run_wait(&self) -> (VerificationReport, BTreeSet<u64>) {
         let command = async {
             sleep(Duration::from_secs(1)).await;
             *self.earlier.lock() = None;
