@@ -74,7 +74,7 @@ fn retry(why: impl Into<String>, backoff: Duration) -> Failed {
 }
 
 impl Core {
-    /// Stores a chunk on this server, or on any. `should_retry` gets the cause and the message of each attempt that could be retried.
+    /// Stores a chunk on this server, or on any. `should_retry` gets the cause and the message of each retryable attempt.
     pub async fn write(
         self: &Arc<Self>,
         server: Option<&str>,
