@@ -79,11 +79,14 @@ impl Limit {
         if ended - started <= SLOW_COMMIT {
             self.fast += 1;
             if self.fast >= self.now {
-                (self.now, self.fast) = (self.max.min(self.now + self.max.div_ceil(LIMIT_STEP)), 0);
+                self.now = self.max.min(self.now + self.max.div_ceil(LIMIT_STEP));
+                self.fast = 0;
             }
         } else if started >= self.reduced {
             // Earlier commits ran under the previous limit, and say nothing about this one.
-            (self.now, self.fast, self.reduced) = (self.max.div_ceil(LIMIT_FLOOR).max(self.now / 2), 0, ended);
+            self.now = self.max.div_ceil(LIMIT_FLOOR).max(self.now / 2);
+            self.fast = 0;
+            self.reduced = ended;
         }
     }
 }
@@ -218,7 +221,9 @@ impl CommitQueue {
         load.running_max += state.limit.now;
         for (id, line) in &state.lines {
             let count = line.waiters.iter().filter(|waiter| !waiter.turn.is_closed()).count();
-            if let (Party::Tenant(tenant) | Party::Anonymous(tenant), 1..) = (id.party, count) {
+            if count > 0
+                && let Party::Tenant(tenant) | Party::Anonymous(tenant) = id.party
+            {
                 *load.waiting.entry(tenant).or_default() += count;
             }
         }

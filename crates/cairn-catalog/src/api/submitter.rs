@@ -67,6 +67,6 @@ impl Submitter {
 
     /// `None` if the queue must not reject the request. A request that has made one of its changes makes the others too.
     pub(crate) fn wait_max(&self) -> Option<Duration> {
-        (!self.is_exempt.load(Ordering::Relaxed) && !self.may_have_committed()).then_some(self.wait_max)
+        if self.is_exempt.load(Ordering::Relaxed) || self.may_have_committed() { None } else { Some(self.wait_max) }
     }
 }

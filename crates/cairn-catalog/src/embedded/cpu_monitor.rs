@@ -51,6 +51,9 @@ impl CpuMonitor {
 /// Whether the thread is runnable, and its `utime` (proc_pid_stat(5), in ticks of 10 ms).
 fn read_thread_stat(thread: u32) -> Option<(bool, Duration)> {
     let status = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat")).ok()?;
-    let mut fields = status.rsplit_once(')')?.1.split_whitespace();
-    Some((fields.next()? == "R", Duration::from_millis(10 * fields.nth(10)?.parse::<u64>().ok()?)))
+    let (_, after_name) = status.rsplit_once(')')?;
+    let mut fields = after_name.split_whitespace();
+    let is_runnable = fields.next()? == "R";
+    let ticks: u64 = fields.nth(10)?.parse().ok()?;
+    Some((is_runnable, Duration::from_millis(10 * ticks)))
 }

@@ -228,12 +228,12 @@ impl<T: Send + 'static> Note<T> {
                 let Some(value) = change(value) else { return Ok(false) };
                 let is_saved = self.write(access, revision, &value, entries.clone().map(|changes| (None, changes))).await?;
                 attempts += 1;
-                match self.kind.conflict {
-                    Conflict::Retry(attempts_max) if !is_saved && attempts < attempts_max => {}
-                    Conflict::Retry(_) if !is_saved => {
-                        return Err(CatalogError::Busy(format!("other gateways keep changing the note `{}`", self.name())));
-                    }
-                    _ => return Ok(is_saved),
+                if is_saved {
+                    return Ok(true);
+                }
+                let Conflict::Retry(attempts_max) = self.kind.conflict else { return Ok(false) };
+                if attempts >= attempts_max {
+                    return Err(CatalogError::Busy(format!("other gateways keep changing the note `{}`", self.name())));
                 }
             }
         })

@@ -113,7 +113,10 @@ fn blob_ids(extents: &[Extent]) -> Option<Vec<u8>> {
 
 impl VersionColumns {
     pub(super) fn of(bucket: BucketId, key: &[u8], row: &VersionRow) -> Self {
-        let foreign = |id| (id != VersionId::Null && derived_sequence(bucket, key, id).is_none()).then(|| encode(&id));
+        let foreign = |id: VersionId| {
+            let is_foreign = id != VersionId::Null && derived_sequence(bucket, key, id).is_none();
+            is_foreign.then(|| encode(&id))
+        };
         match row {
             VersionRow::Marker(marker) => Self {
                 sequence: signed(marker.sequence),
@@ -140,14 +143,18 @@ impl VersionColumns {
                 };
                 match &details.body {
                     Body::Empty => columns.body = Some(0),
-                    Body::Inline(id) => (columns.body, columns.owner) = (Some(1), Some(signed(id.0))),
+                    Body::Inline(id) => {
+                        columns.body = Some(1);
+                        columns.owner = Some(signed(id.0));
+                    }
                     Body::Extents(extents) => {
                         columns.body = Some(2);
                         columns.extents = Some(encode(extents));
                         columns.blobs = blob_ids(extents);
                     }
                     Body::Manifest { id, part_count } => {
-                        (columns.body, columns.owner) = (Some(3), Some(signed(id.0)));
+                        columns.body = Some(3);
+                        columns.owner = Some(signed(id.0));
                         columns.part_count = Some(part_count.cast_signed());
                     }
                 }

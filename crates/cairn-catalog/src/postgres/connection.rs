@@ -176,7 +176,7 @@ impl RawConnection {
     async fn configured(self, settings: &PostgresSettings) -> Result<Self, tokio_postgres::Error> {
         let lock_wait_ms = settings.lock_wait_max.as_millis();
         let schema = quoted(&settings.schema);
-        let obeys_gate = settings.witness.as_ref().is_some_and(|it| it.obeys_gate());
+        let obeys_gate = settings.witness.as_ref().is_some_and(|witness| witness.obeys_gate());
         self.client
             .batch_execute(&format!(
                 "{SETTINGS}; {KEEP_HEAP}; SET lock_timeout = {lock_wait_ms}; SET search_path = {schema}, pg_temp; \
@@ -218,8 +218,11 @@ impl RawConnection {
 
     /// The server's identity. Fails for a standby.
     async fn primary_instance(&self) -> Result<ServerInstance, Failure> {
-        let instance = Some(self.instance().await?).filter(ServerInstance::is_primary);
-        instance.ok_or_else(|| Failure::Unreachable("the catalog database is a standby".to_owned()))
+        let instance = self.instance().await?;
+        if !instance.is_primary() {
+            return Err(Failure::Unreachable("the catalog database is a standby".to_owned()));
+        }
+        Ok(instance)
     }
 
     /// Checks that the server's settings make acknowledged commits durable.
@@ -438,10 +441,10 @@ pub(super) async fn resolve_targets(settings: &PostgresSettings, host: &Config) 
     }
     if let Some(Host::Tcp(name)) = host.get_hosts().first() {
         let unknown = |cause: &dyn std::fmt::Display| Failure::Unreachable(format!("cannot resolve the host name: {cause}"));
-        let found =
-            tokio::time::timeout(settings.connect_wait_max, tokio::net::lookup_host((name.as_str(), endpoint.port))).await;
-        let mut addresses: Vec<IpAddr> =
-            found.map_err(|_| unknown(&"timed out"))?.map_err(|error| unknown(&error))?.map(|address| address.ip()).collect();
+        let lookup = tokio::net::lookup_host((name.as_str(), endpoint.port));
+        let resolved = tokio::time::timeout(settings.connect_wait_max, lookup).await.map_err(|_| unknown(&"timed out"))?;
+        let sockets = resolved.map_err(|error| unknown(&error))?;
+        let mut addresses: Vec<IpAddr> = sockets.map(|socket| socket.ip()).collect();
         addresses.sort_unstable();
         addresses.dedup();
         return if addresses.is_empty() {

@@ -82,7 +82,10 @@ impl JudgedBuckets {
         let mut judged = self.0.lock();
         if record.is_none_or(|record| allow_list::allows_bucket(&record)) {
             judged.remove(&bucket);
-        } else if judged.insert(bucket) && judged.len() > Self::COUNT_MAX {
+            return;
+        }
+        judged.insert(bucket);
+        if judged.len() > Self::COUNT_MAX {
             judged.clear();
         }
     }
@@ -333,7 +336,8 @@ impl FastPath<'_> {
             return None;
         }
         let content = self.content(*session, content)?;
-        let kind = if content.extents.is_empty() { (!content.inline.is_empty()).into() } else { 2 };
+        // The values of the column `body`: empty, inline, or extents.
+        let kind = if content.extents.is_empty() { i16::from(!content.inline.is_empty()) } else { 2 };
         let known_config: Vec<_> =
             allow_list::BUCKET_KINDS.iter().map(|kind| bucket_config_key(*bucket, *kind).to_vec()).collect();
         let mut all = self.key_call(*bucket, key, condition)?.parameters;
@@ -473,7 +477,7 @@ fn outcome(command: &Command, status: i16, row: &Row) -> CatalogResult<Outcome> 
         Command::CopyVersion(request) => Outcome::CopyVersion(written(request.bucket, &request.key, &request.attributes)?),
         Command::DeleteVersion(request) => {
             let is_delete_marker = versioning()? != Versioning::Unversioned;
-            let version_id = is_delete_marker.then(|| id(request.bucket, &request.target.key)).transpose()?;
+            let version_id = if is_delete_marker { Some(id(request.bucket, &request.target.key)?) } else { None };
             let null_version = match (versioning()?, row.try_get(HAS_REPLACED)) {
                 (Versioning::Suspended, Ok(true)) => NullVersion::Replaced,
                 (Versioning::Suspended, Err(_)) => NullVersion::Unknown,

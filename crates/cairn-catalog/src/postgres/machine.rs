@@ -353,9 +353,7 @@ impl MachineInner {
         let outcome_if_reused = super::sessions::outcome_if_reused(&command);
         match Box::pin(self.run_with_retries(command, until, caller)).await {
             // The session's id was reused. The caller's session counts as closed, and the new one is left alone.
-            Err(CatalogError::SessionClosed) if outcome_if_reused.is_some() => {
-                outcome_if_reused.ok_or(CatalogError::SessionClosed)
-            }
+            Err(CatalogError::SessionClosed) => outcome_if_reused.ok_or(CatalogError::SessionClosed),
             result => result,
         }
     }

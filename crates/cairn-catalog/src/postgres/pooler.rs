@@ -15,7 +15,9 @@ pub(super) async fn check(one: &Client, other: &Client) -> Result<(), Failure> {
     let mut first = None;
     for _ in 0..ROUNDS {
         let sessions = (session(one).await?, session(other).await?);
-        if sessions.0 == sessions.1 || *first.get_or_insert_with(|| sessions.clone()) != sessions {
+        let is_shared = sessions.0 == sessions.1;
+        let has_changed = *first.get_or_insert_with(|| sessions.clone()) != sessions;
+        if is_shared || has_changed {
             let message = "the catalog database is behind a connection pooler in transaction or statement mode, which discards the \
                            session settings that make commits durable. Connect to the PostgreSQL servers directly";
             return Err(CatalogError::Refused(message.to_owned()).into());

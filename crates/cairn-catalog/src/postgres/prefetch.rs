@@ -74,8 +74,9 @@ impl Prefetch {
         let (points, ranges) = missing;
         for (table, key) in points {
             // Parts are nearly always numbered from 1 without a gap.
-            if let (Query::GetVersion(GetVersion { part_number: Some(number), .. }), tables::MANIFESTS, Ok(owner)) =
-                (query, table, tables::read_number(&key))
+            if let Query::GetVersion(GetVersion { part_number: Some(number), .. }) = query
+                && table == tables::MANIFESTS
+                && let Ok(owner) = tables::read_number(&key)
             {
                 self.point(tables::PARTS, tables::part_key(ManifestId(owner), *number));
             }
@@ -589,7 +590,10 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
         Query::Batch(queries) => return of_batch(queries, limits),
         Query::Meters(request) => {
             let (prefix, after) = metering::range_of(request);
-            let from = after.filter(|after| *after >= prefix).map_or(prefix.to_vec(), |after| [&after[..], &[0]].concat());
+            let from = match after {
+                Some(after) if after >= prefix => [&after[..], &[0]].concat(),
+                _ => prefix.to_vec(),
+            };
             let span = Span { table: tables::METERS, from: from.clone(), to: tables::prefix_end(&prefix) };
             all.ranges.push(MissingRange { span, from, limit: i64::from(request.limit.min(limits.page_length_max)) + 1 });
         }

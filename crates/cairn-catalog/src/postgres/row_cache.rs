@@ -89,11 +89,15 @@ impl RowCache {
 
     /// The fetched range that has the first rows of a span. A listing that skips a folder continues in the same range.
     fn covering(&self, span: &Span) -> Option<(&Span, &FetchedRange)> {
-        let covers = |(other, fetched): &(&Span, &FetchedRange)| {
-            other.to == span.to && (fetched.is_complete || fetched.rows.last().is_some_and(|(key, _)| *key >= span.from))
-        };
-        let earlier = || self.ranges.range(..span).next_back().filter(|(other, _)| self.is_snapshot && other.table == span.table);
-        self.ranges.get_key_value(span).or_else(|| earlier().filter(covers))
+        if let Some(exact) = self.ranges.get_key_value(span) {
+            return Some(exact);
+        }
+        let (earlier, fetched) = self.ranges.range(..span).next_back()?;
+        if !self.is_snapshot || earlier.table != span.table || earlier.to != span.to {
+            return None;
+        }
+        let reaches_span = fetched.is_complete || fetched.rows.last().is_some_and(|(key, _)| *key >= span.from);
+        reaches_span.then_some((earlier, fetched))
     }
 
     /// Returns and clears the misses of the last evaluation.

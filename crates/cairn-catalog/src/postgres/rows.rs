@@ -175,7 +175,9 @@ impl Fetches {
         for (table, key) in points {
             if purpose == Purpose::Write && table == tables::USAGE {
                 cache.store(table, key, Some(usage_record([USAGE_BASE; USAGE.len()]).encode()));
-            } else if let (tables::META, Some(text)) = (table, number_text(&key, purpose)) {
+            } else if table == tables::META
+                && let Some(text) = number_text(&key, purpose)
+            {
                 let text = text.to_owned();
                 fetches.push(Fetch { wanted: FetchTarget::Number(key), layout: SqlShape::Meta, text, parameters: Vec::new() });
             } else {
@@ -328,8 +330,13 @@ pub(super) async fn all_rows(connection: &Connection, table: Table) -> Result<Ve
             let _ = cache.get(table, name);
         }
         fetch_missing(connection, &mut cache, Purpose::Read).await?;
-        let value = |name: Bytes| cache.get(table, &name).map(|value| value.map(|value| (name, value)));
-        return Ok(names.into_iter().filter_map(|name| value(name).transpose()).collect::<CatalogResult<_>>()?);
+        let mut rows = Vec::new();
+        for name in names {
+            if let Some(value) = cache.get(table, &name)? {
+                rows.push((name, value));
+            }
+        }
+        return Ok(rows);
     }
     loop {
         let rows: CatalogResult<Vec<_>> = cache.range(table, Bound::Unbounded, Bound::Unbounded).collect();

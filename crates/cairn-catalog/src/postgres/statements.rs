@@ -55,7 +55,8 @@ impl StatementCache {
             return client.query(&statement, values).await;
         }
         let typed: Vec<_> = values.iter().map(|value| (*value, type_of(*value))).collect();
-        // It goes first. If it failed between the statement and a COMMIT, that COMMIT would roll back and report success.
+        // The preparation goes first. If it failed between the statement and a COMMIT, that COMMIT would roll back and report
+        // success.
         let preparing = self.prepare(client, text).map(Ok);
         // Only an error that is not the server's ends the wait for the preparation.
         let running = client.query_typed(text, &typed).map(|rows| match rows {

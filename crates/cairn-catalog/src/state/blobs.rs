@@ -50,6 +50,11 @@ pub(super) fn blob(reader: &(impl StateReader + ?Sized), id: BlobId) -> CatalogR
     record(reader, BLOBS, &blob_key(id))
 }
 
+/// The blob's record, unless the blob is pending deletion.
+fn live_blob(transaction: &Transaction<'_>, id: BlobId) -> CatalogResult<Option<BlobRecord>> {
+    Ok(blob(transaction, id)?.filter(|blob| blob.pending_deletion.is_none()))
+}
+
 fn missing_blob(id: BlobId) -> CatalogError {
     CatalogError::Corrupt(format!("blob {id:?} is referenced but missing"))
 }
@@ -293,12 +298,10 @@ pub(super) fn share_sections(transaction: &mut Transaction<'_>, sections: Vec<Se
         match extent {
             Extent::Inline { id, .. } => {
                 let bytes = inline(transaction, *id)?;
-                let slice = usize::try_from(within.start)
-                    .ok()
-                    .zip(usize::try_from(within.end).ok())
-                    .filter(|(_, to)| *to <= bytes.len())
-                    .map(|(from, to)| bytes.slice(from..to))
-                    .ok_or_else(|| CatalogError::Corrupt(format!("inline body {} is too short", id.0)))?;
+                let slice = match (usize::try_from(within.start), usize::try_from(within.end)) {
+                    (Ok(from), Ok(to)) if to <= bytes.len() => bytes.slice(from..to),
+                    _ => return Err(CatalogError::Corrupt(format!("inline body {} is too short", id.0))),
+                };
                 cut.push(Extent::Inline { id: put_inline(transaction, slice)?, length });
             }
             Extent::Blob { id, offset, .. } => {
@@ -366,23 +369,21 @@ pub(super) fn add_locators(transaction: &mut Transaction<'_>, batch: AddLocators
     }
     super::notes::index_volumes(transaction, &batch.index_keys)?;
     let incarnations = incarnations(transaction)?;
-    batch
-        .additions
-        .into_iter()
-        .map(|addition| {
-            let id = addition.blob;
-            let Some(before) = blob(transaction, id)?.filter(|blob| blob.pending_deletion.is_none()) else {
-                return Ok(AddOutcome::Refused);
-            };
-            let Some(after) = with_locators(&before, addition, &incarnations) else {
-                return Ok(AddOutcome::Refused);
-            };
+    let mut outcomes = Vec::new();
+    for addition in batch.additions {
+        let id = addition.blob;
+        if let Some(before) = live_blob(transaction, id)?
+            && let Some(after) = with_locators(&before, addition, &incarnations)
+        {
             if after != before {
                 write_blob(transaction, id, Some(&before), Some(after))?;
             }
-            Ok(AddOutcome::Added)
-        })
-        .collect()
+            outcomes.push(AddOutcome::Added);
+        } else {
+            outcomes.push(AddOutcome::Refused);
+        }
+    }
+    Ok(outcomes)
 }
 
 /// The record with the added locators; `None` if any of them is rejected.
@@ -410,23 +411,20 @@ fn with_locators(before: &BlobRecord, addition: AddLocators, incarnations: &[Inc
 /// See [`crate::Catalog::clear_locators`].
 pub(super) fn clear_locators(transaction: &mut Transaction<'_>, batch: ClearLocatorsBatch) -> CatalogResult<Vec<bool>> {
     let incarnations = incarnations(transaction)?;
-    batch
-        .clearances
-        .into_iter()
-        .map(|clearance| {
-            let id = clearance.blob;
-            let Some(before) = blob(transaction, id)?.filter(|blob| blob.pending_deletion.is_none()) else {
-                return Ok(false);
-            };
-            match without_locators(&before, &clearance, &incarnations) {
-                Some(after) if after != before => {
-                    write_blob(transaction, id, Some(&before), Some(after))?;
-                    Ok(true)
-                }
-                _ => Ok(false),
-            }
-        })
-        .collect()
+    let mut are_changed = Vec::new();
+    for clearance in batch.clearances {
+        let id = clearance.blob;
+        if let Some(before) = live_blob(transaction, id)?
+            && let Some(after) = without_locators(&before, &clearance, &incarnations)
+            && after != before
+        {
+            write_blob(transaction, id, Some(&before), Some(after))?;
+            are_changed.push(true);
+        } else {
+            are_changed.push(false);
+        }
+    }
+    Ok(are_changed)
 }
 
 /// The record without these locators; `None` if a chunk would be left with too few. A corrupt one is better than none (B11).
@@ -460,23 +458,21 @@ pub(super) fn move_locators(transaction: &mut Transaction<'_>, batch: MoveLocato
         return Err(CatalogError::Unavailable(why.to_owned()));
     }
     super::notes::index_volumes(transaction, &batch.index_keys)?;
-    batch
-        .moves
-        .into_iter()
-        .map(|moved| {
-            let id = moved.chunk.blob;
-            let Some(before) = blob(transaction, id)?.filter(|blob| blob.pending_deletion.is_none()) else {
-                return Ok(false);
-            };
-            let Some(after) = with_moved(&before, moved, &incarnations) else {
-                return Ok(false);
-            };
+    let mut are_moved = Vec::new();
+    for moved in batch.moves {
+        let id = moved.chunk.blob;
+        if let Some(before) = live_blob(transaction, id)?
+            && let Some(after) = with_moved(&before, moved, &incarnations)
+        {
             if after != before {
                 write_blob(transaction, id, Some(&before), Some(after))?;
             }
-            Ok(true)
-        })
-        .collect()
+            are_moved.push(true);
+        } else {
+            are_moved.push(false);
+        }
+    }
+    Ok(are_moved)
 }
 
 /// The record with the locator replaced; `None` if the move is rejected.
@@ -501,11 +497,10 @@ fn with_moved(before: &BlobRecord, moved: MoveLocator, incarnations: &[Incarnati
 pub(super) fn confirm_deletions(transaction: &mut Transaction<'_>, request: ConfirmDeletions) -> CatalogResult<()> {
     for (id, zones) in request.confirmed {
         let Some(before) = blob(transaction, id)? else { continue };
-        let Some(pending_deletion) =
-            before.pending_deletion.filter(|pending_deletion| pending_deletion.due <= transaction.now().catalog)
-        else {
+        let Some(pending_deletion) = before.pending_deletion else { continue };
+        if pending_deletion.due > transaction.now().catalog {
             continue;
-        };
+        }
         let remaining = pending_deletion.remaining.difference(zones);
         let after = if remaining.is_empty() {
             None

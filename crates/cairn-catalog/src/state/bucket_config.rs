@@ -36,7 +36,8 @@ pub(super) fn read(reader: &(impl StateReader + ?Sized), bucket: BucketId) -> Ca
 
 pub(super) fn write(transaction: &mut Transaction<'_>, bucket: BucketId, change: BucketConfigChange) -> CatalogResult<()> {
     let BucketConfigChange { kind, mut value, .. } = change;
-    if let Some(length) = value.as_ref().map(bytes::Bytes::len).filter(|length| *length > BUCKET_CONFIG_LENGTH_MAX) {
+    let length = value.as_ref().map_or(0, bytes::Bytes::len);
+    if length > BUCKET_CONFIG_LENGTH_MAX {
         let name = kind.name;
         return Err(CatalogError::Refused(format!("{name} has {length} bytes; the limit is {BUCKET_CONFIG_LENGTH_MAX}")));
     }

@@ -61,7 +61,11 @@ pub(super) fn log(
     subject: Subject<'_>,
 ) -> CatalogResult<()> {
     let Some(SubscribersRecord { subscriptions }) = record(transaction, SUBSCRIBERS, &bucket_key(bucket))? else { return Ok(()) };
-    let queues: BTreeSet<u64> = subscriptions.iter().filter(|one| one.selects(event, key)).map(|one| one.queue).collect();
+    let queues: BTreeSet<u64> = subscriptions
+        .iter()
+        .filter(|subscription| subscription.selects(event, key))
+        .map(|subscription| subscription.queue)
+        .collect();
     let settings = bucket_record(transaction, bucket)?;
     if queues.is_empty() || settings.trashed.is_some() {
         return Ok(());
@@ -189,7 +193,10 @@ pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) ->
                 state.request_comparison(since);
             }
         }
-        QueueUpdate::Report(backlog, error) => (state.backlog, state.error) = (backlog, error),
+        QueueUpdate::Report(backlog, error) => {
+            state.backlog = backlog;
+            state.error = error;
+        }
         QueueUpdate::Failed => state.failed += 1,
         QueueUpdate::Recovered => state.failed = state.failed.saturating_sub(1),
         QueueUpdate::Reject(change, cause) => set_aside::reject(transaction, id, &mut queue, &change, cause)?,
@@ -215,8 +222,10 @@ pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) ->
             if format(transaction)? < StoreFormat::V5 {
                 result.coverage = None;
             }
-            state.checks.verified =
-                state.checks.verified.filter(|last| last.time > result.time && !last.time.is_ahead_of(now)).or(Some(result));
+            let has_newer = state.checks.verified.is_some_and(|last| last.time > result.time && !last.time.is_ahead_of(now));
+            if !has_newer {
+                state.checks.verified = Some(result);
+            }
         }
         QueueUpdate::Schedule(interval) => state.checks.verify_every = interval,
         QueueUpdate::Resubscribe => return subscribers::resubscribe(transaction, queue.bucket),
@@ -226,7 +235,10 @@ pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) ->
             state.generation = generation;
             state.request_comparison(now);
         }
-        QueueUpdate::StartComparison => (state.comparing, state.failed) = (Some((state.requested, None)), 0),
+        QueueUpdate::StartComparison => {
+            state.comparing = Some((state.requested, None));
+            state.failed = 0;
+        }
         QueueUpdate::Compared(request, position) if state.comparing.as_ref().is_some_and(|(running, _)| *running == request) => {
             if position.is_none() {
                 state.compared = request;
@@ -243,7 +255,7 @@ pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) ->
             }
             return Ok(());
         }
-        // Its condition does not hold.
+        // The update's condition does not hold.
         _ => return Ok(()),
     }
     save(transaction, id, &queue);

@@ -518,7 +518,9 @@ fn has_name(transaction: &Transaction<'_>, id: BucketId, record: &BucketRecord) 
 
 /// An upper bound on the retention of the bucket's versions, in catalog time. A legal hold counts as the end of time.
 fn retained_until(transaction: &Transaction<'_>, id: BucketId) -> CatalogResult<Option<CatalogTime>> {
-    rows_with_prefix(transaction, RETAINED, &bucket_key(id)).next().map(|row| read_retained_key(&row?.0)).transpose()
+    let Some(latest) = rows_with_prefix(transaction, RETAINED, &bucket_key(id)).next() else { return Ok(None) };
+    let (key, _) = latest?;
+    read_retained_key(&key).map(Some)
 }
 
 pub(super) fn trash_bucket(transaction: &mut Transaction<'_>, request: TrashBucket) -> CatalogResult<FoundBucket> {
@@ -548,7 +550,8 @@ pub(super) fn trash_bucket(transaction: &mut Transaction<'_>, request: TrashBuck
 
 pub(super) fn restore_bucket(transaction: &mut Transaction<'_>, request: RestoreBucket) -> CatalogResult<FoundBucket> {
     let mut found = bucket(transaction, request.bucket)?.ok_or(CatalogError::NotFound("bucket"))?;
-    if request.body.is_some() == (found.id.database() == 0) {
+    let is_in_additional_database = found.id.database() != 0;
+    if request.body.is_some() != is_in_additional_database {
         return Err(CatalogError::Refused("only a bucket of an additional database is restored as a body".to_owned()));
     }
     let is_nameless = request.body.is_some_and(|body| body.is_nameless);
@@ -601,7 +604,9 @@ fn rename(
     if trashed.is_some() || found.id.database() == 0 {
         transaction.put(BUCKET_NAMES, bucket_name_key(scope, name.as_str().as_bytes()), number_value(found.id.0));
     }
-    (record.tenant, record.name, record.trashed) = (scope, name, trashed);
+    record.tenant = scope;
+    record.name = name;
+    record.trashed = trashed;
     record.revision += 1;
     transaction.put_record(BUCKETS, bucket_key(found.id), record);
     transaction.settings_changed()?;

@@ -46,8 +46,11 @@ fn row(tenant: TenantId, of: Section, id: EntityId) -> Bytes {
 
 /// The index of all entities of a kind, or of those that link to a target.
 fn index(tenant: TenantId, kind: EntityKind, target: Option<EntityId>) -> Key {
-    let start = |target: EntityId| section(tenant, Section::Link).then_number(target.0);
-    target.map_or_else(|| section(tenant, Section::Name), start).then(&[kind as u8])
+    let start = match target {
+        Some(target) => section(tenant, Section::Link).then_number(target.0),
+        None => section(tenant, Section::Name),
+    };
+    start.then(&[kind as u8])
 }
 
 fn index_row(tenant: TenantId, kind: EntityKind, target: Option<EntityId>, name: &str) -> Bytes {
@@ -69,9 +72,12 @@ fn number(reader: &(impl StateReader + ?Sized), key: &[u8]) -> CatalogResult<Opt
 }
 
 fn find(reader: &(impl StateReader + ?Sized), tenant: TenantId, id: EntityId) -> CatalogResult<Option<FoundEntity>> {
-    let stored = || record(reader, ENTITIES, &row(tenant, Section::Record, id));
+    // Every read is attempted before an error is returned, so that PostgreSQL fetches all missing rows in one round trip.
     let names = record(reader, ENTITIES, &row(tenant, Section::Names, id));
-    let record = EntityRecord::built_in(id).map_or_else(stored, |record| Ok(Some(record)));
+    let record = match EntityRecord::built_in(id) {
+        Some(built_in) => Ok(Some(built_in)),
+        None => record(reader, ENTITIES, &row(tenant, Section::Record, id)),
+    };
     let incoming_links = number(reader, &row(tenant, Section::Count, id))?.unwrap_or(0);
     let names = names?.unwrap_or_default();
     Ok(record?.map(|record| FoundEntity { id, record, incoming_links, names }))
@@ -191,11 +197,13 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeEntity) -
     let id = match &old {
         None => EntityId(transaction.next_sequence()?),
         Some((id, expected)) => {
-            let found = find(transaction, tenant, *id)?.filter(|found| found.record == *expected && !id.is_built_in());
-            let found = found.ok_or(CatalogError::PreconditionFailed)?;
-            if found.incoming_links > 0
-                && new.as_ref().is_none_or(|new| (new.kind, new.account) != (expected.kind, expected.account))
-            {
+            let found = find(transaction, tenant, *id)?.ok_or(CatalogError::PreconditionFailed)?;
+            if found.record != *expected || id.is_built_in() {
+                return Err(CatalogError::PreconditionFailed);
+            }
+            let keeps_kind_and_account =
+                new.as_ref().is_some_and(|new| new.kind == expected.kind && new.account == expected.account);
+            if found.incoming_links > 0 && !keeps_kind_and_account {
                 return Err(CatalogError::InUse(expected.kind.noun()));
             }
             write(transaction, tenant, *id, expected, false)?;

@@ -20,7 +20,9 @@ fn row_key(bucket: BucketId, time: WallTime) -> Bytes {
 
 fn recorded(reader: &(impl StateReader + ?Sized), bucket: BucketId) -> CatalogResult<Option<WallTime>> {
     let Some(row) = queue_with_prefix(reader, HISTORY_STARTS, &bucket_key(bucket)).next() else { return Ok(None) };
-    Ok(Some(WallTime(!read_number(row?.0.get(8..).unwrap_or_default())?)))
+    let (key, _) = row?;
+    let descending = read_number(key.get(8..).unwrap_or_default())?;
+    Ok(Some(WallTime(!descending)))
 }
 
 /// Records that the history may lack something that was current before this time.

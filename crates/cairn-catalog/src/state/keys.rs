@@ -308,8 +308,9 @@ pub fn retained_key(bucket: BucketId, until: CatalogTime) -> Bytes {
 
 /// The inverse of [`retained_key`].
 pub fn read_retained_key(key: &[u8]) -> CatalogResult<CatalogTime> {
-    let descending = key.get(8..).map(read_number).transpose()?;
-    descending.map(|descending| CatalogTime((!descending).saturating_mul(DAY_MS))).ok_or_else(|| invalid_key("retention days"))
+    let descending = key.get(8..).ok_or_else(|| invalid_key("retention days"))?;
+    let days = !read_number(descending)?;
+    Ok(CatalogTime(days.saturating_mul(DAY_MS)))
 }
 
 const DAY_MS: u64 = 24 * 3600 * 1000;

@@ -117,7 +117,8 @@ pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) 
         if transaction.own_bytes() > WRITES_SOFT_MAX {
             // The next scan starts at the same position and finds the rest.
             next = Some(expected.running.as_ref().map(|(_, cursor)| cursor.clone()).unwrap_or_default());
-            (batch.counts.examined, batch.counts.locked) = (0, 0);
+            batch.counts.examined = 0;
+            batch.counts.locked = 0;
             break;
         }
         let applied = match target {
@@ -126,8 +127,11 @@ pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) 
             }
             LifecycleTarget::Upload { key, id } => batch.abort(transaction, key, id),
         };
+        if matches!(applied, Ok(false)) {
+            batch.counts.skipped += 1;
+        }
         // The loop continues after an error, so that PostgreSQL fetches all missing rows in one round trip.
-        outcome = outcome.and(applied.map(|is_applied| batch.counts.skipped += u64::from(!is_applied)));
+        outcome = outcome.and(applied.map(drop));
     }
     outcome?;
 
@@ -288,7 +292,8 @@ impl Batch {
             queue_with_prefix(reader, NONCURRENT, &rows_of_key(self.bucket, key)).take(2).collect::<CatalogResult<_>>()?;
         let [(_, only)] = rows.as_slice() else { return Ok(None) };
         let row = VersionRow::decode(only)?;
-        Ok(matches!(&row, VersionRow::Marker(marker) if marker.sequence == sequence).then_some((row, Standing::Current)))
+        let is_this_marker = matches!(&row, VersionRow::Marker(marker) if marker.sequence == sequence);
+        Ok(is_this_marker.then_some((row, Standing::Current)))
     }
 
     /// The row with this sequence number, if `successor` still exists and is newer.
@@ -305,7 +310,11 @@ impl Batch {
             Some(stored) => Some(VersionRow::Version(stored.version.clone())),
             None => read(successor)?,
         };
-        let (Some(row), Some(newer), true) = (read(sequence)?, newer, successor > sequence) else { return Ok(None) };
+        let Some(row) = read(sequence)? else { return Ok(None) };
+        let Some(newer) = newer else { return Ok(None) };
+        if successor <= sequence {
+            return Ok(None);
+        }
         let needed = self.rules.newer_versions_max(key);
         let mut newer_versions = 0;
         if needed > 0 {

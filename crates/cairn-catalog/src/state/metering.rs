@@ -74,7 +74,9 @@ fn update(
 /// See [`crate::Catalog::add_traffic`].
 pub(super) fn add_traffic(transaction: &mut Transaction<'_>, request: &AddTraffic) -> CatalogResult<()> {
     let writer = writer_key(request);
-    if transaction.get(METERS, &writer)?.map(|last| read_number(&last)).transpose()? >= Some(request.batch) {
+    if let Some(last_batch) = transaction.get(METERS, &writer)?
+        && read_number(&last_batch)? >= request.batch
+    {
         return Ok(());
     }
     transaction.put(METERS, writer, number_value(request.batch));
@@ -148,8 +150,12 @@ pub(super) fn prune(transaction: &mut Transaction<'_>) -> CatalogResult<bool> {
 
 /// The key prefix of a listing, and the key after which it starts.
 pub(crate) fn range_of(request: &ListMeters) -> (Bytes, Option<Bytes>) {
-    let prefix = request.tenant.iter().fold(day_key(request.resolution as u8, request.day), |key, id| key.then_number(id.0));
-    (prefix.bytes(), request.after.map(|(tenant, bucket)| meter_key(request.resolution, request.day, tenant, bucket)))
+    let mut prefix = day_key(request.resolution as u8, request.day);
+    if let Some(tenant) = request.tenant {
+        prefix = prefix.then_number(tenant.0);
+    }
+    let after = request.after.map(|(tenant, bucket)| meter_key(request.resolution, request.day, tenant, bucket));
+    (prefix.bytes(), after)
 }
 
 /// See [`crate::Catalog::meters`].
@@ -172,7 +178,8 @@ pub(super) fn exchange_demand(transaction: &mut Transaction<'_>, request: &Excha
     let rows: Vec<_> = transaction.range(DEMANDS, Bound::Unbounded, Bound::Unbounded).collect::<CatalogResult<_>>()?;
     let mut others = Vec::new();
     for (key, value) in rows.into_iter().filter(|(key, _)| *key != own) {
-        if now.since(CatalogTime(read_number(value.get(..8).unwrap_or_default())?)) > DEMAND_AGE_MAX {
+        let published = CatalogTime(read_number(value.get(..8).unwrap_or_default())?);
+        if now.since(published) > DEMAND_AGE_MAX {
             transaction.delete(DEMANDS, key);
         } else {
             others.push(value.slice(8..));

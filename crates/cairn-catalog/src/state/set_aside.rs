@@ -64,15 +64,19 @@ pub(super) fn list(reader: &dyn StateReader, limit_max: u32, request: &ListSetAs
     }
     for row in skip_within(reader, SET_ASIDE, &queue, from.as_ref().unwrap_or(&queue)) {
         let (key, value) = row?;
-        match (sequence_of(&key)?, &last) {
-            _ if entries.len() == limit => return Ok(Page { entries, is_truncated: true }),
-            (0, _) => last = Some(RejectionRecord::decode(&value)?),
-            (sequence, Some(RejectionRecord { first, cause })) => {
-                let change = Change { sequence, record: ChangeRecord::decode(&value)? };
-                entries.push(SetAsideChange { change, cause: cause.clone(), is_first: sequence == *first });
-            }
-            (_, None) => return Err(CatalogError::Corrupt("a change is set aside without a cause".to_owned())),
+        let sequence = sequence_of(&key)?;
+        if entries.len() == limit {
+            return Ok(Page { entries, is_truncated: true });
         }
+        if sequence == 0 {
+            last = Some(RejectionRecord::decode(&value)?);
+            continue;
+        }
+        let Some(RejectionRecord { first, cause }) = &last else {
+            return Err(CatalogError::Corrupt("a change is set aside without a cause".to_owned()));
+        };
+        let change = Change { sequence, record: ChangeRecord::decode(&value)? };
+        entries.push(SetAsideChange { change, cause: cause.clone(), is_first: sequence == *first });
     }
     Ok(Page { entries, is_truncated: false })
 }
@@ -102,7 +106,10 @@ pub(super) fn reject(
     change: &Change,
     cause: String,
 ) -> CatalogResult<()> {
-    let first = rejection(transaction, id, &change.record.key)?.map_or(u64::MAX, |known| known.first).min(change.sequence);
+    let first = match rejection(transaction, id, &change.record.key)? {
+        Some(known) => known.first.min(change.sequence),
+        None => change.sequence,
+    };
     if add(transaction, id, queue, change)? {
         transaction.put_record(SET_ASIDE, row_key(id, change.record.key.as_bytes(), 0), &RejectionRecord { first, cause });
     }
@@ -111,6 +118,7 @@ pub(super) fn reject(
 
 /// See [`crate::QueueUpdate::Hold`].
 pub(super) fn hold(transaction: &mut Transaction<'_>, id: u64, queue: &mut QueueRecord, changes: &[Change]) -> CatalogResult<()> {
+    // These reads only make PostgreSQL fetch the rows that `add` needs in one round trip.
     all(changes.iter().map(|change| transaction.get(CHANGES, &change_key(id, change.sequence))))?;
     let held = held(transaction, id, changes)?;
     for change in changes.iter().filter(|change| held.contains(&change.sequence)) {

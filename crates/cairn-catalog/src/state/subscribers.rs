@@ -134,19 +134,21 @@ pub(super) fn replication_changes(
                 "The bucket is being imported. Configure replication when the import is complete",
             ));
         }
-        let old = replication(transaction, bucket)?.filter(|old| (&old.remote, &old.bucket) == (&new.remote, &new.bucket));
+        let old = replication(transaction, bucket)?.filter(|old| old.remote == new.remote && old.bucket == new.bucket);
         let verify_every = unused.values().find_map(|queue| queue.state.checks.verify_every);
         let (id, mut queue) = match old.as_ref().and_then(|old| unused.remove_entry(&old.queue)) {
             Some(found) => found,
             None => subscribers.new_queue(transaction, &new.remote)?,
         };
         let restarts = old.is_some() && new.restarted == ReplicationRecord::RESTART;
-        (new.queue, new.restarted) = (id, old.as_ref().and_then(|old| old.restarted));
+        new.queue = id;
+        new.restarted = old.as_ref().and_then(|old| old.restarted);
         queue.state.checks.verify_every = verify_every;
         // In an older format, the comparison alone finds what the destination lacks.
         if restarts && super::upgrade::format(transaction)? >= StoreFormat::V4 {
             new.restarted = Some(transaction.next_sequence()?);
-            (queue.state.checks.sample, queue.state.checks.verified) = (None, None);
+            queue.state.checks.sample = None;
+            queue.state.checks.verified = None;
         }
         let sends_received = old.is_some() && new.received_through == ReplicationRecord::THROUGH_NOW;
         new.received_through = old.as_ref().and_then(|old| old.received_through);
@@ -157,8 +159,11 @@ pub(super) fn replication_changes(
             new.received_through = Some(transaction.next_sequence()?);
         }
         // The new rules may cover versions that have no change in the queue.
-        let covers_existing = new.rules.iter().any(|rule| rule.existing_objects == Some(true));
-        if restarts || sends_received || old.map_or(covers_existing, |old| old.rules != new.rules) {
+        let may_cover_more = match &old {
+            Some(old) => old.rules != new.rules,
+            None => new.rules.iter().any(|rule| rule.existing_objects == Some(true)),
+        };
+        if restarts || sends_received || may_cover_more {
             queue.state.request_comparison(transaction.now().wall);
         }
         subscribers.subscriptions.extend(new.subscriptions());

@@ -56,7 +56,8 @@ pub fn derived_sequence(bucket: BucketId, key: &[u8], id: VersionId) -> Option<u
     let VersionId::Id(bytes) = id else { return None };
     let (hash, rest) = bytes.split_at(8);
     let number = |bytes: &[u8]| bytes.try_into().map_or(0, u64::from_be_bytes);
-    Some(number(rest) ^ number(hash).rotate_left(32)).filter(|sequence| version_id(bucket, key, *sequence) == id)
+    let sequence = number(rest) ^ number(hash).rotate_left(32);
+    if version_id(bucket, key, sequence) == id { Some(sequence) } else { None }
 }
 
 /// The sequence number that an id refers to. A derived id reveals it even after the version's deletion. For `null`, it is known

@@ -402,7 +402,9 @@ impl StoreInner {
 
     /// Seals the memtable between two batches, unless it is empty.
     fn seal(&self, writer: &mut MutexGuard<'_, Writer>) -> Result<(), KeyValueError> {
-        if let (true, Some(applied)) = (writer.dirty, writer.applied) {
+        if writer.dirty
+            && let Some(applied) = writer.applied
+        {
             guarded(&self.directory, || {
                 let sequence = self.sequence.next();
                 let row = |key, value: &[u8]| InternalValue::from_components(key, value, sequence, ValueType::Value);

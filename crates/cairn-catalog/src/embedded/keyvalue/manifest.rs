@@ -110,16 +110,22 @@ pub(super) fn unreferenced(directory: &Path, newest: u64) -> Result<BTreeSet<Pat
 
 /// The files whose name is this prefix followed by a number.
 fn numbered(directory: &Path, prefix: &str) -> Result<Vec<(u64, PathBuf)>, KeyValueError> {
-    let all: Vec<_> =
+    let listed: Vec<std::fs::DirEntry> =
         std::fs::read_dir(directory).and_then(Iterator::collect).map_err(|error| KeyValueError::io(directory, error))?;
-    Ok(all
-        .iter()
-        .filter_map(|entry| Some((entry.file_name().to_str()?.strip_prefix(prefix)?.parse().ok()?, entry.path())))
-        .collect())
+    let mut files = Vec::new();
+    for entry in listed {
+        let name = entry.file_name();
+        let Some(digits) = name.to_str().and_then(|name| name.strip_prefix(prefix)) else { continue };
+        if let Ok(number) = digits.parse::<u64>() {
+            files.push((number, entry.path()));
+        }
+    }
+    Ok(files)
 }
 
 fn entries(directory: &Path) -> Result<Vec<Entry>, KeyValueError> {
-    current_manifest(directory)?.map_or_else(|| Ok(Vec::new()), |list| entries_in(directory, &list))
+    let Some(list) = current_manifest(directory)? else { return Ok(Vec::new()) };
+    entries_in(directory, &list)
 }
 
 /// The current manifest, verified. `None` in a directory without a store.

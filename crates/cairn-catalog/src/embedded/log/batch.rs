@@ -231,9 +231,12 @@ impl FrameHeader {
         let header =
             Self { generation: reader.get_u64_le(), synced_index: reader.get_u64_le(), batch_length: reader.get_u32_le() };
         let length = header.batch_length as usize;
-        let sane = (BATCH_HEADER_LENGTH + CHECKSUM_LENGTH..=BATCH_HEADER_LENGTH + CHECKSUM_LENGTH + PAYLOAD_LENGTH_MAX)
-            .contains(&length);
-        (sane && header_checksum(nonce, &bytes[..FRAME_HEADER_LENGTH - 4]) == reader.get_u32_le()).then_some(header)
+        let length_min = BATCH_HEADER_LENGTH + CHECKSUM_LENGTH;
+        if !(length_min..=length_min + PAYLOAD_LENGTH_MAX).contains(&length) {
+            return None;
+        }
+        let is_intact = header_checksum(nonce, &bytes[..FRAME_HEADER_LENGTH - 4]) == reader.get_u32_le();
+        is_intact.then_some(header)
     }
 }
 

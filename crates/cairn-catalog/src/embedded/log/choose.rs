@@ -73,16 +73,17 @@ impl Candidates {
     /// The history that this zone holds, if the store needs a choice.
     pub fn history_of(&self, zone: &ZoneName) -> Result<&History, NotChosen> {
         let names = &self.locations[0].names;
+        if !names.contains(zone) {
+            let known = names.each_ref().map(ZoneName::as_str).join(", ");
+            return Err(NotChosen(format!("The store has no zone {zone}; its zones are {known}.")));
+        }
         let matching: Vec<&History> = self.histories.iter().filter(|history| history.zones.contains(zone)).collect();
-        Err(NotChosen(match matching[..] {
-            _ if !names.contains(zone) => {
-                format!("The store has no zone {zone}; its zones are {}.", names.each_ref().map(ZoneName::as_str).join(", "))
-            }
-            [] => format!("Zone {zone} holds no readable catalog."),
-            [history] if self.histories.len() > 1 || history.zones.len() == 1 => return Ok(history),
-            [_] => "The zones agree, so there is nothing to choose. Start the gateway.".to_owned(),
-            _ => format!("Zone {zone} belongs to both histories. Name one of the other zones."),
-        }))
+        match matching[..] {
+            [] => Err(NotChosen(format!("Zone {zone} holds no readable catalog."))),
+            [history] if self.histories.len() > 1 || history.zones.len() == 1 => Ok(history),
+            [_] => Err(NotChosen("The zones agree, so there is nothing to choose. Start the gateway.".to_owned())),
+            _ => Err(NotChosen(format!("Zone {zone} belongs to both histories. Name one of the other zones."))),
+        }
     }
 
     /// Makes this the store's only history. Returns the directories that received the other zones' contents.

@@ -108,21 +108,27 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
     let logs = Logs::of(&found);
     let resolution = logs.resolve();
     let loser = if let Resolution::Loser(zone, keep) = resolution { Some((zone, keep)) } else { None };
-    let lost = ZoneIndex::ALL.map(|zone| lost_data(&found, zone, loser.map(|(loser, _)| loser)));
-    let votes = |zone: ZoneIndex| match &found[zone.get()] {
-        _ if lost[zone.get()].is_some() || loser.is_some_and(|(loser, _)| loser == zone) => None,
-        Found::Member(member) if member.identity.state == ZoneState::Formed || !holds(Rule::L8) => Some(&**member),
-        _ => None,
-    };
-    let voters: Vec<(ZoneIndex, &Member)> =
-        ZoneIndex::ALL.iter().filter_map(|zone| votes(*zone).map(|member| (*zone, member))).collect();
-    let source = voters.iter().max_by_key(|(_, member)| rank(member.last)).map(|(zone, _)| *zone);
+    let diverged = loser.map(|(zone, _)| zone);
+    let lost = ZoneIndex::ALL.map(|zone| lost_data(&found, zone, diverged));
+    let mut voters: Vec<(ZoneIndex, &Member)> = Vec::new();
+    for zone in ZoneIndex::ALL {
+        if lost[zone.get()].is_some() || diverged == Some(zone) {
+            continue;
+        }
+        if let Some(member) = found[zone.get()].member()
+            && (member.identity.state == ZoneState::Formed || !holds(Rule::L8))
+        {
+            voters.push((zone, member));
+        }
+    }
+    let newest = voters.iter().max_by_key(|(_, member)| rank(member.last)).map(|(zone, _)| *zone);
+    let source = if voters.len() >= 2 { newest } else { None };
     let histories = if resolution == Resolution::Ambiguous { logs.histories() } else { Vec::new() };
     if resolution == Resolution::Ambiguous && (logs.have_diverged() || voters.len() >= 2) {
         let reason = "The zones hold different histories of the store, and Cairn cannot tell which one is right.".to_owned();
         return Start::Refuse(Refusal { histories, ..refusal(reason, names, &found) });
     }
-    let (Some(source), 2..) = (source, voters.len()) else {
+    let Some(source) = source else {
         let mut refusal = refusal(format!("The store needs two zones that can vote, and {} can.", voters.len()), names, &found);
         for ((_, description), reason) in refusal.zones.iter_mut().zip(&lost) {
             if let Some(reason) = reason {

@@ -38,9 +38,11 @@ pub(super) struct Evidence {
 impl Evidence {
     /// What to keep of the zone when it is rebuilt from the quorum. `None` if only an administrator can decide.
     pub(super) fn verdict(&self) -> Option<Keep> {
+        if self.is_in_place && !self.quorum_is_in_place {
+            return None;
+        }
         let was_brought_here = self.quorum_is_in_place && !self.is_in_place;
         match (self.committed, self.changed) {
-            _ if self.is_in_place && !self.quorum_is_in_place => None,
             (Includes::Yes, _) => Some(Keep::Nothing),
             (_, Includes::Yes) => Some(Keep::Catalog),
             (Includes::Unknown, Includes::Unknown) => Some(if was_brought_here { Keep::Catalog } else { Keep::Everything }),
@@ -93,10 +95,10 @@ impl<'found> Logs<'found> {
 
     /// Whether L3 would discard a committed batch of one log in favour of the other. That never happens within one history.
     fn diverge(&self, one: Log<'_>, other: Log<'_>) -> bool {
-        let discards = |(_, newer): Log<'_>, older: Log<'_>| {
-            let committed = newer.outline.includes(self.committed(older));
-            let mark = newer.marks[older.0.get()];
-            rank(newer.last) >= rank(older.1.last) && with_mark(committed, older.1, mark, newer.is_in_place) == Includes::No
+        let discards = |(_, newer): Log<'_>, (zone, older): Log<'_>| {
+            let committed = newer.outline.includes(self.committed((zone, older)));
+            let mark = newer.marks[zone.get()];
+            rank(newer.last) >= rank(older.last) && with_mark(committed, older, mark, newer.is_in_place) == Includes::No
         };
         discards(one, other) || discards(other, one)
     }

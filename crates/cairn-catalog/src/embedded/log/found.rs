@@ -80,8 +80,11 @@ pub(super) fn rank(last: Position) -> (u64, u64) {
 
 /// L7: describes what a zone lacks according to the marks of `witness`. `member` is the zone's log, if it has one.
 pub(super) fn missing_data(zone: ZoneIndex, identity: &Identity, member: Option<&Member>, witness: &Member) -> Option<String> {
+    let mark = witness.marks[zone.get()];
     // The witness may have been offline when the zone's incarnation began.
-    let mark = Some(witness.marks[zone.get()]).filter(|mark| mark.incarnation >= identity.incarnation.0)?;
+    if mark.incarnation < identity.incarnation.0 {
+        return None;
+    }
     // A truncation in a later epoch may have removed what an older batch recorded.
     let member = member.filter(|member| member.last.epoch.max(member.cut_epoch) <= witness.last.epoch);
     behind_mark(identity, member, mark, &witness.identity.zone)

@@ -106,8 +106,10 @@ impl Outline {
 
     /// Whether this log's history includes a batch of another log.
     pub fn includes(&self, batch: Position) -> Includes {
+        if batch.index == 0 {
+            return Includes::Yes;
+        }
         match batch.index.checked_sub(self.base.index) {
-            _ if batch.index == 0 => Includes::Yes,
             None => Includes::before(self.base, batch),
             Some(0) => Includes::known(batch.checksum == self.base.checksum),
             Some(after) => Includes::known(self.checksums.get(after as usize - 1) == Some(&(batch.checksum as u64))),

@@ -175,24 +175,23 @@ impl<M: Machine> Replicated<M> {
 
     /// Waits for two zones to agree. Times out only if there is no progress, however long a copy takes.
     async fn establish(&self, source: ZoneIndex, others_can: bool, stuck_after: Duration) -> Established {
-        let mut furthest = [(0, 0); ZONE_COUNT];
+        let mut furthest_batch = [0; ZONE_COUNT];
+        let mut furthest_rows = [0; ZONE_COUNT];
         let mut progressed_at = Instant::now();
         let mut applying = 0;
         let mut source_waits_since = Instant::now();
         while self.shared.reader.read().is_none() {
-            for (zone, furthest) in self.zones.iter().zip(&mut furthest) {
-                let now = match zone.borrow().phase {
-                    ZonePhase::CatchingUp { at, .. } => (at, furthest.1),
-                    ZonePhase::Rebuilding { rows, .. } => (furthest.0, rows),
-                    _ => *furthest,
-                };
-                if now.0 > furthest.0 || now.1 > furthest.1 {
-                    *furthest = (now.0.max(furthest.0), now.1.max(furthest.1));
-                    progressed_at = Instant::now();
+            for (index, zone) in self.zones.iter().enumerate() {
+                match zone.borrow().phase {
+                    ZonePhase::CatchingUp { at, .. } if at > furthest_batch[index] => furthest_batch[index] = at,
+                    ZonePhase::Rebuilding { rows, .. } if rows > furthest_rows[index] => furthest_rows[index] = rows,
+                    _ => continue,
                 }
+                progressed_at = Instant::now();
             }
             let applied = self.shared.applying.load(Ordering::Relaxed);
-            if std::mem::replace(&mut applying, applied) != applied {
+            if applied != applying {
+                applying = applied;
                 progressed_at = Instant::now();
             }
             let stuck = match self.zones[source.get()].borrow().phase.clone() {
@@ -411,8 +410,10 @@ impl Decided {
             Start::Refuse(refusal) => return Err(StartError::Refused(refusal)),
             Start::Form { .. } => return Err(StartError::Failed("the store was initialized but then not found".to_owned())),
         };
-        for (role, _) in roles.iter_mut().zip(excluded).filter(|(role, excluded)| *excluded && **role == Role::Voter) {
-            *role = Role::Out("it could not join with the newest log".to_owned());
+        for (role, is_excluded) in roles.iter_mut().zip(excluded) {
+            if is_excluded && *role == Role::Voter {
+                *role = Role::Out("it could not join with the newest log".to_owned());
+            }
         }
         let mut logs = probed.each_mut().map(|probed| probed.log.take());
         let mut pending_starts = Vec::new();

@@ -483,7 +483,7 @@ impl<M: Machine> Sequencer<M> {
 
     fn taken_over(&mut self, zone: ZoneIndex, request: u64, applied: u64) {
         let Primary::TakingOver(expected, requested, since) = self.primary else { return };
-        if (expected, requested) != (zone, request) {
+        if expected != zone || requested != request {
             return;
         }
         if applied < self.committed.index {
@@ -612,7 +612,7 @@ impl<M: Machine> Sequencer<M> {
         }
         self.commands_max = None;
         let mut rest = commands.split_off(evaluated.outcomes.len().min(commands.len()));
-        let refused = (evaluated.command_failed && !rest.is_empty()).then(|| rest.remove(0));
+        let refused = if evaluated.command_failed && !rest.is_empty() { Some(rest.remove(0)) } else { None };
         self.requeue(rest, Vec::new());
         let mut releases: Vec<Release> = Vec::new();
         let mut ended = Vec::new();
@@ -625,7 +625,9 @@ impl<M: Machine> Sequencer<M> {
                     continue;
                 }
                 let next = Incarnation(incarnation.0 + 1);
-                (mark.incarnation, mark.log_index, mark.segment_position) = (next.0, 0, 0);
+                mark.incarnation = next.0;
+                mark.log_index = 0;
+                mark.segment_position = 0;
                 *self.shared.incarnations[zone.get()].lock() = IncarnationState { incarnation: next, segment_position: 0 };
                 ended.push((zone, next));
             }
@@ -703,13 +705,10 @@ impl<M: Machine> Sequencer<M> {
         self.recent.push_back(batch.clone());
         let durable_everywhere = self.links.iter().flatten().map(|link| link.durable).min().unwrap_or(0);
         while self.recent_bytes > self.settings.recent_bytes_max && self.recent.len() > 1 {
-            let Some(oldest) = self
-                .recent
-                .front()
-                .filter(|oldest| oldest.position.index <= durable_everywhere || self.recent_bytes > self.settings.lag_bytes_max)
-            else {
+            let Some(oldest) = self.recent.front() else { break };
+            if oldest.position.index > durable_everywhere && self.recent_bytes <= self.settings.lag_bytes_max {
                 break;
-            };
+            }
             self.recent_bytes -= oldest.frame_length();
             self.recent.pop_front();
         }
@@ -739,11 +738,8 @@ impl<M: Machine> Sequencer<M> {
     fn check_zones(&mut self) {
         let now = Instant::now();
         for zone in ZoneIndex::ALL {
-            let hung = self.links[zone.get()]
-                .as_ref()
-                .and_then(|link| link.waiting_since)
-                .is_some_and(|since| now.duration_since(since) >= self.settings.hang_after);
-            if hung {
+            let Some(link) = &self.links[zone.get()] else { continue };
+            if link.waiting_since.is_some_and(|since| now.duration_since(since) >= self.settings.hang_after) {
                 let message = format!("it has not responded for {} s", self.settings.hang_after.as_secs());
                 self.unlink(zone, Ended::Offline(message));
             }
@@ -758,7 +754,7 @@ impl<M: Machine> Sequencer<M> {
     /// Fails over from a primary that is slow to catch up or whose log does not respond, if another voting zone is responsive.
     fn fail_over_if_slow(&mut self, now: Instant) {
         let failover_after = self.settings.failover_after;
-        let since = |link: &Link| link.waiting_since.is_some_and(|since| now.duration_since(since) >= failover_after);
+        let is_late = |link: &Link| link.waiting_since.is_some_and(|since| now.duration_since(since) >= failover_after);
         if let Primary::TakingOver(zone, _, since) = &mut self.primary
             && let Some(link) = self.links[zone.get()].as_mut()
             && std::mem::replace(&mut link.seen_progress, link.applier.progress()) != link.applier.progress()
@@ -769,10 +765,10 @@ impl<M: Machine> Sequencer<M> {
         let (zone, slow) = match self.primary {
             Primary::None => return,
             Primary::TakingOver(zone, _, since) => (zone, now.duration_since(since) >= failover_after),
-            Primary::Ready(zone) => (zone, self.links[zone.get()].as_ref().is_some_and(since)),
+            Primary::Ready(zone) => (zone, self.links[zone.get()].as_ref().is_some_and(is_late)),
         };
         let better =
-            |other: ZoneIndex| other != zone && self.links[other.get()].as_ref().is_some_and(|link| link.votes && !since(link));
+            |other: ZoneIndex| other != zone && self.links[other.get()].as_ref().is_some_and(|link| link.votes && !is_late(link));
         if slow && ZoneIndex::ALL.into_iter().any(better) {
             self.fail_over(zone);
         }

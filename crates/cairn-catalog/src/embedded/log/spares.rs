@@ -59,7 +59,9 @@ impl Spares {
                 disk.remove_file(&file).await?;
             }
         }
-        let (wanted, has_grown, is_short) = Default::default();
+        let wanted = Notify::new();
+        let has_grown = AtomicBool::new(false);
+        let is_short = AtomicBool::new(false);
         Ok(Arc::new(Self { disk, path, file_bytes, files_max, ready: Mutex::new(ready), wanted, has_grown, is_short }))
     }
 

@@ -213,7 +213,7 @@ impl<M: Machine> Supervisor<M> {
                 return Task::Reprobe(ZonePhase::Refused(swapped(identity, self.location.name())));
             }
         }
-        if let (Found::Voteless(_, reason), true) = (&found, is_unverifiable) {
+        if is_unverifiable && let Found::Voteless(_, reason) = &found {
             return self.lost(reason, Keep::Everything).await;
         }
         let lost = behind_mark(identity, found.member(), mark, &"the store");
@@ -326,7 +326,11 @@ impl<M: Machine> Supervisor<M> {
         // L12: a zone that appends batches without an origin could later be taken for a copy.
         let is_in_place = *self.shared.is_in_place.borrow() || directory.is_at_origin();
         let origin = is_in_place.then(|| directory.origin());
-        directory.update(|identity| (identity.promise, identity.origin) = (identity.promise.max(epoch), origin)).await?;
+        let record_promise = |identity: &mut Identity| {
+            identity.promise = identity.promise.max(epoch);
+            identity.origin = origin;
+        };
+        directory.update(record_promise).await?;
         directory.remove_other_catalogs().await?;
         let state = self.open_state(&directory.checkpoint_path())?;
         let base = log.base_index();

@@ -105,7 +105,10 @@ impl<M: Machine> Evaluate<M> {
             }
             match self.machine.evaluate(&mut batch, command) {
                 Ok(outcome) => outcomes.push(outcome),
-                Err(error) => (failed, command_failed) = (Some(error), true),
+                Err(error) => {
+                    failed = Some(error);
+                    command_failed = true;
+                }
             }
         }
         let writes = self.machine.finish(batch);
@@ -191,7 +194,10 @@ impl<Sequencer> Slot<Sequencer> {
             return None;
         }
         inner.waiting.as_mut()?.1 = call;
-        let (sequencer, _) = inner.waiting.take_if(|_| call.worked.elapsed() >= after)?;
+        if call.worked.elapsed() < after {
+            return None;
+        }
+        let (sequencer, _) = inner.waiting.take()?;
         inner.ticket += 1;
         Some(sequencer)
     }

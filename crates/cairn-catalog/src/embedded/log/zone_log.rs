@@ -443,7 +443,8 @@ impl ZoneLog {
         let kept_frames = usize::try_from(index - active.header.base.index).unwrap_or(usize::MAX);
         active.end = active.starts.get(kept_frames).map_or(active.end, |start| u64::from(*start) * FRAME_ALIGNMENT);
         active.starts.truncate(kept_frames);
-        self.end = Base { position, ..kept_batch.map_or(Base::of_file(&self.active().header), |batch| Base::of_batch(&batch)) };
+        let kept_end = kept_batch.map_or(Base::of_file(&self.active().header), |batch| Base::of_batch(&batch));
+        self.end = Base { position, ..kept_end };
         self.rewrite_last_file(index, epoch.max(self.cut_epoch())).await?;
         self.sync().await?;
         Ok(())

@@ -21,7 +21,10 @@ fn created_object(write: &Write, time_ms: u64) -> Option<Change> {
     let (_, name) = tables::read_current_key(key).ok()?;
     // An older version is written again when its tags change, or when it becomes current.
     let time = summary.last_modified.0;
-    (time.saturating_add(CLOCK_SLACK_MS) >= time_ms).then(|| Change { time_ms: time, object: Some(key.slice_ref(name)) })
+    if time.saturating_add(CLOCK_SLACK_MS) < time_ms {
+        return None;
+    }
+    Some(Change { time_ms: time, object: Some(key.slice_ref(name)) })
 }
 
 /// A batch's time is read after its commands were evaluated.

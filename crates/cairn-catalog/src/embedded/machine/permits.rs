@@ -117,13 +117,21 @@ pub(super) struct PendingRead<T> {
     detector: HangDetector,
 }
 
+/// A counter that changes whenever there is progress.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct ProgressMark {
+    has_started: bool,
+    /// The read's own steps once it has started, and before that the activity of the permit holders.
+    count: u64,
+}
+
 /// Detects a lack of progress.
 pub(super) struct HangDetector {
     progress: Option<Arc<Progress>>,
     permits: Arc<StorePermits>,
     hangs_after: Duration,
     /// The last observed progress, and when it was observed.
-    seen: Option<((bool, u64), Instant)>,
+    seen: Option<(ProgressMark, Instant)>,
     cpu: Option<CpuMonitor>,
 }
 
@@ -143,16 +151,16 @@ impl HangDetector {
                     progress.step();
                     self.permits.activity.fetch_add(1, Ordering::Relaxed);
                 }
-                ((true, progress.steps.load(Ordering::Relaxed)), started)
+                (ProgressMark { has_started: true, count: progress.steps.load(Ordering::Relaxed) }, started)
             }
-            None => ((false, self.permits.activity.load(Ordering::Relaxed)), Instant::now()),
+            None => (ProgressMark { has_started: false, count: self.permits.activity.load(Ordering::Relaxed) }, Instant::now()),
         };
         match self.seen {
             Some((seen, since)) if seen == mark => since.elapsed() >= self.hangs_after,
             // The first check covers the whole time since the read started.
             None => {
                 self.seen = Some((mark, since));
-                since.elapsed() >= self.hangs_after && mark.1 == 0
+                since.elapsed() >= self.hangs_after && mark.count == 0
             }
             Some(_) => {
                 self.seen = Some((mark, Instant::now()));

@@ -51,7 +51,8 @@ impl Snapshot {
 
     /// The timeline of the last acknowledged heartbeat, if that went to this cluster.
     pub(super) fn timeline_of(&self, system: i64) -> Option<i64> {
-        self.instance.filter(|instance| instance.system == system).map(|instance| instance.timeline)
+        let instance = self.instance?;
+        if instance.system == system { Some(instance.timeline) } else { None }
     }
 }
 

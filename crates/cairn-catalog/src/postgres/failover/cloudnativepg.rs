@@ -181,12 +181,13 @@ impl CloudNativePg {
     /// The addresses of this primary's standbys in the latest status.
     fn last_standbys(&self, primary: &Primary) -> Vec<IpAddr> {
         let last = self.last.lock();
-        let address = primary.endpoint.address;
-        last.as_ref().zip(address).map(|((_, status), address)| status.standbys(address.ip())).unwrap_or_default()
+        let Some((_, status)) = last.as_ref() else { return Vec::new() };
+        let Some(address) = primary.endpoint.address else { return Vec::new() };
+        status.standbys(address.ip())
     }
 }
 
-/// For the Cluster's current primary.
+/// The record of approvals, as it applies to the Cluster's current primary.
 fn approvals(status: &ClusterStatus) -> Option<Approvals> {
     status.lease.record().map(|record| Approvals { record: record.clone(), server: status.current_primary.clone() })
 }
@@ -211,8 +212,12 @@ impl Witness for CloudNativePg {
     fn next_election_consults(&self, primary: Primary, standbys: usize) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let (status, is_unfenced) = futures::join!(promptly(self.status_with_lease()), self.is_unfenced());
-            let (Some(address), Ok(status), true) = (primary.endpoint.address, status, is_unfenced) else { return false };
-            if status.lease.fence().is_some() || approvals(&status).is_some_and(|it| !it.allow_standby_reads(&primary)) {
+            let Some(address) = primary.endpoint.address else { return false };
+            let Ok(status) = status else { return false };
+            if !is_unfenced || status.lease.fence().is_some() {
+                return false;
+            }
+            if approvals(&status).is_some_and(|approvals| !approvals.allow_standby_reads(&primary)) {
                 return false;
             }
             let compares_all = status.is_strict && status.has_failover_quorum && status.is_any_one;

@@ -60,7 +60,8 @@ pub struct Progress {
 /// The highest position of the standbys, if the next primary may lack it. The witness has confirmed that `durable` will survive.
 pub fn at_risk(standbys: &[Progress], durable: Option<Lsn>) -> Option<Lsn> {
     let highest = standbys.iter().map(|standby| standby.received).max()?;
-    (standbys.iter().any(|standby| standby.received < highest) && durable != Some(highest)).then_some(highest)
+    let is_any_behind = standbys.iter().any(|standby| standby.received < highest);
+    if is_any_behind && durable != Some(highest) { Some(highest) } else { None }
 }
 
 /// The index of the standby that serves reads in a quiescent cluster (P6). A promoted server has replayed every whole record that

@@ -74,7 +74,8 @@ impl EarlyReads {
     /// Returns only if the standbys can serve the query. The caller waits for the primary meanwhile.
     pub(in crate::postgres) async fn run(&self, queries: &Queries, query: &Query) -> QueryResult {
         let monitor = queries.pool.monitor();
-        if monitor.early_standbys().is_none_or(|(_, mark)| *self.silent_since.lock() != Some(mark.sent)) {
+        let is_known_silent = monitor.early_standbys().is_some_and(|(_, mark)| *self.silent_since.lock() == Some(mark.sent));
+        if !is_known_silent {
             sleep(PATIENCE).await;
         }
         loop {
@@ -152,7 +153,8 @@ async fn connection_to(monitor: &PrimaryMonitor, settings: &PostgresSettings, st
     }
     let connection = Connection::open_on_standby(settings, target_for(settings, &standby.endpoint).ok()?, instance).await.ok()?;
     // After a backend crash, the same process accepts connections before it has replayed its WAL again. That closes this link.
-    readable_status(&standby.link).await.map(|_| connection)
+    readable_status(&standby.link).await?;
+    Some(connection)
 }
 
 /// The standby that shows every commit which any standby had when this function was called.
@@ -196,5 +198,7 @@ async fn is_settled(connection: &Connection, query: &Query, result: &QueryResult
         .await
         .ok()?;
     let is_old = |column: usize| row.get::<_, Option<i64>>(column).is_some_and(|writer| mark.covers(writer, row.get(2)));
-    Some(is_old(0) && (current.is_none() || is_old(1)))
+    let is_epoch_old = is_old(0);
+    let is_version_old = current.is_none() || is_old(1);
+    Some(is_epoch_old && is_version_old)
 }

@@ -86,8 +86,10 @@ impl Comparisons {
         let before = self.responding.remove(endpoint);
         let Some(sighting) = sighting else { return };
         let before = before.filter(|before| before.sighting.instance == sighting.instance);
-        let unchanged = before.as_ref().filter(|before| before.sighting.positions == sighting.positions);
-        let unchanged_probes = unchanged.map_or(0, |before| before.unchanged_probes.saturating_add(1));
+        let unchanged_probes = match &before {
+            Some(before) if before.sighting.positions == sighting.positions => before.unchanged_probes.saturating_add(1),
+            _ => 0,
+        };
         let is_suspect = if sighting.instance.is_primary() {
             self.settled.is_some_and(|settled| settled.primary != sighting.instance)
         } else {
@@ -110,7 +112,8 @@ impl Comparisons {
     }
 
     fn due(&self, primary: &Primary) -> Option<Scope> {
-        Some(Scope { primary: primary.instance, events: self.events }).filter(|scope| self.settled != Some(*scope))
+        let scope = Scope { primary: primary.instance, events: self.events };
+        if self.settled == Some(scope) { None } else { Some(scope) }
     }
 
     /// The other servers of the primary's cluster that respond. One server may have several addresses.
@@ -178,7 +181,10 @@ pub(super) async fn check(
     let have_all_responded = responses.iter().all(|response| matches!(response, Ok(Ok(_))));
     let mut others = Vec::new();
     for (server, response) in links.into_keys().zip(responses) {
-        others.push(response.ok().and_then(Result::ok).unwrap_or(History { server, is_incomplete: true, ..History::default() }));
+        others.push(match response {
+            Ok(Ok(history)) => history,
+            Ok(Err(_)) | Err(_) => History { server, is_incomplete: true, ..History::default() },
+        });
     }
     let on_primary =
         timeout(LEASE_DURATION, history::read(client, primary.endpoint.to_string(), has_receipts)).await.map_err(timed_out)??;
@@ -241,7 +247,10 @@ pub(super) async fn watch(monitor: Arc<PrimaryMonitor>, settings: PostgresSettin
         let Some(primary) = monitor.verified_primary() else { continue };
         let sighting = {
             let comparisons = monitor.comparisons.lock();
-            comparisons.due(&primary).and(comparisons.responding.get(&primary.endpoint)).map(|server| server.sighting.clone())
+            if comparisons.due(&primary).is_none() {
+                continue;
+            }
+            comparisons.responding.get(&primary.endpoint).map(|server| server.sighting.clone())
         };
         let Some(Sighting { link, .. }) = sighting.filter(|sighting| sighting.instance == primary.instance) else { continue };
         if let Err(error) = check(&monitor, &settings, &primary, link.client(), Filler::Allowed).await {

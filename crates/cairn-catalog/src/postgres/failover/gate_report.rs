@@ -121,7 +121,8 @@ impl ReportSession {
     pub async fn report<Name>(&self, server: Name) -> Result<WalReport<Name>, String> {
         let state = self.rows(STATE).await?;
         let is_primary = field(&state, 1, 0)? == "f";
-        let wal_files = WAL_FILES[usize::from(field(&state, 0, 1)? == "f")];
+        let lacks_ls_waldir = field(&state, 0, 1)? == "f";
+        let wal_files = if lacks_ls_waldir { WAL_FILES[1] } else { WAL_FILES[0] };
         let histories = format!("SELECT max(name COLLATE \"C\") FROM {wal_files} WHERE name ~ '^[0-9A-F]{{8}}[.]history$'");
         // The server runs pipelined queries in the order in which they were sent.
         let (replayed, identity, newest) = futures::try_join!(

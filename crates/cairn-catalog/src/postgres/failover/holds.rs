@@ -49,7 +49,8 @@ pub(super) fn add_to(history: &mut History, results: &[Vec<Row>]) {
     history.receipts = receipts.iter().map(receipt).collect();
     history.holds = holds.iter().map(|row| Hold { server: row.get(0), until_ms: row.get(1), is_accepted: row.get(2) }).collect();
     if let Some(row) = lanes.first() {
-        (history.time_ms, history.format) = (row.get(0), row.get(1));
+        history.time_ms = row.get(0);
+        history.format = row.get(1);
         history.lanes = std::iter::zip(row.get::<_, Vec<i64>>(2), row.get::<_, Vec<i64>>(3)).collect();
     }
 }

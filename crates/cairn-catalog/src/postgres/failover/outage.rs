@@ -110,7 +110,10 @@ async fn handle_outages(monitor: Arc<PrimaryMonitor>, witness: Option<Arc<dyn Wi
         }
         was_readable = is_readable;
 
-        let Some(failover) = early_failover.filter(|failover| monitor.has_format(failover.format_min())) else { continue };
+        let Some(failover) = early_failover else { continue };
+        if !monitor.has_format(failover.format_min()) {
+            continue;
+        }
         let now = Instant::now();
         let lost = outage.filter(|(primary, standbys)| {
             standbys.are_quiescent(now)

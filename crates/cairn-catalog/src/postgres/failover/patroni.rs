@@ -417,8 +417,8 @@ async fn points_to(connection: &str, address: SocketAddr) -> bool {
     if let Ok(host) = name.trim_matches(['[', ']']).parse::<IpAddr>() {
         return host == address.ip();
     }
-    let found = tokio::net::lookup_host((name.as_str(), port)).await;
-    found.is_ok_and(|mut found| found.any(|found| found.ip() == address.ip()))
+    let Ok(mut resolved) = tokio::net::lookup_host((name.as_str(), port)).await else { return false };
+    resolved.any(|socket| socket.ip() == address.ip())
 }
 
 /// A fuzz target. The input is tried as an endpoint, as an etcd response, and as seven lines with the values of the leader key,

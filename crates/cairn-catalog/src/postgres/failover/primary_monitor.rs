@@ -156,7 +156,8 @@ pub(in crate::postgres) async fn poll_until(mut condition: impl FnMut() -> bool)
 fn membership(row: &tokio_postgres::Row) -> Option<Membership> {
     let count = |column| usize::try_from(row.get::<_, i64>(column)).ok();
     let format = StoreFormat(row.get::<_, i32>(1).cast_unsigned());
-    (format > StoreFormat::V1).then_some(Membership { connected: count(2)?, sufficient: count(3)?, format })
+    let membership = Membership { connected: count(2)?, sufficient: count(3)?, format };
+    if format > StoreFormat::V1 { Some(membership) } else { None }
 }
 
 /// Waits until the primary shows every commit that a gateway may have read from a standby (P6). Such a commit has been running
@@ -349,7 +350,8 @@ impl PrimaryMonitor {
     fn note_gate(&self, record: Option<Record<String>>, has_ungated_sessions: Option<bool>) {
         self.receipts.lock().set_gated(record.is_some() && has_ungated_sessions == Some(false));
         let mut gate = self.gate.lock();
-        (gate.record, gate.has_ungated_sessions) = (record, has_ungated_sessions);
+        gate.record = record;
+        gate.has_ungated_sessions = has_ungated_sessions;
     }
 
     pub(in crate::postgres) fn protection(&self) -> Protection {
@@ -433,7 +435,10 @@ impl PrimaryMonitor {
         }
         let standbys = self.servers.lock().standbys(&beat.primary, membership, beat.sent).ok()?;
         // A successor that is none of these standbys may be committing.
-        (!beat.is_revoked || standbys.promoted().next().is_some()).then_some(standbys)
+        if beat.is_revoked && standbys.promoted().next().is_none() {
+            return None;
+        }
+        Some(standbys)
     }
 
     /// Why [`Self::standbys`] would fail if the primary were lost now. `None` before the first heartbeat.
@@ -478,9 +483,10 @@ impl PrimaryMonitor {
 
     /// A lower bound on the catalog time that the next heartbeat will store.
     pub(in crate::postgres) fn extrapolated_time(&self) -> CatalogTime {
-        self.last.borrow().as_ref().map_or(CatalogTime(0), |beat| {
-            CatalogTime(beat.time.0.saturating_add(beat.sent.elapsed().saturating_sub(LEASE_DURATION).as_millis() as u64))
-        })
+        let last = self.last.borrow();
+        let Some(beat) = last.as_ref() else { return CatalogTime(0) };
+        let since_lease = beat.sent.elapsed().saturating_sub(LEASE_DURATION);
+        CatalogTime(beat.time.0.saturating_add(since_lease.as_millis() as u64))
     }
 
     /// Returns once probes show a primary at another endpoint, and only an earlier one or none at this endpoint.
@@ -511,7 +517,8 @@ impl PrimaryMonitor {
                 // The server was promoted by mistake and is a standby again, or it was recreated. One report is not enough to
                 // trust that.
                 Some(probe) => {
-                    if now.duration_since(*probe.denied.get_or_insert(now)) >= DEMOTION_CONFIRMED_AFTER {
+                    let denied_since = *probe.denied.get_or_insert(now);
+                    if now.duration_since(denied_since) >= DEMOTION_CONFIRMED_AFTER {
                         probes.remove(endpoint);
                     }
                 }
@@ -523,9 +530,10 @@ impl PrimaryMonitor {
             }
         }
         self.last.send_if_modified(|beat| {
-            let Some(beat) = beat.as_mut().filter(|beat| !beat.is_revoked && self.is_replaced(&beat.primary)) else {
+            let Some(beat) = beat.as_mut() else { return false };
+            if beat.is_revoked || !self.is_replaced(&beat.primary) {
                 return false;
-            };
+            }
             if let Some(successor) = found.filter(|found| found.timeline > beat.primary.instance.timeline) {
                 tracing::info!(timeline = successor.timeline, "a PostgreSQL standby was promoted to primary");
             } else {
@@ -637,8 +645,14 @@ impl PrimaryMonitor {
     /// The verified primary, if it is usable for this purpose now.
     pub(in crate::postgres) fn primary_now(&self, for_writing: bool) -> Option<Arc<Primary>> {
         let last = self.last.borrow();
-        let beat = last.as_ref().filter(|beat| beat.has_lease() && !self.are_writes_blocked(for_writing))?;
-        (!for_writing || beat.writes_from <= Instant::now()).then(|| beat.primary.clone())
+        let beat = last.as_ref()?;
+        if !beat.has_lease() || self.are_writes_blocked(for_writing) {
+            return None;
+        }
+        if for_writing && beat.writes_from > Instant::now() {
+            return None;
+        }
+        Some(beat.primary.clone())
     }
 
     pub(in crate::postgres) fn outage_cause(&self) -> Option<&'static str> {

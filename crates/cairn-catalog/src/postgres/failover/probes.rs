@@ -96,11 +96,12 @@ async fn probe_server(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, 
                 Err(ProbeFailure { error: format!("no response within {} s", LEASE_DURATION.as_secs()), is_restart: false })
             }
         };
-        let sighting = result.as_ref().ok().and_then(|probe| probe.as_ref().ok()).map(|(row, link)| Sighting {
-            instance: ServerInstance::of(row),
-            positions: [row.get(3), row.get(4)],
-            link: link.clone(),
-        });
+        let sighting = match &result {
+            Ok(Ok((row, link))) => {
+                Some(Sighting { instance: ServerInstance::of(row), positions: [row.get(3), row.get(4)], link: link.clone() })
+            }
+            Ok(Err(_)) | Err(_) => None,
+        };
         monitor.comparisons.lock().probed(endpoint, sighting);
         monitor.servers.lock().note_probe(endpoint, outcome, Instant::now());
         match result {
@@ -156,7 +157,8 @@ pub(super) async fn readable_status(link: &Link) -> Option<StandbyStatus> {
          AND NOT EXISTS (SELECT FROM timelines t WHERE t.system = s.system AND t.timeline = s.timeline)",
         StoreFormat::CURRENT
     );
-    standby_status(&timeout(LEASE_DURATION, link.client().query_typed_one(&query, &[])).await.ok()?.ok()?)
+    let Ok(Ok(row)) = timeout(LEASE_DURATION, link.client().query_typed_one(&query, &[])).await else { return None };
+    standby_status(&row)
 }
 
 /// Whether the result of a read from `reader` is valid (P6). A diverged standby can have the highest position, but it lacks the
@@ -168,7 +170,8 @@ pub(in crate::postgres) async fn confirm_read(monitor: &PrimaryMonitor, standbys
         let query = format!("SELECT FROM lanes WHERE id = {lane} AND committed >= {number}");
         timeout(LEASE_DURATION, link.client().query_typed_one(&query, &[])).await.ok()?.ok()
     };
-    matches!(join(heartbeat, are_unchanged(standbys)).await, (Some(_), true))
+    let (heartbeat_row, is_unchanged) = join(heartbeat, are_unchanged(standbys)).await;
+    heartbeat_row.is_some() && is_unchanged
 }
 
 /// Queries all standbys again. Returns whether all are still readable, and none has moved or been promoted since its probe.

@@ -157,16 +157,20 @@ impl<Link: Clone> Servers<Link> {
     /// Records a response to a probe. `standby` is `None` for a primary in use, an error or a standby that has not streamed yet.
     pub(super) fn responded(&mut self, endpoint: &Endpoint, standby: Option<(StandbyStatus, Link)>, now: Instant) {
         let Some(server) = self.all.get_mut(endpoint) else { return };
-        (server.responded, server.is_current) = (now, standby.is_some());
+        server.responded = now;
+        server.is_current = standby.is_some();
         let Some((status, link)) = standby else { return };
         // After a backend crash, PostgreSQL recovers without changing its start time.
         let is_same_process =
             |old: &Standby<Link>| old.status.instance == status.instance && old.status.received <= status.received;
         let before = server.standby.take().filter(is_same_process);
         let first_seen = before.as_ref().map_or(now, |before| before.first_seen);
-        let (unchanged_since, unchanged_probes) = before
-            .filter(|before| before.status.received == status.received)
-            .map_or((now, 0), |before| (before.unchanged_since, before.unchanged_probes.saturating_add(1)));
+        let (unchanged_since, unchanged_probes) = match before {
+            Some(before) if before.status.received == status.received => {
+                (before.unchanged_since, before.unchanged_probes.saturating_add(1))
+            }
+            _ => (now, 0),
+        };
         server.standby =
             Some(Standby { endpoint: endpoint.clone(), status, link, first_seen, unchanged_since, unchanged_probes });
     }
@@ -195,10 +199,13 @@ impl<Link: Clone> Servers<Link> {
     /// Whether a server has not responded for as long as a lease lasts. One that has announced a restart has `restart_max` to
     /// become usable instead, whether it responds or not.
     pub(super) fn is_lost(&self, endpoint: &Endpoint, restart_max: Option<Duration>, now: Instant) -> bool {
-        self.all.get(endpoint).is_some_and(|server| {
-            let (since, limit) = server.restarting_since.zip(restart_max).unwrap_or((server.responded, LEASE_DURATION));
-            now.duration_since(since) >= limit
-        })
+        let Some(server) = self.all.get(endpoint) else { return false };
+        if let Some(since) = server.restarting_since
+            && let Some(limit) = restart_max
+        {
+            return now.duration_since(since) >= limit;
+        }
+        now.duration_since(server.responded) >= LEASE_DURATION
     }
 
     pub(super) fn mark_durable(&mut self, primary: ServerInstance, position: Lsn) {
@@ -230,7 +237,10 @@ impl<Link: Clone> Servers<Link> {
             }
         }
         all.sort_by_key(|standby| std::cmp::Reverse((standby.status.received, standby.status.replayed)));
-        let durable = self.durable.filter(|(of, _)| *of == primary.instance).map(|(_, position)| position);
+        let durable = match self.durable {
+            Some((instance, position)) if instance == primary.instance => Some(position),
+            _ => None,
+        };
         let is_any_sufficient = all.len() == membership.sufficient;
         match all.len() {
             ..STANDBYS_MIN => Err(Obstacle::TooFew),

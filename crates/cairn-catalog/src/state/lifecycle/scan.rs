@@ -120,11 +120,11 @@ impl Scanner<'_> {
             }
             return Ok(KeyScan { lone_marker: marker, ..kept });
         };
-        Ok(if self.propose(key, sequence, row, Some(&newer))? == Some(Action::Remove) {
-            KeyScan { position: sequence, ..newer }
-        } else {
-            KeyScan { newer_versions: newer.newer_versions.saturating_add(marker.is_none().into()), ..kept }
-        })
+        if self.propose(key, sequence, row, Some(&newer))? == Some(Action::Remove) {
+            return Ok(KeyScan { position: sequence, ..newer });
+        }
+        let is_version = marker.is_none();
+        Ok(KeyScan { newer_versions: newer.newer_versions.saturating_add(is_version.into()), ..kept })
     }
 
     fn end_key(&mut self, key: &[u8], state: KeyScan) -> CatalogResult<()> {
@@ -136,8 +136,10 @@ impl Scanner<'_> {
 
     /// Adds a target if an action is due, and returns that action.
     fn propose(&mut self, key: &[u8], sequence: u64, row: &VersionRow, newer: Option<&KeyScan>) -> CatalogResult<Option<Action>> {
-        let standing = newer
-            .map_or(Standing::Current, |newer| Standing::Noncurrent { since: newer.since, newer_versions: newer.newer_versions });
+        let standing = match newer {
+            Some(newer) => Standing::Noncurrent { since: newer.since, newer_versions: newer.newer_versions },
+            None => Standing::Current,
+        };
         let Some(action) = self.request.rules.action(key, row, standing, self.moment) else { return Ok(None) };
         // Without a wall clock, the scan assumes that the retain-until date has just arrived. The commit checks that.
         let until = match row {

@@ -80,8 +80,10 @@ impl StoreInner {
             is_compacted = is_idle;
             let worked = if is_idle { self.compact_idle(&strategies) } else { self.flush_and_compact(&strategies) };
             self.remove_leftovers();
-            let failure =
-                worked.err().map(|error| self.with_bad_sector_found(error)).inspect(|error| self.record_corruption(error));
+            let failure = worked.err().map(|error| self.with_bad_sector_found(error));
+            if let Some(error) = &failure {
+                self.record_corruption(error);
+            }
             self.check_free_space(failure.as_ref());
             let earlier = std::mem::replace(&mut self.background.lock().failure, failure.as_ref().map(Failure::from));
             self.changed.notify_all();
@@ -134,7 +136,7 @@ impl StoreInner {
             }
             let compacted = self.close_gap()?
                 || self.compact(&strategies.by_size)?
-                || self.has_too_many_tombstones()? && self.compact(&strategies.to_the_last)?;
+                || (self.has_too_many_tombstones()? && self.compact(&strategies.to_the_last)?);
             if !compacted {
                 return self.drop_tombstone_files();
             }

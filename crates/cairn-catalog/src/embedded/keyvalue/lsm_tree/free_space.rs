@@ -79,8 +79,10 @@ fn fitting(options: &LsmTreeOptions, directory: &Path) -> u16 {
 }
 
 fn fitting_into(free_bytes: u64, directory: &Path) -> u16 {
-    let fitting = (free_bytes / STORES).saturating_mul(ALL.into()).checked_div(manifest::blob_bytes(directory));
-    fitting.and_then(|fitting| u16::try_from(fitting).ok()).map_or(ALL, |fitting| fitting.min(ALL))
+    let share_bytes = free_bytes / STORES;
+    let blob_bytes = manifest::blob_bytes(directory);
+    let Some(thousandths) = share_bytes.saturating_mul(ALL.into()).checked_div(blob_bytes) else { return ALL };
+    u16::try_from(thousandths).unwrap_or(ALL).min(ALL)
 }
 
 impl StoreInner {

@@ -87,10 +87,13 @@ impl Gaps {
 
     /// Finishes a search. `found` is the end of the gap and the value there, or `None` if the search failed.
     pub(super) fn end(&mut self, search: u64, found: Option<(Bytes, Option<&Bytes>)>) {
-        let Some((Search { table, from, visible, first_put }, (end, value))) = self.searches.remove(&search).zip(found) else {
-            return;
-        };
-        let mut end = first_put.filter(|put| *put < end).unwrap_or(end);
+        let Some(Search { table, from, visible, first_put }) = self.searches.remove(&search) else { return };
+        let Some((mut end, value)) = found else { return };
+        if let Some(put) = first_put
+            && put < end
+        {
+            end = put;
+        }
         if from > end {
             return;
         }
@@ -99,8 +102,9 @@ impl Gaps {
         // All cached gaps are valid as of the last reported batch, as this one is, so they can be merged.
         while let Some((other_end, other)) = self.take_touching(table, &gap.from, &end) {
             gap.from = gap.from.min(other.from);
-            if other_end > end || other_end == end && gap.value.is_none() {
-                (end, gap.value) = (other_end, other.value);
+            if other_end > end || (other_end == end && gap.value.is_none()) {
+                end = other_end;
+                gap.value = other.value;
             }
         }
         self.insert(table, end, gap);

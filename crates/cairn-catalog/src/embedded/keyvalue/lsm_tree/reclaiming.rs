@@ -25,8 +25,10 @@ impl StoreInner {
         let mut before = None;
         while !self.is_wanted() {
             let now = self.file_totals()?;
-            let gained = before.replace((now.value_bytes, now.dead_bytes)) != Some((now.value_bytes, now.dead_bytes));
-            if !gained || !self.is_worth_reclaiming(now)? {
+            let blob_totals = Some((now.value_bytes, now.dead_bytes));
+            let has_changed = before != blob_totals;
+            before = blob_totals;
+            if !has_changed || !self.is_worth_reclaiming(now)? {
                 break;
             }
             match self.space_to_compact(now.row_bytes) {

@@ -59,7 +59,9 @@ impl StoreInner {
                 for table in level.iter().flat_map(|run| run.iter()) {
                     row_counts.rows += table.metadata.item_count;
                     row_counts.tombstones += table.tombstone_count();
-                    row_counts.tombstones_above += if number < last { table.tombstone_count() } else { 0 };
+                    if number < last {
+                        row_counts.tombstones_above += table.tombstone_count();
+                    }
                 }
             }
             Ok(row_counts)

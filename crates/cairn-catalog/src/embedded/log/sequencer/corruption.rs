@@ -54,7 +54,8 @@ impl<M: Machine> Sequencer<M> {
     pub(super) fn check_stores(&mut self) {
         // A copy that is still running may predate the request, and its failure would start the backoff again.
         if self.voters() == ZONE_COUNT && self.shared.copies.take_retry() {
-            (self.unreadable_at, self.last_copies) = Default::default();
+            self.unreadable_at = None;
+            self.last_copies = [None; ZONE_COUNT];
         }
         for zone in ZoneIndex::ALL {
             if self.links[zone.get()].as_ref().is_some_and(|link| link.state.is_corrupt()) {
@@ -69,8 +70,11 @@ impl<M: Machine> Sequencer<M> {
                 if !self.may_copy(zone) {
                     continue;
                 }
-                let last = &mut self.last_copies[zone.get()];
-                *last = Some((Instant::now(), last.map_or(ZONE_BACKOFF.min, |(_, pause)| ZONE_BACKOFF.after(pause))));
+                let pause = match self.last_copies[zone.get()] {
+                    Some((_, last_pause)) => ZONE_BACKOFF.after(last_pause),
+                    None => ZONE_BACKOFF.min,
+                };
+                self.last_copies[zone.get()] = Some((Instant::now(), pause));
             }
             self.unlink(zone, self.ended_by_reading(zone, &trouble));
         }

@@ -38,10 +38,15 @@ impl<M: Machine> Sequencer<M> {
             return Some(cause.to_owned());
         }
         let is_long = self.without_quorum_since.is_some_and(|since| since.elapsed() >= self.settings.quorum_wait);
-        (is_long && self.established).then(|| {
-            let count = ["none", "one"].get(self.voters()).copied().unwrap_or("two");
-            format!("{count} of the three zones can be written, and two are needed")
-        })
+        if !is_long || !self.established {
+            return None;
+        }
+        let count = match self.voters() {
+            0 => "none",
+            1 => "one",
+            _ => "two",
+        };
+        Some(format!("{count} of the three zones can be written, and two are needed"))
     }
 
     /// Rejects the queued commands.

@@ -64,8 +64,11 @@ pub(super) async fn keep_unidentified(
 
 /// Whether the serving log includes this batch.
 async fn includes(history: &History, batch: Position, timeout: Duration) -> Result<Includes, Failure> {
-    if batch.index == 0 || batch.index > history.last.index {
-        return Ok(Includes::known(batch.index == 0));
+    if batch.index == 0 {
+        return Ok(Includes::Yes);
+    }
+    if batch.index > history.last.index {
+        return Ok(Includes::No);
     }
     if let Some(checksum) = known_position(history, batch.index, timeout).await? {
         return Ok(Includes::known(checksum == batch.checksum));

@@ -72,7 +72,8 @@ impl<M: Machine> Supervisor<M> {
             directory.remove_other_catalogs().await?;
         }
         let (state, log) = made?;
-        (self.trusted_index, self.committed_index) = (None, 0);
+        self.trusted_index = None;
+        self.committed_index = 0;
         // The switch updates one file, so a crash leaves either the old catalog or the new one in use.
         directory.update(|identity| identity.catalog = catalog).await?;
         self.shared.copies.set_corrupt(self.location.zone, false);
@@ -106,7 +107,8 @@ impl<M: Machine> Supervisor<M> {
         Ok((state, log))
     }
 
-    /// Times out, because all zones may be waiting here for each other while they have usable catalogs.
+    /// Waits for a snapshot to copy. The wait has a timeout, because all zones may be waiting here for each other while they
+    /// have usable catalogs.
     async fn snapshot(&self) -> Result<(View, Base), Failure> {
         let end = Instant::now() + self.settings.probe_timeout;
         while Instant::now() < end {
@@ -164,11 +166,13 @@ impl<M: Machine> Supervisor<M> {
                         let _ = self.events.send(Event::ReadElsewhere(source));
                     }
                     let why = format!("the source catalog cannot be read: {error}");
-                    if failed_at.replace(copying.cursor.clone()).is_some_and(|before| before == copying.cursor) {
+                    let failed_before = failed_at.replace(copying.cursor.clone());
+                    if failed_before.as_ref() == Some(&copying.cursor) {
                         if has_read_by_key || M::REFERENCED_TABLE != Some(Table::new(copying.cursor.0)) {
                             return Err(Failure::Retry(why));
                         }
-                        (reads_by_key, has_read_by_key) = (true, true);
+                        reads_by_key = true;
+                        has_read_by_key = true;
                     }
                     why
                 }
@@ -203,7 +207,13 @@ impl<M: Machine> Supervisor<M> {
             let table = Table::new(number);
             let after = copying.cursor.1.clone();
             for row in view.snapshot.range(table, after.as_deref().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded) {
-                let Ok((key, value)) = row.map_err(|error| stop = Stop::Unreadable(error)) else { break 'tables };
+                let (key, value) = match row {
+                    Ok(row) => row,
+                    Err(error) => {
+                        stop = Stop::Unreadable(error);
+                        break 'tables;
+                    }
+                };
                 copying.cursor.1 = Some(key.clone());
                 copying.rows += 1;
                 writes.push(Write::Put { table, key, value });

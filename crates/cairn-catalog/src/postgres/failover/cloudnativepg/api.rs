@@ -95,7 +95,10 @@ impl ClusterApi {
             let ca = settings.credentials.join("ca.crt");
             let trusted = TlsSettings::trusting(read(&ca)?.as_bytes());
             tls = Some(trusted.map_err(|_| format!("{} must hold a CA certificate in PEM format", ca.display()))?.config());
-            authorization(token_file.insert(settings.credentials.join("token")))?;
+            let token = settings.credentials.join("token");
+            // An unusable token must fail the start, not the first request.
+            authorization(&token)?;
+            token_file = Some(token);
         }
         let client = Client::new(Server::tcp(&origin, tls), Limits::new(LEASE_DURATION, RESPONSE_BYTES_MAX));
         Ok(Self { client, cluster, path, record_path, lease_path, token_file })

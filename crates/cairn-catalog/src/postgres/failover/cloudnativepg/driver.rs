@@ -109,8 +109,12 @@ impl GateDriver {
             Decision::Refuse(Refusal::Behind(server) | Refusal::WrongTimeline(server)) => server,
             // A standing permit causes no restart and no withdrawal.
             Decision::Keep | Decision::Restart(_) | Decision::Withdraw(_) | Decision::Refuse(_) => {
-                let since = election.stalled.take().filter(|(earlier, _)| earlier == candidate).map(|(_, since)| since);
-                if election.stalled.insert((candidate.clone(), since.unwrap_or_else(Instant::now))).1.elapsed() < PATIENCE {
+                let since = match election.stalled.take() {
+                    Some((earlier, since)) if earlier == *candidate => since,
+                    _ => Instant::now(),
+                };
+                election.stalled = Some((candidate.clone(), since));
+                if since.elapsed() < PATIENCE {
                     return Ok(INTERVAL);
                 }
                 fallback(record, &status, &survey).clone()

@@ -87,7 +87,9 @@ impl CloudNativePg {
                 record.pod()
             ));
         }
-        Ok(lease.admit(primary.instance)? || record.fences(Timeline { number: own.number - 1, ..own }))
+        let was_approved = lease.admit(primary.instance)?;
+        let previous = Timeline { number: own.number - 1, ..own };
+        Ok(was_approved || record.fences(previous))
     }
 
     /// A former primary that resumes its timeline makes a later one incomplete (P13).
@@ -143,11 +145,17 @@ impl CloudNativePg {
         }
         // The order matters: the earlier vote, then the receivers, and last the proof that every lease has lapsed.
         let are_stopped = self.receivers.query(&standbys, primary).all(|receiver| ready(receiver == Receiver::Stopped)).await;
+        if !are_stopped {
+            return Ok(false);
+        }
         // That proof also finds these positions unchanged, so no acknowledged commit lies beyond them (P13).
-        if are_stopped && let Some(position) = self.receivers.highest_position(&standbys, primary).await {
+        if let Some(position) = self.receivers.highest_position(&standbys, primary).await {
             voted.note_position(zone, position);
         }
-        Ok(are_stopped && has_no_leases.await && self.api.replace(stored, voted).await?)
+        if !has_no_leases.await {
+            return Ok(false);
+        }
+        self.api.replace(stored, voted).await
     }
 }
 

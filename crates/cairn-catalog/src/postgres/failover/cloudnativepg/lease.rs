@@ -54,13 +54,14 @@ impl PrimaryLease {
 
     /// `None` too if the Lease shows a promotion that the record lacks, as after an election while the chart was uninstalled.
     pub(super) fn record(&self) -> Option<&Record<String>> {
-        self.stored.as_ref().filter(|Record { approved, .. }| {
-            self.holder().is_none_or(|holder| holder == approved.server) && self.timeline() <= Some(approved.timeline)
-        })
+        let record = self.stored.as_ref()?;
+        let is_holder_approved = self.holder().is_none_or(|holder| holder == record.approved.server);
+        let is_timeline_approved = self.timeline().is_none_or(|timeline| timeline <= record.approved.timeline);
+        if is_holder_approved && is_timeline_approved { Some(record) } else { None }
     }
 
     pub(super) fn fence(&self) -> Option<&str> {
-        self.record().and(self.annotation(FENCE))
+        if self.record().is_some() { self.annotation(FENCE) } else { None }
     }
 
     /// Fails if no gateway may take a lease on this server. Returns whether every lease had ended before its promotion.

@@ -55,19 +55,24 @@ impl CloudNativePg {
             return Ok(GateState::Unsupported("under CloudNativePG, the gate needs early failover".to_owned()));
         }
         let (lease, view) = futures::try_join!(self.lease(), self.view())?;
-        let blocked = view.and_then(|view| Some(Blocked { reason: view.problem?, waits_for: view.waits_for }));
-        Ok(match (lease.record(), blocked) {
-            (Some(record), blocked) => {
-                // An operator that does not run publishes nothing.
-                let target = self.last_status().map(|status| status.target_primary);
-                let unapproved = target.filter(|target| target != PENDING && *target != record.approved.server);
-                let reason = unapproved.map(|target| format!("Cairn's operator has not approved {target}"));
-                let blocked = blocked.or_else(|| Some(Blocked { waits_for: Vec::new(), reason: reason? }));
-                GateState::On { record: record.clone(), blocked }
-            }
-            (None, Some(blocked)) => GateState::Off(blocked.reason),
-            (None, None) => GateState::Unsupported(NO_POLICY.to_owned()),
-        })
+        let view = view.unwrap_or_default();
+        let mut blocked = view.problem.map(|reason| Blocked { reason, waits_for: view.waits_for });
+        let Some(record) = lease.record() else {
+            return Ok(match blocked {
+                Some(blocked) => GateState::Off(blocked.reason),
+                None => GateState::Unsupported(NO_POLICY.to_owned()),
+            });
+        };
+        // An operator that does not run publishes nothing.
+        let target = self.last_status().map(|status| status.target_primary);
+        if blocked.is_none()
+            && let Some(target) = target
+            && target != PENDING
+            && target != record.approved.server
+        {
+            blocked = Some(Blocked { waits_for: Vec::new(), reason: format!("Cairn's operator has not approved {target}") });
+        }
+        Ok(GateState::On { record: record.clone(), blocked })
     }
 
     pub(super) async fn read_situation(&self) -> Result<Situation, String> {

@@ -71,7 +71,10 @@ impl Receivers {
     ) -> impl Stream<Item = Receiver> + Unpin + use<'a> {
         self.idle.lock().retain(|address, _| standbys.contains(address));
         let query = |standby| async move {
-            timeout(TIMEOUT, self.of(standby, primary)).await.ok().and_then(Result::ok).unwrap_or(Receiver::Unknown)
+            match timeout(TIMEOUT, self.of(standby, primary)).await {
+                Ok(Ok(receiver)) => receiver,
+                Ok(Err(_)) | Err(_) => Receiver::Unknown,
+            }
         };
         standbys.iter().copied().map(query).collect::<FuturesUnordered<_>>()
     }
@@ -101,13 +104,15 @@ impl Receivers {
             Ok::<i64, Failure>(row.get(0))
         };
         let positions: Vec<_> = standbys.iter().copied().map(position).collect();
-        timeout(TIMEOUT, try_join_all(positions)).await.ok()?.ok()?.into_iter().max()
+        let Ok(Ok(positions)) = timeout(TIMEOUT, try_join_all(positions)).await else { return None };
+        positions.into_iter().max()
     }
 
     /// Those of the chart's functions that the database has; `None` if unknown.
     pub(super) async fn functions(&self) -> Option<BTreeSet<String>> {
         let connection = schema::open(&self.database).await.ok()?;
-        Some(connection.client().query_typed(FUNCTIONS, &[]).await.ok()?.iter().map(|row| row.get(0)).collect())
+        let rows = connection.client().query_typed(FUNCTIONS, &[]).await.ok()?;
+        Some(rows.iter().map(|row| row.get(0)).collect())
     }
 
     async fn connection(&self, standby: IpAddr, primary: &Primary) -> Result<RawConnection, Failure> {

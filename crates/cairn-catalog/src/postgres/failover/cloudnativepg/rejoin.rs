@@ -38,7 +38,7 @@ impl Rejoin {
     /// `None` if the server does not respond.
     pub(super) async fn locate(&self, address: IpAddr) -> Option<Position> {
         if let Ok(standby) = self.servers.standby(address).await {
-            // It may have received more than it has replayed.
+            // The standby may have received more than it has replayed.
             let wal_end = standby.is_replayed.then_some(standby.replayed);
             return Some(Position { is_primary: false, timeline: Some(standby.timeline), wal_end });
         }
@@ -104,9 +104,11 @@ impl Survey {
     /// The timeline of a standby's last row, if the primary has the same row.
     fn shared_timeline(&self, standby: &StandbyState) -> Option<i64> {
         let (timeline, seen_ms) = standby.rows.last_key_value()?;
-        (standby.system == self.timeline().system && self.primary.rows.get(timeline) == Some(seen_ms)).then_some(*timeline)
+        let is_shared = standby.system == self.timeline().system && self.primary.rows.get(timeline) == Some(seen_ms);
+        is_shared.then_some(*timeline)
     }
 
+    /// Whether the instance has the row of the primary's timeline.
     fn shows_row(&self, instance: &Instance) -> bool {
         instance.state.as_ref().is_ok_and(|standby| self.shared_timeline(standby) == Some(self.timeline().number))
     }
@@ -115,34 +117,53 @@ impl Survey {
         self.shows_row(instance) && self.primary.senders.get(&instance.pod).is_some_and(|sender| sender.is_streaming)
     }
 
+    /// Whether a synchronous standby follows the primary and has flushed the WAL up to this position.
     fn has_copy_up_to(&self, position: i64) -> bool {
         let following = self.others.iter().filter(|other| self.follows(other));
         let mut senders = following.filter_map(|other| self.primary.senders.get(&other.pod));
         senders.any(|sender| sender.is_synchronous && sender.flushed >= Some(position))
     }
 
+    /// Whether the last row of a standby, or the timeline of a parked standby, is missing on the primary.
+    fn has_foreign_row(&self) -> bool {
+        let mut responding = self.others.iter().filter_map(|other| other.state.as_ref().ok());
+        if responding.any(|standby| self.shared_timeline(standby).is_none()) {
+            return true;
+        }
+        self.parked.values().any(|timeline| !self.primary.rows.contains_key(timeline))
+    }
+
+    /// The last primary that was recorded as complete, if this primary has the row of its timeline.
+    fn complete_primary(&self, annotations: &BTreeMap<String, String>) -> Option<CompletePrimary> {
+        let recorded = CompletePrimary::read(annotations)?;
+        let is_same_cluster = recorded.timeline.system == self.timeline().system;
+        let has_row = self.primary.rows.get(&recorded.timeline.number) == Some(&recorded.seen_ms);
+        if is_same_cluster && has_row { Some(recorded) } else { None }
+    }
+
+    /// The position in the votes that fenced the `previous` timeline, if this primary is the successor of that fence.
+    fn fenced_at(&self, previous: Timeline, annotations: &BTreeMap<String, String>) -> Option<i64> {
+        let from_votes = self.stored.as_ref().and_then(|stored| stored.record.handover(&self.primary_pod));
+        let handover = from_votes.or_else(|| Handover::read(annotations))?;
+        if handover.timeline == previous && handover.successor == self.primary_pod { Some(handover.position) } else { None }
+    }
+
     fn succession(&self) -> Succession {
         let own = self.timeline();
         let previous = Timeline { number: own.number - 1, ..own };
         let annotations = self.stored.as_ref().map(StoredRecord::annotations).unwrap_or_default();
-        let recorded = CompletePrimary::read(&annotations).filter(|recorded| {
-            recorded.timeline.system == own.system && self.primary.rows.get(&recorded.timeline.number) == Some(&recorded.seen_ms)
-        });
-        let standing = self.stored.as_ref().and_then(|stored| stored.record.handover(&self.primary_pod));
-        let handover = standing.or_else(|| Handover::read(&annotations));
-        let handover = handover.filter(|handover| handover.timeline == previous && handover.successor == self.primary_pod);
+        let recorded = self.complete_primary(&annotations);
+        let fork = self.primary.forks.get(&previous.number).copied();
         let unconfirmed: Vec<_> = self.others.iter().filter(|other| !self.shows_row(other)).map(|other| &other.pod).collect();
-        let mut responding = self.others.iter().filter_map(|other| other.state.as_ref().ok());
         Succession {
             timeline: own.number,
             complete_timeline: recorded.as_ref().map(|recorded| recorded.timeline.number),
-            fenced_at: handover.map(|handover| handover.position),
+            fenced_at: self.fenced_at(previous, &annotations),
             // The fork is at the last whole record, but the votes include half a record.
-            received: self.primary.forks.get(&previous.number).copied().max(self.primary.received),
+            received: fork.max(self.primary.received),
             unconfirmed: unconfirmed.len(),
             is_recorded_unconfirmed: recorded.is_some_and(|recorded| unconfirmed.contains(&&recorded.pod)),
-            has_foreign_row: responding.any(|standby| self.shared_timeline(standby).is_none())
-                || self.parked.values().any(|timeline| !self.primary.rows.contains_key(timeline)),
+            has_foreign_row: self.has_foreign_row(),
         }
     }
 }
@@ -156,7 +177,7 @@ impl CloudNativePg {
         self.rejoin.repairs.lock().stuck = stuck.ok();
     }
 
-    /// The standbys come first. One may time out, and the evidence about the primary must be fresh.
+    /// Queries the standbys before the primary. A standby may time out, and the evidence about the primary must be fresh.
     async fn survey(&self) -> Result<Survey, String> {
         let servers = &self.rejoin.servers;
         let status = self.api.status_within_lease().await?;
@@ -198,7 +219,7 @@ impl CloudNativePg {
             if self.rejoin.servers.renew_slot(primary, &instance.pod).await? {
                 tracing::info!(pod = instance.pod, "replaced the invalidated replication slot of a PostgreSQL standby");
             }
-            let new = Stall {
+            let mut stall = Stall {
                 primary: primary.instance,
                 address,
                 replayed,
@@ -208,8 +229,12 @@ impl CloudNativePg {
                 last_remedy: Remedy::Wait,
                 repeat_at: Duration::ZERO,
             };
-            let known = self.rejoin.stalls.lock().get(&instance.pod).copied().filter(|known| known.is_continued_by(&new));
-            let mut stall = known.map_or(new, |known| Stall { length: known.length + elapsed, ..known });
+            let earlier = self.rejoin.stalls.lock().get(&instance.pod).copied();
+            if let Some(earlier) = earlier
+                && earlier.is_continued_by(&stall)
+            {
+                stall = Stall { length: earlier.length + elapsed, ..earlier };
+            }
             let stuck_s = stall.length.as_secs();
             let remedy = decisions::remedy(Case {
                 fault,
@@ -219,8 +244,12 @@ impl CloudNativePg {
                 awaits_review: primary.awaits_review,
                 has_other_copy: has_lease && survey.has_copy_up_to(stall.flushed),
             });
-            stuck.all += usize::from(stuck_s >= REWIND_AFTER_S);
-            stuck.kept += usize::from(remedy == Remedy::Keep);
+            if stuck_s >= REWIND_AFTER_S {
+                stuck.all += 1;
+            }
+            if remedy == Remedy::Keep {
+                stuck.kept += 1;
+            }
             if remedy != stall.last_remedy || stall.length >= stall.repeat_at {
                 match self.apply(remedy, &survey, &instance.pod, stall).await {
                     Ok(()) => stall = Stall { last_remedy: remedy, repeat_at: stall.length + REPEAT_AFTER, ..stall },
@@ -251,10 +280,12 @@ impl CloudNativePg {
         let shared = survey.shared_timeline(standby);
         let shared_until = match shared {
             Some(timeline) if timeline == primary.instance.timeline => Some(primary.flushed),
-            earlier => earlier.and_then(|timeline| primary.forks.get(&timeline).copied()),
+            Some(timeline) => primary.forks.get(&timeline).copied(),
+            None => None,
         };
-        let is_behind = shared == Some(standby.timeline) && Some(replayed) <= shared_until;
-        let fault = if primary.forks.get(&standby.timeline).is_some_and(|fork| replayed > *fork) {
+        let is_behind = shared == Some(standby.timeline) && shared_until.is_some_and(|end| replayed <= end);
+        let is_beyond_fork = primary.forks.get(&standby.timeline).is_some_and(|fork| replayed > *fork);
+        let fault = if is_beyond_fork {
             Fault::Diverged
         } else if is_behind && self.rejoin.servers.keeps_wal(primary, replayed).await? {
             Fault::Disconnected
@@ -308,12 +339,11 @@ impl CloudNativePg {
         Ok(())
     }
 
-    /// After a conflict, the next round tries again.
+    /// Records that the primary has every acknowledged commit. After a conflict, the next round tries again.
     async fn record_complete(&self, survey: &Survey) -> Result<(), String> {
         let timeline = survey.timeline();
-        let Some((stored, seen_ms)) = survey.stored.as_ref().zip(survey.primary.rows.get(&timeline.number)) else {
-            return Ok(());
-        };
+        let Some(stored) = &survey.stored else { return Ok(()) };
+        let Some(seen_ms) = survey.primary.rows.get(&timeline.number) else { return Ok(()) };
         let complete = CompletePrimary { pod: survey.primary_pod.clone(), timeline, seen_ms: *seen_ms };
         if CompletePrimary::read(&stored.annotations()).as_ref() != Some(&complete) {
             self.api.annotate(stored, |annotations| complete.write(annotations)).await?;

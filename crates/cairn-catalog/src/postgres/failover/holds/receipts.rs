@@ -82,7 +82,7 @@ impl Receipts {
 
     /// What the next heartbeat stores. An idle gateway stores nothing.
     pub(in crate::postgres) fn to_store(&self) -> Option<Vec<Receipt>> {
-        (self.latest.back() != self.stored.as_ref()).then(|| self.all())
+        if self.latest.back() == self.stored.as_ref() { None } else { Some(self.all()) }
     }
 
     pub(in crate::postgres) fn note_stored(&mut self, receipts: &[Receipt]) {

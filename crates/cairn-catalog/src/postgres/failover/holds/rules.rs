@@ -32,17 +32,24 @@ pub struct Hold {
 }
 
 impl History {
-    /// Whether it has this commit; `None` if its lane may have been deleted.
+    /// Whether the server has this commit; `None` if the commit's lane may have been deleted.
     fn has(&self, receipt: &Receipt) -> Option<bool> {
-        match self.lanes.get(&receipt.lane) {
-            Some(committed) => Some(*committed >= receipt.number),
-            None if self.time_ms > receipt.time_ms + LANE_EXISTS_MS || self.format > receipt.format => None,
-            None => Some(false),
+        if let Some(committed) = self.lanes.get(&receipt.lane) {
+            return Some(*committed >= receipt.number);
         }
+        let may_be_deleted = self.time_ms > receipt.time_ms + LANE_EXISTS_MS || self.format > receipt.format;
+        if may_be_deleted { None } else { Some(false) }
     }
 
+    /// Whether the server certainly lacks this commit, and no administrator has accepted the loss.
     fn lacks(&self, receipt: &Receipt) -> bool {
-        self.has(receipt) == Some(false) && !self.holds.iter().any(|hold| hold.is_accepted && receipt.time_ms <= hold.until_ms)
+        let is_loss_accepted = self.holds.iter().any(|hold| hold.is_accepted && receipt.time_ms <= hold.until_ms);
+        self.has(receipt) == Some(false) && !is_loss_accepted
+    }
+
+    /// Whether the server shows this commit in its lane or, if the lane may have been deleted, among its receipts.
+    fn shows(&self, receipt: &Receipt) -> bool {
+        self.has(receipt).unwrap_or_else(|| self.receipts.contains(receipt))
     }
 }
 
@@ -54,17 +61,21 @@ pub(in crate::postgres) fn find_holds(primary: &History, others: &[History], lis
     for hold in primary.holds.iter().filter(|hold| !hold.is_accepted) {
         // Only a server that follows the primary can show the hold. Its address may have changed when it was rebuilt.
         let followers: Vec<&History> = others.iter().filter(|other| other.holds.contains(hold)).collect();
-        if followers.len() >= listed.max(STANDBYS_MIN) || followers.iter().any(|follower| follower.server == hold.server) {
+        let do_all_follow = followers.len() >= listed.max(STANDBYS_MIN);
+        let does_holder_follow = followers.iter().any(|follower| follower.server == hold.server);
+        if do_all_follow || does_holder_follow {
             comparison.void_holds.push(hold.clone());
         } else {
             comparison.holds.push(hold.clone());
         }
     }
+    // Each server that has, or may have, a change which the primary lacks needs a hold.
     let is_loss_new = lacking.iter().any(|receipt| primary.time_ms <= receipt.time_ms + RECEIPT_LAG_MS);
     for other in others {
-        let has_change = lacking.iter().any(|receipt| other.has(receipt).unwrap_or_else(|| other.receipts.contains(receipt)));
+        let has_change = lacking.iter().any(|receipt| other.shows(receipt));
         let may_have_change = is_loss_new && other.is_incomplete && other.timeline < primary.timeline;
-        if (has_change || may_have_change) && !comparison.holds.iter().any(|hold| hold.server == other.server) {
+        let has_hold = comparison.holds.iter().any(|hold| hold.server == other.server);
+        if (has_change || may_have_change) && !has_hold {
             let until_ms = lacking.iter().map(|receipt| receipt.time_ms).fold(other.time_ms, i64::max);
             comparison.holds.push(Hold { server: other.server.clone(), until_ms, is_accepted: false });
         }

@@ -64,15 +64,17 @@ impl Etcd {
     pub fn new(endpoints: &[String], tls: Option<&TlsSettings>, user: Option<EtcdUser>) -> Result<Self, String> {
         let checked = |text: &String| {
             let endpoint = EtcdEndpoint::of(text, tls)?;
-            match (endpoint.origin.is_https, tls) {
-                (false, Some(_)) => Err(format!(
+            if !endpoint.origin.is_https && tls.is_some() {
+                return Err(format!(
                     "a CA certificate is configured, but {text} is not encrypted: use https://, or remove the certificate"
-                )),
-                (true, None) => Err(format!(
-                    "no CA certificate is configured to verify {text}: set patroni.etcd_ca (or patroni_etcd_ca, for an additional database)"
-                )),
-                _ => Ok(endpoint),
+                ));
             }
+            if endpoint.origin.is_https && tls.is_none() {
+                return Err(format!(
+                    "no CA certificate is configured to verify {text}: set patroni.etcd_ca (or patroni_etcd_ca, for an additional database)"
+                ));
+            }
+            Ok(endpoint)
         };
         let endpoints = endpoints.iter().map(checked).collect::<Result<Vec<_>, _>>()?;
         if endpoints.is_empty() {
@@ -110,10 +112,9 @@ impl Etcd {
         let mut working = Vec::new();
         let reads = self.endpoints.iter().map(|endpoint| endpoint.post_as(self.user.as_ref(), "/v3/kv/range", &query));
         for (endpoint, response) in self.endpoints.iter().zip(futures::future::join_all(reads).await) {
+            let Ok(response) = response else { continue };
             // Two endpoints can reach one member.
-            if let Some(at) =
-                response.ok().and_then(|response| voters.iter().position(|id| **id == response["header"]["member_id"]))
-            {
+            if let Some(at) = voters.iter().position(|id| **id == response["header"]["member_id"]) {
                 voters.swap_remove(at);
                 working.push(endpoint.origin.host.clone());
             }

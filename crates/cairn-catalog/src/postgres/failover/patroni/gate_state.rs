@@ -16,53 +16,82 @@ pub(super) fn parse_record(entry: &Value) -> Result<Record<String>, String> {
 
 impl Patroni {
     pub(super) async fn gate_state(&self) -> Result<GateState, String> {
-        let keys = [RECORD_KEY, OFF_KEY, SERVERS_KEY, "config"].map(|name| self.range(name));
-        let ranges: Vec<_> = keys.into_iter().chain(["members", VIEWS_FOLDER].map(|name| self.folder(name))).collect();
-        read(&self.etcd.post("/v3/kv/txn", json!({ "success": ranges })).await?)
+        let ranges = [
+            self.range(RECORD_KEY),
+            self.range(OFF_KEY),
+            self.range(SERVERS_KEY),
+            self.range("config"),
+            self.folder("members"),
+            self.folder(VIEWS_FOLDER),
+        ];
+        let response = self.etcd.post("/v3/kv/txn", json!({ "success": ranges })).await?;
+        read(&response)
     }
 }
 
 /// Parses the response to the query of [`Patroni::gate_state`].
 fn read(response: &Value) -> Result<GateState, String> {
     let [record, off, servers, config, members, views] = std::array::from_fn(|index| rows(response, index));
-    let document = |entry: &Value| row(entry).ok().and_then(|(_, value)| serde_json::from_slice::<Value>(&value).ok());
-    let settings = config.first().and_then(document).ok_or_else(|| parse_error("Patroni's configuration"))?;
-    let newest = views.iter().max_by_key(|view| text(view, "/mod_revision").ok().and_then(|text| text.parse::<i64>().ok()));
-    let view: GateView = newest.and_then(document).and_then(|view| serde_json::from_value(view).ok()).unwrap_or_default();
-    let untagged: Vec<String> = members
-        .iter()
-        .filter(|member| !document(member).is_some_and(|member| is_on(&member["tags"][TAG])))
-        .filter_map(|member| Some(row(member).ok()?.0.rsplit('/').next()?.to_owned()))
-        .collect();
-    let missing = if !is_strict(&settings) {
-        Some("Patroni's synchronous_mode or synchronous_mode_strict is off. Turn both on".to_owned())
-    } else if !untagged.is_empty() {
-        Some(format!("the Patroni tag {TAG} is missing on {}. Install the gate on every member", untagged.join(", ")))
-    } else {
-        None
-    };
+    let settings = config.first().and_then(json_value).ok_or_else(|| parse_error("Patroni's configuration"))?;
+    let view = newest_view(views).unwrap_or_default();
+    let missing = missing_prerequisite(&settings, members);
     if let Some(entry) = record.first() {
         let record = parse_record(entry)?;
         if members.len() > MEMBERS {
             return Ok(GateState::Off(format!("{}. Remove the others", wrong_number(members.len()))));
         }
         let blocked = view.problem.map(|reason| Blocked { waits_for: view.waits_for, reason });
-        return Ok(match missing {
-            Some(reason) if blocked.is_none() => GateState::Off(reason),
-            _ => GateState::On { record, blocked },
-        });
+        if blocked.is_none()
+            && let Some(reason) = missing
+        {
+            return Ok(GateState::Off(reason));
+        }
+        return Ok(GateState::On { record, blocked });
     }
     // Patroni does not list a member that is down, so a smaller number counts only if nothing shows a gate.
     let shows_gate = !servers.is_empty() || !off.is_empty();
     if members.len() > MEMBERS || (members.len() < MEMBERS && !shows_gate) {
         return Ok(GateState::Unsupported(wrong_number(members.len())));
     }
-    Ok(GateState::Off(if off.is_empty() {
-        let unwatched = || "no member has created the record. Check that `cairn promotion-gate watch` runs on each".to_owned();
-        missing.or(view.problem).unwrap_or_else(unwatched)
-    } else {
-        "the gate was turned off, as for a rollback. Run `cairn promotion-gate enable PATRONI_CONFIG` on a member".to_owned()
-    }))
+    if !off.is_empty() {
+        let reason = "the gate was turned off, as for a rollback. Run `cairn promotion-gate enable PATRONI_CONFIG` on a member";
+        return Ok(GateState::Off(reason.to_owned()));
+    }
+    if let Some(reason) = missing.or(view.problem) {
+        return Ok(GateState::Off(reason));
+    }
+    Ok(GateState::Off("no member has created the record. Check that `cairn promotion-gate watch` runs on each".to_owned()))
+}
+
+/// The value of an etcd entry; `None` unless it is valid JSON.
+fn json_value(entry: &Value) -> Option<Value> {
+    let (_, value) = row(entry).ok()?;
+    serde_json::from_slice(&value).ok()
+}
+
+/// The view that a member has written last.
+fn newest_view(views: &[Value]) -> Option<GateView> {
+    let newest = views.iter().max_by_key(|view| text(view, "/mod_revision").ok()?.parse::<i64>().ok())?;
+    serde_json::from_value(json_value(newest)?).ok()
+}
+
+/// What an administrator must change in Patroni before the gate can work.
+fn missing_prerequisite(settings: &Value, members: &[Value]) -> Option<String> {
+    if !is_strict(settings) {
+        return Some("Patroni's synchronous_mode or synchronous_mode_strict is off. Turn both on".to_owned());
+    }
+    let mut untagged = Vec::new();
+    for member in members {
+        let is_tagged = json_value(member).is_some_and(|fields| is_on(&fields["tags"][TAG]));
+        if !is_tagged && let Ok((key, _)) = row(member) {
+            let name = key.rsplit('/').next().unwrap_or_default();
+            untagged.push(name.to_owned());
+        }
+    }
+    if untagged.is_empty() {
+        return None;
+    }
+    Some(format!("the Patroni tag {TAG} is missing on {}. Install the gate on every member", untagged.join(", ")))
 }
 
 fn wrong_number(members: usize) -> String {

@@ -164,7 +164,8 @@ impl Patroni {
     async fn submit(&self, mut keys: Keys, request: &Request) -> Result<(), String> {
         let server = &request.server;
         let deadline = Instant::now() + WAIT_MAX;
-        if keys.parse::<Request>(REQUEST_KEY).ok().flatten().is_none_or(|earlier| earlier.refusal.is_some()) {
+        let is_pending = matches!(keys.parse::<Request>(REQUEST_KEY), Ok(Some(Request { refusal: None, .. })));
+        if !is_pending {
             let lease = self.grant(WAIT_MAX.as_secs()).await?;
             let put = self.put(REQUEST_KEY, &json!(request).to_string(), &lease);
             let written = self.transact(&[self.has_revision(REQUEST_KEY, keys.revision(REQUEST_KEY))], &[put]).await;

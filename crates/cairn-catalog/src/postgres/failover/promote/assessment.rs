@@ -79,21 +79,27 @@ impl Assessment {
         // The witness can lag behind a promotion and behind a crash, so the gateway's own queries decide.
         let mut primaries = self.sightings.iter().map(|sighting| sighting.instance).filter(ServerInstance::is_primary);
         let record = self.situation.record.as_ref();
-        let is_permitted = |primary: ServerInstance| record.is_none_or(|it| it.permits(primary.system, leader, primary.timeline));
+        let is_permitted =
+            |primary: ServerInstance| record.is_none_or(|record| record.permits(primary.system, leader, primary.timeline));
         let is_reported = self.server(leader)?.position.is_some_and(|position| position.is_primary);
-        (is_reported && primaries.any(is_permitted)).then_some(leader.as_str())
+        if is_reported && primaries.any(is_permitted) { Some(leader.as_str()) } else { None }
     }
 
     /// Fails with the reason why this server cannot be chosen now.
     pub fn step(&self, server: &Server) -> Result<Step, String> {
         let Situation { record, servers, reports, how_to_stop, .. } = &self.situation;
         let name = &server.name;
-        let running: Vec<&str> = servers.iter().filter(|it| it.is_running && it.name != *name).map(|it| &*it.name).collect();
+        let running: Vec<&str> =
+            servers.iter().filter(|other| other.is_running && other.name != *name).map(|other| &*other.name).collect();
         if self.held.as_ref() == Some(name) {
             return Ok(Step::EndHold);
         }
         if let Some(primary) = self.primary() {
-            if primary == name && record.as_ref().map_or(running.is_empty(), |record| is_overridden_for(record, name)) {
+            let was_chosen = match record {
+                Some(record) => is_overridden_for(record, name),
+                None => running.is_empty(),
+            };
+            if primary == name && was_chosen {
                 return Ok(Step::Nothing);
             }
             return Err(format!(
@@ -101,7 +107,9 @@ impl Assessment {
                  switchover. If writes wait, see `cairn admin catalog status`"
             ));
         }
-        if let Some(record) = record.as_ref().filter(|record| !is_overridden_for(record, name) && self.held.is_none())
+        if let Some(record) = record
+            && !is_overridden_for(record, name)
+            && self.held.is_none()
             && let Some(report) = reports.iter().find(|report| is_approvable(record, &report.server, reports))
         {
             return Err(format!(
@@ -152,7 +160,7 @@ impl Assessment {
         Ok(false)
     }
 
-    /// Otherwise a gateway whose own commits have survived would attest the new timeline (P5).
+    /// Without a review, a gateway whose own commits have survived would attest the new timeline (P5).
     async fn start_review(&self, settings: &PostgresSettings) -> Result<(), String> {
         let primary = self.sightings.iter().find(|sighting| sighting.instance.is_primary()).ok_or("the primary has stopped")?;
         commit(settings, primary, &format!("SELECT has_forgotten({})", locks::new_session(settings))).await
@@ -184,8 +192,8 @@ async fn sightings(settings: &PostgresSettings) -> Vec<Sighting> {
 async fn name_of(servers: &[Server], socket: &str) -> Option<String> {
     for server in servers {
         if let Some(address) = &server.address
-            && let Ok(mut found) = tokio::net::lookup_host(address.as_str()).await
-            && found.any(|found| found.to_string() == socket)
+            && let Ok(mut resolved) = tokio::net::lookup_host(address.as_str()).await
+            && resolved.any(|candidate| candidate.to_string() == socket)
         {
             return Some(server.name.clone());
         }

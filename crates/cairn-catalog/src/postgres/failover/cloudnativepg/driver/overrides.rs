@@ -54,7 +54,8 @@ impl GateDriver {
     }
 
     async fn refuse(&self, request: &Request, refusal: String) -> Result<(), String> {
-        if let Some(stored) = self.api.record(true).await?.filter(|stored| stored.message(OVERRIDE).as_ref() == Some(request)) {
+        let Some(stored) = self.api.record(true).await? else { return Ok(()) };
+        if stored.message::<Request>(OVERRIDE).as_ref() == Some(request) {
             self.api.post(&stored, OVERRIDE, Some(Request { refusal: Some(refusal), ..request.clone() })).await?;
         }
         Ok(())

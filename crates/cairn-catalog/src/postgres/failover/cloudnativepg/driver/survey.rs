@@ -68,14 +68,17 @@ type Marks = BTreeMap<String, (Incarnation, Option<Lsn>)>;
 pub(super) struct Quiescence(Option<(String, Marks, Instant)>);
 
 impl Quiescence {
-    /// Whether that held when the survey began, on the word of at least `needed` standbys. The survey followed the fence.
+    /// Whether at least `needed` standbys prove that every lease had ended when the survey began. The survey followed the fence.
     pub(super) fn observe(&mut self, fence: &str, survey: &Survey, needed: usize) -> bool {
         let stopped = survey.standbys().filter(|report| !survey.receiving.contains(&report.server));
         let marks: Marks = stopped.map(|report| (report.server.clone(), (report.incarnation, report.received))).collect();
         if marks.len() < needed {
             return false;
         }
-        if let Some((_, _, since)) = self.0.as_ref().filter(|(earlier, known, _)| earlier == fence && *known == marks) {
+        if let Some((earlier_fence, earlier_marks, since)) = &self.0
+            && earlier_fence == fence
+            && *earlier_marks == marks
+        {
             return survey.started >= *since + LEASE_DURATION + LEASE_MARGIN;
         }
         self.0 = Some((fence.to_owned(), marks, survey.ended));
@@ -179,7 +182,9 @@ impl GateDriver {
 
 fn identity(certificate: &[u8], key: &[u8], config: &ClientConfig) -> Option<SingleCertAndKey> {
     let chain = CertificateDer::pem_slice_iter(certificate).collect::<Result<_, _>>().ok()?;
-    Some(CertifiedKey::from_der(chain, PrivateKeyDer::from_pem_slice(key).ok()?, config.crypto_provider()).ok()?.into())
+    let key = PrivateKeyDer::from_pem_slice(key).ok()?;
+    let certified = CertifiedKey::from_der(chain, key, config.crypto_provider()).ok()?;
+    Some(certified.into())
 }
 
 /// Returns the report, and whether a WAL receiver was connected before it.

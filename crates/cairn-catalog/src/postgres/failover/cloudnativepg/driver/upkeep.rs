@@ -80,9 +80,12 @@ impl GateDriver {
                 self.execute_override(&lease, record, &status, &mut upkeep.quiescence).await?;
                 self.readmit(&lease, record).await?;
                 let is_renewed = lease.holder().is_some() && status.settled_primary().is_some();
-                let known = upkeep.renewed.take().filter(|(version, _)| !is_renewed || version == lease.version());
-                let (_, at) = upkeep.renewed.insert(known.unwrap_or_else(|| (lease.version().to_owned(), Instant::now())));
-                if at.elapsed() < PATIENCE {
+                let (version, renewed_at) = match upkeep.renewed.take() {
+                    Some((version, renewed_at)) if !is_renewed || version == lease.version() => (version, renewed_at),
+                    _ => (lease.version().to_owned(), Instant::now()),
+                };
+                upkeep.renewed = Some((version, renewed_at));
+                if renewed_at.elapsed() < PATIENCE {
                     None
                 } else {
                     match self.survey(&status, None).await {
@@ -101,7 +104,9 @@ impl GateDriver {
         wrong.set_record(Some(&first_record(0, "approved", 1)));
         wrong.set_holder("unapproved");
         match self.api.try_lease(&wrong).await {
-            Ok(is_admitted) => Ok(is_admitted.then_some(false)),
+            // The API server has admitted an unapproved holder.
+            Ok(true) => Ok(Some(false)),
+            Ok(false) => Ok(None),
             Err(error) if error.contains(DENIAL) => Ok(Some(true)),
             Err(error) => Err(format!("cannot test the admission policy: {error}")),
         }
@@ -149,7 +154,8 @@ impl GateDriver {
     /// After a conflict, the next round tries again.
     async fn publish(&self, view: Option<GateView>) -> Result<(), String> {
         let Some(stored) = self.api.record(true).await? else { return Ok(()) };
-        if stored.message(VIEW).map(|known| GateView { observed_ms: 0, ..known }) != view {
+        let published = stored.message::<GateView>(VIEW).map(|published| GateView { observed_ms: 0, ..published });
+        if published != view {
             self.api.post(&stored, VIEW, view.map(|view| GateView { observed_ms: now() * 1000, ..view })).await?;
         }
         Ok(())

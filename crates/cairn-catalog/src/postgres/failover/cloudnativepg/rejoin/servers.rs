@@ -214,10 +214,10 @@ impl Servers {
 
     /// All instances have the same port and the same certificate.
     async fn connect(&self, address: IpAddr) -> Result<Link, Silence> {
-        let endpoint = hosts(&self.database).ok().and_then(|hosts| hosts.first().map(endpoint_of));
-        let endpoint = endpoint.map(|endpoint| Endpoint { address: Some(SocketAddr::new(address, endpoint.port)), ..endpoint });
-        let target = endpoint.and_then(|endpoint| target_for(&self.database, &endpoint).ok());
-        let target = target.ok_or_else(|| Silence::Unknown("the connection string is invalid".to_owned()))?;
+        let invalid = || Silence::Unknown("the connection string is invalid".to_owned());
+        let first = hosts(&self.database).unwrap_or_default().first().map(endpoint_of).ok_or_else(invalid)?;
+        let endpoint = Endpoint { address: Some(SocketAddr::new(address, first.port)), ..first };
+        let target = target_for(&self.database, &endpoint).map_err(|_| invalid())?;
         Ok(Arc::new(RawConnection::open_in_any_role(&self.database, &target).await?))
     }
 }
