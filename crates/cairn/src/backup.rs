@@ -235,11 +235,14 @@ async fn verify(
         _ => None,
     };
     let subject = if findings.lacking.is_empty() { "The backup" } else { "The rest of the backup" };
-    let summary = match (damaged, key_file, &restored) {
-        (0, _, Some(restored)) => restored.text(),
-        (0, Some(_), None) => format!("{subject} is intact, and the master key file has its keys."),
-        (0, None, None) => format!("{subject} is intact. Add --master-key-file to check the keys too."),
-        _ => "The backup is DAMAGED.".to_owned(),
+    let summary = if damaged > 0 {
+        "The backup is DAMAGED.".to_owned()
+    } else if let Some(restored) = &restored {
+        restored.text()
+    } else if key_file.is_some() {
+        format!("{subject} is intact, and the master key file has its keys.")
+    } else {
+        format!("{subject} is intact. Add --master-key-file to check the keys too.")
     };
     let status = BackupReport::print(output, &backup, findings, restored, &summary)?;
     if damaged == 0 {
@@ -280,7 +283,8 @@ async fn restore(
         engines.key_shares.install(&keys, &file).await.map_err(failed)?;
         let progress = progress(output, &backup, "Restoring the backup.");
         let findings = backup.restore(store, options.skip_damaged, progress).await.map_err(failed)?;
-        ClientResult::Ok((findings, store.storage().query(|catalog| catalog.generations()).await.map_err(failed)?.now))
+        let generations = store.storage().query(|catalog| catalog.generations()).await.map_err(failed)?;
+        ClientResult::Ok((findings, generations.now))
     };
     let (findings, generation) = Box::pin(with_new_store(&backup, &zones, &keys, fill)).await.map_err(|failure| {
         failed(format!(
@@ -290,11 +294,16 @@ async fn restore(
             cairn_config::command::quoted_path(&options.directory)
         ))
     })?;
-    let lost = match (findings.damage.is_empty(), findings.lacking.is_empty()) {
-        (true, true) => "",
-        (true, false) => " WITHOUT the data of the objects above, whose loss stays accepted",
-        (false, true) => " WITHOUT the data of the files above",
-        (false, false) => " WITHOUT the data of the objects and files above",
+    let has_damaged_files = !findings.damage.is_empty();
+    let has_lost_objects = !findings.lacking.is_empty();
+    let lost = if has_damaged_files && has_lost_objects {
+        " WITHOUT the data of the objects and files above"
+    } else if has_damaged_files {
+        " WITHOUT the data of the files above"
+    } else if has_lost_objects {
+        " WITHOUT the data of the objects above, whose loss stays accepted"
+    } else {
+        ""
     };
     let with = if file.has_wrapped() { " with the same master key file and Vault options" } else { "" };
     let summary = format!(
@@ -331,7 +340,8 @@ fn check_empty(directories: &[&Path], data: &Path, backup: &Path) -> ClientResul
     let backup = backup.canonicalize().map_err(failed)?;
     for directory in directories {
         let refused = |reason: &str| Failure::invalid(format!("{} {reason}. Nothing was changed.", directory.display()));
-        if directory.ancestors().find_map(|path| path.canonicalize().ok()).is_some_and(|path| path.starts_with(&backup)) {
+        let nearest_existing = directory.ancestors().find_map(|path| path.canonicalize().ok());
+        if nearest_existing.is_some_and(|path| path.starts_with(&backup)) {
             return Err(refused("is inside the backup. Name another directory"));
         }
         let entries = match std::fs::read_dir(directory) {

@@ -478,21 +478,26 @@ impl ServeOptions {
             return Err(format!("{domain} is in both {api} and {website}; give websites a domain of their own"));
         }
         let database = self.sources.name("postgresql.connection");
-        let key = self.sources.name("master_key_file");
+        let has_database = self.postgresql.connection.is_some();
         let has_clusters = self.file_zones.iter().any(|zone| zone.cluster.is_some());
+        if !has_database && !self.file_databases.is_empty() {
+            return Err(format!("additional catalog databases need a first one; set {database}"));
+        }
         // A store is either embedded or clustered, never a mix.
-        match (self.postgresql.connection.is_some(), has_clusters, self.master_key_file.is_some()) {
-            (false, ..) if !self.file_databases.is_empty() => {
-                Err(format!("additional catalog databases need a first one; set {database}"))
-            }
-            (true, true, true) | (false, false, _) => Ok(()),
-            (false, true, _) => Err(format!("zones on SeaweedFS need a catalog on PostgreSQL; set {database}")),
-            (true, false, _) => Err(format!(
+        if has_clusters && !has_database {
+            return Err(format!("zones on SeaweedFS need a catalog on PostgreSQL; set {database}"));
+        }
+        if has_database && !has_clusters {
+            return Err(format!(
                 "{database} is set, but the zones are directories. A catalog on PostgreSQL needs zones on SeaweedFS: list their \
                  masters in the configuration file (docs/getting-started/three-datacentres.md)"
-            )),
-            (true, true, false) => Err(format!("all gateways of a clustered store share one master key; set {key}")),
+            ));
         }
+        if has_database && self.master_key_file.is_none() {
+            let key = self.sources.name("master_key_file");
+            return Err(format!("all gateways of a clustered store share one master key; set {key}"));
+        }
+        Ok(())
     }
 }
 

@@ -91,5 +91,8 @@ pub fn gate_driver(name: &str) -> Result<Option<GateDriver>, ServeError> {
 pub fn api_server_of_pod() -> Option<String> {
     let host = std::env::var("KUBERNETES_SERVICE_HOST").ok()?;
     let port = std::env::var("KUBERNETES_SERVICE_PORT").ok()?.parse().ok()?;
-    Some(host.parse().map_or_else(|_| format!("https://{host}:{port}"), |ip| format!("https://{}", SocketAddr::new(ip, port))))
+    match host.parse() {
+        Ok(ip) => Some(format!("https://{}", SocketAddr::new(ip, port))),
+        Err(_) => Some(format!("https://{host}:{port}")),
+    }
 }

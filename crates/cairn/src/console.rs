@@ -48,16 +48,15 @@ pub async fn bind(options: &ServeOptions) -> Result<Option<Bound>, ServeError> {
         }
         bound => bound?,
     };
-    Ok(listener.map(|listener| {
-        let mut address = listener.local_addr().unwrap_or(address);
-        if is_published_on_localhost {
-            // The URL of the unspecified address has the host localhost.
-            address.set_ip(Ipv4Addr::UNSPECIFIED.into());
-        }
-        let direct = || PublicUrl::of_listener(address, options.tls_cert.is_some(), &[]);
-        let url = options.console.url.clone().unwrap_or_else(direct).origin();
-        Bound { listener, url, sso, is_published_on_localhost, tokens: None, client_cas: None }
-    }))
+    let Some(listener) = listener else { return Ok(None) };
+    let mut address = listener.local_addr().unwrap_or(address);
+    if is_published_on_localhost {
+        // The URL of the unspecified address has the host localhost.
+        address.set_ip(Ipv4Addr::UNSPECIFIED.into());
+    }
+    let direct = || PublicUrl::of_listener(address, options.tls_cert.is_some(), &[]);
+    let url = options.console.url.clone().unwrap_or_else(direct).origin();
+    Ok(Some(Bound { listener, url, sso, is_published_on_localhost, tokens: None, client_cas: None }))
 }
 
 impl Bound {

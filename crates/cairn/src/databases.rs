@@ -95,7 +95,7 @@ impl Services {
     /// The admin server's view of all databases. Call it once, because it starts their audit jobs.
     pub fn admin_view(&self, environment: &Environment, engines: &Engines) -> Database {
         let directory = Directory::new(&self.databases, self.objects.clone(), self.metering.clone(), environment.clock.clone());
-        let one = |store: &Arc<Store>, catalog: Arc<Catalog>, backend, additional| Database {
+        let view = |store: &Arc<Store>, catalog: Arc<Catalog>, backend, additional| Database {
             endpoints: cairn_admin_server::Endpoints::default(),
             default_object_ownership: cairn_store::api::ObjectOwnership::default(),
             store: store.clone(),
@@ -114,16 +114,23 @@ impl Services {
         };
         let additional = self.databases.additional().iter().zip(engines.additional());
         let additional =
-            additional.map(|(store, engines)| one(store, engines.catalog.clone(), Backend::clustered(engines), Vec::new()));
-        one(self.databases.first(), engines.catalog(), engines.backend(), additional.collect())
+            additional.map(|(store, engines)| view(store, engines.catalog.clone(), Backend::clustered(engines), Vec::new()));
+        view(self.databases.first(), engines.catalog(), engines.backend(), additional.collect())
     }
 }
 
 /// Creates the router, and starts the job that reconciles its bucket names.
 fn shard(engines: &Engines, databases: &Databases) -> Arc<ShardedStore> {
-    let takes_buckets = std::iter::once(engines.takes_buckets()).chain(engines.additional().iter().map(|one| one.takes_buckets));
-    let for_new_buckets = takes_buckets.enumerate().filter(|(_, takes)| *takes).map(|(number, _)| number);
-    let sharded = ShardedStore::new(databases.clone(), for_new_buckets.collect());
+    let mut for_new_buckets = Vec::new();
+    if engines.takes_buckets() {
+        for_new_buckets.push(0);
+    }
+    for (index, additional) in engines.additional().iter().enumerate() {
+        if additional.takes_buckets {
+            for_new_buckets.push(index + 1);
+        }
+    }
+    let sharded = ShardedStore::new(databases.clone(), for_new_buckets);
     if !databases.additional().is_empty() {
         sharded.start_reconciliation();
     }

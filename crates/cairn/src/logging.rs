@@ -177,9 +177,12 @@ impl LogFormat {
             flush();
             std::process::exit(1);
         });
-        let filter = cairn_config::variable("CAIRN_LOG").map(|filter| EnvFilter::try_new(with_audit_log(&filter))).transpose();
-        let invalid = filter.as_ref().err().map(ToString::to_string);
-        let filter = filter.ok().flatten().unwrap_or_else(|| DEFAULT_FILTER.into());
+        let configured = cairn_config::variable("CAIRN_LOG").map(|filter| EnvFilter::try_new(with_audit_log(&filter)));
+        let (filter, invalid) = match configured {
+            Some(Ok(filter)) => (filter, None),
+            Some(Err(error)) => (EnvFilter::from(DEFAULT_FILTER), Some(error.to_string())),
+            None => (EnvFilter::from(DEFAULT_FILTER), None),
+        };
         let log = tracing_subscriber::fmt()
             .with_env_filter(filter)
             .with_writer(Events { log: Log::General, format: self })

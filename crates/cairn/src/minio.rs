@@ -79,13 +79,14 @@ pub fn warn_of_variables(options: &ServeOptions) {
 /// Changes nothing.
 pub async fn check_directories(environment: &Environment, options: &ServeOptions) -> Result<(), ServeError> {
     let data = options.data.as_path();
-    let mut of_minio = data.join(SYSTEM_DIRECTORY).exists().then_some(data);
+    let mut of_minio = if data.join(SYSTEM_DIRECTORY).exists() { Some(data) } else { None };
     let may_create = options.postgresql.connection.is_none() && last_store::may_create(data);
     // The caller reports invalid zones.
     let zones = if may_create { configured_locations(data, &options.zones, &options.file_zones).ok() } else { None };
     let mut is_new = zones.is_some();
     let zones = zones.as_ref().map_or(&[][..], |zones| &zones[..]);
-    for (zone, names) in zones.iter().zip(join_all(zones.iter().map(|zone| list(environment, &zone.path))).await) {
+    let listings = join_all(zones.iter().map(|zone| list(environment, &zone.path))).await;
+    for (zone, names) in zones.iter().zip(listings) {
         let has = |wanted: &str| names.iter().flatten().any(|name| name == wanted);
         // A disk that hangs may hold a store.
         let hangs = names.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::TimedOut);
@@ -137,7 +138,7 @@ pub fn explain(mut error: clap::Error, arguments: &[OsString]) -> clap::Error {
 fn translate(words: &[&str]) -> Option<String> {
     let (["minio", "server", rest @ ..] | ["server" | "serve", rest @ ..]) = words else { return None };
     // MinIO listens on every address by default. With `serve`, the user has not asked for that.
-    let mut listen = (words[0] != "serve").then_some(":9000");
+    let mut listen = if words[0] == "serve" { None } else { Some(":9000") };
     let mut console = None;
     let mut drives = Vec::new();
     let mut rest = rest.iter().copied();
@@ -160,8 +161,9 @@ fn translate(words: &[&str]) -> Option<String> {
         _ if words[0] == "serve" => return None,
         _ => "DIR".to_owned(),
     };
-    let address = |flag: &str, value: Option<&str>| {
-        value.filter(|value| listen_address(value).is_ok()).map(|value| format!(" {flag} {}", quoted(value))).unwrap_or_default()
+    let address = |flag: &str, value: Option<&str>| match value {
+        Some(value) if listen_address(value).is_ok() => format!(" {flag} {}", quoted(value)),
+        _ => String::new(),
     };
     Some(format!(" --data {data}{}{}", address("--listen", listen), address("--console-listen", console)))
 }

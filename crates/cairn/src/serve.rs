@@ -118,9 +118,9 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
             return Err(error);
         }
     };
-    let may_serve = check_migration_state(&*engines.catalog(), options.serve_migrated).await;
+    let migration_check = check_migration_state(&*engines.catalog(), options.serve_migrated).await;
     let opening = async {
-        may_serve?;
+        migration_check?;
         let keys = engines.keys().await?;
         let mut config = store_config(&engines, preference, &options);
         config.zones.names = zones.each_ref().map(|(name, _)| name.to_string());

@@ -166,7 +166,9 @@ impl Certificates {
             Ok(contents) => {
                 state.is_unreadable = false;
                 let hash = contents.hash();
-                if hash == state.seen && !(is_requested && state.is_unusable) {
+                // Invalid contents are parsed again on request, so that their error is logged again.
+                let retries = is_requested && state.is_unusable;
+                if hash == state.seen && !retries {
                     if is_requested {
                         tracing::info!(listener, "the TLS certificates are unchanged");
                     }
@@ -190,7 +192,9 @@ impl Certificates {
             Err(error) => {
                 tracing::error!(listener, error, "cannot reload the TLS certificates; keeping the previous ones");
                 self.failed.add(1);
-                state.is_unusable |= !state.is_unreadable;
+                if !state.is_unreadable {
+                    state.is_unusable = true;
+                }
             }
         }
         state.config.clone()

@@ -120,7 +120,10 @@ pub async fn run(
     let environment = Environment::real();
     let candidates = examine::<CatalogMachine>(&environment, &zones, LogSettings::default()).await.map_err(Failure::invalid)?;
     let histories = candidates.histories.clone();
-    let chosen = name.map(|name| candidates.history_of(&name).cloned()).transpose().map_err(Failure::invalid)?;
+    let chosen = match name {
+        Some(name) => Some(candidates.history_of(&name).map_err(Failure::invalid)?.clone()),
+        None => None,
+    };
     let summaries = histories.iter().map(|history| Summary::of(history, Some(history) == chosen.as_ref())).collect();
     let mut report = ChoiceReport { done: confirm, histories: summaries, ..ChoiceReport::default() };
     let Some(chosen) = chosen else {
@@ -152,7 +155,9 @@ pub async fn run(
             Failure::new(FailureCode::Internal, message)
         };
         // The shares come first, because a choice that has ended cannot be repeated.
-        if let Some((missing, store)) = missing.zip(candidates.store()) {
+        if let Some(missing) = missing
+            && let Some(store) = candidates.store()
+        {
             missing.issue(&environment, store, &zones).await.map_err(|error| interrupted(&error))?;
         }
         let kept = candidates.choose(&chosen).await.map_err(|error| interrupted(&error))?;

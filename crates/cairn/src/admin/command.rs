@@ -281,7 +281,8 @@ pub fn run_status(common: CommonOptions, options: StatusOptions) -> ExitCode {
 pub fn run(options: AdminOptions) -> ExitCode {
     let output = if options.common.json { Output::Json } else { options.common.output };
     let is_history = matches!(&options.command, AdminCommand::Usage { history, .. } if history.from.is_some());
-    let invalid_format = (output == Output::Csv && !is_history).then_some("only `cairn admin usage --from DATE` writes CSV");
+    let invalid_format =
+        if output == Output::Csv && !is_history { Some("only `cairn admin usage --from DATE` writes CSV") } else { None };
     if let Some(problem) = options.invalid_value.as_deref().or(invalid_format) {
         output.failure(&Failure::invalid(format!("{problem}. No request was sent.")));
         return ExitCode::from(2);

@@ -81,12 +81,15 @@ impl ExportedVersion {
         let bucket: BucketRecord =
             record(rows, BUCKETS, &tables::bucket_key(version.bucket))?.ok_or("a version's bucket has no record")?;
         let in_trash = bucket.trashed.is_some();
-        let (tenant, name) = bucket.trashed.map_or((bucket.tenant, bucket.name), |trashed| (trashed.tenant, trashed.name));
-        let found: Option<TenantRecord> = record(rows, TENANTS, &tables::tenant_key(tenant))?;
+        let (tenant, name) = match bucket.trashed {
+            Some(trashed) => (trashed.tenant, trashed.name),
+            None => (bucket.tenant, bucket.name),
+        };
+        let tenant_record: Option<TenantRecord> = record(rows, TENANTS, &tables::tenant_key(tenant))?;
         let summary = &version.record.summary;
         let details = &version.record.details;
         Ok(Self {
-            tenant: found.map_or_else(|| tenant.0.to_string(), |found| found.name.to_string()),
+            tenant: tenant_record.map_or_else(|| tenant.0.to_string(), |record| record.name.to_string()),
             bucket: name.to_string(),
             in_trash,
             key: String::from_utf8(version.key.clone())?,
@@ -142,16 +145,23 @@ struct ExportReport {
 pub async fn run(options: ZoneExportOptions, output: Output) -> ClientResult<()> {
     // The store would log that it has no writer session and queues repairs, neither of which applies.
     let _quiet = tracing::subscriber::set_default(tracing::subscriber::NoSubscriber::default());
-    let since = options.since.as_deref().map(|text| cairn_config::value::past_time(text, SystemClock::new().wall()));
-    let since = since.transpose().map_err(|error| Failure::invalid(format!("invalid --since: {error}")))?.unwrap_or_default();
+    let since = match options.since.as_deref() {
+        Some(text) => cairn_config::value::past_time(text, SystemClock::new().wall())
+            .map_err(|error| Failure::invalid(format!("invalid --since: {error}")))?,
+        None => Duration::ZERO,
+    };
     let customer_key = options.sse_c_key_file.as_deref().map(read_customer_key).transpose()?;
     let to = match &options.to {
         Some(to) => Some(resolve_outside(to, &options.directories).await.map_err(Failure::invalid)?),
         None => None,
     };
     let file = options.keys.read().await.map_err(Failure::invalid)?;
-    let scratch =
-        tempfile::tempdir().or_else(|error| to.as_deref().and_then(Path::parent).map_or(Err(error), tempfile::tempdir_in));
+    let mut scratch = tempfile::tempdir();
+    if scratch.is_err()
+        && let Some(parent) = to.as_deref().and_then(Path::parent)
+    {
+        scratch = tempfile::tempdir_in(parent);
+    }
     let scratch =
         scratch.map_err(|error| Failure::invalid(format!("Cannot create a temporary directory: {error}. Set TMPDIR.")))?;
     let config = Budget::of_process().store(StoreConfig::default());
@@ -163,15 +173,18 @@ pub async fn run(options: ZoneExportOptions, output: Output) -> ClientResult<()>
     for problem in &history.unreadable_logs {
         output.warning(&format!("The latest writes may be missing, because a log cannot be read: {problem}."));
     }
-    let entries = rows::versions(&rows)
-        .filter(|version| {
-            !version.as_ref().is_ok_and(|version| Duration::from_millis(version.record.summary.last_modified.0) < since)
-        })
-        .filter_map(|version| {
-            let found = version.and_then(|version| Ok((ExportedVersion::of(&rows, &version)?, version)));
-            is_complete &= found.is_ok();
-            found.inspect_err(|error| output.warning(&format!("Some rows of the catalog cannot be read: {error}."))).ok()
-        });
+    let is_too_old = |version: &Version| Duration::from_millis(version.record.summary.last_modified.0) < since;
+    let entries = rows::versions(&rows).filter_map(|version| {
+        if version.as_ref().is_ok_and(is_too_old) {
+            return None;
+        }
+        let entry = version.and_then(|version| Ok((ExportedVersion::of(&rows, &version)?, version)));
+        if let Err(error) = &entry {
+            is_complete = false;
+            output.warning(&format!("Some rows of the catalog cannot be read: {error}."));
+        }
+        entry.ok()
+    });
     let mut not_exported = 0;
     if let Some(to) = &to {
         let unwritable = |error| {
@@ -187,10 +200,12 @@ pub async fn run(options: ZoneExportOptions, output: Output) -> ClientResult<()>
     } else {
         list(entries.map(|(entry, _)| entry), output)?;
     }
-    let problem = match (not_exported, is_complete) {
-        (0, true) => return Ok(()),
-        (0, false) => "The history may have other versions".to_owned(),
-        _ => format!("{} not exported", count(not_exported, "version was", "versions were")),
+    let problem = if not_exported > 0 {
+        format!("{} not exported", count(not_exported, "version was", "versions were"))
+    } else if is_complete {
+        return Ok(());
+    } else {
+        "The history may have other versions".to_owned()
     };
     Err(Failure::new(FailureCode::Other, format!("{problem}; see the warnings above. Keep the diverged directories.")))
 }
@@ -242,7 +257,11 @@ async fn copy_all(
         match reader.copy(&version, &entry.key, &mut file).await? {
             Ok(()) => {
                 file.set_modified(UNIX_EPOCH + Duration::from_millis(version.record.summary.last_modified.0))?;
-                let path = (entry.current && !entry.in_trash).then(|| format!("{}/{}/{}", entry.tenant, entry.bucket, entry.key));
+                let path = if entry.current && !entry.in_trash {
+                    Some(format!("{}/{}/{}", entry.tenant, entry.bucket, entry.key))
+                } else {
+                    None
+                };
                 entry.file = Some(destination.keep(path)?);
                 report.exported += 1;
                 report.bytes += entry.size;

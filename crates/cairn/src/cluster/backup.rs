@@ -53,11 +53,12 @@ fn parsed<T, E: std::fmt::Display>(
     key: &str,
     parse: impl Fn(&str) -> Result<T, E>,
 ) -> Result<Option<T>, ParseError> {
-    let of = |value: &Value<'_>| {
-        let text = scalar(value.get_ref()).unwrap_or_default();
-        parse(text.trim()).or_else(|error| error_at(value.span().start, format!("{key}: {error}")))
-    };
-    keys.get(key).map(of).transpose()
+    let Some(value) = keys.get(key) else { return Ok(None) };
+    let text = scalar(value.get_ref()).unwrap_or_default();
+    match parse(text.trim()) {
+        Ok(parsed) => Ok(Some(parsed)),
+        Err(error) => error_at(value.span().start, format!("{key}: {error}")),
+    }
 }
 
 impl Backup {
@@ -129,21 +130,23 @@ impl Bucket {
         let Some(credentials) = keys.get("credentials_file") else {
             return error_at(offset, "a bucket needs credentials_file, with an aws_access_key_id and an aws_secret_access_key");
         };
-        let read = |key: &str, value: &Value<'_>, read: &dyn Fn(&Path) -> Result<String, String>| {
+        let read_file = |key: &str, value: &Value<'_>, read: &dyn Fn(&Path) -> Result<String, String>| {
             let Some(base) = base else { return Ok(String::new()) };
             read(&file(key, value, base)?).or_else(|error| error_at(value.span().start, format!("{key}: {error}")))
         };
-        let text = read("credentials_file", credentials, &|path| {
+        let text = read_file("credentials_file", credentials, &|path| {
             read_text(path, CREDENTIALS_BYTES_MAX).map(|text| text.to_string()).map_err(|error| error.to_string())
         })?;
-        let only = |name: &str| match crate::root_key::values_of(&text, name).collect::<Vec<_>>()[..] {
-            [value] if !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"'".contains(&byte)) => {
-                Ok(value.to_owned())
+        let is_unquoted_word =
+            |value: &str| !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"'".contains(&byte));
+        let single_value = |name: &str| {
+            let values: Vec<_> = crate::root_key::values_of(&text, name).collect();
+            if let [value] = values[..]
+                && is_unquoted_word(value)
+            {
+                return Ok(value.to_owned());
             }
-            _ => error_at(
-                credentials.span().start,
-                format!("credentials_file must have one line `{name} = ...`: {CREDENTIALS_RULE}"),
-            ),
+            error_at(credentials.span().start, format!("credentials_file must have one line `{name} = ...`: {CREDENTIALS_RULE}"))
         };
         if crate::root_key::values_of(&text, "aws_session_token").next().is_some() {
             return error_at(
@@ -152,13 +155,13 @@ impl Bucket {
             );
         }
         let ca = keys.get("ca_file").map(|value| {
-            read("ca_file", value, &|path| {
+            read_file("ca_file", value, &|path| {
                 cairn_config::tls::client_config(Some(path), None).map_err(|error| error.to_string())?;
                 read_pem(path).map(|text| text.to_string()).map_err(|error| error.to_string())
             })
         });
-        let access_key_id = only("aws_access_key_id")?;
-        let secret = only("aws_secret_access_key")?;
+        let access_key_id = single_value("aws_access_key_id")?;
+        let secret = single_value("aws_secret_access_key")?;
         Ok(Self { name: name.to_owned(), host, port, region, access_key_id, secret, ca: ca.transpose()? })
     }
 }
@@ -171,8 +174,8 @@ fn endpoint(text: &str, layout: &ClusterFile) -> Result<(String, u16), String> {
     if !is_https || !is_dns_name(&host) {
         return Err("pgBackRest needs https and a host name, such as https://s3.example.net".to_owned());
     }
-    let own = layout.hosts.iter().flat_map(|own| [own.name.clone(), own.address.to_string()]);
-    if own.chain(layout.endpoints.iter().cloned()).any(|own| own == host) {
+    let is_own_host = layout.hosts.iter().any(|own| own.name == host || own.address.to_string() == host);
+    if is_own_host || layout.endpoints.contains(&host) {
         return Err(format!("{host} is this store, which cannot serve its backup once the catalog is lost. Use another store"));
     }
     Ok((host, port))

@@ -155,7 +155,7 @@ impl ClusterFile {
         let disks_in =
             |zone: &str| layout.hosts.iter().filter(|host| host.zone == zone).map(|host| host.disks.len()).sum::<usize>();
         let needs_disks = !layout.erasure_coded.is_empty() && !layout.accept_shared_disks;
-        if let Some(host) = layout.first_hosts().find(|host| needs_disks && disks_in(&host.zone) < DISKS_NEEDED) {
+        if needs_disks && let Some(host) = layout.first_hosts().find(|host| disks_in(&host.zone) < DISKS_NEEDED) {
             let risk = "With fewer, the loss of a zone and one more disk loses the objects";
             let advice = "Add disks, or write accept_shared_disks = true";
             return error_at(

@@ -93,9 +93,10 @@ fn init(options: &InitOptions, environment: &Environment) -> Result<String, Stri
     }
     let secrets = Secrets::load(&output, &layout, previous.as_ref(), state.rotation, environment)?;
     let files = render::all(&layout, &secrets, &output.absolute()).map_err(|error| format!("cannot render a file: {error:#}"))?;
-    let report = match options.rotate.and(state.rotation.step()) {
-        Some(_) => plan::describe_rotation(&output, &layout, state.rotation, &files),
-        None => plan::describe(&output, &layout, previous.as_ref(), &files) + plan::rotation_reminder(state.rotation),
+    let report = if options.rotate.is_some() && state.rotation.step().is_some() {
+        plan::describe_rotation(&output, &layout, state.rotation, &files)
+    } else {
+        plan::describe(&output, &layout, previous.as_ref(), &files) + plan::rotation_reminder(state.rotation)
     };
     output.write(&secrets, &state, &files)?;
     Ok(report)

@@ -33,9 +33,10 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&Install
         }
         // A load balancer must leave a port before the gateways close it, and must not use one before they have opened it.
         let are_balancers_first = previous.has_proxy_protocol && layout.load_balancers.is_empty();
-        let mut update = has_changed("haproxy").then(|| format!("Update the load balancers, and reload them: {balancers}"));
-        if are_balancers_first {
-            steps.extend(update.take());
+        let have_balancers_changed = has_changed("haproxy");
+        let update_balancers = format!("Update the load balancers, and reload them: {balancers}");
+        if have_balancers_changed && are_balancers_first {
+            steps.push(update_balancers.clone());
         }
         let hosts = layout.hosts.len();
         let needed = connections(layout.hosts.len());
@@ -63,17 +64,20 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&Install
                 let is_installed = output.directory.join(&unit).exists();
                 let is_gateway_changed = service.unit == "cairn" && has_changed(&format!("{root}/etc/{GATEWAY_FILE}"));
                 // install.sh itself restarts the services that serve no requests.
-                is_installed
-                    && !matches!(service.configuration, "backup" | "upkeep" | "promotion-gate")
-                    && (has_changed(&unit)
-                        || has_changed_settings(&format!("{root}/etc/{}/", service.configuration))
-                        || is_gateway_changed)
+                let is_restarted_by_script = matches!(service.configuration, "backup" | "upkeep" | "promotion-gate");
+                if !is_installed || is_restarted_by_script {
+                    return false;
+                }
+                let settings = format!("{root}/etc/{}/", service.configuration);
+                has_changed(&unit) || has_changed_settings(&settings) || is_gateway_changed
             };
             if services(layout, host).iter().any(needs_restart) {
                 steps.push(format!("On {}: sudo cairn-host restart", host.name));
             }
         }
-        steps.extend(update);
+        if have_balancers_changed && !are_balancers_first {
+            steps.push(update_balancers);
+        }
         if steps.is_empty() {
             return format!("{directory} is up to date. Finish any steps that an earlier run printed.\n{reminder}");
         }

@@ -145,8 +145,10 @@ pub fn check_gateway_settings(layout: &ClusterFile) -> Result<(), ParseError> {
         Ok(checked) => return checked.or_else(|message| error_at(*start, format!("gateway_settings: {message}"))),
         Err(error) => error,
     };
-    let own = text.rfind(&layout.gateway_settings).and_then(|at| text.get(at..error.offset));
-    let offset = own.and_then(|before| layout.gateway_settings_lines.get(before.matches('\n').count())).unwrap_or(start);
+    let settings_start = text.rfind(&layout.gateway_settings);
+    let before_error = settings_start.and_then(|at| text.get(at..error.offset));
+    let line = before_error.map_or(0, |before| before.matches('\n').count());
+    let offset = layout.gateway_settings_lines.get(line).unwrap_or(start);
     let advice = if error.message.contains("duplicate") {
         ". Write keys with dots, such as s3.region = \"eu-1\", and omit those that this command sets"
     } else {

@@ -164,7 +164,10 @@ impl<'a> Resolver<'a> {
         let Ok(first) = flags_only.clone().ignore_errors(true).try_get_matches_from(self.arguments) else {
             return self.help(declared);
         };
-        let file = file.map_or_else(|| self.file(&first), Ok).map_err(usage_error)?;
+        let file = match file {
+            Some(file) => file,
+            None => self.file(&first).map_err(usage_error)?,
+        };
         let command = self.resolve(&declared, flags_only, &first, &file.options).map_err(usage_error)?;
         let matches =
             command.try_get_matches_from(self.arguments).map_err(|error| tips::improve(error, &declared, self.arguments))?;
@@ -234,8 +237,11 @@ impl<'a> Resolver<'a> {
         // An admin command that names its gateway works without the file, which its user may be unable to read.
         let is_optional = matches!(subcommand, "admin" | "status")
             && (is_given("data", "CAIRN_DATA") || is_given("admin_endpoint", "CAIRN_ADMIN_ENDPOINT"));
-        self.load(Path::new(file), "CAIRN_CONFIG")
-            .or_else(|error| if is_optional { Ok(FileSettings::default()) } else { Err(error) })
+        let loaded = self.load(Path::new(file), "CAIRN_CONFIG");
+        if is_optional && loaded.is_err() {
+            return Ok(FileSettings::default());
+        }
+        loaded
     }
 
     fn load(&mut self, file: &Path, source: &str) -> Result<FileSettings, String> {
@@ -270,7 +276,8 @@ impl<'a> Resolver<'a> {
             }
         }
         if let Some((name, matches)) = matches.subcommand()
-            && let Some((declared, subcommand)) = declared.find_subcommand(name).zip(command.find_subcommand_mut(name))
+            && let Some(declared) = declared.find_subcommand(name)
+            && let Some(subcommand) = command.find_subcommand_mut(name)
         {
             *subcommand = self.resolve(declared, std::mem::take(subcommand), matches, file)?;
         }

@@ -125,11 +125,12 @@ impl Reader<'_> {
             _ if is_text => None,
             other => scalar(other),
         };
-        text.ok_or_else(|| match (is_list, is_text) {
-            (true, _) => format!("{key} must be a list of strings, such as [\"a\", \"b\"]"),
-            (false, true) => format!("{key} must be a string in quotes"),
-            (false, false) => format!("{key} must be a single value"),
-        })
+        match text {
+            Some(text) => Ok(text),
+            None if is_list => Err(format!("{key} must be a list of strings, such as [\"a\", \"b\"]")),
+            None if is_text => Err(format!("{key} must be a string in quotes")),
+            None => Err(format!("{key} must be a single value")),
+        }
     }
 
     fn unknown_key(&self, table: &str, name: &str) -> String {
@@ -137,14 +138,17 @@ impl Reader<'_> {
         let current = self.options.iter().map(|arg| (split(arg.get_id().as_str()), arg.get_long().unwrap_or_default()));
         let old = RENAMED.iter().filter(|old| !old.key.is_empty()).map(|old| (split(old.key), old.flag));
         let mut keys = current.chain(old);
-        let in_table = nearest(name, keys.clone().filter(|((own, _), _)| *own == table).map(|((_, name), _)| name));
-        let suggestion = in_table.map(str::to_owned).or_else(|| {
-            let ((table, name), _) = keys.find(|((_, own), flag)| *own == name || *flag == name.replace('_', "-"))?;
-            Some(format!("{name} {}", location(table)))
-        });
-        let advice = if suggestion.is_none()
-            && ["secret", "password", "token", "access_key"].iter().any(|word| name.contains(word))
+        let names_in_table = keys.clone().filter(|((key_table, _), _)| *key_table == table).map(|((_, key_name), _)| key_name);
+        let mut suggestion = nearest(name, names_in_table).map(str::to_owned);
+        // The key may belong in another table, or have the name of its flag.
+        let as_flag = name.replace('_', "-");
+        if suggestion.is_none()
+            && let Some(((key_table, key_name), _)) = keys.find(|((_, key_name), flag)| *key_name == name || *flag == as_flag)
         {
+            suggestion = Some(format!("{key_name} {}", location(key_table)));
+        }
+        let looks_secret = ["secret", "password", "token", "access_key"].iter().any(|word| name.contains(word));
+        let advice = if suggestion.is_none() && looks_secret {
             " Secrets do not belong in this file: pass them in files or variables (docs/reference/configuration.md).".to_owned()
         } else {
             did_you_mean(suggestion)

@@ -50,10 +50,13 @@ fn zones(matches: &ArgMatches) -> String {
     if let Some((_, matches)) = matches.subcommand() {
         return zones(matches);
     }
-    let zone = |(name, directory): &(ZoneName, PathBuf)| {
-        option("--zone", &format!("{name}={}", std::path::absolute(directory).as_ref().unwrap_or(directory).display()))
-    };
-    matches.try_get_many("zones").ok().flatten().into_iter().flatten().map(zone).collect()
+    let Ok(Some(zones)) = matches.try_get_many::<(ZoneName, PathBuf)>("zones") else { return String::new() };
+    let mut options = String::new();
+    for (name, directory) in zones {
+        let absolute = std::path::absolute(directory).unwrap_or_else(|_| directory.clone());
+        options += &option("--zone", &format!("{name}={}", absolute.display()));
+    }
+    options
 }
 
 /// The repeatable `--tenant` of `remote create` and `remote set` selects nothing: it grants access.

@@ -50,11 +50,15 @@ fn likely_cause(line: &str, message: &str) -> Option<String> {
     }
     if let Some(name) = line.trim().strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         let is_list = ["hosts", "zones", "additional_databases", "oidc_issuers"].contains(&name.trim());
-        return is_list.then(|| format!("write [[{name}]], with two brackets, above each entry"));
+        return if is_list { Some(format!("write [[{name}]], with two brackets, above each entry")) } else { None };
     }
     let is_bare = |word: &str| !word.is_empty() && DeValue::parse(word).is_err();
-    let has_bare_word = unquoted.split_once('=')?.1.split([',', '[', ']']).map(str::trim).any(is_bare);
-    (has_bare_word && !message.contains("duplicate")).then(|| format!("{message}. Put text and addresses in quotes"))
+    let (_, value) = unquoted.split_once('=')?;
+    let has_bare_word = value.split([',', '[', ']']).map(str::trim).any(is_bare);
+    if has_bare_word && !message.contains("duplicate") {
+        return Some(format!("{message}. Put text and addresses in quotes"));
+    }
+    None
 }
 
 /// A TOML value with its position.
@@ -86,8 +90,10 @@ pub fn path(key: &str, text: &str, directory: &Path) -> Result<String, String> {
 
 /// Reads a string that must not be empty.
 pub fn string<'a>(key: &str, value: &'a Value<'_>) -> Result<&'a str, ParseError> {
-    let text = value.get_ref().as_str().filter(|text| !text.is_empty());
-    text.map_or_else(|| error_at(value.span().start, format!("{key} must be a string in quotes")), Ok)
+    match value.get_ref().as_str() {
+        Some(text) if !text.is_empty() => Ok(text),
+        _ => error_at(value.span().start, format!("{key} must be a string in quotes")),
+    }
 }
 
 /// Reads a list of at least one string: an array, or one string with commas as a flag takes it.

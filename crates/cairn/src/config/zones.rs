@@ -140,7 +140,11 @@ fn zone(table: &DeTable<'_>, offset: usize, directory: &Path) -> Result<ZoneSett
     let Some(name) = name else { return error_at(offset, "this zone has no name: write name = \"…\" below [[zones]]") };
     let zone_directory = texts.remove("directory").map(PathBuf::from);
     let Some(masters) = masters else {
-        if let Some(key) = texts.keys().next().copied().or(skip_index_sync.map(|_| SKIP_INDEX_SYNC)) {
+        let mut cluster_keys: Vec<&str> = texts.keys().copied().collect();
+        if skip_index_sync.is_some() {
+            cluster_keys.push(SKIP_INDEX_SYNC);
+        }
+        if let Some(key) = cluster_keys.first() {
             return error_at(
                 offset,
                 format!("{key} applies only to SeaweedFS zones, and {name} has no masters: add masters = [\"host:9333\"]"),

@@ -95,11 +95,11 @@ pub async fn check(environment: &Environment, data: &Path, zones: &[ZoneLocation
         (format!("The zone directories {} are all empty or missing", now.join(", ")), "create a new, empty store")
     } else {
         // An administrator who configures other directories means the store that is in them.
-        let is_replaced = |store: &&String| last.as_ref().is_some_and(|last| last.directories == now && last.store != **store);
-        let has_quorum = |store: &&String| stores.iter().filter(|other| other == store).count() >= 2;
-        let Some(other) = stores.iter().filter(is_replaced).find(has_quorum) else {
+        let replaces_last = |store: &String| last.as_ref().is_some_and(|last| last.directories == now && last.store != *store);
+        let has_quorum = |store: &String| stores.iter().filter(|other| *other == store).count() >= 2;
+        let Some(other) = stores.iter().find(|store| replaces_last(store) && has_quorum(store)) else {
             // A zone that responded later could complete a new store or another one, unchecked.
-            if hung > 0 && !stores.iter().any(|store| has_quorum(&store)) {
+            if hung > 0 && !stores.iter().any(has_quorum) {
                 return Err(ServeError(format!(
                     "Fewer than two of the zone directories {} respond and hold the store. Nothing was changed.\nCheck the \
                      zones' disks and mounts, and start Cairn again.",
@@ -123,7 +123,8 @@ impl DataDirectory {
     pub fn record_store(&self, embedded: Option<(StoreId, &[ZoneLocation; ZONE_COUNT])>) -> Result<(), ServeError> {
         let last = embedded.map(|(store, zones)| LastStore { store: store.to_string(), directories: directories(zones) });
         // A store on a full disk must start. The lock file alone still protects it.
-        if let Some(last) = last.filter(|last| read(&self.path).as_ref() != Some(last))
+        if let Some(last) = last
+            && read(&self.path).as_ref() != Some(&last)
             && let Err(error) = self.write(&last)
         {
             tracing::warn!(%error, data = %self.path.display(), "cannot record the store's ID in the data directory");

@@ -94,7 +94,8 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
             }
             findings.push(clock(&environment, &responding));
             // A running gateway reports on its catalogs and shares itself.
-            if Address::of(&data).and_then(|address| UnixStream::connect(&address.path)).is_err() {
+            let is_running = Address::of(&data).and_then(|address| UnixStream::connect(&address.path)).is_ok();
+            if !is_running {
                 findings.extend(super::redundancy::corrupt_catalogs(&environment, &responding).await);
                 findings.extend(super::redundancy::corrupt_logs(&environment, &responding).await);
                 stopped = <[ZoneLocation; ZONE_COUNT]>::try_from(responding).ok();
@@ -180,9 +181,13 @@ async fn zones(environment: &Environment, found: Vec<(&ZoneLocation, std::io::Re
     let is_new = !found.iter().any(|(_, inspection)| has_identity(inspection));
     let mut unmounted = Vec::new();
     for &(location, _) in found.iter().filter(|(_, inspection)| !hangs(inspection)) {
-        if found.iter().any(|(_, inspection)| was_mount_point(inspection, &location.name))
-            && !environment.disk.is_mount_point(&location.path).await.unwrap_or_else(|error| error.kind() != ErrorKind::NotFound)
-        {
+        if !found.iter().any(|(_, inspection)| was_mount_point(inspection, &location.name)) {
+            continue;
+        }
+        // Of all errors, only a missing directory shows that the disk is not mounted.
+        let is_mounted =
+            environment.disk.is_mount_point(&location.path).await.unwrap_or_else(|error| error.kind() != ErrorKind::NotFound);
+        if !is_mounted {
             unmounted.push(&location.name);
         }
     }

@@ -72,13 +72,18 @@ impl Machine {
         if mount.kind == "zfs" {
             return mount.source.split('/').take(1).map(|pool| format!("the ZFS pool {pool}")).collect();
         }
+        let by_number = self.sysfs.join("dev/block").join(mount.device);
+        if by_number.exists() {
+            return self.devices_below(&by_number, layer);
+        }
         // Btrfs reports a number that no block device has.
-        let named = || {
-            let source = fs::canonicalize(mount.source).ok().filter(|source| source.starts_with("/dev"))?;
-            Some(self.sysfs.join("class/block").join(source.file_name()?))
-        };
-        let device = Some(self.sysfs.join("dev/block").join(mount.device)).filter(|device| device.exists()).or_else(named);
-        device.map(|device| self.devices_below(&device, layer)).unwrap_or_default()
+        if let Ok(source) = fs::canonicalize(mount.source)
+            && source.starts_with("/dev")
+            && let Some(name) = source.file_name()
+        {
+            return self.devices_below(&self.sysfs.join("class/block").join(name), layer);
+        }
+        BTreeSet::new()
     }
 
     fn devices_below(&self, device: &Path, layer: u32) -> BTreeSet<String> {
@@ -154,13 +159,16 @@ impl Machine {
     /// The warning for zones whose separate file systems are on one device.
     pub fn shared_device(&self, zones: &[ZoneLocation]) -> Option<Finding> {
         let devices: Vec<BTreeSet<String>> = zones.iter().map(|zone| self.devices(&zone.path, 0)).collect();
-        devices.iter().flatten().filter(|device| !is_memory(device)).find_map(|device| {
-            let on_it = zones.iter().zip(&devices).filter(|(_, own)| own.contains(device));
-            let names: Vec<&str> = on_it.map(|(zone, _)| zone.name.as_str()).collect();
-            let found = format!("The zones {} have separate file systems on one device, {device}.", names.join(", "));
-            let remedy = "For production data, put each zone on its own disk.";
-            (names.len() > 1).then(|| Finding::warning("disks", found, "A failure of that device can lose all of them.", remedy))
-        })
+        for device in devices.iter().flatten().filter(|device| !is_memory(device)) {
+            let on_device = zones.iter().zip(&devices).filter(|(_, own)| own.contains(device));
+            let names: Vec<&str> = on_device.map(|(zone, _)| zone.name.as_str()).collect();
+            if names.len() > 1 {
+                let found = format!("The zones {} have separate file systems on one device, {device}.", names.join(", "));
+                let remedy = "For production data, put each zone on its own disk.";
+                return Some(Finding::warning("disks", found, "A failure of that device can lose all of them.", remedy));
+            }
+        }
+        None
     }
 }
 

@@ -137,15 +137,17 @@ pub fn findings(status: &EncryptionStatus) -> Vec<Finding> {
         findings.push(Finding::warning(CHECK, found, "A recovery of this store or of a new backup needs the new key.", step));
         return findings;
     }
-    findings.push(match (status.objects_depend_on_master_key, status.master_key_backed_up) {
-        (false, _) => Finding::good(CHECK, "No object depends on the master key."),
-        (true, true) => Finding::good(CHECK, "An administrator has confirmed a backup of the master key."),
-        (true, false) => Finding::warning(
+    findings.push(if !status.objects_depend_on_master_key {
+        Finding::good(CHECK, "No object depends on the master key.")
+    } else if status.master_key_backed_up {
+        Finding::good(CHECK, "An administrator has confirmed a backup of the master key.")
+    } else {
+        Finding::warning(
             CHECK,
             "The store has encryption keys, and no backup of the master key is confirmed.",
             "Losing the master key loses every object that is encrypted with SSE-S3 or SSE-KMS.",
             "Back it up (docs/operations/backup-and-restore.md), then run `cairn admin master-key confirm-backup`.",
-        ),
+        )
     });
     findings
 }

@@ -46,9 +46,10 @@ struct DoctorReport<'a> {
 
 /// Replaces a process of root with one of the data directory's owner. What a gateway may read depends on its user.
 fn become_gateway_user(data: &Path) {
-    let Some(owner) = data.metadata().ok().filter(|owner| owner.uid() != 0 && rustix::process::geteuid().is_root()) else {
+    let Ok(owner) = data.metadata() else { return };
+    if owner.uid() == 0 || !rustix::process::geteuid().is_root() {
         return;
-    };
+    }
     let user = owner.uid().to_string();
     let Ok(program) = std::env::current_exe() else { return };
     let as_owner = |groups: &str| {
@@ -79,7 +80,7 @@ pub fn run(options: &DoctorOptions) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let hardware = options.hardware.then(|| runtime.block_on(hardware::run(options)));
+    let hardware = if options.hardware { Some(runtime.block_on(hardware::run(options))) } else { None };
     let findings = match &hardware {
         Some(results) => results.findings.clone(),
         None => runtime.block_on(checks::all(&options.serve)),

@@ -68,8 +68,9 @@ fn transaction_ids(upkeep: &Upkeep) -> Finding {
 
 fn snapshot(upkeep: &Upkeep) -> Finding {
     let check = "databaseSnapshot";
-    let is_old = |held: &&HeldSnapshot| {
-        held.seconds.map_or(held.transactions >= SNAPSHOT_TRANSACTIONS_MAX, |seconds| seconds >= SNAPSHOT_SECONDS_MAX)
+    let is_old = |held: &&HeldSnapshot| match held.seconds {
+        Some(seconds) => seconds >= SNAPSHOT_SECONDS_MAX,
+        None => held.transactions >= SNAPSHOT_TRANSACTIONS_MAX,
     };
     let Some(HeldSnapshot { holder, transactions, seconds }) = upkeep.held_snapshot.as_ref().filter(is_old) else {
         return Finding::good(check, "No old snapshot holds vacuum back.");

@@ -42,7 +42,8 @@ pub fn of_host() -> Vec<Finding> {
                 .unwrap_or_else(|| Finding::good(CHECK, format!("{program} {version} is supported."))),
             None => Finding::warning(CHECK, format!("The version of {program} is unknown."), "It may fail to start.", REMEDY),
         };
-        Path::new(PROGRAMS).join(file).is_symlink().then_some(finding)
+        let is_installed = Path::new(PROGRAMS).join(file).is_symlink();
+        if is_installed { Some(finding) } else { None }
     };
     let findings = [
         check("Patroni", "patroni", "--version"),
@@ -67,18 +68,26 @@ pub fn numbers(version: &str) -> Vec<u32> {
 fn objection(program: &str, version: &str, case: &str) -> Option<Finding> {
     let row = serde_json::from_str::<BTreeMap<String, Supported>>(TABLE).ok()?.remove(program)?;
     let own = numbers(version);
-    let (needer, minimum) = row.minimum_with.get(case).map_or(("Cairn", &row.minimum), |minimum| (case, minimum));
+    let (required_by, minimum) = match row.minimum_with.get(case) {
+        Some(minimum) => (case, minimum),
+        None => ("Cairn", &row.minimum),
+    };
     if own < numbers(minimum) {
-        let found = format!("{program} has version {version}, and {needer} needs {minimum} or later.");
+        let found = format!("{program} has version {version}, and {required_by} needs {minimum} or later.");
         return Some(Finding::problem(CHECK, found, "Failovers, backups or writes can fail.", REMEDY));
     }
     if let Some(newest) = row.newest.filter(|newest| own.first() > numbers(newest).first()) {
         let found = format!("This release of Cairn supports {program} up to {newest}, not {version}.");
         return Some(Finding::warning(CHECK, found, "Cairn has not been tested with it.", "Upgrade Cairn."));
     }
-    let fixed = row.fixed_in.iter().find(|fixed| own.iter().take(2).le(numbers(fixed).iter().take(2)))?;
+    // The fix in this version's series, or else in the next series that has one.
+    let series = |version: &str| -> Vec<u32> { numbers(version).into_iter().take(2).collect() };
+    let fixed = row.fixed_in.iter().find(|fixed| series(version) <= series(fixed))?;
+    if own >= numbers(fixed) {
+        return None;
+    }
     let found = format!("{program} {version} has {}, which {fixed} has fixed.", row.fault);
-    (own < numbers(fixed)).then(|| Finding::warning(CHECK, found, "A failover can go wrong.", REMEDY))
+    Some(Finding::warning(CHECK, found, "A failover can go wrong.", REMEDY))
 }
 
 #[cfg(test)]

@@ -78,10 +78,16 @@ pub fn invalid_value(command: &Command, matches: &ArgMatches) -> Option<String> 
     if let Some((name, matches)) = matches.subcommand() {
         return invalid_value(command.find_subcommand(name)?, matches);
     }
-    command.get_arguments().find_map(|arg| {
-        matches.get_raw(arg.get_id().as_str())?.find_map(|value| {
-            let error = arguments::check(kind(arg), value.to_str()?).err()?;
-            Some(format!("invalid value {:?} for --{}: {error}", value.to_str()?, arg.get_long()?))
-        })
-    })
+    for arg in command.get_arguments() {
+        let Some(values) = matches.get_raw(arg.get_id().as_str()) else { continue };
+        for value in values {
+            if let Some(text) = value.to_str()
+                && let Err(error) = arguments::check(kind(arg), text)
+                && let Some(flag) = arg.get_long()
+            {
+                return Some(format!("invalid value {text:?} for --{flag}: {error}"));
+            }
+        }
+    }
+    None
 }

@@ -41,9 +41,8 @@ pub fn improve(mut error: Error, root: &Command, words: &[OsString]) -> Error {
         ErrorKind::MissingSubcommand | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             // With options or their defaults, clap would only list the names, and every synonym among them.
             let bare = help::decorate(root.clone(), words).try_get_matches_from(path.split(' ').chain(["-h"]));
-            return bare
-                .err()
-                .map_or(error, |help| Error::raw(ErrorKind::MissingSubcommand, format!("name a command\n\n{help}")));
+            let Err(help) = bare else { return error };
+            return Error::raw(ErrorKind::MissingSubcommand, format!("name a command\n\n{help}"));
         }
         ErrorKind::InvalidSubcommand => {
             let unknown = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string).unwrap_or_default();
@@ -86,20 +85,25 @@ fn for_command(command: &Command, path: &str, rest: &str) -> String {
     let line = format!("{path} {rest}");
     let typed = essential(&line);
     let known = essential(path).len();
-    let shared = |other: &str| {
+    // How many leading words of another line the user has typed, perhaps in the plural.
+    let matching = |other: &str| {
         essential(other)
             .iter()
             .zip(&typed)
             .take_while(|(word, typed)| word == typed || typed.strip_suffix('s') == Some(**word))
             .count()
     };
-    let phrase =
-        phrases().filter(|(phrase, _)| shared(phrase) == essential(phrase).len()).max_by_key(|(phrase, _)| shared(phrase));
-    if let Some((_, advice)) = phrase.filter(|(phrase, _)| shared(phrase) > known) {
+    let typed_phrases = phrases().filter(|(phrase, _)| matching(phrase) == essential(phrase).len());
+    let longest_phrase = typed_phrases.max_by_key(|(phrase, _)| matching(phrase));
+    if let Some((phrase, advice)) = longest_phrase
+        && matching(phrase) > known
+    {
         return examples(advice).next().map_or_else(|| advice.to_owned(), as_example);
     }
     // The command exists with or without `admin`, or in the singular.
-    if let Some(example) = EXAMPLES.lines().rev().max_by_key(|example| shared(example)).filter(|example| shared(example) > known)
+    let closest_example = EXAMPLES.lines().rev().max_by_key(|example| matching(example));
+    if let Some(example) = closest_example
+        && matching(example) > known
     {
         return as_example(example);
     }

@@ -84,10 +84,12 @@ impl Queue {
     pub fn take_batch(&mut self) -> Vec<Line> {
         let mut batch = Vec::new();
         let mut length = 0;
-        while let Some(log) =
-            self.next().filter(|line| length == 0 || length + line.text.len() <= BATCH_BYTES).map(|line| line.log)
-            && let Some(line) = self.lines[log as usize].pop_front()
-        {
+        while let Some(next) = self.next() {
+            if length > 0 && length + next.text.len() > BATCH_BYTES {
+                break;
+            }
+            let log = next.log;
+            let Some(line) = self.lines[log as usize].pop_front() else { break };
             length += line.text.len();
             self.bytes -= line.memory();
             batch.push(line);

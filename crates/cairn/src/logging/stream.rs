@@ -43,7 +43,9 @@ impl StreamState {
     }
 
     fn has_lines_up_to(&self, last: u64) -> bool {
-        self.queue.oldest().map(|line| line.number).into_iter().chain(self.writing).any(|number| number <= last)
+        let is_queued = self.queue.oldest().is_some_and(|line| line.number <= last);
+        let is_being_written = self.writing.is_some_and(|number| number <= last);
+        is_queued || is_being_written
     }
 }
 

@@ -68,14 +68,16 @@ impl ApplyReport {
     fn text(&self) -> String {
         let changed = number(self.buckets.iter().filter(|bucket| !bucket.changes.is_empty()).count() as u64);
         let all = count(self.buckets.len() as u64, "bucket", "buckets");
-        let summary = match (self.changed, self.applied) {
-            (true, true) => format!("Changed {changed} of {all}.\n"),
-            (true, false) => format!("This would change {changed} of {all}. {NOT_APPLIED}"),
-            (false, _) if self.failed() > 0 => "Nothing was changed.\n".to_owned(),
-            (false, _) if self.has_undeclared() => {
-                format!("Nothing to change in {all}, but the store has access or rules that the manifests do not declare.\n")
-            }
-            (false, _) => format!("No difference in {all}.\n"),
+        let summary = if self.changed && self.applied {
+            format!("Changed {changed} of {all}.\n")
+        } else if self.changed {
+            format!("This would change {changed} of {all}. {NOT_APPLIED}")
+        } else if self.failed() > 0 {
+            "Nothing was changed.\n".to_owned()
+        } else if self.has_undeclared() {
+            format!("Nothing to change in {all}, but the store has access or rules that the manifests do not declare.\n")
+        } else {
+            format!("No difference in {all}.\n")
         };
         self.buckets.iter().map(ToString::to_string).chain([summary]).collect()
     }

@@ -137,9 +137,12 @@ impl Startup {
             findings.push(format!("The buckets of the manifests were not created: {}", failure.message));
         }
         admin.set_manifest_findings(findings);
-        pending.retain(|one| !done.contains(&[one.tenant.clone(), one.name.to_string()]));
-        for one in pending.iter_mut().filter(|one| deleted.contains(&[one.tenant.clone(), one.name.to_string()])) {
-            one.stop_creating();
+        let name_of = |manifest: &Manifest| [manifest.tenant.clone(), manifest.name.to_string()];
+        pending.retain(|manifest| !done.contains(&name_of(manifest)));
+        for manifest in &mut pending {
+            if deleted.contains(&name_of(manifest)) {
+                manifest.stop_creating();
+            }
         }
         FAILED_BUCKETS.store((failed + self.refused) as u64, Ordering::Relaxed);
         self.pending = pending;

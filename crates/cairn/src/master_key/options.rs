@@ -123,8 +123,12 @@ impl VaultOptions {
         if self.ca.is_some() && !origin.is_https {
             return Err("vault.ca needs an https:// address".to_owned());
         }
-        let tls = origin.is_https.then(|| cairn_config::tls::client_config(self.ca.as_deref(), None));
-        let tls = tls.transpose().map_err(|error| format!("the CA certificate {error}"))?;
+        let tls = if origin.is_https {
+            let config = cairn_config::tls::client_config(self.ca.as_deref(), None);
+            Some(config.map_err(|error| format!("the CA certificate {error}"))?)
+        } else {
+            None
+        };
         let login = match (self.token_file.clone(), self.kubernetes_role.clone()) {
             (Some(file), None) => Login::Token(file),
             (None, Some(role)) => {

@@ -22,17 +22,23 @@ pub(super) fn anonymous() -> Option<u64> {
 
 /// The lowest limit of the process's cgroups and their ancestors.
 fn of_groups(root: &Path, membership: &str) -> Option<u64> {
-    let of_line = |line: &str| match line.split_once(':')?.1.split_once(":/")? {
+    membership.lines().filter_map(|line| of_hierarchy(root, line)).min()
+}
+
+/// The lowest limit in one hierarchy. `line` is `ID:CONTROLLERS:/GROUP`, and has no controllers in cgroup v2.
+fn of_hierarchy(root: &Path, line: &str) -> Option<u64> {
+    let (_, rest) = line.split_once(':')?;
+    let (controllers, own) = rest.split_once(":/")?;
+    if controllers.is_empty() {
         // Above `memory.high`, the kernel throttles the process.
-        ("", own) => ["memory.max", "memory.high"].into_iter().filter_map(|file| lowest(root, own, file, "")).min(),
-        (controllers, own) if controllers.split(',').any(|name| name == "memory") => {
-            // A container cannot see the groups above its own. Only `memory.stat` has their limit.
-            let files = [("memory.limit_in_bytes", ""), ("memory.stat", "hierarchical_memory_limit ")];
-            files.into_iter().filter_map(|(file, label)| lowest(&root.join("memory"), own, file, label)).min()
-        }
-        _ => None,
-    };
-    membership.lines().filter_map(of_line).min()
+        return ["memory.max", "memory.high"].into_iter().filter_map(|file| lowest(root, own, file, "")).min();
+    }
+    if !controllers.split(',').any(|name| name == "memory") {
+        return None;
+    }
+    // A container cannot see the groups above its own. Only `memory.stat` has their limit.
+    let files = [("memory.limit_in_bytes", ""), ("memory.stat", "hierarchical_memory_limit ")];
+    files.into_iter().filter_map(|(file, label)| lowest(&root.join("memory"), own, file, label)).min()
 }
 
 /// The lowest number after `label` in this file of a group and its ancestors.

@@ -35,7 +35,8 @@ impl Budget {
 
     /// The runtime's worker threads, if the budget does not allow one for each core.
     pub(super) fn reduced_workers(self, cores: usize) -> Option<usize> {
-        Some(self.between(4, 64) as usize).filter(|workers| self.bytes < STANDARD && *workers < cores)
+        let workers = self.between(4, 64) as usize;
+        if self.bytes < STANDARD && workers < cores { Some(workers) } else { None }
     }
 
     /// More than the three zones can occupy, so that a hung disk starves no other.

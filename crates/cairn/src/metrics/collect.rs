@@ -246,8 +246,20 @@ async fn usages<Series: Ord + Send>(
         let own: Vec<_> = ids.iter().flatten().copied().filter(|id| id.database() == number).collect();
         reads.push(tokio::time::timeout_at(until, async move { store.if_available(Box::pin(store.usages(&own))).await }));
     }
-    let found: BTreeMap<_, _> = futures::future::join_all(reads).await.into_iter().flatten().flatten().flatten().collect();
-    used.into_keys().zip(ids).filter_map(|(series, id)| Some((series, *found.get(&id?)?))).collect()
+    let mut by_id: BTreeMap<_, UsageRecord> = BTreeMap::new();
+    for response in futures::future::join_all(reads).await {
+        let Ok(Ok(usages)) = response else { continue };
+        by_id.extend(usages);
+    }
+    let mut by_series = BTreeMap::new();
+    for (series, id) in used.into_keys().zip(ids) {
+        if let Some(id) = id
+            && let Some(usage) = by_id.get(&id)
+        {
+            by_series.insert(series, *usage);
+        }
+    }
+    by_series
 }
 
 fn state(phase: &ZonePhase) -> &'static str {
@@ -415,7 +427,8 @@ async fn review(text: &mut Exposition, first: &Database) {
     if let Ok(Ok(all)) = tokio::time::timeout(USAGE_TIMEOUT, futures::future::try_join_all(queries)).await {
         let differs = with_primary(first).any(|database| database.backend.differs_from_catalog());
         let is_needed = differs || all.iter().any(cairn_catalog::Generations::has_unreviewed_loss);
-        if is_needed || all.len() > first.additional.len() {
+        let is_complete = all.len() > first.additional.len();
+        if is_needed || is_complete {
             text.single(&CATALOG_NEEDS_REVIEW, u8::from(is_needed));
         }
     }

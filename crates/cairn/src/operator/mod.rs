@@ -68,15 +68,11 @@ impl StoreOptions {
         if self.s3_ca_cert.is_some() && self.s3_endpoint.starts_with("http://") {
             tracing::warn!("--s3-ca-cert has no effect: the Secrets direct clients to plain HTTP. Use https:// in --s3-endpoint");
         }
-        let files = EndpointFiles {
-            token_file: self.token_file.clone(),
-            ca_cert: self.ca_cert.clone(),
-            certificate: self
-                .client_cert
-                .clone()
-                .zip(self.client_key.clone())
-                .map(|(chain, key)| CertificateFiles { chain, key }),
+        let certificate = match (self.client_cert.clone(), self.client_key.clone()) {
+            (Some(chain), Some(key)) => Some(CertificateFiles { chain, key }),
+            _ => None,
         };
+        let files = EndpointFiles { token_file: self.token_file.clone(), ca_cert: self.ca_cert.clone(), certificate };
         let admin = AdminEndpoint::new(&self.admin_endpoint, &files, cairn_config::variable(TOKEN_VARIABLE));
         let admin = Client::of_endpoint(admin.map_err(|failure| ServeError(failure.message))?);
         let gateway = Gateway::new(admin, self.s3_ca_cert.as_deref(), failpoint).map_err(ServeError)?;
@@ -200,13 +196,16 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
     let identity =
         std::env::var("POD_NAME").or_else(|_| std::env::var("HOSTNAME")).unwrap_or_else(|_| "cairn-operator".to_owned());
     // A random suffix distinguishes two operators on one host.
-    let own = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), std::process::id());
+    let suffix = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), std::process::id());
     let group = options.group.api_group;
     let lease = options.lease.unwrap_or_else(|| match group.as_str() {
         cairn_operator::GROUP => "cairn-operator".to_owned(),
         other => format!("cairn-operator.{other}"),
     });
-    let driver = options.early_failover_cluster.as_deref().map(gate_driver).transpose()?.flatten();
+    let driver = match &options.early_failover_cluster {
+        Some(cluster) => gate_driver(cluster)?,
+        None => None,
+    };
     let _driver = driver.map(|driver| OwnedTask(spawn_essential("promotion gate", driver.run())));
     let settings = Settings {
         group,
@@ -220,7 +219,7 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
         overlap: options.credentials_overlap,
         catalog: options.early_failover_cluster,
         lease,
-        identity: format!("{identity}-{own:016x}"),
+        identity: format!("{identity}-{suffix:016x}"),
         metrics: Arc::clone(&metrics),
         failpoint,
     };

@@ -159,12 +159,15 @@ fn count_missing(cost: &mut Cost, rows: &Rows, shared: u64, known: &[&Rows]) -> 
         if sequence <= shared {
             continue;
         }
-        let places = [(CURRENT, tables::current_key(bucket, &key)), (NONCURRENT, tables::noncurrent_key(bucket, &key, sequence))];
-        for (rows, (table, key)) in known.iter().flat_map(|rows| places.iter().map(move |place| (*rows, place))) {
-            if let Some(VersionRow::Version(other)) = record::<VersionRow>(rows, *table, key)?
-                && identity(&other.summary) == identity(&version.summary)
-            {
-                continue 'versions;
+        let row_keys =
+            [(CURRENT, tables::current_key(bucket, &key)), (NONCURRENT, tables::noncurrent_key(bucket, &key, sequence))];
+        for &catalog in known {
+            for (table, row_key) in &row_keys {
+                if let Some(VersionRow::Version(other)) = record::<VersionRow>(catalog, *table, row_key)?
+                    && identity(&other.summary) == identity(&version.summary)
+                {
+                    continue 'versions;
+                }
             }
         }
         cost.only_in_other_histories.add(&version);
@@ -207,12 +210,18 @@ impl Disks {
         let mut state = Protection::Complete;
         for chunk in content.ordinals() {
             let slots = content.layout.slots(chunk);
-            let placed =
-                slots.iter().filter_map(|&(ordinal, zone)| Some((ordinal, zone, &content.replica(ordinal, zone)?.locator)));
-            let (current, rest): (Vec<_>, Vec<_>) =
-                placed.partition(|(_, zone, locator)| self.zones[zone.get()].current.copy_state(locator) == CopyState::Retired);
-            let mut readable = current.len();
-            for (ordinal, zone, locator) in rest {
+            let mut current = 0;
+            let mut others = Vec::new();
+            for &(ordinal, zone) in &slots {
+                let Some(replica) = content.replica(ordinal, zone) else { continue };
+                if self.zones[zone.get()].current.copy_state(&replica.locator) == CopyState::Retired {
+                    current += 1;
+                } else {
+                    others.push((ordinal, zone, &replica.locator));
+                }
+            }
+            let mut readable = current;
+            for (ordinal, zone, locator) in others {
                 if readable < content.layout.needed() && self.is_kept_aside(id, ordinal, zone, locator).await {
                     readable += 1;
                 }
@@ -220,7 +229,7 @@ impl Disks {
             if readable < content.layout.needed() {
                 return Protection::Unreadable(content.layout);
             }
-            if current.len() < slots.len() {
+            if current < slots.len() {
                 state = Protection::LessProtected;
             }
         }
@@ -230,12 +239,16 @@ impl Disks {
     /// Another history may have deleted the copy. Its catalog usually shows that it has not, which saves a read.
     async fn is_kept_aside(&self, id: BlobId, ordinal: u32, zone: ZoneIndex, locator: &Locator) -> bool {
         let is_referenced = |rows: &Rows| {
-            let blob = record::<BlobRecord>(rows, BLOBS, &tables::blob_key(id)).ok().flatten();
-            let blob = blob.filter(|blob| blob.pending_deletion.is_none());
-            blob.is_some_and(|blob| blob.content.replica(ordinal, zone).is_some_and(|copy| copy.locator == *locator))
+            let Ok(Some(blob)) = record::<BlobRecord>(rows, BLOBS, &tables::blob_key(id)) else { return false };
+            blob.pending_deletion.is_none() && blob.content.replica(ordinal, zone).is_some_and(|copy| copy.locator == *locator)
         };
         let aside = &self.zones[zone.get()].aside;
-        aside.copy_state(locator) == CopyState::Retired
-            && ((!self.others.is_empty() && self.others.iter().all(is_referenced)) || aside.read(locator, 0, 1).await.is_ok())
+        if aside.copy_state(locator) != CopyState::Retired {
+            return false;
+        }
+        if !self.others.is_empty() && self.others.iter().all(is_referenced) {
+            return true;
+        }
+        aside.read(locator, 0, 1).await.is_ok()
     }
 }

@@ -128,16 +128,18 @@ pub(super) async fn each_server(
     let test = &test;
     let tests = stream::iter(0..count).map(|index| async move { (index, test(index).await) });
     let mut tests = tests.buffer_unordered(count.div_ceil(SERVERS_PER_TEST).clamp(1, TESTS_MAX));
-    let mut all = std::collections::BTreeMap::new();
+    let mut results = std::collections::BTreeMap::new();
     let mut next_report = Instant::now();
-    while all.len() < count {
+    while results.len() < count {
         if Instant::now() >= next_report {
-            report(all.len());
+            report(results.len());
             next_report = Instant::now() + PROGRESS_INTERVAL;
         }
-        all.extend(tokio::time::timeout_at(next_report, tests.next()).await.ok().flatten());
+        if let Ok(Some((index, measured))) = tokio::time::timeout_at(next_report, tests.next()).await {
+            results.insert(index, measured);
+        }
     }
-    all.into_values().collect()
+    results.into_values().collect()
 }
 
 struct ZoneTest<'a> {

@@ -216,7 +216,9 @@ impl Measured {
         while times.is_empty() || (times.len() < operation.samples_max() && began.elapsed() < SERIES_TIME) {
             limit.check()?;
             times.push(within(OPERATION_TIMEOUT, once(times.len())).await?);
-            self.timings.extend(Timing::of(operation, times.clone()).map(|timing| (operation, timing)));
+            if let Some(timing) = Timing::of(operation, times.clone()) {
+                self.timings.insert(operation, timing);
+            }
         }
         Ok(())
     }
