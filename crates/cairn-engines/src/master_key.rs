@@ -347,12 +347,12 @@ impl ShareSupervisor {
             return result;
         }
         // Shares of any other key stay. Even a single one may be what an administrator needs to restore that key (C5).
-        let replaced: BTreeSet<(MasterKeyId, u64)> = keys
-            .iter()
-            .flat_map(|key| {
-                removable(&shares_of(&found, key.id()), key.id()).into_iter().map(|generation| (key.id(), generation))
-            })
-            .collect();
+        let mut replaced: BTreeSet<(MasterKeyId, u64)> = BTreeSet::new();
+        for id in keys.iter().map(MasterKey::id) {
+            for generation in removable(&shares_of(&found, id), id) {
+                replaced.insert((id, generation));
+            }
+        }
         let (obsolete, kept): (Vec<_>, Vec<_>) =
             found.into_iter().partition(|share| replaced.contains(&(share.key_id, share.generation)));
         self.remove(&directories, &obsolete).await?;
@@ -366,7 +366,8 @@ impl ShareSupervisor {
         directories: &Directories,
         mut found: Vec<KeyShare>,
     ) -> Result<(), ServeError> {
-        let Some((file, store)) = self.file.get().zip(self.store.get().and_then(Weak::upgrade)) else { return Ok(()) };
+        let Some(file) = self.file.get() else { return Ok(()) };
+        let Some(store) = self.store.get().and_then(Weak::upgrade) else { return Ok(()) };
         if file.has_wrapped() {
             let status = store.format_status().await.map_err(|error| ServeError(error.to_string()))?;
             if status.format < WRAPPED_SINCE {

@@ -61,7 +61,12 @@ async fn load(catalog: &Catalog) -> Result<Option<Identity>, ServeError> {
 /// The key of the ring that the store's identity names, or the ring's first key if there is none.
 pub async fn matching_key(catalog: &Catalog, keys: &KeyRing) -> Result<MasterKeyId, ServeError> {
     let noted = load(catalog).await?;
-    Ok(noted.and_then(|noted| keys.ids().find(|id| id.to_string() == noted.master_key)).unwrap_or(keys.current().id()))
+    if let Some(noted) = noted
+        && let Some(id) = keys.ids().find(|id| id.to_string() == noted.master_key)
+    {
+        return Ok(id);
+    }
+    Ok(keys.current().id())
 }
 
 /// Records the master key that a gateway must have to start (C5).
@@ -70,7 +75,11 @@ pub async fn record_master_key(notes: NoteAccess<'_>, master_key: MasterKeyId) -
     let mut exists = false;
     let change = |found: Option<Identity>| {
         exists = found.is_some();
-        found.filter(|found| found.master_key != master_key).map(|found| Identity { master_key: master_key.clone(), ..found })
+        let found = found?;
+        if found.master_key == master_key {
+            return None;
+        }
+        Some(Identity { master_key: master_key.clone(), ..found })
     };
     let failed = |error: &dyn std::fmt::Display| ServeError(format!("cannot record the master key in the catalog: {error}."));
     NOTE.update(notes, change).await.map_err(|error| failed(&error))?;

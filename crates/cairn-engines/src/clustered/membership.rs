@@ -40,7 +40,8 @@ pub async fn listed(first: &Catalog) -> Result<Vec<StoreId>, ServeError> {
              database in [postgresql], and this one in [[additional_databases]]."
         )));
     }
-    Ok(with_retries(CANNOT_READ, || LIST.load(first)).await?.1.unwrap_or_default().stores)
+    let (_, list) = with_retries(CANNOT_READ, || LIST.load(first)).await?;
+    Ok(list.unwrap_or_default().stores)
 }
 
 /// A catalog database with the ID of the store that it holds.
@@ -60,10 +61,10 @@ pub async fn join(first: StoreCatalog<'_>, number: usize, own: StoreCatalog<'_>)
     if own.store == first.store {
         return mismatch(format!("additional database {number} is the same as the first database"));
     }
-    let part = Member { format: MEMBERSHIP.version, first: first.store, number };
-    let found = with_retries(CANNOT_READ, || MEMBER.load(own.catalog)).await?.1;
+    let expected = Member { format: MEMBERSHIP.version, first: first.store, number };
+    let (_, found) = with_retries(CANNOT_READ, || MEMBER.load(own.catalog)).await?;
     match &found {
-        Some(found) if *found != part => {
+        Some(found) if *found != expected => {
             let Member { first, number: other, .. } = found;
             return mismatch(format!("additional database {number} is database {other} of store {first}"));
         }
@@ -99,7 +100,7 @@ pub async fn join(first: StoreCatalog<'_>, number: usize, own: StoreCatalog<'_>)
     }
     if found.is_none() {
         // Another gateway may already have saved the same note.
-        with_retries(CANNOT_SAVE, || MEMBER.save(own.catalog, 0, &part)).await?;
+        with_retries(CANNOT_SAVE, || MEMBER.save(own.catalog, 0, &expected)).await?;
     }
     Ok(())
 }

@@ -59,6 +59,18 @@ struct Mismatch {
     is_idle: bool,
 }
 
+impl Mismatch {
+    /// Whether a volume that this catalog does not write to has grown since the probe that found this mismatch.
+    fn has_foreign_writes(&self, sizes: &BTreeMap<u32, u64>) -> bool {
+        sizes.iter().any(|(volume, size)| {
+            // This catalog's gateways write to the remaining volumes unless the cluster is refused.
+            let is_watched = self.is_refused || self.volumes.contains(volume);
+            let has_grown = self.sizes.get(volume).is_none_or(|earlier| size > earlier);
+            is_watched && has_grown && *size > EMPTY_VOLUME_BYTES
+        })
+    }
+}
+
 impl Ownership {
     /// Skips the observation, because the catalog has just started the incarnation or taken the cluster over.
     pub fn confirm(&mut self) {
@@ -113,16 +125,12 @@ impl Ownership {
             return if self.is_confirmed && is_undisputed { Decision::Own } else { Decision::Observe };
         }
         let is_ahead = !probe.ahead.is_disjoint(&volumes) || before.as_ref().is_some_and(|before| before.is_ahead);
+        let is_ahead_unrefuted = is_ahead && others.iter().any(|other| *other != Seals::Match);
         // One missed seal can be transient, for example while a volume loads. A gateway that has just started does not wait for a
         // second, because it would commit locators of chunks in the wrong clusters meanwhile.
-        let is_disputed = (is_ahead && others.iter().any(|other| *other != Seals::Match))
-            || (another_differs && (before.is_some() || !self.is_confirmed));
-        // This catalog's gateways write to the remaining volumes unless the cluster is refused.
-        let has_grown = before.as_ref().is_some_and(|before| {
-            let mut watched = probe.sizes.iter().filter(|(volume, _)| before.is_refused || before.volumes.contains(volume));
-            watched
-                .any(|(volume, size)| *size > EMPTY_VOLUME_BYTES && before.sizes.get(volume).is_none_or(|earlier| size > earlier))
-        });
+        let is_mismatch_trusted = before.is_some() || !self.is_confirmed;
+        let is_disputed = is_ahead_unrefuted || (another_differs && is_mismatch_trusted);
+        let has_grown = before.as_ref().is_some_and(|before| before.has_foreign_writes(&probe.sizes));
         let unchanged_since = match &before {
             Some(before) if !has_grown => before.unchanged_since,
             _ => now,
@@ -134,11 +142,15 @@ impl Ownership {
         self.mismatch = Some(Mismatch { volumes, is_ahead, is_refused, sizes, foreign_writes, unchanged_since, is_idle });
         self.seals = Seals::Differ;
         self.matches_since = None;
-        self.is_confirmed &= !is_refused;
-        match (is_idle && !is_disputed, is_refused) {
-            (true, _) => Decision::Quarantine,
-            (false, true) => Decision::Refuse,
-            (false, false) => Decision::Observe,
+        if is_refused {
+            self.is_confirmed = false;
+        }
+        if is_idle && !is_disputed {
+            Decision::Quarantine
+        } else if is_refused {
+            Decision::Refuse
+        } else {
+            Decision::Observe
         }
     }
 }

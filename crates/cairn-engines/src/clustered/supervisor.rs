@@ -361,7 +361,8 @@ impl ClusterSupervisor {
             // before that gateway has finished its own observation.
             let is_first_renewal = had_full_access && renews && !has_renewed;
             has_renewed |= is_first_renewal;
-            if is_first_renewal || (!had_full_access && zone.has_full_access()) {
+            let has_gained_full_access = !had_full_access && zone.has_full_access();
+            if is_first_renewal || has_gained_full_access {
                 continue;
             }
             tokio::select! {
@@ -401,16 +402,19 @@ impl ClusterSupervisor {
             let mut seen = self.state.observation.write();
             (seen.ownership.decide(probe, &others), seen.ownership.unsealed(), seen.is_backup_test)
         };
-        let reason = match decision {
-            _ if is_backup_test => Some(BACKUP_TEST),
-            Decision::Refuse => Some(OTHER_CATALOG),
-            _ => None,
+        let reason = if is_backup_test {
+            Some(BACKUP_TEST)
+        } else if decision == Decision::Refuse {
+            Some(OTHER_CATALOG)
+        } else {
+            None
         };
-        zone.set_access(match (reason, decision) {
-            (Some(reason), _) => Access::ReadOnly(reason.to_owned()),
-            (None, Decision::Own) => Access::FullUntil(probe.began + OBSERVATION_PERIOD),
-            (None, _) => Access::AppendOnly,
-        });
+        let access = match reason {
+            Some(reason) => Access::ReadOnly(reason.to_owned()),
+            None if decision == Decision::Own => Access::FullUntil(probe.began + OBSERVATION_PERIOD),
+            None => Access::AppendOnly,
+        };
+        zone.set_access(access);
         let recorded = match decision {
             Decision::Refuse => self.pause_garbage_collection(&unsealed).await.map_err(|error| error.to_string()),
             Decision::Quarantine if !is_backup_test => {
@@ -461,8 +465,9 @@ impl ClusterSupervisor {
         if !can_renew {
             // If the catalog is unavailable, the next probe releases the lease.
             let _ = self.context.release_lease().await;
+            return false;
         }
-        can_renew && self.context.has_lease().await.unwrap_or(false)
+        self.context.has_lease().await.unwrap_or(false)
     }
 }
 

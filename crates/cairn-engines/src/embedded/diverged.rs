@@ -64,21 +64,23 @@ impl Diverged {
     pub async fn open(directories: &[PathBuf], file: &FileKeys, scratch: &Path, config: StoreConfig) -> Result<Self, ServeError> {
         let real = Environment::real();
         let environment = Environment { disk: Arc::new(ReadOnlyDisk(Arc::clone(&real.disk))), ..real };
-        let mut all = Vec::new();
+        let mut examined = Vec::new();
         for path in directories {
-            let found = examine(&*environment.disk, path).await;
-            all.push(found.map_err(|error| ServeError(format!("{}: {error}.", path.display())))?);
+            let contents = examine(&*environment.disk, path).await;
+            examined.push(contents.map_err(|error| ServeError(format!("{}: {error}.", path.display())))?);
         }
-        let store = all.iter().find_map(|contents| contents.store).ok_or_else(|| no_catalog(&[]))?;
-        if let Some(other) = all.iter().find(|contents| contents.store.is_some_and(|own| own != store)) {
+        let store = examined.iter().find_map(|contents| contents.store).ok_or_else(|| no_catalog(&[]))?;
+        if let Some(other) = examined.iter().find(|contents| contents.store.is_some_and(|own| own != store)) {
             return Err(ServeError(format!("{} belongs to another store. Export it separately.", other.path.display())));
         }
-        let (log, unreadable_logs) = newest_log(&*environment.disk, &all, store).await?;
+        let (log, unreadable_logs) = newest_log(&*environment.disk, &examined, store).await?;
         let mut rows = None;
         let mut problems = unreadable_logs.clone();
-        let checkpoints =
-            all.iter().flat_map(|own| own.catalogs.iter().map(|number| own.path.join(format!("checkpoint-{number}"))));
-        for (number, checkpoint) in checkpoints.enumerate() {
+        let mut checkpoints = Vec::new();
+        for contents in &examined {
+            checkpoints.extend(contents.catalogs.iter().map(|number| contents.path.join(format!("checkpoint-{number}"))));
+        }
+        for (number, checkpoint) in checkpoints.into_iter().enumerate() {
             match replay(&checkpoint, log.as_ref(), &scratch.join(number.to_string())).await {
                 Ok(found) => {
                     rows = Some(found);
@@ -92,14 +94,14 @@ impl Diverged {
         let chunks = ZoneIndex::ALL.map(|zone| Arc::new(Retired::new(environment.clone(), store, zone)));
         for (zone, chunks) in ZoneIndex::ALL.into_iter().zip(&chunks) {
             // Each segment file names its zone, so a directory of an unknown zone is offered to all three.
-            let own = all.iter().filter(|contents| contents.zone.is_none_or(|own| own == zone));
+            let own = examined.iter().filter(|contents| contents.zone.is_none_or(|own| own == zone));
             let loaded = chunks.load(own.map(|contents| contents.path.to_owned()).collect()).await;
             loaded.map_err(|error| ServeError(format!("Cannot list the segment files: {error}.")))?;
         }
         let offline = |chunks: Arc<Retired>| -> Arc<dyn Zone> {
             Arc::new(ZoneSlot::new(Settings::default().chunk_bytes_max, None).with_retired(chunks))
         };
-        let shares: Vec<KeyShare> = all.into_iter().flat_map(|contents| contents.shares).collect();
+        let shares: Vec<KeyShare> = examined.into_iter().flat_map(|contents| contents.shares).collect();
         // A ring needs a current key, although this store encrypts nothing.
         let unused = MasterKey::generate(&*environment.random);
         let store = Store::start(StoreParts {
@@ -143,7 +145,7 @@ async fn examine<'a>(disk: &dyn Disk, path: &'a Path) -> Result<Contents<'a>, Fa
     match zone_directory::inspect(disk, path).await? {
         Inspection::Identity(identity) => {
             let zone = ZoneIndex::ALL.into_iter().find(|zone| identity.zones[zone.get()] == identity.zone);
-            let catalogs = Vec::from_iter((identity.state == ZoneState::Formed).then_some(identity.catalog));
+            let catalogs = if identity.state == ZoneState::Formed { vec![identity.catalog] } else { Vec::new() };
             Ok(Contents { path, store: Some(identity.store), zone, catalogs, shares })
         }
         Inspection::NoIdentity(_) => {

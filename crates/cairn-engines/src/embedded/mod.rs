@@ -209,8 +209,10 @@ pub async fn with_timeout<T: Send + 'static>(
         let _ = sender.send(work.await);
     };
     environment.executor.spawn_worker("probe", Box::pin(sending));
-    let hangs = || io::Error::new(io::ErrorKind::TimedOut, format!("it has not responded for {} s", limit.as_secs()));
-    tokio::time::timeout(limit, receiver).await.ok().and_then(Result::ok).unwrap_or_else(|| Err(hangs()))
+    match tokio::time::timeout(limit, receiver).await {
+        Ok(Ok(result)) => result,
+        _ => Err(io::Error::new(io::ErrorKind::TimedOut, format!("it has not responded for {} s", limit.as_secs()))),
+    }
 }
 
 /// Runs disk I/O on a blocking thread, so that a hung disk stalls only that thread.

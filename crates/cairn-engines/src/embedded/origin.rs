@@ -53,9 +53,17 @@ fn recorded_in_identities(catalog: &LogCatalog) -> Directories {
 
 /// Two zones that have stayed in their directories have every acknowledged write, whatever has replaced the third.
 fn may_be_copy(recorded: &Directories, found: &Directories) -> bool {
-    let known = recorded.iter().zip(found).filter_map(|(recorded, found)| Some(recorded.as_ref()?.matches(found.as_ref()?)));
-    let (same, other): (Vec<bool>, Vec<bool>) = known.partition(|matches| *matches);
-    !other.is_empty() && same.len() < 2
+    let mut unchanged = 0;
+    let mut changed = 0;
+    for (recorded, found) in recorded.iter().zip(found) {
+        let (Some(recorded), Some(found)) = (recorded, found) else { continue };
+        if recorded.matches(found) {
+            unchanged += 1;
+        } else {
+            changed += 1;
+        }
+    }
+    changed > 0 && unchanged < 2
 }
 
 /// Runs before the catalog serves a request or a job.

@@ -159,7 +159,10 @@ impl RetiredContents {
                 }
             }
         }
-        Ok((!has_unlisted || replicator.is_everything_intact(context).await?) && replicator.needs_no_retired_copy().await)
+        if has_unlisted && !replicator.is_everything_intact(context).await? {
+            return Ok(false);
+        }
+        Ok(replicator.needs_no_retired_copy().await)
     }
 
     async fn free_space(&self, replicator: &Replicator, retired: &[RetiredDirectory]) -> Result<(), JobError> {

@@ -62,22 +62,22 @@ impl SpaceCheck {
             let disk = environment.disk.clone();
             let path = location.path.clone();
             let free = blocking(environment, async move { disk.free_bytes(&path).await }).await;
-            if free.as_ref().is_ok_and(|free| *free < free_bytes_min) {
+            let Ok(free) = free else { continue };
+            if free < free_bytes_min {
                 short.push(index);
             }
-            free_bytes.extend(free);
+            free_bytes.push(free);
         }
-        let has = has_free_space(&free_bytes, free_bytes_min);
-        full_zones.send_replace(if has { ZoneSet::EMPTY } else { short.into_iter().collect() });
-        match (accepts_writes.swap(has, Ordering::Relaxed), has) {
-            (true, false) => {
-                tracing::error!(
-                    free_bytes_min,
-                    "the zones' disks are nearly full: only deletions are accepted until there is more free space"
-                );
-            }
-            (false, true) => tracing::info!("the zones' disks have free space again: writes are accepted"),
-            _ => {}
+        let has_space = has_free_space(&free_bytes, free_bytes_min);
+        full_zones.send_replace(if has_space { ZoneSet::EMPTY } else { short.into_iter().collect() });
+        let had_space = accepts_writes.swap(has_space, Ordering::Relaxed);
+        if had_space && !has_space {
+            tracing::error!(
+                free_bytes_min,
+                "the zones' disks are nearly full: only deletions are accepted until there is more free space"
+            );
+        } else if has_space && !had_space {
+            tracing::info!("the zones' disks have free space again: writes are accepted");
         }
     }
 }

@@ -163,9 +163,11 @@ impl Supervisor {
         let Some(replicator) = self.retired.replicator.lock().upgrade() else { return };
         for file in changed {
             match chunks.corrupt_chunks(&file).await {
-                Ok(corrupt) => corrupt.into_iter().for_each(|Found { id, locator, .. }| {
-                    replicator.report_corruption(CorruptionReport { id, zone: self.zone, incarnation, locator });
-                }),
+                Ok(corrupt) => {
+                    for Found { id, locator, .. } in corrupt {
+                        replicator.report_corruption(CorruptionReport { id, zone: self.zone, incarnation, locator });
+                    }
+                }
                 Err(error) => self.context.record_error(error),
             }
             self.context.record_progress();

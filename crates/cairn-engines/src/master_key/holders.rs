@@ -54,7 +54,8 @@ impl ShareSupervisor {
         }
         let mut read = ZoneSet::EMPTY;
         let mut found = Vec::new();
-        for (zone, shares) in futures::future::join_all(reads).await.into_iter().flatten().flatten() {
+        for response in futures::future::join_all(reads).await {
+            let Ok(Ok((zone, shares))) = response else { continue };
             read = read.with(zone);
             found.extend(shares.into_iter().filter(|share| share.store == self.log.store()));
         }

@@ -136,10 +136,14 @@ impl ShareSupervisor {
     /// Like [`ShareSupervisor::read`], but fails if the unreadable files could yield a key.
     pub(super) async fn read_for_removal(&self, directories: &Directories) -> Result<Vec<KeyShare>, ServeError> {
         let files = self.list(directories).await?;
-        let is_complete = files.iter().filter(|files| has_unreadable(files)).count() < 2;
+        let unreadable_zones = files.iter().filter(|files| has_unreadable(files)).count();
         let found = self.valid(files);
-        let message = "several zones have shares that cannot be read. Nothing was changed. Make them readable, and try again.";
-        if is_complete { Ok(found) } else { Err(self.with_problems(ServeError(message.to_owned()))) }
+        if unreadable_zones >= 2 {
+            let message =
+                "several zones have shares that cannot be read. Nothing was changed. Make them readable, and try again.";
+            return Err(self.with_problems(ServeError(message.to_owned())));
+        }
+        Ok(found)
     }
 
     /// Issues a new generation of a key's shares. If it reaches no more zones than an earlier one, it is removed again, so that a

@@ -41,7 +41,11 @@ impl MissingShares {
                 if number < GENERATION_MAX {
                     generation = generation.max(number + 1);
                 }
-                found.extend(share.ok().filter(|share| share.zone == index));
+                if let Ok(share) = share
+                    && share.zone == index
+                {
+                    found.push(share);
+                }
             }
         }
         let is_in_zones = |id: MasterKeyId| copy_has(&wrapped, id) || recover(&shares_of(&found, id)).is_ok();
@@ -49,11 +53,19 @@ impl MissingShares {
             found.iter().filter(|share| chosen.contains(&zones[share.zone.get()].name)).map(|share| share.key_id).collect();
         // The store ran without a key of which it has no share, and it can start without one that no record names.
         let both: BTreeSet<MasterKeyId> = own.intersection(in_use).copied().collect();
-        let needed = [&both, in_use, &own].into_iter().find(|ids| !ids.is_empty());
-        let lacking = match needed {
-            Some(ids) => ids.iter().find(|id| !is_in_zones(**id) && !file.contains(**id)).map(|id| format!("Master key {id}")),
-            None if wrapped.is_empty() && recover(&found).is_err() => Some("The master key".to_owned()),
-            None => None,
+        let needed = if !both.is_empty() {
+            &both
+        } else if !in_use.is_empty() {
+            in_use
+        } else {
+            &own
+        };
+        let lacking = if let Some(id) = needed.iter().find(|id| !is_in_zones(**id) && !file.contains(**id)) {
+            Some(format!("Master key {id}"))
+        } else if needed.is_empty() && wrapped.is_empty() && recover(&found).is_err() {
+            Some("The master key".to_owned())
+        } else {
+            None
         };
         if let Some(key) = lacking {
             let step = if file.keys().next().is_some() {
