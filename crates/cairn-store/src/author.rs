@@ -174,8 +174,10 @@ impl Author {
 
     /// Notes a change of a bucket, and returns whether it differs from the operation's previous one.
     pub(crate) fn note_change(&self, bucket: &BucketName, subject: String) -> bool {
+        let Some(request) = self.request() else { return true };
         let change = (bucket.clone(), subject);
-        self.request().is_none_or(|request| request.changed.lock().replace(change.clone()) != Some(change))
+        let previous = request.changed.lock().replace(change.clone());
+        previous != Some(change)
     }
 }
 

@@ -24,10 +24,14 @@ impl Store {
     ) -> StoreResult<BTreeMap<Id, T>> {
         let distinct: Vec<Id> = ids.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
         let mut found = BTreeMap::new();
-        for some in distinct.chunks(BATCH_MAX) {
-            let queries: Vec<_> = some.iter().copied().map(&query).collect();
+        for batch in distinct.chunks(BATCH_MAX) {
+            let queries: Vec<_> = batch.iter().copied().map(&query).collect();
             let results = self.core.query(|catalog| catalog.batch(queries.clone())).await?;
-            found.extend(some.iter().zip(results).filter_map(|(id, result)| Some((*id, value(result?)?))));
+            for (id, result) in batch.iter().zip(results) {
+                if let Some(entry) = result.and_then(value) {
+                    found.insert(*id, entry);
+                }
+            }
         }
         Ok(found)
     }

@@ -95,15 +95,18 @@ impl Core {
     /// Whether the zones know that too few shards of the chunk at this offset are reachable, and the shorter wait is over. A
     /// replicated chunk keeps the full wait, because the return of any one server ends it.
     pub(crate) fn is_read_hopeless(&self, retries: &RetryBudget, blob: &cairn_replica::catalog_port::Blob, offset: u64) -> bool {
+        if blob.content.layout != cairn_types::records::Layout::ErasureCoded || Instant::now() < retries.until_without_quorum {
+            return false;
+        }
         let mut end = 0;
-        let chunk = (0..).zip(&blob.content.chunks).find(|(_, chunk)| {
+        for (ordinal, chunk) in (0..).zip(&blob.content.chunks) {
             end += u64::from(chunk.data_length);
-            offset < end
-        });
-        let losses = cairn_replica::redundancy::Losses::default();
-        blob.content.layout == cairn_types::records::Layout::ErasureCoded
-            && Instant::now() >= retries.until_without_quorum
-            && chunk.is_some_and(|(chunk, _)| self.replicator.condition(blob, chunk, &losses).is_unreadable())
+            if offset < end {
+                let losses = cairn_replica::redundancy::Losses::default();
+                return self.replicator.condition(blob, ordinal, &losses).is_unreadable();
+            }
+        }
+        false
     }
 
     /// Runs a query with retries.

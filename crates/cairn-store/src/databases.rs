@@ -17,11 +17,13 @@ pub struct Databases {
 impl Databases {
     /// Makes the additional databases use the settings and the encryption keys of the first.
     pub fn new(first: &Arc<Store>, additional: impl IntoIterator<Item = Arc<Store>>) -> Self {
-        let additional = additional.into_iter().inspect(|store| {
+        let mut stores = vec![Arc::clone(first)];
+        for store in additional {
             store.core.classes.use_settings_of(&first.core.catalog);
             *store.core.first_store.lock() = Arc::downgrade(first);
-        });
-        let stores: Arc<[Arc<Store>]> = std::iter::once(Arc::clone(first)).chain(additional).collect();
+            stores.push(store);
+        }
+        let stores: Arc<[Arc<Store>]> = stores.into();
         Self { names: stores.iter().map(|_| Names::default()).collect(), stores }
     }
 
@@ -58,7 +60,10 @@ impl Databases {
 
     /// Fails if an additional database cannot be read now. Does no I/O.
     pub fn check_available(&self) -> StoreResult<()> {
-        self.additional().iter().find_map(|store| store.outage()).map_or(Ok(()), |outage| Err(StoreError::Unavailable(outage)))
+        match self.additional().iter().find_map(|store| store.outage()) {
+            Some(outage) => Err(StoreError::Unavailable(outage)),
+            None => Ok(()),
+        }
     }
 
     /// Copies the first database's settings to the additional ones now, instead of in a few seconds (B19). The job `job-control`

@@ -56,7 +56,8 @@ impl SettingsPosition {
 pub async fn follow(name: &str, original: &dyn Setting, copy: &dyn Setting) -> Result<(), JobError> {
     // The copy is read first, so that it is never newer than the original that it is compared with.
     let copied = copy.read().await?;
-    let followed = FOLLOWED.load(copy.catalog()).await?.1.and_then(|all| all.get(name).copied());
+    let (_, positions) = FOLLOWED.load(copy.catalog()).await?;
+    let followed = positions.and_then(|positions| positions.get(name).copied());
     let mut wanted = original.read().await?;
     let mut position = SettingsPosition::of(original.catalog()).await?;
     let is_trusted = followed.is_some_and(|followed| position.descends_from(followed));
@@ -72,10 +73,10 @@ pub async fn follow(name: &str, original: &dyn Setting, copy: &dyn Setting) -> R
     } else if copied == wanted {
         return Ok(());
     }
-    let record = |all: Option<BTreeMap<String, SettingsPosition>>| {
-        let mut all = all.unwrap_or_default();
-        all.insert(name.to_owned(), position);
-        Some(all)
+    let record = |positions: Option<BTreeMap<String, SettingsPosition>>| {
+        let mut positions = positions.unwrap_or_default();
+        positions.insert(name.to_owned(), position);
+        Some(positions)
     };
     FOLLOWED.update(copy.catalog(), record).await?;
     for (key, value) in wanted.iter().filter(|(key, value)| copied.get(*key) != Some(value)) {

@@ -153,17 +153,23 @@ impl Jobs {
     pub async fn list(&self) -> Vec<ListedJob> {
         let is_shared = self.core.catalog.is_shared();
         let gateway = &self.core.config.gateway;
-        let asks = is_shared && self.core.outage().is_none();
-        let found = if asks { tokio::time::timeout(LIST_TIMEOUT, self.holders_and_reports()).await.ok() } else { None };
-        let (holders, reports) = found.and_then(Result::ok).unwrap_or_default();
+        let (holders, reports) = if is_shared
+            && self.core.outage().is_none()
+            && let Ok(Ok(found)) = tokio::time::timeout(LIST_TIMEOUT, self.holders_and_reports()).await
+        {
+            found
+        } else {
+            (Vec::new(), Vec::new())
+        };
         let listed = |own: JobStatus| {
             let lease = if is_shared { own.lease.as_ref() } else { None };
             let Some(lease) = lease else {
                 return ListedJob { status: own, holder: Some(gateway.clone()), is_standby: false };
             };
             let holder = holders.iter().find(|(name, _)| name == lease).map(|(_, holder)| holder.clone());
+            let is_holder = own.has_lease && holder.as_ref().is_none_or(|holder| holder == gateway);
             // A failure here matters too, because this gateway may have to take over.
-            if (own.has_lease && holder.as_ref().is_none_or(|holder| holder == gateway)) || own.state == JobState::Failing {
+            if is_holder || own.state == JobState::Failing {
                 return ListedJob { status: own, holder, is_standby: false };
             }
             match reports.iter().find(|report| report.is_about(&own) && Some(&report.gateway) == holder.as_ref()) {

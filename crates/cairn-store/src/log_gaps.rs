@@ -98,9 +98,14 @@ impl Gaps {
     /// Adds these to the stored gaps. A retry after an unknown outcome can count their lines twice.
     pub async fn save(&self, first: &Store, now: WallTime) -> StoreResult<()> {
         let merge = |stored: Option<Self>| {
-            let mut all = stored.unwrap_or_default().unexpired(now);
-            self.0.iter().for_each(|gap| all.add(*gap));
-            (!self.0.is_empty()).then_some(all)
+            if self.0.is_empty() {
+                return None;
+            }
+            let mut merged = stored.unwrap_or_default().unexpired(now);
+            for gap in &self.0 {
+                merged.add(*gap);
+            }
+            Some(merged)
         };
         NOTE.update(NoteAccess::new(&first.core.catalog, TIMEOUT), merge).await.map(drop).map_err(store_error)
     }

@@ -126,7 +126,8 @@ impl ShardedStore {
             Err(error) => {
                 // After a restore, a reconciliation names every body that it finds.
                 let is_taken = matches!(error, StoreError::BucketExists { .. });
-                let Some(name_entry) = (if is_taken { first.stored_bucket(body.id).await? } else { None }) else {
+                let name_entry = if is_taken { first.stored_bucket(body.id).await? } else { None };
+                let Some(name_entry) = name_entry else {
                     let step = author.as_step();
                     if let Err(error) = self.route(body.id, Write, |store| store.delete_bucket(&step, body.id)).await {
                         tracing::debug!(%error, "cannot delete an empty bucket without a name; leaving it");
@@ -163,7 +164,10 @@ impl Databases {
     /// Fails unless a bucket can take this name (B18). Errors: [`StoreError::BucketExists`].
     async fn check_name_is_free(&self, tenant: TenantId, name: &BucketName) -> StoreResult<()> {
         Box::pin(self.check_names()).await?;
-        Box::pin(self.owner_of_name(tenant, name)).await?.map_or(Ok(()), |owner| Err(StoreError::BucketExists { owner }))
+        match Box::pin(self.owner_of_name(tenant, name)).await? {
+            Some(owner) => Err(StoreError::BucketExists { owner }),
+            None => Ok(()),
+        }
     }
 
     /// The owner of the bucket with this name. It bypasses the cache, and frees the name of a deleted bucket.

@@ -8,10 +8,12 @@ use super::{ListScope, ListUploads, ObjectStore};
 /// The cause and the next step, if the bucket has more open uploads than its deletion aborts. No listing of objects shows them.
 pub async fn too_many_uploads(store: &dyn ObjectStore, bucket: BucketId) -> Option<String> {
     let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit: UPLOADS_ABORTED_MAX as u32 };
-    store.list_uploads(ListUploads { scope, after: None }).await.ok()?.is_truncated.then(|| {
-        format!(
-            "It has more than {UPLOADS_ABORTED_MAX} incomplete multipart uploads. Abort them with AbortMultipartUpload or the \
-             lifecycle action AbortIncompleteMultipartUpload, and delete any objects and versions."
-        )
-    })
+    let page = store.list_uploads(ListUploads { scope, after: None }).await.ok()?;
+    if !page.is_truncated {
+        return None;
+    }
+    Some(format!(
+        "It has more than {UPLOADS_ABORTED_MAX} incomplete multipart uploads. Abort them with AbortMultipartUpload or the \
+         lifecycle action AbortIncompleteMultipartUpload, and delete any objects and versions."
+    ))
 }

@@ -48,14 +48,16 @@ impl Layouts {
     /// The layout of a class.
     #[must_use]
     pub fn get(self, class: StorageClass) -> StorageClassRecord {
-        let has = |bits: u8| bits >> class as u8 & 1 == 1;
+        let mask = 1_u8 << (class as u8);
+        let has = |bits: u8| bits & mask != 0;
         let layout = if has(self.erasure_coded) { Layout::ErasureCoded } else { Layout::ThreeCopies };
         StorageClassRecord { layout, accepts_shared_disks: has(self.shared_disks) }
     }
 
     /// Changes the layout of a class.
     pub fn set(&mut self, class: StorageClass, record: StorageClassRecord) {
-        let with = |bits: u8, is_set: bool| bits & !(1 << class as u8) | u8::from(is_set) << class as u8;
+        let mask = 1_u8 << (class as u8);
+        let with = |bits: u8, is_set: bool| if is_set { bits | mask } else { bits & !mask };
         self.erasure_coded = with(self.erasure_coded, record.layout == Layout::ErasureCoded);
         self.shared_disks = with(self.shared_disks, record.accepts_shared_disks);
     }

@@ -65,16 +65,22 @@ pub fn master_keys_in_use(catalog: &Catalog) -> CatalogFuture<'_, BTreeMap<Maste
 
 /// The master keys that a raw row needs.
 pub fn master_keys_of_row(table: Table, key: &[u8], value: &Bytes) -> CatalogResult<Vec<MasterKeyId>> {
-    let kind = if table == tables::STORE_SETTINGS { Some(tables::read_store_setting_key(key)?.0) } else { None };
-    Ok(if table == tables::ACCESS_KEYS {
-        master_key_of(&AccessKeyRecord::decode(value)?.sealed_secret).into_iter().collect()
-    } else if kind == Some(KEYS.number) {
-        KeyRecord::decode(value)?.versions.iter().filter_map(|version| master_key_of(&version.sealed)).collect()
-    } else if kind == Some(MASTER_KEY.number) {
-        vec![MasterKeyId(MasterKeyRecord::decode(value)?.current)]
-    } else {
-        Vec::new()
-    })
+    if table == tables::ACCESS_KEYS {
+        let record = AccessKeyRecord::decode(value)?;
+        return Ok(master_key_of(&record.sealed_secret).into_iter().collect());
+    }
+    if table != tables::STORE_SETTINGS {
+        return Ok(Vec::new());
+    }
+    let (kind, _) = tables::read_store_setting_key(key)?;
+    if kind == KEYS.number {
+        let record = KeyRecord::decode(value)?;
+        return Ok(record.versions.iter().filter_map(|version| master_key_of(&version.sealed)).collect());
+    }
+    if kind == MASTER_KEY.number {
+        return Ok(vec![MasterKeyId(MasterKeyRecord::decode(value)?.current)]);
+    }
+    Ok(Vec::new())
 }
 
 /// The position of a scan of the encrypted records.
@@ -181,10 +187,12 @@ impl Store {
     pub(crate) async fn sealing_ring(&self) -> StoreResult<Arc<KeyRing>> {
         let record: Option<MasterKeyRecord> = self.current_setting("").await?;
         let ring = self.settings.key_ring();
-        match record.map(|record| MasterKeyId(record.current)).filter(|current| *current != ring.current().id()) {
-            Some(current) => ring.with_current(current).map(Arc::new).map_err(unusable),
-            None => Ok(ring),
+        let Some(record) = record else { return Ok(ring) };
+        let current = MasterKeyId(record.current);
+        if current == ring.current().id() {
+            return Ok(ring);
         }
+        ring.with_current(current).map(Arc::new).map_err(unusable)
     }
 
     /// Fails unless the store's format allows a rotation. An older binary knows only one master key.

@@ -67,9 +67,9 @@ fn select(rows: &[Stored], bytes_max: u64) -> Vec<usize> {
     let mut grouped: BTreeMap<&str, BTreeMap<_, Share<Vec<usize>>>> = BTreeMap::new();
     for index in newest_first {
         let row = &rows[index];
-        let caller = &rows[index].summary.caller;
-        let stream = grouped.entry(&caller.name).or_default().entry((&caller.access_key_id, row.bucket(), row.is_settings));
-        let stream = stream.or_default();
+        let caller = &row.summary.caller;
+        let streams_of_caller = grouped.entry(&caller.name).or_default();
+        let stream = streams_of_caller.entry((&caller.access_key_id, row.bucket(), row.is_settings)).or_default();
         stream.bytes += row.bytes;
         stream.parts.push(index);
     }
@@ -84,9 +84,10 @@ fn select(rows: &[Stored], bytes_max: u64) -> Vec<usize> {
         && let Some(mut stream) = streams[caller.parts].peek_mut()
         && let Some(oldest) = stream.parts.pop()
     {
-        for bytes in [&mut total, &mut caller.bytes, &mut stream.bytes] {
-            *bytes -= rows[oldest].bytes;
-        }
+        let bytes = rows[oldest].bytes;
+        total -= bytes;
+        caller.bytes -= bytes;
+        stream.bytes -= bytes;
         selected.push(oldest);
     }
     selected
@@ -227,7 +228,9 @@ impl Pruning {
             for selected in select(&rows, history.config.tenant_bytes_max / 4 * 3).chunks(COMMIT_ROWS) {
                 let mut changes = BTreeMap::new();
                 for row in selected.iter().map(|index| &rows[*index]) {
-                    changes.extend([summarize(&mut summaries, tenant, row), (row.key.clone(), None)]);
+                    let (summary_key, summary) = summarize(&mut summaries, tenant, row);
+                    changes.insert(summary_key, summary);
+                    changes.insert(row.key.clone(), None);
                 }
                 self.commit(history, changes.into_iter().collect(), None).await?;
             }

@@ -183,11 +183,11 @@ impl History {
         self.save(Occasion::Query).await?;
         let load = async || CatalogResult::Ok(NOTE.load(notes).await?.1.unwrap_or_else(|| Head::new(now.0)));
         // In embedded mode, every other process has ended (L10).
-        let may_run = |(id, writer): &(&u64, &Writer)| {
-            self.core.catalog.is_shared() && **id != self.writer && now.since(WallTime(writer.saved)) < 3 * REPORT_INTERVAL
+        let may_run = |id: u64, writer: &Writer| {
+            self.core.catalog.is_shared() && id != self.writer && now.since(WallTime(writer.saved)) < 3 * REPORT_INTERVAL
         };
         let mut head = load().await?;
-        if !head.writers.iter().any(|writer| may_run(&writer)) {
+        if !head.writers.iter().any(|(id, writer)| may_run(*id, writer)) {
             return Ok(Collected { started, head, wanted: u64::MAX });
         }
         let mut wanted = u64::MAX;
@@ -198,7 +198,9 @@ impl History {
         };
         NOTE.update(notes, raise).await?;
         let until = Instant::now() + WAIT_MAX;
-        while head.writers.iter().filter(may_run).any(|(_, writer)| writer.acknowledged < wanted) && Instant::now() < until {
+        let is_waiting =
+            |head: &Head| head.writers.iter().any(|(id, writer)| may_run(*id, writer) && writer.acknowledged < wanted);
+        while is_waiting(&head) && Instant::now() < until {
             tokio::time::sleep(WAIT_INTERVAL).await;
             head = load().await?;
         }

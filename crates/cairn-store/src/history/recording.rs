@@ -110,8 +110,13 @@ impl Recording<'_> {
     /// Ends a commit that returns a result for each announced deletion.
     pub(crate) fn end_each<E: CommitError>(self, outcome: &Result<Vec<Result<Deleted, E>>, E>) {
         self.end_with(outcome, |results, announced| {
-            let results = announced.into_iter().zip(results);
-            results.filter_map(|(deletion, result)| Some(deletion.done(result.as_ref().ok()?))).collect()
+            let mut done = Vec::new();
+            for (deletion, result) in announced.into_iter().zip(results) {
+                if let Ok(deleted) = result {
+                    done.push(deletion.done(deleted));
+                }
+            }
+            done
         });
     }
 

@@ -302,17 +302,15 @@ impl History {
             let mut entries = entries.into_iter().peekable();
             while entries.peek().is_some() {
                 let mut bytes = 0;
-                let fits = || {
-                    entries.next_if(|entry| {
-                        bytes += bytes_of(entry);
-                        bytes <= ROW_BYTES
-                    })
-                };
-                let entries: Vec<_> = std::iter::from_fn(fits).collect();
-                let time = entries.iter().map(|entry| entry.time).max().unwrap_or_default();
+                let mut in_row = Vec::new();
+                while let Some(entry) = entries.next_if(|entry| bytes + bytes_of(entry) <= ROW_BYTES) {
+                    bytes += bytes_of(&entry);
+                    in_row.push(entry);
+                }
+                let time = in_row.iter().map(|entry| entry.time).max().unwrap_or_default();
                 saver.last_row += 1;
                 let key = Position { time, writer: self.writer, number: saver.last_row, index: 0 }.key(&prefix);
-                let record = HistoryRecord { operation: operation.clone(), caller: caller.clone(), entries };
+                let record = HistoryRecord { operation: operation.clone(), caller: caller.clone(), entries: in_row };
                 saver.rows.push_back(Row { tenant, key, value: record.encode(), entries: record.entries.len() });
             }
         }
@@ -321,11 +319,14 @@ impl History {
     /// Commits the first rows, up to [`COMMIT_BYTES`], with a change of the note's text.
     async fn commit(&self, saver: &mut Saver, change: impl Fn(&mut Head) + Send + Sync) -> CatalogResult<()> {
         let mut bytes = 0;
-        let fits = |row: &&Row| {
+        let mut rows: Vec<&Row> = Vec::new();
+        for row in &saver.rows {
             bytes += row.bytes();
-            bytes <= COMMIT_BYTES
-        };
-        let rows: Vec<&Row> = saver.rows.iter().take_while(fits).collect();
+            if bytes > COMMIT_BYTES {
+                break;
+            }
+            rows.push(row);
+        }
         let now = self.now().0;
         let is_finalized = saver.format >= Some(StoreFormat::V5);
         let loss = saver.loss;
@@ -359,7 +360,9 @@ impl History {
         let count = rows.len();
         saver.saved += saver.rows.drain(..count).map(|row| row.entries as u64).sum::<u64>();
         saver.loss = None;
-        saver.unreported.extend(added.into_iter().map(|(tenant, bytes)| (tenant, if is_reported(bytes) { 0 } else { bytes })));
+        for (tenant, bytes) in added {
+            saver.unreported.insert(tenant, if is_reported(bytes) { 0 } else { bytes });
+        }
         Ok(())
     }
 }

@@ -328,7 +328,10 @@ fn trashed(found: catalog::FoundBucket, retention: Duration) -> Option<TrashedBu
     let period = crate::objects::trash::stored_period(&found).unwrap_or(retention);
     let Trashed { tenant, name, since, is_over } = found.record.trashed?;
     let withheld = TrashRecord { is_withheld: true, ..TrashRecord::default() };
-    let terms = found.config.get().map_or(withheld, |terms| terms.copied().unwrap_or_default());
+    let terms = match found.config.get::<TrashRecord>() {
+        Ok(terms) => terms.copied().unwrap_or_default(),
+        Err(_) => withheld,
+    };
     let owner = found.record.owner;
     if is_over {
         return None;
@@ -758,11 +761,8 @@ impl Store {
 
     /// Returns a bucket that can be restored from the trash.
     pub(crate) async fn trashed_bucket(&self, bucket: BucketId) -> StoreResult<Option<TrashedBucket>> {
-        Ok(self
-            .core
-            .query(|catalog| catalog.bucket(bucket))
-            .await?
-            .and_then(|found| trashed(found, self.config().trash.keep_for)))
+        let found = self.core.query(|catalog| catalog.bucket(bucket)).await?;
+        Ok(found.and_then(|found| trashed(found, self.config().trash.keep_for)))
     }
 
     /// Ends a bucket's time in the trash, so that its contents are deleted. Errors: [`Refusal::NotInTrash`].

@@ -67,7 +67,7 @@ impl Store {
             let mut records = records?;
             let count = records.len();
             records.retain(|record| !ends(record));
-            (records.len() < count).then_some(records)
+            if records.len() < count { Some(records) } else { None }
         };
         // A repetition is harmless, so an unknown outcome counts as a failure, as that of a query does.
         self.core.query(|catalog| NOTE.of(shard).update(catalog, remove)).await

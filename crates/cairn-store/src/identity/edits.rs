@@ -125,7 +125,11 @@ fn apply(record: &mut EntityRecord, edit: &Edit, now: WallTime) -> Administratio
         Edit::AddVersion(text, is_default) if is_managed => {
             record.last_version += 1;
             let new = document(&format!("v{}", record.last_version), text, *is_default)?;
-            record.documents.iter_mut().for_each(|old| old.is_in_effect &= !is_default);
+            if *is_default {
+                for old in &mut record.documents {
+                    old.is_in_effect = false;
+                }
+            }
             record.documents.push(new);
         }
         Edit::Update(text) if is_managed => {
@@ -134,14 +138,16 @@ fn apply(record: &mut EntityRecord, edit: &Edit, now: WallTime) -> Administratio
                 apply(record, &Edit::AddVersion(text.clone(), true), now)?;
             }
             while record.documents.len() > VERSIONS_MAX || document_bytes(record) > DOCUMENT_BYTES_MAX {
-                let is_spared =
-                    record.documents.len() > 2 && previous.as_ref().is_some_and(|one| one.name == record.documents[0].name);
-                record.documents.remove(usize::from(is_spared));
+                let is_oldest_previous = previous.as_ref().is_some_and(|previous| previous.name == record.documents[0].name);
+                let spares_oldest = is_oldest_previous && record.documents.len() > 2;
+                record.documents.remove(usize::from(spares_oldest));
             }
         }
         Edit::SetDefault(name) if is_managed => {
             let default = position(record, name)?;
-            record.documents.iter_mut().enumerate().for_each(|(index, version)| version.is_in_effect = index == default);
+            for (index, version) in record.documents.iter_mut().enumerate() {
+                version.is_in_effect = index == default;
+            }
         }
         Edit::Tag(tags) => {
             for (key, value) in tags {
@@ -186,7 +192,9 @@ pub fn check_limits(record: &EntityRecord) -> AdministrationResult<()> {
     } else {
         None
     };
-    invalid.map_or(Ok(()), |why| Err(Refusal::Invalid.because(why)))?;
+    if let Some(why) = invalid {
+        return Err(Refusal::Invalid.because(why));
+    }
     let limits = [
         (record.linked(EntityKind::Group).count(), GROUPS_MAX, "groups"),
         (record.linked(EntityKind::Policy).count(), ATTACHED_MAX, "attached policies"),
@@ -198,8 +206,12 @@ pub fn check_limits(record: &EntityRecord) -> AdministrationResult<()> {
         (document_bytes(record), DOCUMENT_BYTES_MAX, POLICY_TEXT),
         (tags.len(), TAGS_MAX, "tags"),
     ];
-    let exceeded = limits.into_iter().find(|(count, max, _)| count > max);
-    exceeded.map_or(Ok(()), |(_, max, what)| Err(exceeds(*kind, max, what)))
+    for (count, max, what) in limits {
+        if count > max {
+            return Err(exceeds(*kind, max, what));
+        }
+    }
+    Ok(())
 }
 
 fn exceeds(kind: EntityKind, max: usize, what: &str) -> AdministrationError {

@@ -143,7 +143,7 @@ impl Entities<'_> {
             let mut record = old.record.clone();
             self.apply(&mut record, edits, now).await?;
             let is_done = record == old.record || self.commit(author, Some(&old), Some(&record)).await?.is_some();
-            Ok(is_done.then_some(Entity { record, ..old }))
+            Ok(if is_done { Some(Entity { record, ..old }) } else { None })
         })
         .await
     }
@@ -174,9 +174,14 @@ impl Entities<'_> {
             return Err(Refusal::Invalid.because(format!("The policy {name} is built in, and cannot be changed.")));
         }
         self.admit(author, old, new).await?;
-        new.map(check_limits).transpose()?;
+        if let Some(new) = new {
+            check_limits(new)?;
+        }
         self.check_new_documents(old, new).await?;
-        if let Some(user) = old.filter(|old| !old.record.enabled && new.is_some_and(|new| new.enabled)) {
+        if let Some(user) = old
+            && !user.record.enabled
+            && new.is_some_and(|new| new.enabled)
+        {
             for key in self.keys(user.id).await? {
                 self.store.end_sessions_of_key(&key.access_key_id).await?;
             }

@@ -40,7 +40,7 @@ impl ParsedPolicies {
         let Some(user) = entities.first() else { return Ok(None) };
         let mut policies = Vec::new();
         for holder in entities.iter().filter(|entity| entity.record.kind != EntityKind::Policy) {
-            let group = (holder.id != user.id).then(|| holder.record.name.clone());
+            let group = if holder.id == user.id { None } else { Some(holder.record.name.clone()) };
             let attached = entities.iter().filter(|entity| holder.record.links.contains(&(EntityKind::Policy, entity.id)));
             for FoundEntity { id, record, .. } in [holder].into_iter().chain(attached) {
                 for document in record.in_effect() {
@@ -62,7 +62,10 @@ impl ParsedPolicies {
 
 /// Returns what remains of a person's key under their latest role. `None` if nothing does.
 pub(super) fn capped(mut key: AccessKey, person: &PersonRecord) -> Option<AccessKey> {
-    let cap = person.cap().filter(|cap| *cap == Access::Administer || !key.own_buckets)?;
+    let cap = person.cap()?;
+    if key.own_buckets && cap != Access::Administer {
+        return None;
+    }
     for grant in &mut key.grants {
         grant.access = grant.access.min(cap);
         if grant.scope == GrantScope::Store && !person.is_store_administrator {

@@ -25,8 +25,11 @@ impl Store {
         let (_, recorded) = self.core.query(|catalog| notes::CONFIGURED_ROOT_KEYS.load(catalog)).await?;
         let mut all = recorded.unwrap_or_default();
         if self.is_root_key(own).await? && all.insert(own.access_key_id.clone()) {
-            let add =
-                |ids: Option<BTreeSet<String>>| Some(ids.into_iter().flatten().chain([own.access_key_id.clone()]).collect());
+            let add = |ids: Option<BTreeSet<String>>| {
+                let mut ids = ids.unwrap_or_default();
+                ids.insert(own.access_key_id.clone());
+                Some(ids)
+            };
             let access = notes::NoteAccess::new(&self.core.catalog, self.core.config.catalog_deadline);
             if let Err(error) = notes::CONFIGURED_ROOT_KEYS.update(access, add).await {
                 tracing::warn!(%error, "cannot record the root key's ID; the next start tries again");

@@ -278,13 +278,15 @@ impl SettingsCache {
         let tenant = found.record.tenant;
         let expires = found.record.expires;
         let person = found.record.details.origin.person().map(|id| PersonRecord::name(Some(tenant), id));
-        let mut key = Some(self.unsealed(found)?);
+        let mut key = self.unsealed(found)?;
         if let Some(name) = person {
             let stored = self.store_setting(core, <PersonRecord as Registered<OfStore>>::KIND, &name).await?;
-            let person = stored.as_ref().map(PersonRecord::decode).transpose()?;
-            key = key.zip(person).and_then(|(key, person)| capped(key, &person));
+            let Some(stored) = stored else { return Ok(None) };
+            let person = PersonRecord::decode(&stored)?;
+            let Some(capped_key) = capped(key, &person) else { return Ok(None) };
+            key = capped_key;
         }
-        Ok(key.map(|key| CachedKey { key: Arc::new(key), expires }))
+        Ok(Some(CachedKey { key: Arc::new(key), expires }))
     }
 
     fn unsealed(&self, found: FoundAccessKey) -> StoreResult<AccessKey> {

@@ -121,7 +121,8 @@ impl Store {
             {
                 let ChangeVersion { bucket, key, version_id, .. } = request.clone();
                 let old = self.head_object(GetObject { bucket, key, version_id, part_number: None }).await?.metadata.attributes;
-                acl_reduces(old.get().ok().flatten(), change.value.as_ref().map(AclRecord::decode).transpose()?.as_ref())
+                let new = change.value.as_ref().map(AclRecord::decode).transpose()?;
+                acl_reduces(old.get().ok().flatten(), new.as_ref())
             }
             _ => false,
         };
@@ -159,12 +160,11 @@ fn config_reduces(old: &BucketConfig, change: &BucketConfigChange, block: Public
             Some(record) => Some(vec![Policy::parse(&record.text, PolicyKind::Bucket).ok()?]),
             None => Some(Vec::new()),
         };
-        policy(old).zip(policy(&new)).is_some_and(|(old, new)| {
-            // One public statement makes the block disable the other ones too.
-            let ends_restriction =
-                block.restrict_public_buckets && old.iter().any(Policy::is_public) && !new.iter().any(Policy::is_public);
-            only_reduces(&old, &new) && (!ends_restriction || only_reduces(&[], &new))
-        })
+        let (Some(old), Some(new)) = (policy(old), policy(&new)) else { return false };
+        // One public statement makes the block disable the other ones too.
+        let ends_restriction =
+            block.restrict_public_buckets && old.iter().any(Policy::is_public) && !new.iter().any(Policy::is_public);
+        only_reduces(&old, &new) && (!ends_restriction || only_reduces(&[], &new))
     } else if is_of::<AclRecord>(change) {
         new.get().is_ok_and(|new| acl_reduces(old.get().ok().flatten(), new))
     } else if is_of::<PublicPrefixesRecord>(change) {
@@ -224,7 +224,10 @@ impl Entities<'_> {
         if only_removes && !is_in_use {
             return Ok(true);
         }
-        Ok(self.policies(old).await?.zip(self.policies(new).await?).is_some_and(|(old, new)| only_reduces(&old, &new)))
+        let old_policies = self.policies(old).await?;
+        let new_policies = self.policies(new).await?;
+        let (Some(old_policies), Some(new_policies)) = (old_policies, new_policies) else { return Ok(false) };
+        Ok(only_reduces(&old_policies, &new_policies))
     }
 
     /// The policies of an entity and of all that it links to. `None` if one is unreadable.

@@ -185,7 +185,7 @@ impl Store {
             policy,
             tags,
             is_federated,
-            issued: (format >= StoreFormat::V4).then_some(now),
+            issued: if format >= StoreFormat::V4 { Some(now) } else { None },
             expires,
         };
         let sealed = self.sealing_ring().await?.seal_token(&token.encode(), &access_key_id, &*self.core.random);
@@ -221,8 +221,11 @@ impl Store {
         let parent =
             parent.and_then(|key| if fingerprint(&key) == token.parent_fingerprint { unexpired(key, now) } else { Err(None) });
         if token.expires.wall <= now || token.expires.catalog <= self.settings.time(&self.core).await? {
-            let ended = |key: Arc<AccessKey>| Some(EndedKey { tenant: key.tenant, cause: "the session token has expired" });
-            return Ok(Err(TokenRefusal::Expired(parent.map_or_else(std::convert::identity, ended))));
+            let ended = match parent {
+                Ok(key) => Some(EndedKey { tenant: key.tenant, cause: "the session token has expired" }),
+                Err(ended) => ended,
+            };
+            return Ok(Err(TokenRefusal::Expired(ended)));
         }
         let parent = match parent {
             Ok(parent) => parent,

@@ -51,8 +51,10 @@ impl Rates<'_> {
     }
 
     pub(super) fn change(job: &str, per_second: Option<u64>) -> ChangeStoreSetting {
-        let change = per_second
-            .map_or_else(KindChange::delete::<JobRateRecord>, |per_second| KindChange::put(&JobRateRecord { per_second }));
+        let change = match per_second {
+            Some(per_second) => KindChange::put(&JobRateRecord { per_second }),
+            None => KindChange::delete::<JobRateRecord>(),
+        };
         ChangeStoreSetting { name: job.to_owned(), change, condition: SettingCondition::None }
     }
 }

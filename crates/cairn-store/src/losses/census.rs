@@ -147,7 +147,7 @@ impl Census {
         } else {
             let new = RunningCensus {
                 generation,
-                suspicions: checks_all.then_some(known.rows.suspicions),
+                suspicions: if checks_all { Some(known.rows.suspicions) } else { None },
                 blobs: known.losses.keys().map(|chunk| chunk.blob).collect(),
                 bodies: known.rows.bodies.keys().copied().collect(),
                 ..RunningCensus::default()
@@ -211,7 +211,9 @@ impl Census {
             }
         };
         let after = replicator.change_lost_rows(save).await?;
-        if before.bodies.keys().any(|id| !after.bodies.contains_key(id)) || (before.has_others && !after.has_others) {
+        let has_body_ended = before.bodies.keys().any(|id| !after.bodies.contains_key(id));
+        let have_others_ended = before.has_others && !after.has_others;
+        if has_body_ended || have_others_ended {
             replicator.lost_row_deleted();
         }
         if outcome.unneeded.is_empty() {
@@ -273,7 +275,8 @@ impl CensusReader {
             }
         }
         let outcome = self.evaluate(&running, &known.losses).await?;
-        Ok(outcome.is_conclusive(&running.first, &known.rows.bodies).then_some(outcome))
+        let is_conclusive = outcome.is_conclusive(&running.first, &known.rows.bodies);
+        Ok(if is_conclusive { Some(outcome) } else { None })
     }
 
     /// Reads pages until a save is due. Returns whether the census has finished. A cancellation loses at most one page.
@@ -325,7 +328,9 @@ impl CensusReader {
         }
         self.context.advance(ROWS_EXAMINED, page.rows.len() as u64);
         running.after = page.next_after().map(|last| last.to_vec());
-        running.table += usize::from(running.after.is_none());
+        if running.after.is_none() {
+            running.table += 1;
+        }
         Ok(())
     }
 

@@ -48,7 +48,7 @@ impl Proof {
             let key = key.frame_key(part.unwrap_or(WHOLE_OBJECT))?;
             return Ok(Some(Self(Box::new(ProofState::Ciphertext { key, index: 0, pending: Vec::new() }))));
         }
-        let etag = Some(digests.etag).filter(|etag| etag.part_count == 0).map(|etag| (Md5::new(), etag));
+        let etag = if digests.etag.part_count == 0 { Some((Md5::new(), digests.etag)) } else { None };
         let checksum = digests.checksum.filter(|checksum| checksum.part_count() == 0);
         let checksum = checksum.map(|checksum| (Hasher::new(checksum.algorithm()), checksum));
         if etag.is_none() && checksum.is_none() {
@@ -96,7 +96,8 @@ impl Proof {
                     return Some(Evidence::ETag);
                 }
                 let (hasher, stored) = checksum?;
-                (hasher.finish()?.value() == stored.value()).then_some(Evidence::Checksum)
+                let computed = hasher.finish()?;
+                if computed.value() == stored.value() { Some(Evidence::Checksum) } else { None }
             }
         }
     }

@@ -126,7 +126,9 @@ impl Recovery {
             _ => self.running = None,
         }
         if bookmark.is_none() || self.checkpoint.is_due() {
-            self.checkpoint.update(notes, move |stored| (stored.flatten() != bookmark).then(|| bookmark.clone())).await?;
+            self.checkpoint
+                .update(notes, move |stored| if stored.flatten() == bookmark { None } else { Some(bookmark.clone()) })
+                .await?;
         }
         Ok(self.running.is_some())
     }
@@ -231,7 +233,8 @@ async fn adopt_proved(
         for piece in &body.pieces {
             let Piece::Chunk(blob, chunk, _) = piece else { continue };
             let id = blob.chunk_id(*chunk);
-            let Some((digest, found)) = proved.get(&id).zip(candidates.get(&id)) else { continue };
+            let Some(digest) = proved.get(&id) else { continue };
+            let Some(found) = candidates.get(&id) else { continue };
             let data = replicator.read_candidates(blob, *chunk, found, &selection).await;
             if let Some(data) = data.filter(|data| xxh3_128(&data.concat()) == *digest) {
                 adopted += u64::from(replicator.adopt(blob, *chunk, found, data).await.map_err(unavailable)?);
@@ -277,7 +280,10 @@ async fn prove(
             return None;
         }
     }
-    (proof.finish().is_some() || !holds(Rule::B13)).then_some(digests)
+    if proof.finish().is_none() && holds(Rule::B13) {
+        return None;
+    }
+    Some(digests)
 }
 
 type Candidates = BTreeMap<ChunkId, Vec<Candidate>>;

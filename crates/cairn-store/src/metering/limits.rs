@@ -81,7 +81,10 @@ impl Store {
         let Some(bucket) = self.settings.bucket_by_id(&self.core, bucket).await? else { return Ok(None) };
         let tenant = metering.tenant_limits(bucket.tenant).await?;
         let has_any = tenant.size.is_some() || tenant.retention_days_max.is_some() || bucket.quota.bytes.is_some();
-        Ok(has_any.then(|| Limits { metering: Arc::clone(metering), bucket, tenant }))
+        if !has_any {
+            return Ok(None);
+        }
+        Ok(Some(Limits { metering: Arc::clone(metering), bucket, tenant }))
     }
 
     /// Admits a version or an upload.
@@ -209,8 +212,10 @@ impl Limits {
     }
 
     fn check_days(&self, days: u64) -> Result<(), LockRefusal> {
-        let exceeded = self.tenant.retention_days_max.filter(|days_max| days > u64::from(*days_max));
-        exceeded.map_or(Ok(()), |days_max| Err(LockRefusal::TooLong { days_max }))
+        match self.tenant.retention_days_max {
+            Some(days_max) if days > u64::from(days_max) => Err(LockRefusal::TooLong { days_max }),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -242,8 +247,14 @@ impl ObjectBody for LimitedBody<'_> {
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, BodyFailed>>> {
         let piece = ready!(self.body.poll_next(context));
         if let Some(Ok(bytes)) = &piece {
-            self.received = self.body.encryption().map_or(self.received + bytes.len() as u64, |plaintext| plaintext.length);
-            self.is_refused |= !self.room.0.iter_mut().all(|reservation| reservation.grow_to(self.received));
+            self.received = match self.body.encryption() {
+                Some(plaintext) => plaintext.length,
+                None => self.received + bytes.len() as u64,
+            };
+            let fits = self.room.0.iter_mut().all(|reservation| reservation.grow_to(self.received));
+            if !fits {
+                self.is_refused = true;
+            }
         }
         Poll::Ready(if self.is_refused { Some(Err(BodyFailed)) } else { piece })
     }

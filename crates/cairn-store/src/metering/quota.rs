@@ -133,7 +133,8 @@ impl Reservation {
     /// Adds to the write if that fits.
     fn take(&mut self, added: Addition) -> bool {
         let mut state = self.known.state.lock();
-        let fits = self.limit.allows(state.stored.iter().copied().chain([state.running, state.ended]).sum(), added);
+        let used: Size = state.stored.iter().copied().chain([state.running, state.ended]).sum();
+        let fits = self.limit.allows(used, added);
         if fits {
             state.running = state.running.plus(added.size());
             self.size = self.size.plus(added.size());

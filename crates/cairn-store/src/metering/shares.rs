@@ -92,17 +92,21 @@ impl Limiters {
         let mut entries = self.entries.lock();
         let now = Instant::now();
         entries.retain(|_, entry| now - entry.used < IDLE_MAX || Arc::strong_count(&entry.limiter) > 1);
-        let measure = |(subject, entry): (&Subject, &mut Entry)| {
+        let mut demands = Vec::new();
+        for (subject, entry) in &mut *entries {
             let mut limiter = entry.limiter.lock();
-            let seconds = (now - std::mem::replace(&mut entry.measured, now)).max(FIRST_DELAY / 2).as_secs_f64();
+            let seconds = (now - entry.measured).max(FIRST_DELAY / 2).as_secs_f64();
+            entry.measured = now;
             for (demand, asked) in entry.demand.iter_mut().zip(std::mem::take(&mut limiter.asked)) {
                 // A demand falls fast, because the share of a gateway that its clients have left is wasted.
                 *demand = 0.125 * *demand + 0.875 * (asked / seconds / limiter.limit).min(DEMAND_MAX);
-                entry.used = if asked > 0.0 { now } else { entry.used };
+                if asked > 0.0 {
+                    entry.used = now;
+                }
             }
-            (*subject, entry.demand)
-        };
-        entries.iter_mut().map(measure).collect()
+            demands.push((*subject, entry.demand));
+        }
+        demands
     }
 
     fn raise_shares(&self, share_min: f64) {

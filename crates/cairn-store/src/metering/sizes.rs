@@ -110,8 +110,11 @@ async fn read_sizes(store: &Store) -> StoreResult<Vec<(BucketSize, bool)>> {
     let sizes = buckets.into_iter().map(|UsedBucket { id, record, usage }| {
         let Size { data, metadata } = usage.size();
         let is_in_trash = record.trashed.is_some();
-        let trash = if record.trashed.is_some() { data } else { 0 };
-        let (tenant, name) = record.trashed.map_or((record.tenant, record.name), |trashed| (trashed.tenant, trashed.name));
+        let trash = if is_in_trash { data } else { 0 };
+        let (tenant, name) = match record.trashed {
+            Some(trashed) => (trashed.tenant, trashed.name),
+            None => (record.tenant, record.name),
+        };
         let (bytes, physical_bytes) = classes.divide(id, data - trash);
         let other = OtherBytes { trash, metadata };
         (BucketSize { bucket: MeteredBucket { tenant, id, name }, bytes, physical_bytes, other }, is_in_trash)
@@ -163,8 +166,11 @@ impl Sampler {
     async fn sample(&mut self) -> Result<bool, JobError> {
         let saved = self.saved.take();
         let Some(metering) = self.metering.upgrade() else { return Ok(false) };
-        if !self.context.has_lease().await.inspect_err(|_| *metering.sizes.lock() = Arc::default())? {
+        let has_lease = self.context.has_lease().await;
+        if !matches!(has_lease, Ok(true)) {
             *metering.sizes.lock() = Arc::default();
+        }
+        if !has_lease? {
             return Ok(false);
         }
         // The buckets of an offline database keep their last size.
@@ -245,7 +251,8 @@ fn changes(saved: &mut Saved, sizes: &[BucketSize], offline: &[usize], now: Wall
     let mut current: BTreeMap<_, _> = known.map(|(id, (bucket, _))| (*id, (bucket.clone(), Default::default()))).collect();
     current.extend(sizes.iter().map(|size| (size.bucket.id, (size.bucket.clone(), (size.bytes, size.other)))));
     for (id, (bucket, (bytes, other))) in current {
-        if saved.get(&id).map(|(_, sample)| (sample.bytes, sample.other)).unwrap_or_default() != (bytes, other) {
+        let last_size = saved.get(&id).map(|(_, sample)| (sample.bytes, sample.other)).unwrap_or_default();
+        if last_size != (bytes, other) {
             // The catalog ignores a sample that is older than another of its hour.
             let time = saved.get(&id).map_or(now, |(_, last)| last.time.max(now));
             let changed = (bucket, SizeSample { time, bytes, other });

@@ -58,7 +58,8 @@ impl Limiter {
         let capacity = (self.limit * self.burst).max(2.0);
         self.tokens = capacity.min(self.tokens + (now - self.refilled).as_secs_f64() * self.limit * self.share);
         self.refilled = now;
-        1.0 + if is_anonymous { capacity / 2.0 } else { 0.0 } - self.tokens
+        let reserved_for_keys = if is_anonymous { capacity / 2.0 } else { 0.0 };
+        1.0 + reserved_for_keys - self.tokens
     }
 
     /// Names this limit in the record of the running request. `level` is its index in a [`Throttle`].
@@ -84,21 +85,19 @@ impl Throttle {
     pub fn admit_request(&self) -> bool {
         // Every request locks the bucket's limiter first.
         let mut limiters = self.requests.each_ref().map(|limiter| limiter.as_ref().map(|limiter| limiter.lock()));
-        let is_admitted = limiters.iter_mut().enumerate().all(|(level, limiter)| {
-            let Some(limiter) = limiter else { return true };
+        for (level, limiter) in limiters.iter_mut().enumerate() {
+            let Some(limiter) = limiter else { continue };
             limiter.asked[usize::from(self.is_anonymous)] += 1.0;
             let has_token = limiter.shortfall(self.is_anonymous) <= 0.0;
             if !has_token {
                 limiter.note(level, false);
-            }
-            has_token
-        });
-        if is_admitted {
-            for limiter in limiters.iter_mut().flatten() {
-                limiter.tokens -= 1.0;
+                return false;
             }
         }
-        is_admitted
+        for limiter in limiters.iter_mut().flatten() {
+            limiter.tokens -= 1.0;
+        }
+        true
     }
 
     /// Returns a pacer for one body, if bytes are limited.
@@ -154,18 +153,20 @@ impl Pacer {
     }
 
     fn delay(&self) -> Option<Duration> {
-        self.limiters.iter().enumerate().find_map(|(level, limiter)| {
-            let mut limiter = limiter.as_ref()?.lock();
+        for (level, limiter) in self.limiters.iter().enumerate() {
+            let Some(limiter) = limiter else { continue };
+            let mut limiter = limiter.lock();
             let shortfall = limiter.shortfall(self.is_anonymous);
             if shortfall <= 0.0 {
-                return None;
+                continue;
             }
             let delay = Duration::try_from_secs_f64(shortfall / (limiter.limit * limiter.share));
             let delay = delay.unwrap_or(WAIT_MAX).clamp(WAIT_MIN, WAIT_MAX);
             limiter.asked[usize::from(self.is_anonymous)] += delay.as_secs_f64() * limiter.limit * DEMAND_OF_A_BODY;
             limiter.note(level, true);
-            Some(delay)
-        })
+            return Some(delay);
+        }
+        None
     }
 
     /// Takes the tokens of a piece that was moved.

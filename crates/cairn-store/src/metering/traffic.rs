@@ -44,12 +44,12 @@ impl BucketMeter {
     pub fn count_request(&self, kind: RequestKind, bytes_in: u64) {
         let traffic = &mut *self.traffic.lock();
         traffic.bytes_in += bytes_in;
-        *match kind {
-            RequestKind::Read => &mut traffic.reads,
-            RequestKind::Write => &mut traffic.writes,
-            RequestKind::List => &mut traffic.lists,
-            RequestKind::Delete => &mut traffic.deletes,
-        } += 1;
+        match kind {
+            RequestKind::Read => traffic.reads += 1,
+            RequestKind::Write => traffic.writes += 1,
+            RequestKind::List => traffic.lists += 1,
+            RequestKind::Delete => traffic.deletes += 1,
+        }
     }
 
     /// Counts a piece of a response body, so that a crash does not lose a long download.
@@ -143,7 +143,9 @@ impl Saver {
         if !metering.is_supported().await? {
             self.backlog.lock().waiting.clear();
         } else if !metering.has_format(StoreFormat::V4).await? {
-            self.backlog.lock().waiting.values_mut().flat_map(BTreeMap::values_mut).for_each(|all| all.bytes_replicated = 0);
+            for traffic in self.backlog.lock().waiting.values_mut().flat_map(BTreeMap::values_mut) {
+                traffic.bytes_replicated = 0;
+            }
         }
         let core = &metering.databases.first().core;
         let next_batch = || self.backlog.lock().next_batch(metering.writer);

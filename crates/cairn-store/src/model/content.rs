@@ -38,12 +38,10 @@ impl ObjectContent {
     pub fn stream(self, range: Range<u64>) -> BoxStream<'static, StoreResult<Bytes>> {
         match self {
             Self::Inline(bytes) => {
-                let slice = usize::try_from(range.start)
-                    .ok()
-                    .zip(usize::try_from(range.end).ok())
-                    .filter(|(start, end)| start <= end && *end <= bytes.len())
-                    .map(|(start, end)| bytes.slice(start..end))
-                    .ok_or_else(|| range_error(&range, bytes.len() as u64));
+                let slice = match (usize::try_from(range.start), usize::try_from(range.end)) {
+                    (Ok(start), Ok(end)) if start <= end && end <= bytes.len() => Ok(bytes.slice(start..end)),
+                    _ => Err(range_error(&range, bytes.len() as u64)),
+                };
                 stream::iter([slice]).boxed()
             }
             Self::Chunks(reader) => reader.read(range),

@@ -87,7 +87,9 @@ impl Store {
             }
             if !page.is_truncated || entries.len() > 1 {
                 // The last key may continue on the next page.
-                entries.truncate(entries.len() - usize::from(page.is_truncated));
+                if page.is_truncated {
+                    entries.pop();
+                }
                 return Ok(Page { entries, is_truncated: page.is_truncated });
             }
         }

@@ -23,8 +23,11 @@ pub(super) fn open(version: Version, head: &ObjectHead, content: FoundContent) -
         // Each part is checked when it is read.
         FoundContent::Manifest(..) => None,
     };
-    if stored.is_some_and(|stored| stored != if record.is_some() { encrypted_length(length) } else { length }) {
-        return Err(mismatch());
+    if let Some(stored) = stored {
+        let expected = if record.is_some() { encrypted_length(length) } else { length };
+        if stored != expected {
+            return Err(mismatch());
+        }
     }
     let Some(record) = record else { return Ok(version.open(length, content)) };
     let has_customer_key = record.mode == EncryptionMode::Customer;
@@ -96,7 +99,7 @@ impl Unlocked {
         earlier: Option<Delivered>,
     ) -> StoreResult<Pieces> {
         let Encrypted { version, has_customer_key, .. } = &self.encrypted;
-        if let (FoundContent::Extents(found), true) = (&content, has_customer_key) {
+        if *has_customer_key && let FoundContent::Extents(found) = &content {
             // The read reloads the blob records if this changes them (B13).
             Box::pin(crate::losses::recover_with_key(&version.core, found, name, &self.key)).await?;
         }

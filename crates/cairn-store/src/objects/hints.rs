@@ -73,7 +73,10 @@ impl Hints {
 
     /// Records the result of a lookup, and returns whether that confirms the `earlier` hint.
     pub(super) fn update(&self, name: HintKey, earlier: Option<&Hint>, found: Option<&FoundVersion>) -> bool {
-        if earlier.zip(found).is_some_and(|(hint, found)| hint.describes(found)) {
+        if let Some(hint) = earlier
+            && let Some(found) = found
+            && hint.describes(found)
+        {
             return true;
         }
         match found.and_then(Hint::of) {

@@ -121,7 +121,10 @@ impl Store {
     /// Reads the progress of one import. Errors: [`StoreError::NoSuchBucket`].
     pub async fn import_progress(&self, bucket: BucketId) -> StoreResult<ImportProgress> {
         let next = self.imports(bucket.0.checked_sub(1).map(BucketId), 1).await?.entries.pop();
-        next.filter(|(id, _)| *id == bucket).map(|(_, progress)| progress).ok_or(StoreError::NoSuchBucket)
+        match next {
+            Some((id, progress)) if id == bucket => Ok(progress),
+            _ => Err(StoreError::NoSuchBucket),
+        }
     }
 
     /// Changes an import's progress by compare-and-swap, and returns it.

@@ -237,9 +237,10 @@ impl Lifecycle {
         let name = TenantLimitsRecord::name(tenant);
         // The name sorts before all others that start with it.
         let found = self.limits(name.clone(), None, 1).await?.entries.pop();
-        let limits =
-            found.filter(|(found, _)| *found == name).map(|(_, value)| TenantLimitsRecord::decode(&value)).transpose()?;
-        Ok(limits.is_some_and(|limits| limits.suspension.is_some()))
+        match found {
+            Some((found_name, value)) if found_name == name => Ok(TenantLimitsRecord::decode(&value)?.suspension.is_some()),
+            _ => Ok(false),
+        }
     }
 
     async fn apply(&self, request: ApplyLifecycle, bucket: &Arc<Bucket>) -> CatalogResult<LifecycleApplied> {

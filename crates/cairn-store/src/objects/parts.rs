@@ -80,7 +80,7 @@ impl PartCache {
         let cached = self.0.lock();
         let cached = cached.as_ref().filter(|cached| cached.since.elapsed() < CACHED_FOR)?;
         let (_, part) = cached.parts.range((name, 0)..=(name, offset)).next_back()?;
-        (offset < part.end()).then(|| part.clone())
+        if offset < part.end() { Some(part.clone()) } else { None }
     }
 
     fn insert(&self, name: ManifestName, part: &Arc<Part>) {

@@ -112,13 +112,18 @@ impl Purge<'_> {
             }
             has_retained |= !locked.is_empty();
             // Pages of locked versions do not count, or their buckets could keep the job busy for ever.
-            pages += u32::from(locked.len() < count);
+            if locked.len() < count {
+                pages += 1;
+            }
             self.context.advance(VERSIONS_PURGED, (count - locked.len()) as u64);
             self.context.record_progress();
-            match &after {
-                _ if !page.is_truncated => return Ok(if has_retained { Purged::Retained } else { Purged::All }),
-                Some(next) if pages == PAGES_PER_TURN => return Ok(Purged::Until(next.clone())),
-                _ => {}
+            if !page.is_truncated {
+                return Ok(if has_retained { Purged::Retained } else { Purged::All });
+            }
+            if pages == PAGES_PER_TURN
+                && let Some(next) = &after
+            {
+                return Ok(Purged::Until(next.clone()));
             }
         }
         Ok(Purged::Retained)

@@ -94,8 +94,13 @@ impl ObjectReader for VersionReader {
             FoundContent::Manifest(id, count) => {
                 version.parts(id, count, length).stream(version.core.clone(), range, move |part, within, earlier| {
                     let version = Version { earlier, ..version.clone() };
-                    let pieces = part.salt.is_none().then(|| version.read_extents(part.content.clone(), within));
-                    Box::pin(std::future::ready(pieces.ok_or_else(mismatch)))
+                    // Only an encrypted part has a salt.
+                    let pieces = if part.salt.is_none() {
+                        Ok(version.read_extents(part.content.clone(), within))
+                    } else {
+                        Err(mismatch())
+                    };
+                    Box::pin(std::future::ready(pieces))
                 })
             }
         }

@@ -221,12 +221,17 @@ impl Store {
         let started = rewind.sequence;
         let fold = |history: &mut KeyHistory, _: &ObjectKey, row: VersionRow| {
             history.newest.get_or_insert_with(|| row.clone());
-            match (&history.wanted, &row) {
-                (Some(_), _) => {}
-                _ if row.created().wall <= to => history.wanted = Some(row),
-                (None, VersionRow::Version(version)) => history.successor = Some((version.summary.id, row.created().wall)),
-                (None, VersionRow::Marker(marker)) => history.successor = Some((marker.id, marker.last_modified)),
+            if history.wanted.is_some() {
+                return;
             }
+            if row.created().wall <= to {
+                history.wanted = Some(row);
+                return;
+            }
+            history.successor = Some(match &row {
+                VersionRow::Version(version) => (version.summary.id, row.created().wall),
+                VersionRow::Marker(marker) => (marker.id, marker.last_modified),
+            });
         };
         let after = rewind.position.as_deref().and_then(|key| key.parse().ok());
         let page = self.fold_keys(bucket.id, &rewind.prefix, after, fold).await?;
@@ -249,8 +254,9 @@ impl Store {
             let has_expired =
                 |since| periods.iter().any(|(prefix, period)| key.as_bytes().starts_with(prefix) && now.since(since) >= *period);
             // A `null` version has replaced its predecessor.
-            rewind.uncertain +=
-                u64::from(history.successor.is_some_and(|(id, since)| id == VersionId::Null || has_expired(since)));
+            if history.successor.is_some_and(|(id, since)| id == VersionId::Null || has_expired(since)) {
+                rewind.uncertain += 1;
+            }
         }
 
         rewind.position = page.entries.last().map(|(key, _)| key.to_string());
@@ -269,13 +275,13 @@ impl Store {
         let keys: Vec<_> = steps.into_iter().map(|step| self.rewind_key(bucket.id, step, applier)).collect();
         let outcomes: Vec<KeyOutcome> = stream::iter(keys).buffer_unordered(KEYS_AT_ONCE).try_collect().await?;
         for outcome in outcomes {
-            *match outcome {
-                KeyOutcome::Unchanged => &mut rewind.unchanged,
-                KeyOutcome::Restored => &mut rewind.restored,
-                KeyOutcome::Removed => &mut rewind.removed,
-                KeyOutcome::Skipped => &mut rewind.skipped,
-                KeyOutcome::Gone => &mut rewind.uncertain,
-            } += 1;
+            match outcome {
+                KeyOutcome::Unchanged => rewind.unchanged += 1,
+                KeyOutcome::Restored => rewind.restored += 1,
+                KeyOutcome::Removed => rewind.removed += 1,
+                KeyOutcome::Skipped => rewind.skipped += 1,
+                KeyOutcome::Gone => rewind.uncertain += 1,
+            }
         }
         Ok(rewind)
     }

@@ -68,7 +68,8 @@ async fn read(core: &Core, mut from: Bytes, end: &[u8]) -> CatalogResult<(Option
         entries.extend(found.page.entries.into_iter().filter(|(key, _)| **key < *end));
         match found.next.filter(|next| **next < *end) {
             Some(next) => from = next,
-            None => return Ok((found.is_supported.then_some(found.revision), entries)),
+            None if found.is_supported => return Ok((Some(found.revision), entries)),
+            None => return Ok((None, entries)),
         }
     }
 }

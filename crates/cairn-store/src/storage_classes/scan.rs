@@ -149,19 +149,28 @@ impl ClassScan {
         if is_finished || self.checkpoint.is_due() {
             let usage = running.tally.lock().usage;
             let began = running.position.began;
-            progress.running = (!is_finished).then(|| ClassPosition { usage, ..running.position.clone() });
             if is_finished {
+                progress.running = None;
                 let ended = self.query(core.catalog.time()).await?.0;
                 progress.is_all_replicated = !has_layout && usage.iter().all(|class| class.erasure_coded_bytes == 0);
-                progress.counted = progress.is_all_replicated.then_some((began, ended));
-                progress.finished = (!progress.is_all_replicated).then_some(ClassReport { layouts, began, ended, usage });
+                if progress.is_all_replicated {
+                    progress.counted = Some((began, ended));
+                    progress.finished = None;
+                } else {
+                    progress.counted = None;
+                    progress.finished = Some(ClassReport { layouts, began, ended, usage });
+                }
+            } else {
+                progress.running = Some(ClassPosition { usage, ..running.position.clone() });
             }
             if !self.checkpoint.save(core.notes(), &progress).await? {
                 return Ok(false);
             }
             core.classes.seen.lock().1 = progress.finished;
         }
-        self.running = (!is_finished).then_some(running);
+        if !is_finished {
+            self.running = Some(running);
+        }
         Ok(!is_finished)
     }
 
@@ -197,7 +206,10 @@ impl ClassScan {
         }
         let is_finalized = self.query(self.core.catalog.format_status()).await?.format >= StoreFormat::V3;
         if !has_layout {
-            return Ok(is_finalized.then(|| ClassPosition { layouts, began: now.0, only_counts, ..ClassPosition::default() }));
+            if !is_finalized {
+                return Ok(None);
+            }
+            return Ok(Some(ClassPosition { layouts, began: now.0, only_counts, ..ClassPosition::default() }));
         }
         if !is_finalized {
             return Err("erasure coding needs store format 3. Run `cairn admin upgrade finalize-format --apply`".into());

@@ -69,8 +69,12 @@ impl Tally {
         let share = |bytes: u64| bytes / sharers.saturating_mul(references).max(1);
         let length = blob.content.length();
         usage.physical_bytes += share(blob.content.stored_length());
-        usage.erasure_coded_bytes += if blob.content.layout == Layout::ErasureCoded { share(length) } else { 0 };
-        usage.shared_disk_bytes += if is_crowded { share(length) } else { 0 };
+        if blob.content.layout == Layout::ErasureCoded {
+            usage.erasure_coded_bytes += share(length);
+        }
+        if is_crowded {
+            usage.shared_disk_bytes += share(length);
+        }
         let task = |is_required| {
             let spread = if is_required { Spread::Required } else { Spread::Preferred };
             Task { layout: wanted.layout, spread, references }

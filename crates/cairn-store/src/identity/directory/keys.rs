@@ -102,8 +102,10 @@ pub(super) fn is_root(key: &AccessKeyInfo) -> bool {
 /// A root key belongs to the store. Of their account's keys, a member has only those that no one else is known to have made (K4).
 fn is_visible(key: &AccessKeyInfo, actor: &Actor) -> bool {
     let origin = &key.details.origin;
-    !(actor.is_confined() && is_root(key))
-        && (actor.reach != Reach::OwnKeys || origin.creator.is_none() || origin.person() == actor.person.as_deref())
+    if actor.is_confined() && is_root(key) {
+        return false;
+    }
+    actor.reach != Reach::OwnKeys || origin.creator.is_none() || origin.person() == actor.person.as_deref()
 }
 
 fn no_such_key(access_key_id: &str) -> AdministrationError {
@@ -206,10 +208,11 @@ impl Directory {
         // Until an upgrade is finalized, a key expires by catalog time alone (U1).
         let has_wall = self.store.format_status().await?.format >= KeyDetails::KIND.since;
         self.update_key(author, &found, |current| {
-            let ends = now.deadline(current.expires.map_or(lifetime, |before| before.since(now.catalog).min(lifetime)));
+            let remaining = current.expires.map_or(lifetime, |before| before.since(now.catalog));
+            let ends = now.deadline(remaining.min(lifetime));
             let catalog = current.expires.map_or(ends.catalog, |before| before.min(ends.catalog));
             let wall = current.details.expires_wall.map_or(ends.wall, |before| before.min(ends.wall));
-            let expires_wall = has_wall.then_some(Some(wall));
+            let expires_wall = if has_wall { Some(Some(wall)) } else { None };
             Ok(AccessKeyChange { expires: Some(Some(catalog)), expires_wall, ..AccessKeyChange::default() })
         })
         .await

@@ -264,7 +264,7 @@ pub(super) async fn check_key_count(store: &Store, account: AccountId) -> Admini
 fn check_kind(key: &KeyRequest) -> AdministrationResult<()> {
     let administers = |grant: &NamedGrant| grant.scope == NamedScope::Tenant && grant.access == Access::Administer;
     let has_scope = key.scope != KeyScopeRecord::default();
-    Err(Refusal::Invalid.because(
+    let problem =
         if key.user.is_some() && (key.own_buckets || key.manages_users || key.account.is_some() || !key.grants.is_empty()) {
             "a user's key has the permissions and the account of its user, and no others"
         } else if key.own_buckets && (key.account.is_none() || !key.grants.is_empty()) {
@@ -276,8 +276,8 @@ fn check_kind(key: &KeyRequest) -> AdministrationResult<()> {
             "a key that manages users can give any access in its tenant, so it must have full access to the tenant and no scope"
         } else {
             return Ok(());
-        },
-    ))
+        };
+    Err(Refusal::Invalid.because(problem))
 }
 
 /// Names the actor as the creator, if the store's format can hold that.
@@ -294,15 +294,17 @@ async fn person_of(
     origin: &KeyOrigin,
     actor: &Actor,
 ) -> AdministrationResult<Option<String>> {
-    let name = store.account(account).await?.map(|account| account.name).filter(|name| is_person(name));
-    if name.is_some() && origin.manages_users {
+    let account_name = store.account(account).await?.map(|account| account.name);
+    let Some(id) = account_name.filter(|name| is_person(name)) else { return Ok(None) };
+    if origin.manages_users {
         return Err(
             Refusal::Invalid.because("a key that manages users cannot be in a person's account, because its users would be too")
         );
     }
-    let Some(id) = name.filter(|name| Some(name.as_str()) == actor.person.as_deref() && origin.creator.is_some()) else {
+    let is_own_account = actor.person.as_deref() == Some(id.as_str());
+    if !is_own_account || origin.creator.is_none() {
         return Ok(None);
-    };
+    }
     // Only a recorded sign-on lets a later one find this tenant.
     match people::read(store, &PersonRecord::name(Some(tenant.id), &id)).await? {
         Some(person) if person.last_sign_on.is_some() => Ok(Some(id)),

@@ -147,11 +147,11 @@ impl Directory {
         let is_theirs = |id: Option<&str>| own.iter().any(|(_, record)| Some(record.id.as_str()) == id);
         let id = own.first().map(|(_, record)| record.id.clone()).unwrap_or_default();
         let mut removed = RemovedPerson { id, ..RemovedPerson::default() };
-        let mut all = self.all_keys(only).await?;
-        all.retain(|key| !(is_confined && is_root(key)));
-        let made = all.iter().filter(|key| is_theirs(key.details.origin.creator.as_deref()));
+        let mut keys = self.all_keys(only).await?;
+        keys.retain(|key| !(is_confined && is_root(key)));
+        let made = keys.iter().filter(|key| is_theirs(key.details.origin.creator.as_deref()));
         let through_keys: BTreeSet<_> = made.map(|key| Some(format!("key {}", key.access_key_id))).collect();
-        for key in all {
+        for key in keys {
             let origin = &key.details.origin;
             let is_session = key.access_key_id == key.account_name && is_theirs(Some(&key.account_name));
             if is_session && !key.enabled {
@@ -182,7 +182,7 @@ impl Directory {
             let access = session_key.and_then(|key| Some(key.grants.first()?.access));
             let record = PersonRecord { id: account.name, account: Some(account.id), access, ..PersonRecord::default() };
             change(Author::SETUP, store, &PersonRecord::name(Some(account.tenant), &record.id), |old| {
-                old.is_none().then(|| record.clone())
+                if old.is_none() { Some(record.clone()) } else { None }
             })
             .await?;
         }

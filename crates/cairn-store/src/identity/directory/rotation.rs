@@ -100,12 +100,8 @@ impl Directory {
             Some(ids) if !ids.is_empty() => ids,
             _ => {
                 let trashed = self.trash_of(key.tenant).await?;
-                self.buckets(key.tenant)
-                    .await?
-                    .iter()
-                    .map(|bucket| bucket.id)
-                    .chain(trashed.iter().map(|bucket| bucket.id))
-                    .collect()
+                let live = self.buckets(key.tenant).await?;
+                live.iter().map(|bucket| bucket.id).chain(trashed.iter().map(|bucket| bucket.id)).collect()
             }
         };
         ids.sort_unstable();

@@ -45,7 +45,10 @@ impl Directory {
         let is_recorded = has_format_4(store).await?;
         let of_store = if is_recorded { self.record_roles(author, &sign_on).await? } else { None };
         let Some((tenant, access)) = sign_on.membership else {
-            return Ok(of_store.map_or_else(|| ((sign_on.id_in)(""), None), |record| (record.id, record.removed)));
+            return Ok(match of_store {
+                Some(record) => (record.id, record.removed),
+                None => ((sign_on.id_in)(""), None),
+            });
         };
         let id = (sign_on.id_in)(tenant);
         let tenant = find_tenant(store, Some(tenant)).await?;
@@ -78,14 +81,16 @@ impl Directory {
         }
         // This comes first, so that a later sign-on finds every tenant even if this one is interrupted.
         let of_store = people::change(author, store, &PersonRecord::name(None, &id), |old| {
-            let is_known = old.is_some() || is_store_administrator || !roles.is_empty();
+            if old.is_none() && !is_store_administrator && roles.is_empty() {
+                return None;
+            }
             let mut record = old.unwrap_or_else(|| PersonRecord { id: id.clone(), ..PersonRecord::default() });
             for (tenant, id, _) in &roles {
                 if record.tenants.iter().all(|(known, _)| known != tenant) {
                     record.tenants.push((*tenant, id.clone()));
                 }
             }
-            is_known.then_some(PersonRecord { is_store_administrator, last_sign_on: Some(now), ..record })
+            Some(PersonRecord { is_store_administrator, last_sign_on: Some(now), ..record })
         })
         .await?;
         for (tenant, id) in of_store.iter().flat_map(|record| &record.tenants) {
@@ -94,7 +99,10 @@ impl Directory {
             store.core.random.fill(&mut account.0);
             let new = PersonRecord { id: id.clone(), account: Some(account), ..PersonRecord::default() };
             let record = people::change(author, store, &PersonRecord::name(Some(*tenant), id), |old| {
-                let record = old.or_else(|| access.map(|_| new.clone()))?;
+                if old.is_none() && access.is_none() {
+                    return None;
+                }
+                let record = old.unwrap_or_else(|| new.clone());
                 let last_sign_on = if access.is_some() { Some(now) } else { record.last_sign_on };
                 Some(PersonRecord {
                     access,
@@ -107,11 +115,8 @@ impl Directory {
             // A session key from before format 4 has no cap. A disabled one must stay, or the next sign-on would replace it.
             let Some(PersonRecord { id, .. }) = record else { continue };
             let exceeds = |grant: &Grant| Some(grant.access) > access;
-            if store
-                .access_key_info(&id)
-                .await?
-                .is_some_and(|key| key.tenant == *tenant && key.enabled && key.grants.iter().any(exceeds))
-            {
+            let session_key = store.access_key_info(&id).await?;
+            if session_key.is_some_and(|key| key.tenant == *tenant && key.enabled && key.grants.iter().any(exceeds)) {
                 self.ensure_revoked(author, &id).await?;
             }
         }

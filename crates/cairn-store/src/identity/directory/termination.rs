@@ -74,16 +74,18 @@ impl Job for Deletion {
             let mut due = directory.terminations().await?;
             due.retain(|TerminatedTenant { order, .. }| {
                 let is_held = delayed.includes_unless_recent(order.ordered) && holds(Rule::M7Start);
-                let is_due = (now.catalog >= order.due.catalog || !holds(Rule::M7CatalogTime))
-                    && (now.wall >= order.due.wall || !holds(Rule::M7Wall));
+                let is_due_in_catalog = now.catalog >= order.due.catalog || !holds(Rule::M7CatalogTime);
+                let is_due = is_due_in_catalog && (now.wall >= order.due.wall || !holds(Rule::M7Wall));
                 order.has_begun || (is_due && !is_held)
             });
             self.attempts
                 .retain(|tenant, attempt| due.iter().any(|due| due.id == *tenant && due.order.ordered == attempt.ordered));
+            if due.is_empty() {
+                return Ok(false);
+            }
             // After a rollback, the catalog may hold a termination that had been undone (P5).
-            if due.is_empty()
-                || (directory.store.core.catalog.generations().await?.has_unreviewed_loss() && holds(Rule::M7Review))
-            {
+            let generations = directory.store.core.catalog.generations().await?;
+            if generations.has_unreviewed_loss() && holds(Rule::M7Review) {
                 return Ok(false);
             }
             let mut has_more = false;

@@ -48,7 +48,8 @@ impl CommitError for AdministrationError {
 
 /// A bucket without data needs no room for any.
 fn addition(size: Size) -> Addition {
-    Addition { data: Some(size.data).filter(|data| *data > 0), metadata: size.metadata }
+    let data = if size.data > 0 { Some(size.data) } else { None };
+    Addition { data, metadata: size.metadata }
 }
 
 fn change_to(terms: TrashRecord) -> BucketConfigChange {
@@ -112,7 +113,10 @@ impl Directory {
     /// Moves a bucket to the trash. Errors: [`StoreError::ObjectLock`] while a version may be locked.
     pub async fn trash_bucket(&self, author: &Author, bucket: &Bucket, by: DeletedBy) -> AdministrationResult<TrashedBucket> {
         let is_withheld = match by {
-            DeletedBy::Tenant => self.check_trash_size(bucket.tenant, bucket.id).await.map(|()| false)?,
+            DeletedBy::Tenant => {
+                self.check_trash_size(bucket.tenant, bucket.id).await?;
+                false
+            }
             DeletedBy::Operator => self.store.tenant(bucket.tenant).await?.is_none_or(|tenant| tenant.uid.is_none()),
             DeletedBy::StoreAdministrator => true,
         };
@@ -122,7 +126,8 @@ impl Directory {
         }
         let outcome = self.databases.trash_bucket(author, bucket.id, self.store.config().trash.keep_for).await;
         if is_withheld && matches!(outcome, Err(AdministrationError::Store(StoreError::ObjectLock(_)))) {
-            self.set_terms(author, bucket.id, bucket.config.get().ok().flatten().copied().unwrap_or_default()).await?;
+            let earlier_terms = bucket.config.get::<TrashRecord>().ok().flatten().copied().unwrap_or_default();
+            self.set_terms(author, bucket.id, earlier_terms).await?;
         }
         outcome
     }

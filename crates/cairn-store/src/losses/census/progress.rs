@@ -101,7 +101,8 @@ impl RunningCensus {
             let row = || RowName { table, key: key.to_vec() };
             match extent {
                 Extent::Blob { id, offset, length } if self.blobs.contains(&id) => {
-                    found.references.insert((id, name), Reference { offset, length, live_row: is_live.then(row) });
+                    let live_row = if is_live { Some(row()) } else { None };
+                    found.references.insert((id, name), Reference { offset, length, live_row });
                 }
                 Extent::Inline { id, length } if is_live && self.bodies.contains(&id.0) => {
                     found.bodies.insert(id.0, NeededBody { bytes: length as u32, row: row() });
