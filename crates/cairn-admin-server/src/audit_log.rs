@@ -236,7 +236,9 @@ impl AuditEntry {
         }
         // A URL with a password is rejected, but its request is logged too.
         for name in ["s3", "vaultAddress"] {
-            if let Some(url) = inputs.get_mut(name).filter(|url| url.as_str().is_some_and(|url| url.contains(['@', '?']))) {
+            if let Some(url) = inputs.get_mut(name)
+                && url.as_str().is_some_and(|text| text.contains(['@', '?']))
+            {
                 *url = "(invalid)".into();
             }
         }
@@ -266,19 +268,22 @@ impl AuditEntry {
 
 /// Keeps numbers and booleans typed, so that JSON logs do not quote them.
 fn log_value(value: &Value) -> Option<Box<dyn field::Value>> {
-    Some(match value {
-        Value::Null => return None,
-        Value::Bool(flag) => Box::new(*flag),
-        Value::Number(number) if number.is_u64() => Box::new(number.as_u64()?),
-        Value::Number(number) => Box::new(number.as_i64()?),
-        other => Box::new(match text(other) {
-            // Only a document, or a list in a refused request, can be this long.
-            long if long.len() > BODY_BYTES_MAX => {
-                format!("{}… ({} bytes)", &long[..long.floor_char_boundary(BODY_BYTES_MAX)], long.len())
-            }
-            short => short,
-        }),
-    })
+    match value {
+        Value::Null => None,
+        Value::Bool(flag) => Some(Box::new(*flag)),
+        Value::Number(number) if number.is_u64() => Some(Box::new(number.as_u64()?)),
+        Value::Number(number) => Some(Box::new(number.as_i64()?)),
+        other => Some(Box::new(truncated(text(other)))),
+    }
+}
+
+/// Only a document, or a list in a refused request, can exceed the limit.
+fn truncated(text: String) -> String {
+    if text.len() <= BODY_BYTES_MAX {
+        return text;
+    }
+    let end = text.floor_char_boundary(BODY_BYTES_MAX);
+    format!("{}… ({} bytes)", &text[..end], text.len())
 }
 
 /// Formats a list as `a,b` and a grant as `bucket:photos:read` or `tenant:administer`.

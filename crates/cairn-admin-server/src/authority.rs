@@ -62,11 +62,11 @@ impl Authority {
                 (inputs.body.as_object_mut().ok_or_else(|| ApiError::invalid("the request body must be an object"))?, "tenant")
             }
         };
-        if !fix(fields, name, tenant) {
+        if !set_or_verify(fields, name, tenant) {
             return Err(forbidden(format!("you have access only to the tenant {tenant}")));
         }
         if let Self::Member { account, .. } = self
-            && !fix(fields, "account", account)
+            && !set_or_verify(fields, "account", account)
         {
             return Err(forbidden("you can manage only the keys of your own account"));
         }
@@ -80,22 +80,17 @@ impl Authority {
         if key.credentials.is_some() || key.grants.iter().any(|grant| grant.scope == Scope::Store) {
             return Err(forbidden("only a store administrator may import a key or create a root key"));
         }
-        match self {
-            Self::Member { access, .. }
-                if key.own_buckets
-                    || key.manage_users
-                    || key.user.is_some()
-                    || key.grants.iter().any(|grant| grant.access > *access) =>
-            {
-                Err(forbidden("a key cannot have more access than you have; ask a tenant administrator"))
-            }
-            _ => Ok(()),
+        let Self::Member { access, .. } = self else { return Ok(()) };
+        let has_wider_grant = key.grants.iter().any(|grant| grant.access > *access);
+        if key.own_buckets || key.manage_users || key.user.is_some() || has_wider_grant {
+            return Err(forbidden("a key cannot have more access than you have; ask a tenant administrator"));
         }
+        Ok(())
     }
 }
 
 /// Sets a field that is absent. Returns `false` if it has another value.
-fn fix(fields: &mut Map<String, Value>, name: &str, value: &str) -> bool {
+fn set_or_verify(fields: &mut Map<String, Value>, name: &str, value: &str) -> bool {
     let given = fields.insert(name.to_owned(), value.into());
     given.is_none_or(|given| given.is_null() || given == value)
 }

@@ -168,7 +168,8 @@ impl Backend {
 
     /// The progress of an embedded zone that has not checked all its segments (B17).
     pub fn opening(&self, zone: ZoneIndex) -> Option<api::ZoneOpening> {
-        let progress = self.log().and(self.slots[zone.get()].opening())?;
+        let Mode::Directories(_) = &self.form else { return None };
+        let progress = self.slots[zone.get()].opening()?;
         Some(api::ZoneOpening { checked_segments: progress.checked, total_segments: progress.total })
     }
 

@@ -57,7 +57,10 @@ impl Backups {
 
     /// Stops the running backup, and waits a limited time for it. Returns `None` if none is running.
     pub(crate) async fn stop(&self) -> Option<api::Backup> {
-        let (run, _) = self.latest.lock().clone().filter(|(run, _)| run.control.end().is_none())?;
+        let (run, _) = self.latest.lock().clone()?;
+        if run.control.end().is_some() {
+            return None;
+        }
         run.control.stop();
         run.control.wait(STOP_TIMEOUT).await;
         self.latest()

@@ -45,8 +45,9 @@ impl Caller {
     /// The name of the caller's token, also if they have used it to sign in to the console.
     pub fn token(&self) -> Option<&str> {
         let Self::Network { credential: Credential::Token(name), .. } = self else { return None };
+        let name = name.strip_prefix("console:").unwrap_or(name);
         // The console describes the holder of any other link with a space, which no token's name has.
-        Some(name.strip_prefix("console:").unwrap_or(name)).filter(|name| !name.contains(' '))
+        if name.contains(' ') { None } else { Some(name) }
     }
 
     /// Whether the caller uses the console.

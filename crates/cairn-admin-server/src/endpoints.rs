@@ -18,7 +18,9 @@ pub struct PublicUrl {
 
 impl PublicUrl {
     fn new(is_https: bool, host: String, port: Option<u16>) -> Self {
-        Self { is_https, host, port: port.filter(|port| *port != if is_https { 443 } else { 80 }) }
+        let default_port = if is_https { 443 } else { 80 };
+        let port = if port == Some(default_port) { None } else { port };
+        Self { is_https, host, port }
     }
 
     /// The URL of a listener that clients reach directly. The first of `domains` is taken to be its name.
@@ -48,16 +50,17 @@ impl FromStr for PublicUrl {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let parse = || {
-            let uri: Uri = text.trim().to_ascii_lowercase().parse().ok()?;
-            let scheme = uri.scheme_str()?;
-            let authority = uri.authority()?;
-            let has_valid_port = authority.as_str() == authority.host() || authority.port().is_some();
-            let is_origin = uri.path() == "/" && uri.query().is_none() && !text.contains(['@', '#', '*']);
-            let is_valid = ["http", "https"].contains(&scheme) && !authority.host().is_empty() && has_valid_port && is_origin;
-            is_valid.then(|| Self::new(scheme == "https", authority.host().to_owned(), authority.port_u16()))
-        };
-        parse().ok_or("expected an http or https URL without a path, such as https://s3.example.org")
+        const INVALID: &str = "expected an http or https URL without a path, such as https://s3.example.org";
+        let uri: Uri = text.trim().to_ascii_lowercase().parse().map_err(|_| INVALID)?;
+        let scheme = uri.scheme_str().ok_or(INVALID)?;
+        let authority = uri.authority().ok_or(INVALID)?;
+        let has_valid_port = authority.as_str() == authority.host() || authority.port().is_some();
+        let is_origin = uri.path() == "/" && uri.query().is_none() && !text.contains(['@', '#', '*']);
+        let is_valid = ["http", "https"].contains(&scheme) && !authority.host().is_empty() && has_valid_port && is_origin;
+        if !is_valid {
+            return Err(INVALID);
+        }
+        Ok(Self::new(scheme == "https", authority.host().to_owned(), authority.port_u16()))
     }
 }
 

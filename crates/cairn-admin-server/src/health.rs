@@ -61,11 +61,11 @@ impl Admin {
 
     /// Whether the gateway serves reads although PostgreSQL has no primary, or disks are read-only.
     pub fn serves_only_reads(&self) -> bool {
-        !self.stopping.load(Ordering::Relaxed)
-            && self.database.get().is_some_and(|database| {
-                (database.backend.reads_from_standbys() && database.backend.has_two_zones())
-                    || database.backend.reads_from_read_only_disks()
-            })
+        if self.stopping.load(Ordering::Relaxed) {
+            return false;
+        }
+        let Some(Database { backend, .. }) = self.database.get() else { return false };
+        (backend.reads_from_standbys() && backend.has_two_zones()) || backend.reads_from_read_only_disks()
     }
 }
 

@@ -68,7 +68,9 @@ pub async fn check_names_are_known(database: &Database) -> ApiResult<()> {
 /// Groups buckets by the number of their database.
 pub fn by_database(ids: impl Iterator<Item = BucketId>) -> BTreeMap<usize, Vec<BucketId>> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
-    ids.for_each(|id| groups.entry(id.database()).or_default().push(id));
+    for id in ids {
+        groups.entry(id.database()).or_default().push(id);
+    }
     groups
 }
 
@@ -86,8 +88,11 @@ pub async fn name_tenants(store: &Store, tenants: Vec<&mut String>) -> ApiResult
 
 /// Parses a position that consists of two parts.
 pub fn parse_key_position<A: std::str::FromStr, B: std::str::FromStr>(text: &str) -> ApiResult<(A, B)> {
-    let parsed = text.rsplit_once(':').and_then(|(first, second)| Some((first.parse().ok()?, second.parse().ok()?)));
-    parsed.ok_or_else(|| ApiError::invalid("`after` must be the `next` value of the previous response"))
+    let invalid = || ApiError::invalid("`after` must be the `next` value of the previous response");
+    let (first, second) = text.rsplit_once(':').ok_or_else(invalid)?;
+    let first = first.parse::<A>().map_err(|_| invalid())?;
+    let second = second.parse::<B>().map_err(|_| invalid())?;
+    Ok((first, second))
 }
 
 pub fn object_key(text: &str) -> ApiResult<ObjectKey> {

@@ -105,10 +105,12 @@ impl OutageScope {
             return Err(refusal(&cause));
         }
         // Standbys may still serve reads, but the change would take effect in only some databases.
-        match first.additional.iter().position(|database| *self == Self::All && !database.backend.has_primary()) {
-            Some(index) => Err(refusal(&format!("catalog database {} has no primary", index + 1))),
-            None => Ok(()),
+        if *self == Self::All
+            && let Some(index) = first.additional.iter().position(|database| !database.backend.has_primary())
+        {
+            return Err(refusal(&format!("catalog database {} has no primary", index + 1)));
         }
+        Ok(())
     }
 
     /// Corrects the error of a change during which an outage began. An earlier commit of that change may have succeeded.
@@ -116,7 +118,10 @@ impl OutageScope {
         if error.code != FailureCode::Unavailable {
             return error;
         }
-        self.outage(first).await.map_or(error, |cause| StoreError::OutcomeUnknown(cause).into())
+        match self.outage(first).await {
+            Some(cause) => StoreError::OutcomeUnknown(cause).into(),
+            None => error,
+        }
     }
 }
 

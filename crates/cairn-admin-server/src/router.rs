@@ -155,13 +155,16 @@ async fn change(
     mut work: BoxFuture<'static, ApiResult<Done>>,
 ) -> ApiResult<Done> {
     scope.check_change(first).await?;
-    let finished = if *scope == OutageScope::All { None } else { scope.unless_unavailable(first, &mut work).await.ok() };
-    if finished.is_none() && *scope != OutageScope::All {
+    let outcome = if *scope == OutageScope::All {
+        work.await
+    } else if let Ok(outcome) = scope.unless_unavailable(first, &mut work).await {
+        outcome
+    } else {
         // The change of one bucket now waits for its database, and must not delay the others. Its commits detect conflicts, as
         // they must between gateways.
         guards.clear();
-    }
-    let outcome = if let Some(outcome) = finished { outcome } else { work.await };
+        work.await
+    };
     match outcome {
         Ok(done) => Ok(done),
         Err(error) => Err(scope.qualify(first, error).await),

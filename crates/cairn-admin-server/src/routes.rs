@@ -76,7 +76,7 @@ impl Routes {
             let work = async move {
                 let body = handler(context, request).await?;
                 // Only the response has the ID of a generated key.
-                let logged = E::OPERATION.action.and_then(|_| serde_json::to_value(&body).ok());
+                let logged = if E::OPERATION.action.is_some() { serde_json::to_value(&body).ok() } else { None };
                 let access_key_id = logged.and_then(|body| body.get("accessKeyId").cloned());
                 let mut response = connections::json(StatusCode::OK, &body);
                 if let Some(revision) = revision_of(&body).and_then(|revision| revision.as_str().parse().ok()) {

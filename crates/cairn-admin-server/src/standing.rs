@@ -80,6 +80,8 @@ impl Gateway for Admin {
 
 async fn tokens(admin: &Admin) -> ApiResult<Option<Tokens>> {
     let Some(source) = admin.tokens.get().cloned() else { return Ok(None) };
-    let loaded = tokio::task::spawn_blocking(move || source.load()).await.ok().and_then(Result::ok);
-    loaded.map(Some).ok_or_else(|| ApiError::unavailable("the gateway cannot read its token file. Nothing was changed."))
+    match tokio::task::spawn_blocking(move || source.load()).await {
+        Ok(Ok(tokens)) => Ok(Some(tokens)),
+        _ => Err(ApiError::unavailable("the gateway cannot read its token file. Nothing was changed.")),
+    }
 }

@@ -35,7 +35,10 @@ pub async fn start(admin: &Admin, first: &Database, request: &NewAudit) -> ApiRe
     let mut config = AuditOptions::default();
     match request.bytes_per_second {
         Some(0) => return Err(ApiError::invalid("bytesPerSecond must be at least 1")),
-        Some(bytes) => (config.bytes_per_second, config.is_rate_per_gateway) = (bytes, false),
+        Some(bytes) => {
+            config.bytes_per_second = bytes;
+            config.is_rate_per_gateway = false;
+        }
         None => {}
     }
     match request.settle_seconds {
@@ -53,10 +56,14 @@ pub async fn start(admin: &Admin, first: &Database, request: &NewAudit) -> ApiRe
             config.bucket = Some(AuditedBucket { id: bucket.id, tenant: tenant.name.to_string(), name: bucket.name.to_string() });
         }
         (None, Some(_)) => return Err(ApiError::invalid("an audit cannot be limited to a tenant; name one of its buckets too")),
-        (None, None) => config.bytes_per_second = (config.bytes_per_second / (1 + first.additional.len() as u64)).max(1),
+        (None, None) => {
+            let database_count = 1 + first.additional.len() as u64;
+            config.bytes_per_second = (config.bytes_per_second / database_count).max(1);
+        }
     }
     let running = || ApiError::new(FailureCode::Exists, "an audit is already running; wait for it or stop it");
-    if reports(first).await?.0.iter().any(|report| report.end.is_none()) {
+    let (previous, _) = reports(first).await?;
+    if previous.iter().any(|report| report.end.is_none()) {
         return Err(running());
     }
     if config.bucket.is_none() {
@@ -98,10 +105,14 @@ pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
     reports.retain(|report| Some(report.started) == latest);
     let mut summaries = reports.iter().map(|report| shown(report, &names));
     let mut all = summaries.next().ok_or_else(none)?;
-    summaries.for_each(|additional| merge(&mut all, additional));
+    for additional in summaries {
+        merge(&mut all, additional);
+    }
     let cause = api::describe_outage(&unavailable);
-    if cause.is_some() || (all.state == AuditState::Done && reports.len() < database.databases().count()) {
-        if all.state == AuditState::Done {
+    let is_done = all.state == AuditState::Done;
+    let missed_a_database = is_done && reports.len() < database.databases().count();
+    if cause.is_some() || missed_a_database {
+        if is_done {
             let reason = cause.unwrap_or_else(|| "it did not cover every catalog database. Run it again".to_owned());
             all.state = AuditState::Failed;
             all.reason = Some(reason);
@@ -122,7 +133,10 @@ pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
     let listed: Vec<_> = reports.into_iter().flat_map(|report| report.damaged).take(DAMAGED_LISTED_MAX).collect();
     let tenants = TenantNames::read(&database.store, listed.iter().map(|damaged| TenantId(damaged.tenant)));
     // The report must stay readable while the catalog is unavailable.
-    let tenants = tokio::time::timeout(NAMES_TIMEOUT, tenants).await.ok().and_then(Result::ok).unwrap_or_default();
+    let tenants = match tokio::time::timeout(NAMES_TIMEOUT, tenants).await {
+        Ok(Ok(names)) => names,
+        _ => TenantNames::default(),
+    };
     for damaged in listed {
         all.damaged_objects.push(api::DamagedObject {
             tenant: tenants.known(TenantId(damaged.tenant)),
@@ -140,10 +154,8 @@ pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
 
 /// Adds the report of an additional database. The combined audit is done only when every database's audit is done.
 fn merge(all: &mut api::Audit, additional: api::Audit) {
-    let is_over = |state| matches!(state, AuditState::Done | AuditState::Stopped | AuditState::Failed);
-    if additional.state == AuditState::Failed
-        || (is_over(all.state) && all.state != AuditState::Failed && additional.state != AuditState::Done)
-    {
+    let ended_without_failure = matches!(all.state, AuditState::Done | AuditState::Stopped);
+    if additional.state == AuditState::Failed || (ended_without_failure && additional.state != AuditState::Done) {
         all.state = additional.state;
         all.reason = additional.reason;
     }

@@ -28,10 +28,12 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 /// A kind is accepted in any letter case, and each of its spellings would cost a whole document.
 fn check_distinct(planned: &PlannedSettings) -> ApiResult<()> {
     let mut kinds = BTreeSet::new();
-    match planned.documents.keys().find(|kind| !kinds.insert(kind.to_ascii_lowercase())) {
-        Some(kind) => Err(ApiError::invalid(format!("the kind of configuration {kind:?} is given twice; send each kind once"))),
-        None => Ok(()),
+    for kind in planned.documents.keys() {
+        if !kinds.insert(kind.to_ascii_lowercase()) {
+            return Err(ApiError::invalid(format!("the kind of configuration {kind:?} is given twice; send each kind once")));
+        }
     }
+    Ok(())
 }
 
 async fn compare(database: &Database, tenant: Option<&str>, name: &str, planned: &PlannedSettings) -> ApiResult<SettingsCheck> {
@@ -63,7 +65,9 @@ async fn check(context: &RequestContext, tenant: Option<&str>, name: &str, plann
         find_with_settings(database, &tenant, name).await?
     };
     let mut changes = Vec::new();
-    changes.extend(planned.rate.map(limits::change_to).transpose()?);
+    if let Some(rate) = planned.rate {
+        changes.push(limits::change_to(rate)?);
+    }
     for (kind, document) in &planned.documents {
         bucket_config::check_kind(&context.caller, kind)?;
         changes.push(if bucket_policy::is_kind(kind) {
@@ -81,7 +85,10 @@ async fn check(context: &RequestContext, tenant: Option<&str>, name: &str, plann
         bucket.config.apply(change);
     }
     let is_versioned = planned.versioning.unwrap_or(bucket.versioning == Versioning::Enabled);
-    contradiction(&bucket, is_versioned).map_or(Ok(()), |why| Err(StoreError::BucketState(why).into()))
+    if let Some(why) = contradiction(&bucket, is_versioned) {
+        return Err(StoreError::BucketState(why).into());
+    }
+    Ok(())
 }
 
 /// Why the catalog would refuse one of the steps that lead to this state.

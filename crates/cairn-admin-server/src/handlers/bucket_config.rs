@@ -38,10 +38,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 /// For the other kinds, the S3 API makes further checks, such as of the bucket's ACL. A tenant must not get around those.
 pub(super) fn check_kind(caller: &Caller, kind: &str) -> ApiResult<()> {
-    if caller.is_confined()
-        && !bucket_policy::is_kind(kind)
-        && !["cors", "encryption", "lifecycle", LIFECYCLE_RULES, "website"].iter().any(|open| open.eq_ignore_ascii_case(kind))
-    {
+    let open_kinds = ["cors", "encryption", "lifecycle", LIFECYCLE_RULES, "website"];
+    let is_open_to_tenants = bucket_policy::is_kind(kind) || open_kinds.iter().any(|open| open.eq_ignore_ascii_case(kind));
+    if caller.is_confined() && !is_open_to_tenants {
         let message =
             "a tenant administrator can change cors, encryption, lifecycle, policy and website here; use an S3 client for others";
         return Err(ApiError::new(FailureCode::Forbidden, message));
@@ -51,7 +50,9 @@ pub(super) fn check_kind(caller: &Caller, kind: &str) -> ApiResult<()> {
 
 pub async fn get(database: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<BucketConfigDocument> {
     if bucket_policy::is_kind(kind) {
-        return bucket_policy::view(&find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?);
+        let tenant = find_tenant(&database.store, tenant).await?;
+        let bucket = find_with_settings(database, &tenant, name).await?;
+        return bucket_policy::view(&bucket);
     }
     let (kind, bucket) = find(database, tenant, name, kind).await?;
     Ok(BucketConfigDocument { document: read(database, kind, &bucket).await?, warnings: kind.warnings(&bucket.config) })
@@ -80,15 +81,18 @@ pub(super) async fn differs(database: &Database, bucket: &Bucket, kind: &str, do
 }
 
 async fn read(database: &Database, kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<Option<String>> {
-    let mut found = text(kind, bucket)?;
-    // The remark also makes the operator set the configuration again.
-    if let (Some(document), Ok(Some(LoggingRecord { target_id, .. }))) = (&mut found, bucket.config.get())
-        && kind.name == "logging"
-        && matches!(outage::read(database, target_id.database(), database.objects.bucket_by_id(*target_id)).await?, Some(None))
+    let Some(mut document) = text(kind, bucket)? else { return Ok(None) };
+    if kind.name == "logging"
+        && let Ok(Some(LoggingRecord { target_id, .. })) = bucket.config.get()
     {
-        document.push_str("<!-- The target bucket was deleted, so the logs are lost. Set the configuration again. -->");
+        let target = outage::read(database, target_id.database(), database.objects.bucket_by_id(*target_id)).await?;
+        let is_deleted = matches!(target, Some(None));
+        if is_deleted {
+            // The remark also makes the operator set the configuration again.
+            document.push_str("<!-- The target bucket was deleted, so the logs are lost. Set the configuration again. -->");
+        }
     }
-    Ok(found)
+    Ok(Some(document))
 }
 
 /// Binds a change of the logging configuration to its target. Any other change stays as it is.
@@ -143,7 +147,8 @@ pub(super) async fn change_to(
     document: Option<&str>,
 ) -> ApiResult<BucketConfigChange> {
     let Some(document) = document else { return Ok((kind.delete)()) };
-    bind(database, bucket, kind.import(bucket, document).map_err(|error| rejected(kind.name, &error))?).await
+    let change = kind.import(bucket, document).map_err(|error| rejected(kind.name, &error))?;
+    bind(database, bucket, change).await
 }
 
 fn with_minimum_size_of(bucket: &Bucket, change: BucketConfigChange) -> BucketConfigChange {
@@ -156,7 +161,10 @@ fn with_minimum_size_of(bucket: &Bucket, change: BucketConfigChange) -> BucketCo
 }
 
 async fn find(database: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<(&'static ConfigDocument, Bucket)> {
-    Ok((kind_named(kind)?, find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?))
+    let kind = kind_named(kind)?;
+    let tenant = find_tenant(&database.store, tenant).await?;
+    let bucket = find_with_settings(database, &tenant, name).await?;
+    Ok((kind, bucket))
 }
 
 pub(super) fn kind_named(kind: &str) -> ApiResult<&'static ConfigDocument> {

@@ -81,11 +81,15 @@ async fn show(database: &Database, tenant: Option<&str>, name: &str) -> ApiResul
 
 /// The target of a bucket's server access logs can be in another database.
 async fn log_warnings(database: &Database, bucket: &stored::Bucket) -> Vec<String> {
-    let target = bucket.config.get::<LoggingRecord>().ok().flatten().map_or(0, |logging| logging.target_id.database());
+    let target = match bucket.config.get::<LoggingRecord>() {
+        Ok(Some(logging)) => logging.target_id.database(),
+        _ => 0,
+    };
     let warnings = async { ApiResult::Ok(database.server_logs.warnings_of(bucket).await) };
-    outage::read(database, target, warnings).await.ok().flatten().unwrap_or_else(|| {
-        vec![format!("The server access logs wait, because catalog database {target}, which has their target, is unavailable.")]
-    })
+    if let Ok(Some(warnings)) = outage::read(database, target, warnings).await {
+        return warnings;
+    }
+    vec![format!("The server access logs wait, because catalog database {target}, which has their target, is unavailable.")]
 }
 
 /// The bucket has `config` from its first commit.
@@ -181,21 +185,23 @@ async fn configure(
 async fn set_object_lock(context: &RequestContext, tenant: Option<&str>, name: &str, request: ObjectLock) -> ApiResult<Bucket> {
     let database = context.database()?;
     let found = find_bucket(&database.store, &find_tenant(&database.store, tenant).await?, name).await?;
-    let default_retention = request.default_retention.map(|DefaultRetention { mode, days }| {
-        if !(1..=stored::RetentionPeriod::DAYS_MAX).contains(&days) {
-            let message = format!("the retention period must be 1 to {} days, got {days}", stored::RetentionPeriod::DAYS_MAX);
-            return Err(ApiError::invalid(message));
-        }
-        let mode = match mode {
-            RetentionMode::Governance => stored::RetentionMode::Governance,
-            RetentionMode::Compliance => stored::RetentionMode::Compliance,
-        };
-        Ok(stored::DefaultRetention { mode, period: stored::RetentionPeriod::Days(days) })
-    });
-    let lock = stored::LockConfiguration { default_retention: default_retention.transpose()? };
+    let default_retention = request.default_retention.map(stored_retention).transpose()?;
+    let lock = stored::LockConfiguration { default_retention };
     // The operator sets it for tenants, and the tenant's writes would fail under a longer default (M5).
     configure(&context.author.within_limits(&database.metering), context, &found, &[BucketSetting::ObjectLock(lock)]).await?;
     get(database, tenant, name).await
+}
+
+fn stored_retention(DefaultRetention { mode, days }: DefaultRetention) -> ApiResult<stored::DefaultRetention> {
+    if !(1..=stored::RetentionPeriod::DAYS_MAX).contains(&days) {
+        let message = format!("the retention period must be 1 to {} days, got {days}", stored::RetentionPeriod::DAYS_MAX);
+        return Err(ApiError::invalid(message));
+    }
+    let mode = match mode {
+        RetentionMode::Governance => stored::RetentionMode::Governance,
+        RetentionMode::Compliance => stored::RetentionMode::Compliance,
+    };
+    Ok(stored::DefaultRetention { mode, period: stored::RetentionPeriod::Days(days) })
 }
 
 /// A position is `KEY:SEQUENCE`.
@@ -209,9 +215,9 @@ async fn locks(database: &Database, name: &str, filter: BucketFilter) -> ApiResu
     let page = database.stores.get(bucket.id.database())?.scan_versions(request).await?;
     let mut found = Locks::default();
     let now = wall_time();
-    for lock in
-        page.entries.iter().filter_map(|(_, row)| if let VersionRow::Version(row) = row { row.details.lock } else { None })
-    {
+    for (_, row) in &page.entries {
+        let VersionRow::Version(version) = row else { continue };
+        let Some(lock) = version.details.lock else { continue };
         found.legal_holds += u64::from(lock.legal_hold == LegalHold::On);
         if let Some(retention) = lock.retention.filter(|retention| retention.until > now) {
             let of_mode = match retention.mode {
@@ -240,7 +246,8 @@ pub async fn delete(author: &Author, database: &Database, name: &str, removal: &
 }
 
 async fn view(database: &Database, tenant: &administered::Tenant, entry: &stored::Bucket) -> ApiResult<Bucket> {
-    Ok(views(database, &TenantNames::of(tenant), vec![entry.clone()]).await?.pop().ok_or(StoreError::NoSuchBucket)?)
+    let mut buckets = views(database, &TenantNames::of(tenant), vec![entry.clone()]).await?;
+    Ok(buckets.pop().ok_or(StoreError::NoSuchBucket)?)
 }
 
 /// What one database has of some buckets.
@@ -267,9 +274,8 @@ async fn contents(database: &Database, number: usize, ids: Vec<BucketId>) -> (us
 /// name and the owner. A bucket that was deleted in the meantime is skipped.
 pub async fn views(database: &Database, names: &TenantNames, entries: Vec<stored::Bucket>) -> ApiResult<Vec<Bucket>> {
     let tenants: Vec<_> = entries.iter().map(|entry| entry.tenant).collect();
-    let reads =
-        by_database(entries.iter().map(|entry| entry.id)).into_iter().map(|(number, ids)| contents(database, number, ids));
-    let reads = futures::future::join_all(reads);
+    let groups = by_database(entries.iter().map(|entry| entry.id));
+    let reads = futures::future::join_all(groups.into_iter().map(|(number, ids)| contents(database, number, ids)));
     let (reads, blocks) = tokio::join!(reads, database.directory.inherited_blocks(&tenants));
     let mut reads = BTreeMap::from_iter(reads);
     let blocks = blocks?;
@@ -303,7 +309,7 @@ fn describe(
     let problem = usage.err().map(problem_of);
     let access = authorizer::bucket_facts(found, inherited);
     // The name's record has another creation time than the bucket, and would give a wrong alias.
-    let alias = problem.is_none().then(|| found.alias());
+    let alias = if problem.is_none() { Some(found.alias()) } else { None };
     let has_website = matches!(found.config.get::<WebsiteRecord>(), Ok(Some(_)));
     Bucket {
         name: found.name.to_string(),

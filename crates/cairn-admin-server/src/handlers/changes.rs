@@ -103,7 +103,7 @@ async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> 
             next = rest;
         } else {
             unavailable.push(number);
-            next = (number < first.additional.len()).then_some((number + 1, 0));
+            next = if number < first.additional.len() { Some((number + 1, 0)) } else { None };
         }
         if only.is_none() {
             break;
@@ -161,7 +161,7 @@ fn rejected_view(queue: &QueueRecord, SetAsideChange { change, cause, is_first }
         version_id: change.version_id(queue.bucket).map(|id| id.to_string()),
         event: change.record.event.name().to_owned(),
         time: iso8601(change.record.time.0),
-        cause: (is_first || replicates).then_some(cause),
+        cause: if is_first || replicates { Some(cause) } else { None },
     }
 }
 
@@ -179,8 +179,10 @@ async fn rejected(
         return Ok(List::new(Vec::new(), None));
     };
     let (queue, change) = page.next;
-    let next = format!("{}:{queue}", change.map(|(key, sequence)| format!("{key}:{sequence}")).unwrap_or_default());
-    Ok(List::new(page.changes.into_iter().map(|change| rejected_view(&page.queue, change)).collect(), Some(next)))
+    let position_in_queue = change.map(|(key, sequence)| format!("{key}:{sequence}")).unwrap_or_default();
+    let next = format!("{position_in_queue}:{queue}");
+    let items = page.changes.into_iter().map(|change| rejected_view(&page.queue, change)).collect();
+    Ok(List::new(items, Some(next)))
 }
 
 async fn resolve(
@@ -200,7 +202,8 @@ async fn rewind(author: &Author, database: &Database, bucket: &Bucket, request: 
     let RewindBucket { to, prefix, apply, after, restart } = request;
     let now = wall_time();
     let to = cairn_config::value::past_time(&to, Duration::from_millis(now.0));
-    let to = WallTime(to.map_err(|error| ApiError::invalid(format!("the time is invalid: {error}")))?.as_millis() as u64);
+    let to = to.map_err(|error| ApiError::invalid(format!("the time is invalid: {error}")))?;
+    let to = WallTime(to.as_millis() as u64);
     let store = database.stores.get(bucket.id.database())?;
     let step = if apply {
         store.rewind(author, bucket, cairn_store::RewindScope { to, prefix: &prefix }, restart, after, now).await

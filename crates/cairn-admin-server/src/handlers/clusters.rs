@@ -157,7 +157,7 @@ async fn query_status(database: &Database) -> ApiResult<CatalogStatus> {
 /// would continue on the right one.
 fn database(first: &Database, number: Option<usize>) -> ApiResult<&Database> {
     let number = database_number(first.additional.len(), number)?;
-    Ok(number.checked_sub(1).map_or(first, |index| &first.additional[index]))
+    if number == 0 { Ok(first) } else { Ok(&first.additional[number - 1]) }
 }
 
 pub(super) fn database_number(last: usize, number: Option<usize>) -> ApiResult<usize> {
@@ -242,7 +242,7 @@ pub(super) const OUTAGE_MIN: Duration = Duration::from_secs(60);
 /// Finds a zone and its cluster by name.
 pub(super) fn find<'a>(admin: &Admin, database: &'a Database, name: &str) -> ApiResult<(ZoneIndex, &'a ClusterState)> {
     let mut zones = ZoneIndex::ALL.into_iter().zip(&admin.zone_locations);
-    let Some((zone, _)) = zones.find(|(_, (own, _))| own.as_str() == name) else {
+    let Some((zone, _)) = zones.find(|(_, (zone_name, _))| zone_name.as_str() == name) else {
         return Err(ApiError::not_found(format!("there is no zone {name:?}")));
     };
     match &database.backend.form {
@@ -263,7 +263,8 @@ pub async fn replace(admin: &Admin, first: &Database, name: &str, request: Repla
     let (zone, _) = find(admin, first, name)?;
     let mut incarnations = Vec::new();
     for database in first.databases() {
-        incarnations.push(database.catalog.zones().await.map_err(failed)?.zones[zone.get()].incarnation.0);
+        let view = database.catalog.zones().await.map_err(failed)?;
+        incarnations.push(view.zones[zone.get()].incarnation.0);
     }
     // An interruption or a restore can leave a database on an older incarnation. Only such databases advance.
     let present = incarnations.iter().min().copied().unwrap_or_default();

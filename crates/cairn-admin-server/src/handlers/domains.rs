@@ -39,12 +39,13 @@ pub async fn add(author: &Author, database: &Database, request: NewDomain) -> Ap
     let alias = find_with_settings(database, &tenant, &request.bucket).await?.alias();
     let record = DomainRecord { alias, is_website: request.website };
     match database.store.put_setting(author, &name, &record, SettingCondition::Absent).await {
-        Err(StoreError::PreconditionFailed) if database.store.setting::<DomainRecord>(&name).await?.as_ref() == Some(&record) => {
-        }
         Err(StoreError::PreconditionFailed) => {
-            let message =
-                format!("the domain {name} is in use; run `cairn admin domain delete {name}` first. Nothing was changed.");
-            return Err(ApiError::new(FailureCode::Exists, message));
+            let stored = database.store.setting::<DomainRecord>(&name).await?;
+            if stored.as_ref() != Some(&record) {
+                let message =
+                    format!("the domain {name} is in use; run `cairn admin domain delete {name}` first. Nothing was changed.");
+                return Err(ApiError::new(FailureCode::Exists, message));
+            }
         }
         outcome => outcome?,
     }
@@ -85,8 +86,8 @@ async fn views(database: &Database, all: Vec<(String, DomainRecord)>) -> ApiResu
             let store = database.stores.get(number)?;
             store.if_available(store.buckets_by_id(&ids)).await
         };
-        let found = match Box::pin(read).await {
-            Ok(found) => found.into_values(),
+        let records = match Box::pin(read).await {
+            Ok(records) => records,
             Err(error) if number == 0 => return Err(error.into()),
             // An unavailable additional database affects only its own buckets.
             Err(error) => {
@@ -94,8 +95,12 @@ async fn views(database: &Database, all: Vec<(String, DomainRecord)>) -> ApiResu
                 continue;
             }
         };
-        let found = found.filter(|found| found.record.trashed.is_none()).map(cairn_store::api::Bucket::from);
-        buckets.extend(found.map(|bucket| (bucket.alias(), bucket)));
+        for stored in records.into_values() {
+            if stored.record.trashed.is_none() {
+                let bucket = cairn_store::api::Bucket::from(stored);
+                buckets.insert(bucket.alias(), bucket);
+            }
+        }
     }
     let names = TenantNames::read(&database.store, buckets.values().map(|bucket| bucket.tenant)).await?;
     let view = |(domain, DomainRecord { alias, is_website })| {

@@ -32,7 +32,7 @@ fn failed(error: ZoneError) -> ApiError {
 pub async fn drain(author: &Author, admin: &Arc<Admin>, name: &str, request: DrainServer) -> ApiResult<DrainedServer> {
     let server = request.server.trim().trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/');
     let first = admin.database()?;
-    let zone = find(admin, first, name)?.0;
+    let (zone, _) = find(admin, first, name)?;
     let mut response = DrainedServer { dry_run: request.dry_run, ..DrainedServer::default() };
     if request.cancel {
         let was_draining = cancel(admin, name, server, request.dry_run).await?;
@@ -46,14 +46,17 @@ pub async fn drain(author: &Author, admin: &Arc<Admin>, name: &str, request: Dra
     impact::refresh(first).await?;
     let mut plans = Vec::new();
     for database in first.databases() {
-        plans.push((database, cluster(admin, database, name)?.plan_drain(server).await.map_err(failed)?));
+        let plan = cluster(admin, database, name)?.plan_drain(server).await.map_err(failed)?;
+        plans.push((database, plan));
     }
     response.bytes = plans.iter().map(|(_, plan)| plan.bytes).sum();
     response.shared_disks = crowded(zone, &plans).await?;
     let others = super::zones::status(admin).await?.zones.into_iter().filter(|other| other.name != name);
     response.unhealthy_zones = others.filter(|other| !other.is_healthy()).map(|other| other.name).collect();
-    let is_new = !plans[0].1.is_running;
-    if is_new && let Some(objections) = objections(name, &request, &response) {
+    let (_, first_plan) = &plans[0];
+    if !first_plan.is_running
+        && let Some(objections) = objections(name, &request, &response)
+    {
         return refused(&objections);
     }
     let is_accepted = request.accept_shared_disks && plans.iter().any(|(_, plan)| plan.servers_left < DISKS_NEEDED);
@@ -64,21 +67,28 @@ pub async fn drain(author: &Author, admin: &Arc<Admin>, name: &str, request: Dra
         if is_accepted {
             first.store.accept_shared_disks(server, true).await?;
         }
-        cluster(admin, first, name)?.start_drain(server, &plans[0].1).await.map_err(failed)?;
+        cluster(admin, first, name)?.start_drain(server, first_plan).await.map_err(failed)?;
         follow(admin, first, name).await;
     }
     Ok(response)
 }
 
 fn cluster(admin: &Admin, database: &Database, name: &str) -> ApiResult<SeaweedZone> {
-    find(admin, database, name)?.1.zone().ok_or_else(|| ApiError::unavailable(format!("the cluster of zone {name} is not open")))
+    let (_, state) = find(admin, database, name)?;
+    state.zone().ok_or_else(|| ApiError::unavailable(format!("the cluster of zone {name} is not open")))
 }
 
 /// Lets the available databases follow now, so that the next status shows the change. They do so after each probe.
 async fn follow(admin: &Admin, first: &Database, name: &str) {
     first.stores.follow().await;
-    let available = first.additional.iter().filter(|database| database.store.outage().is_none());
-    let probes: Vec<_> = available.filter_map(|database| Some(find(admin, database, name).ok()?.1.refresh())).collect();
+    let mut probes = Vec::new();
+    for database in &first.additional {
+        if database.store.outage().is_none()
+            && let Ok((_, state)) = find(admin, database, name)
+        {
+            probes.push(state.refresh());
+        }
+    }
     let _ = tokio::time::timeout(impact::WAIT_MAX / 4, futures::future::join_all(probes)).await;
 }
 
@@ -132,7 +142,7 @@ fn objections(name: &str, request: &DrainServer, found: &DrainedServer) -> Optio
             found.unhealthy_zones.join(", ")
         ));
     }
-    (!objections.is_empty()).then(|| objections.join(". "))
+    if objections.is_empty() { None } else { Some(objections.join(". ")) }
 }
 
 /// Lets the erasure-coded classes accept shared disks, so that `zone wait` does too. Returns those that did not yet.

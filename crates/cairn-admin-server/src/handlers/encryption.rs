@@ -84,10 +84,12 @@ async fn status(admin: &Admin) -> ApiResult<EncryptionStatus> {
     let ids: BTreeSet<_> = keys.held.iter().chain(keys.in_use.keys()).chain([&keys.current]).collect();
     let mut master_keys = Vec::new();
     for id in ids {
-        let state = match (*id == keys.current, keys.retired.contains(id)) {
-            (true, _) => MasterKeyState::Current,
-            (false, true) => MasterKeyState::Retired,
-            (false, false) => MasterKeyState::Spare,
+        let state = if *id == keys.current {
+            MasterKeyState::Current
+        } else if keys.retired.contains(id) {
+            MasterKeyState::Retired
+        } else {
+            MasterKeyState::Spare
         };
         let used = keys.in_use.get(id).copied().unwrap_or_default();
         let form = if file.is_wrapped(*id) { MasterKeyForm::Wrapped } else { MasterKeyForm::Plain };
@@ -178,7 +180,8 @@ async fn destroy(admin: &Admin, id: &str) -> ApiResult<EncryptionStatus> {
         return Err(ApiError::new(FailureCode::InUse, message));
     }
     let is_in_file = database.backend.file_keys.contains(id);
-    let (Some(shares), false) = (&database.backend.key_shares, is_in_file) else {
+    let destroyable_shares = if is_in_file { None } else { database.backend.key_shares.as_ref() };
+    let Some(shares) = destroyable_shares else {
         return Err(ApiError::invalid(format!(
             "master key {id} is unused, but Cairn does not change the master key file. Remove the key's line on every gateway once \
              you no longer need the backups from before the rotation. If the key also has shares, restart and destroy it \

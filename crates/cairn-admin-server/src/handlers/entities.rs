@@ -131,8 +131,11 @@ async fn detailed(database: &Database, entities: Entities<'_>, found: Entity) ->
     let mut view = views(entities, vec![found], true).await?.pop().unwrap_or_default();
     if database.endpoints.sees_only_proxies {
         for document in &mut view.documents {
-            let policy = document.text.as_ref().and_then(|text| Policy::parse(text, PolicyKind::Identity).ok());
-            document.warnings.extend(policy.and_then(|policy| policy.source_ip_warning()));
+            if let Some(text) = &document.text
+                && let Ok(policy) = Policy::parse(text, PolicyKind::Identity)
+            {
+                document.warnings.extend(policy.source_ip_warning());
+            }
         }
     }
     Ok(api::Entity { used_by, ..view })
@@ -159,17 +162,16 @@ async fn create(
     let tenant = find_tenant(store, query.tenant.as_deref()).await?;
     let entities = store.entities_of(tenant.id);
     let account = default_account(store, &tenant).await?.id;
-    detailed(
-        database,
-        entities,
-        entities.create(author, EntityRecord::new(kind, "", account, wall_time()), &edits(change)).await?,
-    )
-    .await
+    let record = EntityRecord::new(kind, "", account, wall_time());
+    let created = entities.create(author, record, &edits(change)).await?;
+    detailed(database, entities, created).await
 }
 
 async fn delete(author: &Author, store: &Store, kind: EntityKind, name: &str, query: EntityRemoval) -> ApiResult<Empty> {
-    let with_keys = query.with_keys.as_deref().map_or(Ok(false), str::parse);
-    let with_keys = with_keys.map_err(|_| ApiError::invalid("withKeys must be true or false"))?;
+    let with_keys = match &query.with_keys {
+        Some(text) => text.parse::<bool>().map_err(|_| ApiError::invalid("withKeys must be true or false"))?,
+        None => false,
+    };
     let entities = of_tenant(store, query.tenant.as_deref()).await?;
     let found = entities.find(kind, name).await?;
     if with_keys {

@@ -30,12 +30,12 @@ pub(super) async fn check_missing(database: &Database, request: &KeyRequest, act
     }
     let tenant = find_tenant(&database.store, request.tenant.as_deref()).await?;
     let Some(key) = find(database, &tenant, request, actor).await? else {
-        return match &request.credentials {
-            Some(given) if database.directory.has_key(&given.access_key_id).await? => {
-                Err(conflict(&given.access_key_id, &format!("is not a key of the tenant {}", tenant.name)))
-            }
-            _ => Ok(()),
-        };
+        if let Some(given) = &request.credentials
+            && database.directory.has_key(&given.access_key_id).await?
+        {
+            return Err(conflict(&given.access_key_id, &format!("is not a key of the tenant {}", tenant.name)));
+        }
+        return Ok(());
     };
     let id = &key.access_key_id;
     Err(match difference(database, &tenant, request, &key).await? {

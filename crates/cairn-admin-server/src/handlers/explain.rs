@@ -97,11 +97,13 @@ fn action(query: &AccessQuery) -> ApiResult<Action> {
 }
 
 fn client(query: &AccessQuery) -> ApiResult<Client> {
+    let is_secure = match &query.tls {
+        Some(text) => text.parse::<bool>().map_err(|_| ApiError::invalid("tls must be true or false"))?,
+        None => false,
+    };
     let address = query.source_ip.as_deref().map(|text| {
         text.trim().parse().map_err(|_| ApiError::invalid(format!("{text:?} is not an IP address such as 203.0.113.7")))
     });
-    let is_secure =
-        query.tls.as_deref().map_or(Ok(false), str::parse).map_err(|_| ApiError::invalid("tls must be true or false"))?;
     Ok(Client { address: address.transpose()?, is_secure, tls_version: None })
 }
 
@@ -118,8 +120,12 @@ fn headers(query: &AccessQuery) -> ApiResult<HeaderMap> {
 
 /// The error does not quote the line, which may hold a secret.
 fn pairs(lines: Option<&str>, separator: char, problem: &str) -> ApiResult<Vec<(String, String)>> {
-    let pair = |line: &str| line.split_once(separator).map(|(name, value)| (name.trim().to_owned(), value.trim().to_owned()));
-    lines.unwrap_or_default().lines().map(|line| pair(line).ok_or_else(|| ApiError::invalid(problem))).collect()
+    let mut pairs = Vec::new();
+    for line in lines.unwrap_or_default().lines() {
+        let (name, value) = line.split_once(separator).ok_or_else(|| ApiError::invalid(problem))?;
+        pairs.push((name.trim().to_owned(), value.trim().to_owned()));
+    }
+    Ok(pairs)
 }
 
 /// Returns the client's credentials, and the tenant in which to find the bucket.

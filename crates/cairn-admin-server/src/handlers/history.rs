@@ -38,8 +38,11 @@ async fn get(database: &Database, name: &str, filter: HistoryFilter, is_confined
         (None, None, Some(only)) if only.eq_ignore_ascii_case("settings") => Selection::Settings,
         _ => return Err(ApiError::invalid("set at most one of `key`, `prefix` and `only=settings`")),
     };
-    let since = since.map(|text| cairn_config::value::past_time(&text, Duration::from_millis(wall_time().0))).transpose();
-    let since = since.map_err(|error| ApiError::invalid(format!("the time is invalid: {error}")))?.unwrap_or_default();
+    let since = match since {
+        Some(text) => cairn_config::value::past_time(&text, Duration::from_millis(wall_time().0))
+            .map_err(|error| ApiError::invalid(format!("the time is invalid: {error}")))?,
+        None => Duration::ZERO,
+    };
     let from = after.map(|text| text.parse()).transpose();
     let from = from.map_err(|()| ApiError::invalid("`after` must be the `next` value of the previous response"))?;
     let bucket = name.parse().map_err(|error: cairn_types::object::InvalidBucketName| ApiError::invalid(error.to_string()))?;
@@ -94,13 +97,13 @@ fn item(Change { operation, detail, caller, entry }: Change, is_confined: bool) 
         settings: if let Detail::Setting(names) = &detail { names.split(',').map(str::to_owned).collect() } else { Vec::new() },
         other_name: if let Detail::RestoredFrom(name) | Detail::RestoredAs(name) = &detail { Some(name.clone()) } else { None },
         detail: describe(detail),
-        key: Some(entry.key).filter(|key| !key.is_empty()),
+        key: if entry.key.is_empty() { None } else { Some(entry.key) },
         version_id: entry.version_id.map(|id| id.to_string()),
         caller: name,
         access_key_id,
         session,
         address,
-        request_id: Some(entry.request_id).filter(|id| !id.is_empty()),
+        request_id: if entry.request_id.is_empty() { None } else { Some(entry.request_id) },
     }
 }
 

@@ -80,14 +80,14 @@ async fn import(author: &Author, database: &Database, request: NewIdentityImport
 }
 
 fn translate(export: &IdentitySource, root_user: Option<&str>) -> ApiResult<ForeignExport> {
-    match export {
+    let translated = match export {
         IdentitySource::Minio(files) => {
             foreign::from_minio(&files.iter().map(|(name, text)| (name.as_str(), text.0.as_str())).collect(), root_user)
         }
         IdentitySource::Seaweedfs(_) if root_user.is_some() => return Err(ApiError::invalid("only MinIO has a root user")),
         IdentitySource::Seaweedfs(text) => foreign::from_seaweedfs(&text.0),
-    }
-    .map_err(|error| ApiError::invalid(format!("{error}. Nothing was changed.")))
+    };
+    translated.map_err(|error| ApiError::invalid(format!("{error}. Nothing was changed.")))
 }
 
 fn source_of(key: &AccessKeyInfo) -> Option<&str> {
@@ -107,8 +107,9 @@ impl<'a> Import<'a> {
         let keys = database.directory.all_keys(Some(tenant.id)).await?.into_iter().map(|key| (key.access_key_id.clone(), key));
         let keys: BTreeMap<_, _> = keys.collect();
         for identity in &export.identities {
-            let Some(id) = identity.access_key_id.as_ref().filter(|id| keys.contains_key(*id)) else { continue };
-            if let Ok(credentials) = Credentials::existing(id, &identity.secret.0)
+            if let Some(id) = &identity.access_key_id
+                && keys.contains_key(id)
+                && let Ok(credentials) = Credentials::existing(id, &identity.secret.0)
                 && database.directory.has_credentials(&credentials).await?
             {
                 shared_keys.insert(id.clone());
@@ -149,9 +150,13 @@ impl<'a> Import<'a> {
         match Vec::from_iter(candidates)[..] {
             [only] => Ok(only.to_owned()),
             [] if !self.sync || known.is_empty() => {
-                let names =
-                    (1..=known.len() + 1).map(|number| if number == 1 { product.clone() } else { format!("{product}-{number}") });
-                Ok(names.into_iter().find(|name| !known.contains(name.as_str())).unwrap_or(product))
+                let mut name = product.clone();
+                let mut number = 1;
+                while known.contains(name.as_str()) {
+                    number += 1;
+                    name = format!("{product}-{number}");
+                }
+                Ok(name)
             }
             _ => Err(ApiError::invalid(format!(
                 "the export's keys do not show which source it is from. Pass --source with one of {}, or with a new name. Nothing \

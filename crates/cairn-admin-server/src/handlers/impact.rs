@@ -67,8 +67,10 @@ async fn is_redundant(zone: ZoneIndex, database: &Database) -> bool {
 /// Refuses a loss that would leave a chunk unreadable, unless that `is_accepted`. Returns the figures, if they are known.
 pub async fn check(admin: &Admin, zone: ZoneIndex, losses: &[Loss<'_>], is_accepted: bool) -> ApiResult<Option<Figures>> {
     let figures = count(zone, losses).await?;
+    if is_accepted {
+        return Ok(figures);
+    }
     match figures {
-        _ if is_accepted => {}
         Some(Figures { unreadable, .. }) if unreadable.chunks > 0 => {
             let message = format!(
                 "{} would be unreadable, because too few other copies or shards are reachable. Bring offline zones and volume \

@@ -104,7 +104,8 @@ pub async fn preview(
 
 fn cursor(after: Option<&str>) -> ApiResult<LifecycleCursor> {
     let Some(text) = after else { return Ok(LifecycleCursor::default()) };
-    base64::decode(text.as_bytes()).and_then(|bytes| LifecycleCursor::decode(&bytes.into()).ok()).ok_or_else(invalid_position)
+    let bytes = base64::decode(text.as_bytes()).ok_or_else(invalid_position)?;
+    LifecycleCursor::decode(&bytes.into()).map_err(|_| invalid_position())
 }
 
 /// The commits enforce the same conditions. The checks here refuse a preview too, and name the cause at once.

@@ -121,7 +121,8 @@ async fn set_for_bucket(context: &RequestContext, tenant: Option<&str>, name: &s
     let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
     let derive = |current: Bucket| async move {
         let before = rate_limit(current.config.get().ok().flatten().copied().unwrap_or_default());
-        context.precondition.check(&before.revision()).map(|()| vec![BucketSetting::Config(change.clone())])
+        context.precondition.check(&before.revision())?;
+        ApiResult::Ok(vec![BucketSetting::Config(change.clone())])
     };
     update_bucket(&context.author, &*database.objects, bucket.id, derive).await?;
     Ok(request)

@@ -53,7 +53,7 @@ pub fn verdict(verdict: &Verdict) -> api::Verdict {
         Condition::Unavailable | Condition::Lost => Some(DataState::Unreadable),
     });
     let state = catalog.max(master_key).map_or(chunks, |metadata| worse(metadata, chunks));
-    let found = (verdict.figures.is_none() && !verdict.found.is_healthy()).then(|| figures(verdict.found));
+    let found = if verdict.figures.is_none() && !verdict.found.is_healthy() { Some(figures(verdict.found)) } else { None };
     api::Verdict { state, figures: verdict.figures.map(figures), found, age_seconds: verdict.age.as_secs(), catalog, master_key }
 }
 
@@ -64,13 +64,16 @@ pub fn has_corrupt_catalog(verdict: &Verdict, zone: ZoneIndex) -> bool {
 /// What the verdict knows of a zone's catalog and key shares, if they are not intact.
 pub fn zone_notices(verdict: &Verdict, zone: ZoneIndex) -> Vec<String> {
     let Some(metadata) = verdict.metadata else { return Vec::new() };
-    let catalog = has_corrupt_catalog(verdict, zone).then_some(api::CORRUPT_CATALOG_NOTICE);
-    let shares = match metadata.key_shares[zone.get()] {
-        CopyState::Missing => Some("it lacks its share of a master key"),
-        CopyState::Unverified => Some("it is unknown whether it has its shares of the master keys"),
-        _ => None,
-    };
-    catalog.into_iter().chain(shares).map(str::to_owned).collect()
+    let mut notices = Vec::new();
+    if has_corrupt_catalog(verdict, zone) {
+        notices.push(api::CORRUPT_CATALOG_NOTICE.to_owned());
+    }
+    match metadata.key_shares[zone.get()] {
+        CopyState::Missing => notices.push("it lacks its share of a master key".to_owned()),
+        CopyState::Unverified => notices.push("it is unknown whether it has its shares of the master keys".to_owned()),
+        _ => {}
+    }
+    notices
 }
 
 /// The verdict on a database that cannot be read now. It keeps the problems that were known.
@@ -86,7 +89,7 @@ pub fn merge(one: api::Verdict, other: api::Verdict) -> api::Verdict {
     api::Verdict {
         state: worse(one.state, other.state),
         figures,
-        found: (figures.is_none() && found != api::Figures::default()).then_some(found),
+        found: if figures.is_none() && found != api::Figures::default() { Some(found) } else { None },
         age_seconds: one.age_seconds.max(other.age_seconds),
         catalog: one.catalog.max(other.catalog),
         master_key: one.master_key.max(other.master_key),
@@ -115,16 +118,21 @@ pub(crate) fn parse_position(text: &str) -> Option<(usize, Cursor)> {
 
 async fn list(first_database: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<LostObject>> {
     let invalid = || ApiError::invalid("`after` must be the `next` of the previous page");
-    let (first, mut cursor) = after.map_or(Ok((0, Cursor::default())), |after| parse_position(after).ok_or_else(invalid))?;
+    let (first, mut cursor) = match after {
+        Some(text) => parse_position(text).ok_or_else(invalid)?,
+        None => (0, Cursor::default()),
+    };
     let mut page =
         LossPage { items: Vec::new(), names: BTreeMap::new(), limit: limit as usize, deadline: Instant::now() + SCAN_TIME };
     let mut unavailable = Vec::new();
     for (number, database) in first_database.databases().enumerate().skip(first) {
         let scan = Box::pin(page.scan(first_database, database, std::mem::take(&mut cursor)));
-        match outage::read(first_database, number, scan).await? {
-            Some(Some(next)) => return Ok(List::new(page.items, Some(position(number, &next))).without(unavailable)),
-            Some(None) => {}
-            None => unavailable.push(number),
+        let Some(next) = outage::read(first_database, number, scan).await? else {
+            unavailable.push(number);
+            continue;
+        };
+        if let Some(next) = next {
+            return Ok(List::new(page.items, Some(position(number, &next))).without(unavailable));
         }
     }
     Ok(List::new(page.items, None).without(unavailable))
@@ -152,8 +160,8 @@ impl LossPage {
         let mut next = Some(cursor);
         while let Some(from) = next {
             let room = self.limit - self.items.len();
-            let versions;
-            (versions, next) = database.store.unreadable_versions(from, &losses).await?;
+            let (versions, rest) = database.store.unreadable_versions(from, &losses).await?;
+            next = rest;
             for version in versions.iter().take(room) {
                 let found = lost_object(first, version, &mut self.names).await?;
                 self.items.extend(found);

@@ -71,19 +71,17 @@ fn of_data(status: &StoreStatus, stopped: &Zone) -> Vec<String> {
             && verdict.catalog < Some(DataState::AtRisk)
             && verdict.figures.is_some_and(|figures| figures.at_risk.chunks == 0)
     });
-    reasons.extend(
-        match status.data_state() {
-            DataState::Healthy => None,
-            // Repair may be waiting for the maintenance.
-            DataState::Degraded if !stopped.is_healthy() => None,
-            DataState::AtRisk if (is_offline && !stopped.is_read_only && is_complete) || is_only_a_share => None,
-            DataState::Degraded => Some("Repair has not finished."),
-            DataState::AtRisk => Some("The loss of a zone would make some data unreadable."),
-            DataState::Unknown => Some("The state of the data is not known yet."),
-            DataState::Unreadable => Some("Some data is unreadable."),
-        }
-        .map(str::to_owned),
-    );
+    let data_problem = match status.data_state() {
+        DataState::Healthy => None,
+        // Repair may be waiting for the maintenance.
+        DataState::Degraded if !stopped.is_healthy() => None,
+        DataState::AtRisk if (is_offline && !stopped.is_read_only && is_complete) || is_only_a_share => None,
+        DataState::Degraded => Some("Repair has not finished."),
+        DataState::AtRisk => Some("The loss of a zone would make some data unreadable."),
+        DataState::Unknown => Some("The state of the data is not known yet."),
+        DataState::Unreadable => Some("Some data is unreadable."),
+    };
+    reasons.extend(data_problem.map(str::to_owned));
     reasons
 }
 
@@ -113,7 +111,7 @@ fn left_without(zones: &[Site], hosts: &[String]) -> usize {
             _ => unknown += 1,
         }
     }
-    elsewhere + unknown.saturating_sub(usize::from(!is_found))
+    if is_found { elsewhere + unknown } else { elsewhere + unknown.saturating_sub(1) }
 }
 
 #[cfg(test)]

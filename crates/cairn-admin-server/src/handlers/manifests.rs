@@ -106,7 +106,9 @@ async fn set_entry(context: &RequestContext, tenant: Option<&str>, name: &str, r
     let derive = |bucket: Bucket| async move {
         let mut entries = entries(&bucket)?;
         entries.remove(&request.field);
-        entries.extend(request.entry.clone().map(|entry| (request.field.clone(), entry)));
+        if let Some(entry) = &request.entry {
+            entries.insert(request.field.clone(), entry.clone());
+        }
         let change = match entries.len() {
             0 => BucketConfigChange::delete::<AppliedFieldsRecord>(),
             1..=ENTRIES_MAX => BucketConfigChange::put(&AppliedFieldsRecord { entries: entries.into_iter().collect() }),
@@ -114,7 +116,8 @@ async fn set_entry(context: &RequestContext, tenant: Option<&str>, name: &str, r
         };
         ApiResult::Ok(vec![BucketSetting::Config(change)])
     };
-    update_bucket(&context.author, &*database.objects, find(database, tenant, name).await?.id, derive).await?;
+    let bucket_id = find(database, tenant, name).await?.id;
+    update_bucket(&context.author, &*database.objects, bucket_id, derive).await?;
     Ok(())
 }
 

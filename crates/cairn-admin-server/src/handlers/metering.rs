@@ -60,12 +60,18 @@ fn parse(filter: &UsageFilter, now: WallTime) -> ApiResult<HistoryQuery> {
         let period = cairn_config::value::period(text, Duration::from_millis(now.0));
         let period = period.map_err(|error| ApiError::invalid(format!("invalid {name} {text:?}: {error}")))?;
         let time = WallTime::default().after(if is_end { period.end } else { period.start });
-        let whole = Some(Hour::of(time)).filter(|hour| hour.start() == time);
-        whole.ok_or_else(|| ApiError::invalid(format!("invalid {name} {text:?}: usage is kept by full hours in UTC")))
+        let hour = Hour::of(time);
+        if hour.start() != time {
+            return Err(ApiError::invalid(format!("invalid {name} {text:?}: usage is kept by full hours in UTC")));
+        }
+        Ok(hour)
     };
     let start = hour("from", &filter.from, false)?;
     let present = Hour(Hour::of(now).0 + 1);
-    let end = filter.to.as_ref().map(|to| hour("to", to, true)).transpose()?.unwrap_or(present);
+    let end = match &filter.to {
+        Some(to) => hour("to", to, true)?,
+        None => present,
+    };
     if start >= present {
         return Err(ApiError::invalid(format!("the range starts in the future; it is now {}", iso8601(now.0))));
     }

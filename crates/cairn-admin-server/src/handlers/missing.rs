@@ -61,8 +61,8 @@ async fn replace(admin: &Admin, first: &Database, name: &str, request: ReplaceMi
         result.waits_for.extend(outage_wait(admin, &shares, name)?);
     }
     if !confirm {
-        result.impact =
-            preview(admin, zone, &shares, (!result.whole_zone).then_some(&findings.affected), accept_data_loss).await?;
+        let affected = if result.whole_zone { None } else { Some(&findings.affected) };
+        result.impact = preview(admin, zone, &shares, affected, accept_data_loss).await?;
         return Ok(result);
     }
     if !result.waits_for.is_empty() {
@@ -114,10 +114,14 @@ async fn shares<'a>(admin: &Admin, first: &'a Database, name: &str) -> ApiResult
 fn outage_wait(admin: &Admin, shares: &[Share<'_>], name: &str) -> ApiResult<Option<String>> {
     let mut lasts = OUTAGE_MIN;
     for share in shares {
-        lasts = lasts.min(find(admin, share.database, name)?.1.lasts());
+        let (_, state) = find(admin, share.database, name)?;
+        lasts = lasts.min(state.lasts());
     }
     let left = OUTAGE_MIN.saturating_sub(lasts);
-    Ok((!left.is_zero()).then(|| format!("The zone must stay without its volumes for another {} s.", left.as_secs() + 1)))
+    if left.is_zero() {
+        return Ok(None);
+    }
+    Ok(Some(format!("The zone must stay without its volumes for another {} s.", left.as_secs() + 1)))
 }
 
 /// Runs the checks of the change on the volumes that it would abandon, or on the whole zone.
@@ -128,17 +132,20 @@ async fn preview(
     affected: Option<&BTreeSet<u32>>,
     accept_data_loss: bool,
 ) -> ApiResult<Option<Figures>> {
+    let Some(affected) = affected else {
+        let losses: Vec<impact::Loss<'_>> = shares.iter().map(|share| (share.database, None)).collect();
+        return clusters::check_replacement(admin, zone, &losses, accept_data_loss).await;
+    };
     let mut losses: Vec<impact::Loss<'_>> = Vec::new();
     for share in shares {
-        let numbers = share.volumes.iter().map(|volume| volume.number);
-        let own: Option<Vec<u32>> = affected.map(|affected| numbers.filter(|number| affected.contains(number)).collect());
-        if own.as_ref().is_none_or(|own| !own.is_empty()) {
-            losses.push((share.database, own));
+        let lost: Vec<u32> =
+            share.volumes.iter().map(|volume| volume.number).filter(|number| affected.contains(number)).collect();
+        if !lost.is_empty() {
+            losses.push((share.database, Some(lost)));
         }
     }
-    match affected {
-        None => clusters::check_replacement(admin, zone, &losses, accept_data_loss).await,
-        Some(_) if losses.is_empty() => Ok(None),
-        Some(_) => impact::check(admin, zone, &losses, accept_data_loss).await,
+    if losses.is_empty() {
+        return Ok(None);
     }
+    impact::check(admin, zone, &losses, accept_data_loss).await
 }

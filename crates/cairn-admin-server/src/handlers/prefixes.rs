@@ -30,7 +30,10 @@ impl OfKey {
                 self.usage.noncurrent_versions += 1;
                 self.usage.noncurrent_bytes += version.summary.length;
             }
-            VersionRow::Version(version) => (self.usage.objects, self.usage.object_bytes) = (1, version.summary.length),
+            VersionRow::Version(version) => {
+                self.usage.objects = 1;
+                self.usage.object_bytes = version.summary.length;
+            }
             VersionRow::Marker(_) => {}
         }
         self.has_newer = true;

@@ -72,7 +72,8 @@ async fn set_prefixes(
         };
         ApiResult::Ok(vec![BucketSetting::Config(change)])
     };
-    update_bucket(&context.author, &*database.objects, find_bucket(&database.store, tenant, name).await?.id, derive).await?;
+    let bucket_id = find_bucket(&database.store, tenant, name).await?.id;
+    update_bucket(&context.author, &*database.objects, bucket_id, derive).await?;
     Ok(PublicPrefixes { prefixes })
 }
 

@@ -84,8 +84,13 @@ async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiRes
                 }
                 _ => secret,
             };
-            let secret =
-                secret.unwrap_or_else(|| generated.insert(Secret(cairn_remote::new_secret(&*database.random))).0.clone());
+            let secret = if let Some(secret) = secret {
+                secret
+            } else {
+                let new_secret = cairn_remote::new_secret(&*database.random);
+                generated = Some(Secret(new_secret.clone()));
+                new_secret
+            };
             (RemoteService::Webhook { url: url.trim().to_owned(), events_per_request }, secret)
         }
         (None, None, Some(KafkaTopic { brokers, topic, tls, sasl, username }), None)
@@ -162,7 +167,9 @@ async fn change(author: &Author, database: &Database, name: String, mut request:
         RemoteService::S3 { url, region, access_key_id } => {
             let is_virtual = request.virtual_hosted.take().unwrap_or(url.contains(VIRTUAL_HOST));
             *url = s3_url(&request.s3.take().unwrap_or_else(|| url.clone()), is_virtual);
-            *region = request.region.take().map_or_else(|| region.clone(), trimmed);
+            if let Some(given) = request.region.take() {
+                *region = trimmed(given);
+            }
             new.omits_tags = request.omit_tags.take().unwrap_or(new.omits_tags);
             if let Some(credentials) = request.credentials.take() {
                 *access_key_id = trimmed(credentials.access_key_id);
@@ -170,17 +177,25 @@ async fn change(author: &Author, database: &Database, name: String, mut request:
             }
         }
         RemoteService::Webhook { url, events_per_request } => {
-            *url = request.webhook.take().map_or_else(|| url.clone(), trimmed);
+            if let Some(given) = request.webhook.take() {
+                *url = trimmed(given);
+            }
             *events_per_request = check_batch(request.events_per_request.take().unwrap_or(*events_per_request))?;
             secret = request.secret.take();
         }
         RemoteService::Kafka { brokers, uses_tls, sasl, .. } => {
-            *brokers = request.brokers.take().map_or_else(|| brokers.clone(), |given| broker_list(&given));
+            if let Some(given) = request.brokers.take() {
+                *brokers = broker_list(&given);
+            }
             *uses_tls |= request.ca.as_ref().is_some_and(|ca| !ca.is_empty());
-            secret = request.secret.take_if(|_| sasl.is_some());
+            if sasl.is_some() {
+                secret = request.secret.take();
+            }
         }
     }
-    new.secret = secret.map_or(new.secret, |secret| trimmed(secret.0));
+    if let Some(secret) = secret {
+        new.secret = trimmed(secret.0);
+    }
     new.ca = request.ca.take().or(new.ca).filter(|ca| !ca.is_empty());
     new.backlog_max = check_backlog(request.backlog_limit.take().unwrap_or(new.backlog_max))?;
     let is_s3 = matches!(new.service, RemoteService::S3 { .. });
@@ -191,6 +206,7 @@ async fn change(author: &Author, database: &Database, name: String, mut request:
     let mut removed = grants(database, by_name, is_s3).await?;
     removed.extend(by_id.into_iter().map(|grant| records::RemoteGrant { tenant: deleted(&grant), bucket: grant.bucket }));
     let added = grants(database, std::mem::take(&mut request.allow), is_s3).await?;
+    // Each option that applies has been taken out of the request.
     if request != RemoteChange::default() {
         return Err(ApiError::invalid(format!(
             "an option does not apply to the kind of the remote {name}. Nothing was changed."
@@ -241,18 +257,17 @@ async fn grants(database: &Database, allow: Vec<RemoteGrant>, is_s3: bool) -> Ap
     if allow.len() > GRANTS_MAX {
         return Err(too_many_grants());
     }
-    let is_pattern =
-        |text: &str| BucketName::is_valid(&text.strip_suffix('*').map_or(text.to_owned(), |start| format!("{start}any")));
+    let is_pattern = |text: &str| match text.strip_suffix('*') {
+        Some(start) => BucketName::is_valid(&format!("{start}any")),
+        None => BucketName::is_valid(text),
+    };
     let mut grants = Vec::new();
     for RemoteGrant { tenant, bucket } in allow {
-        match &bucket {
-            Some(pattern) if is_s3 && is_pattern(pattern) => {}
-            None if !is_s3 => {}
-            _ => {
-                return Err(ApiError::invalid(
-                    "an S3 remote allows destination buckets, such as backups or backup-*. Others allow only tenants",
-                ));
-            }
+        let is_valid = if is_s3 { bucket.as_deref().is_some_and(is_pattern) } else { bucket.is_none() };
+        if !is_valid {
+            return Err(ApiError::invalid(
+                "an S3 remote allows destination buckets, such as backups or backup-*. Others allow only tenants",
+            ));
         }
         let tenant =
             if tenant.as_deref() == Some("*") { None } else { Some(find_tenant(&database.store, tenant.as_deref()).await?.id) };

@@ -32,19 +32,19 @@ async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {
         if unavailable.is_empty() { reports.into_iter().map(|(_, report)| report).collect() } else { None };
     let view = |(index, class): (usize, StorageClass)| {
         let usage = reports.as_ref().map(|reports| {
-            reports.iter().fold(api::ClassUsage { current: true, ..api::ClassUsage::default() }, |sum, (report, age)| {
+            let mut sum = api::ClassUsage { current: true, ..api::ClassUsage::default() };
+            for (report, age) in reports {
                 let usage = report.usage[index];
-                api::ClassUsage {
-                    versions: sum.versions + usage.versions,
-                    logical_bytes: sum.logical_bytes + usage.logical_bytes,
-                    physical_bytes: sum.physical_bytes + usage.physical_bytes,
-                    erasure_coded_bytes: sum.erasure_coded_bytes + usage.erasure_coded_bytes,
-                    waiting_bytes: sum.waiting_bytes + usage.waiting_bytes,
-                    shared_disk_bytes: sum.shared_disk_bytes + usage.shared_disk_bytes,
-                    age_seconds: sum.age_seconds.max(age.as_secs()),
-                    current: sum.current && report.layouts == layouts,
-                }
-            })
+                sum.versions += usage.versions;
+                sum.logical_bytes += usage.logical_bytes;
+                sum.physical_bytes += usage.physical_bytes;
+                sum.erasure_coded_bytes += usage.erasure_coded_bytes;
+                sum.waiting_bytes += usage.waiting_bytes;
+                sum.shared_disk_bytes += usage.shared_disk_bytes;
+                sum.age_seconds = sum.age_seconds.max(age.as_secs());
+                sum.current &= report.layouts == layouts;
+            }
+            sum
         });
         let StorageClassRecord { layout, accepts_shared_disks } = layouts.get(class);
         let layout = if layout == Layout::ErasureCoded { ClassLayout::ErasureCoded } else { ClassLayout::Replicated };
@@ -103,13 +103,17 @@ pub async fn erasure_coding(first: &Database) -> Option<api::ErasureCoding> {
         for (class, usage) in StorageClass::ALL.into_iter().zip(report.into_iter().flat_map(|report| report.usage)) {
             sum.bytes += usage.erasure_coded_bytes;
             sum.shared_disk_bytes += usage.shared_disk_bytes;
-            let record = layouts.get(class);
-            let is_unaccepted = record.layout == Layout::ErasureCoded && !record.accepts_shared_disks;
-            sum.unaccepted_bytes += if is_unaccepted { usage.shared_disk_bytes } else { 0 };
             sum.waiting_bytes += usage.waiting_bytes;
-            let may_share = record.layout == Layout::ErasureCoded && record.accepts_shared_disks;
-            sum.unscanned_bytes += if may_share { usage.waiting_bytes } else { 0 };
+            let record = layouts.get(class);
+            if record.layout != Layout::ErasureCoded {
+                continue;
+            }
+            if record.accepts_shared_disks {
+                sum.unscanned_bytes += usage.waiting_bytes;
+            } else {
+                sum.unaccepted_bytes += usage.shared_disk_bytes;
+            }
         }
     }
-    (sum != api::ErasureCoding::default()).then_some(sum)
+    if sum == api::ErasureCoding::default() { None } else { Some(sum) }
 }

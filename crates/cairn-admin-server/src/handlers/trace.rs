@@ -27,8 +27,10 @@ async fn trace(context: &RequestContext, query: TraceQuery) -> ApiResult<TracePa
     let filter = TraceFilter::new(query, tenant, context.caller.is_confined())?;
     let mut page = tracer.read(filter, cursor.as_deref(), is_last).await?;
     name_tenants(store, &mut page).await;
-    // It is no error, because a client may be asking for a bucket that does not exist.
-    if let Some(name) = bucket.filter(|name| cursor.is_none() && alias_bucket_id(name).is_none())
+    // A missing bucket is no error, because the traced client may be requesting exactly that bucket.
+    if cursor.is_none()
+        && let Some(name) = bucket
+        && alias_bucket_id(&name).is_none()
         && let Ok(Ok(None)) =
             timeout(LOOKUP_TIMEOUT, context.database()?.objects.bucket(tenant.unwrap_or(TenantId::DEFAULT), &name)).await
     {
@@ -46,9 +48,8 @@ async fn trace(context: &RequestContext, query: TraceQuery) -> ApiResult<TracePa
 
 /// Replaces each `#ID` by the tenant's name, as far as the catalog responds.
 async fn name_tenants(store: &Store, page: &mut TracePage) {
-    let of_requests = page.requests.iter_mut();
-    let of_totals = page.totals.iter_mut();
-    let tenants: Vec<&mut String> =
-        of_requests.filter_map(|it| it.tenant.as_mut()).chain(of_totals.filter_map(|it| it.tenant.as_mut())).collect();
+    let of_requests = page.requests.iter_mut().filter_map(|request| request.tenant.as_mut());
+    let of_totals = page.totals.iter_mut().filter_map(|total| total.tenant.as_mut());
+    let tenants: Vec<&mut String> = of_requests.chain(of_totals).collect();
     let _ = timeout(LOOKUP_TIMEOUT, lookup::name_tenants(store, tenants)).await;
 }

@@ -46,7 +46,9 @@ async fn list(database: &Database, filter: TenantFilter, caller: &Caller) -> Api
     let unavailable = database.stores.unavailable();
     let page = database.directory.list_trash(filter.tenant.as_deref(), filter.after, filter.limit.0, &caller.actor()).await?;
     let next = next_position(&page, |last| trash_id(last.id));
-    Ok(List::new(views(database, page.entries).await?, next).without(unavailable).without(database.stores.unavailable()))
+    let items = views(database, page.entries).await?;
+    // An outage may have ended or begun during the reads, so the list names the unavailable databases of both moments.
+    Ok(List::new(items, next).without(unavailable).without(database.stores.unavailable()))
 }
 
 async fn put(
@@ -64,7 +66,8 @@ async fn put(
     } else {
         DeletedBy::StoreAdministrator
     };
-    match database.directory.trash_bucket(author, &find_for_removal(database, name, removal).await?, by).await {
+    let bucket = find_for_removal(database, name, removal).await?;
+    match database.directory.trash_bucket(author, &bucket, by).await {
         Err(AdministrationError::Store(StoreError::ObjectLock(refusal))) => {
             Err(ApiError::new(FailureCode::Retained, retained(name, refusal)))
         }
@@ -105,7 +108,7 @@ fn view(names: &TenantNames, found: Found, usage: &UsageRecord) -> TrashedBucket
         deleted: iso8601(since.wall.0),
         nameless: is_nameless,
         expires: if is_nameless { String::new() } else { iso8601(since.wall.after(period).0) },
-        tenant_can_restore_until: (!terms.is_withheld).then(|| iso8601(since.wall.after(tenants_period).0)),
+        tenant_can_restore_until: if terms.is_withheld { None } else { Some(iso8601(since.wall.after(tenants_period).0)) },
         objects: usage.objects,
         total_bytes: usage.total_bytes(),
     }

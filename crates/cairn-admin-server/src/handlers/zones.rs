@@ -55,7 +55,9 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
         }
     }
     if !status.unavailable_databases.is_empty() {
-        status.zones.iter_mut().flat_map(|zone| &mut zone.drains).for_each(|drain| drain.done = false);
+        for drain in status.zones.iter_mut().flat_map(|zone| &mut zone.drains) {
+            drain.done = false;
+        }
     }
     status.erasure_coding = super::storage_classes::erasure_coding(first).await;
     let total_bytes = largest_size(&status.zones);
@@ -84,8 +86,9 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
 /// The status of an additional database, and whether that database is available.
 async fn status_of_additional(admin: &Admin, database: &Database) -> (api::StoreStatus, bool) {
     let was_available = database.store.outage().is_none();
-    let reason = (!database.is_ready()).then(|| why_not_ready(admin, database));
-    let status = status_of(admin, database, reason, if was_available { CATALOG_TIMEOUT } else { Duration::ZERO }).await;
+    let reason = if database.is_ready() { None } else { Some(why_not_ready(admin, database)) };
+    let wait = if was_available { CATALOG_TIMEOUT } else { Duration::ZERO };
+    let status = status_of(admin, database, reason, wait).await;
     (status, was_available && database.store.outage().is_none())
 }
 
@@ -113,17 +116,24 @@ fn merge_unavailable(all: &mut api::StoreStatus, number: usize, additional: api:
 
 /// The work of repair by the verdict. A zone that repair saturates may not report its size in time.
 fn recently_degraded_bytes(status: &api::StoreStatus) -> Option<u64> {
-    let figures = status.verdict.filter(|verdict| verdict.age_seconds <= FIGURES_AGE_MAX.as_secs())?.figures?;
-    Some(figures.degraded.bytes).filter(|bytes| *bytes > 0 && status.zones.iter().all(|zone| zone.phase.is_online()))
+    let verdict = status.verdict?;
+    let bytes = verdict.figures?.degraded.bytes;
+    let is_recent = verdict.age_seconds <= FIGURES_AGE_MAX.as_secs();
+    let are_zones_online = status.zones.iter().all(|zone| zone.phase.is_online());
+    if is_recent && are_zones_online && bytes > 0 { Some(bytes) } else { None }
 }
 
 /// A drain is done only if every database reports that.
 fn merge_drains(all: &mut Vec<api::Drain>, mut others: Vec<api::Drain>) {
     for drain in all.iter_mut() {
-        let other = others.iter().position(|other| other.server == drain.server).map(|index| others.remove(index));
-        drain.done &= other.as_ref().is_some_and(|other| other.done);
-        drain.volumes_left += other.as_ref().map_or(0, |other| other.volumes_left);
-        drain.bytes_left += other.map_or(0, |other| other.bytes_left);
+        let Some(index) = others.iter().position(|other| other.server == drain.server) else {
+            drain.done = false;
+            continue;
+        };
+        let other = others.remove(index);
+        drain.done &= other.done;
+        drain.volumes_left += other.volumes_left;
+        drain.bytes_left += other.bytes_left;
     }
     all.extend(others.into_iter().map(|other| api::Drain { done: false, ..other }));
 }
@@ -236,12 +246,16 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, w
     }
     let verdict = database.store.replicator().verdict_within(wait);
     let wrong_versions = database.audits.wrong_versions(wait);
-    let (backlog, verdict, wrong_versions, catalog_time_lag_seconds) =
+    let (mut backlog, verdict, wrong_versions, catalog_time_lag_seconds) =
         tokio::join!(backlog(database, wait), verdict, wrong_versions, catalog_time_lag(database, wait));
-    // What is still in the index then is lost, and either accepted or unneeded.
-    let settle = |backlog: Backlog| Backlog { refilling: ZoneSet::EMPTY, incomplete_blobs: 0, ..backlog };
-    let has_only_accepted = verdict.is_healthy() && verdict.has_losses;
-    let backlog = backlog.map(|backlog| if has_only_accepted { settle(backlog) } else { backlog });
+    if verdict.is_healthy()
+        && verdict.has_losses
+        && let Some(backlog) = &mut backlog
+    {
+        // The blobs that are still listed as under-replicated are lost, and either accepted or unneeded.
+        backlog.refilling = ZoneSet::EMPTY;
+        backlog.incomplete_blobs = 0;
+    }
     let fullest = largest_size(&zones);
     for (index, zone) in ZoneIndex::ALL.into_iter().zip(&mut zones) {
         zone.notices.extend(losses::zone_notices(&verdict, index));
@@ -249,7 +263,9 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, w
         // A zone that is as large as the others lacks only stragglers.
         let is_smaller = zone.chunks.is_none_or(|chunks| chunks.bytes < fullest - fullest / 100);
         let lacks_data = |backlog: Backlog| backlog.scanning.contains(index) || (is_smaller && backlog.refilling.contains(index));
-        zone.rebuild = (database.backend.is_online(index) && backlog.is_some_and(lacks_data)).then(api::Rebuild::default);
+        if database.backend.is_online(index) && backlog.is_some_and(lacks_data) {
+            zone.rebuild = Some(api::Rebuild::default());
+        }
     }
     let repair = repair(&database.store, backlog, verdict.unreadable_chunks(), wrong_versions);
     let gate = super::gate::of(database);

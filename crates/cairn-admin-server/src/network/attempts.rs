@@ -60,10 +60,10 @@ impl Attempts {
     pub fn is_exhausted(&self, source: SourceAddress, now: Instant) -> bool {
         let mut sources = self.0.lock();
         let is_untracked = !sources.contains_key(&source) && sources.len() >= SOURCES_MAX;
-        sources.get_mut(&if is_untracked { SourceAddress::others() } else { source }).is_some_and(|failures| {
-            failures.refill(now);
-            failures.left == 0
-        })
+        let source = if is_untracked { SourceAddress::others() } else { source };
+        let Some(failures) = sources.get_mut(&source) else { return false };
+        failures.refill(now);
+        failures.left == 0
     }
 
     /// Records a failure.

@@ -50,7 +50,9 @@ impl Tokens {
             let is_this: Choice = sent.as_slice().ct_eq(&known.hash);
             found.conditional_assign(&position, is_this);
         }
-        self.0.get(usize::try_from(found).ok()?.checked_sub(1)?).map(|known| known.name.as_str())
+        // Positions start at 1, so 0 means that no hash matched.
+        let index = usize::try_from(found).ok()?.checked_sub(1)?;
+        self.0.get(index).map(|known| known.name.as_str())
     }
 }
 

@@ -192,10 +192,12 @@ fn busiest(kind: Kind, totals: BTreeMap<Name, TraceCounts>, room: usize) -> impl
 
 /// About the size of its JSON.
 fn size_of_record(record: &RequestRecord) -> usize {
-    let of_exchange = record.exchange.iter().map(|exchange| {
-        let headers: usize = exchange.headers.iter().map(|(name, value)| 6 + name.len() + value.len()).sum();
-        let reason = exchange.failure.as_ref().map_or(0, |failure| failure.reason.len());
-        2 * exchange.target.len() + exchange.method.len() + exchange.user_agent.as_ref().map_or(0, String::len) + headers + reason
-    });
-    of_exchange.chain(record.deletions.iter().map(|deletion| 80 + deletion.key.len())).sum::<usize>() + 500
+    let mut size = 500;
+    if let Some(exchange) = &record.exchange {
+        size += 2 * exchange.target.len() + exchange.method.len();
+        size += exchange.user_agent.as_ref().map_or(0, String::len);
+        size += exchange.headers.iter().map(|(name, value)| 6 + name.len() + value.len()).sum::<usize>();
+        size += exchange.failure.as_ref().map_or(0, |failure| failure.reason.len());
+    }
+    size + record.deletions.iter().map(|deletion| 80 + deletion.key.len()).sum::<usize>()
 }

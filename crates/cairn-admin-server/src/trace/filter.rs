@@ -89,23 +89,27 @@ impl TraceFilter {
             record.bucket_name.as_ref() == Some(name) || record.bucket.as_ref().is_some_and(|bucket| bucket.name.as_str() == name)
         };
         let is_caller = |id: &String| {
-            self.caller(record).is_some_and(|caller| {
-                caller.access_key_id == *id || caller.identity.as_ref().is_some_and(|it| it.temporary_id.as_ref() == Some(id))
-            })
+            let Some(caller) = self.caller(record) else { return false };
+            let temporary_id = caller.identity.as_ref().and_then(|identity| identity.temporary_id.as_ref());
+            caller.access_key_id == *id || temporary_id == Some(id)
         };
         let is_operation = |name: &String| name == record.operation || name == record.origin.name();
+        let lasted = |least_ms: u64| exchange.is_some_and(|exchange| exchange.duration >= Duration::from_millis(least_ms));
         let mut keys = record.key.iter().chain(record.deletions.iter().map(|deletion| &deletion.key));
         self.has_tenant(record.tenant)
             && self.has_status(exchange.map(|exchange| exchange.status))
             && self.bucket.as_ref().is_none_or(is_bucket)
             && self.access_key_id.as_ref().is_none_or(is_caller)
             && (self.operations.is_empty() || self.operations.iter().any(is_operation))
-            && self.min_duration_ms.is_none_or(|least| exchange.is_some_and(|it| it.duration >= Duration::from_millis(least)))
+            && self.min_duration_ms.is_none_or(lasted)
             && ((self.prefix.is_none() && self.key.is_none()) || keys.any(|key| self.has_key(key)))
     }
 
     fn has_tenant(&self, tenant: Option<TenantId>) -> bool {
-        self.tenant.map_or(!self.is_confined, |own| tenant == Some(TenantId(own)))
+        match self.tenant {
+            Some(own) => tenant == Some(TenantId(own)),
+            None => !self.is_confined,
+        }
     }
 
     fn has_status(&self, status: Option<u16>) -> bool {
@@ -149,13 +153,14 @@ impl TraceFilter {
         let [admission_ms, rate_limit_ms, catalog_ms, zones_ms, client_ms] =
             Wait::ALL.map(|wait| milliseconds(exchange.waits.of(wait)));
         let failure = exchange.failure.as_ref();
+        let is_reason_hidden = self.is_confined && failure.is_some_and(|failure| failure.is_confidential);
         let headers: &[_] = if self.has_headers { &exchange.headers } else { &[] };
         TracedExchange {
             request_id: exchange.request_id.clone(),
             method: exchange.method.clone(),
             status: exchange.status,
             error: failure.map(|failure| failure.code.to_owned()),
-            reason: failure.filter(|failure| !(self.is_confined && failure.is_confidential)).map(|it| it.reason.clone()),
+            reason: if is_reason_hidden { None } else { failure.map(|failure| failure.reason.clone()) },
             outcome: exchange.ending.name().to_owned(),
             received_bytes: exchange.received,
             sent_bytes: exchange.sent,

@@ -125,7 +125,9 @@ impl Tracer {
         let mut joins_sample = false;
         for (id, listed) in &traces {
             let is_new = !self.feeds.read().contains_key(id);
-            joins_sample |= is_new && listed.filter.is_sample && self.feed(id, &listed.filter, room).is_some();
+            if is_new && listed.filter.is_sample {
+                joins_sample |= self.feed(id, &listed.filter, room).is_some();
+            }
         }
         // A sample ends before this gateway's next round.
         if joins_sample {
@@ -134,7 +136,8 @@ impl Tracer {
         for (id, listed) in &traces {
             let room = if listed.filter.is_confined { room.min(RELAYED_ROOM_OF_TENANT) } else { room };
             let Some(feed) = self.feed(id, &listed.filter, room) else { continue };
-            if feed.lease.lock().renewals.replace(listed.renewals) != Some(listed.renewals) {
+            let previous_renewals = feed.lease.lock().renewals.replace(listed.renewals);
+            if previous_renewals != Some(listed.renewals) {
                 feed.lease.lock().renewed = Instant::now();
             }
             if feed.has_expired() {
@@ -147,7 +150,9 @@ impl Tracer {
         }
         if !batches.is_empty() && relay.publish(&batches).await? {
             for (_, batch) in &batches {
-                feeds.iter().filter(|feed| feed.source == batch.source).for_each(|feed| feed.confirm(batch.number));
+                for feed in feeds.iter().filter(|feed| feed.source == batch.source) {
+                    feed.confirm(batch.number);
+                }
             }
         }
         Ok(())

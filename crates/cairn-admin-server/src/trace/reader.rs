@@ -46,10 +46,11 @@ impl Cursor {
     }
 
     fn text(&self) -> String {
-        self.read.iter().fold(format!("{:x}", self.nonce), |mut text, (source, last)| {
+        let mut text = format!("{:x}", self.nonce);
+        for (source, last) in &self.read {
             let _ = write!(text, ".{source:x}-{last:x}");
-            text
-        })
+        }
+        text
     }
 
     /// The filter is a part of the ID, so no cursor leads to the trace of another tenant or of a store administrator.
@@ -121,11 +122,12 @@ impl Tracer {
             return Err(too_many());
         }
         // The other gateways need a round to join the trace, and one to report its end.
-        match (&relay, is_first) {
-            (Some(_), _) if is_first || is_last => tokio::time::sleep(INTERVAL + PAUSE).await,
-            (_, false) => tokio::time::sleep(PAUSE).await,
-            (_, true) if filter.is_sample => tokio::time::sleep(INTERVAL).await,
-            (_, true) => {}
+        if relay.is_some() && (is_first || is_last) {
+            tokio::time::sleep(INTERVAL + PAUSE).await;
+        } else if !is_first {
+            tokio::time::sleep(PAUSE).await;
+        } else if filter.is_sample {
+            tokio::time::sleep(INTERVAL).await;
         }
         feed.confirm(cursor.last_of(feed.source));
         feed.seal(LOCAL_ROOM);

@@ -24,8 +24,10 @@ impl Import<'_> {
     }
 
     pub(super) async fn apply(&self, author: &Author, entities: &mut EntityPlans, keys: &mut [KeyPlan]) -> ApiResult<()> {
-        let has_user =
-            |plan: &KeyPlan| plan.report.access_key_id.as_ref().and_then(|id| self.keys.get(id)?.user.as_ref()).is_some();
+        let has_user = |plan: &KeyPlan| {
+            let Some(id) = &plan.report.access_key_id else { return false };
+            self.keys.get(id).is_some_and(|stored| stored.user.is_some())
+        };
         for plan in keys.iter_mut().filter(|plan| plan.creates.is_none() || has_user(plan)) {
             self.withdraw(author, plan).await?;
         }
@@ -38,10 +40,13 @@ impl Import<'_> {
             if !matches!(report.outcome, Created | Updated) && !paused.contains(name) {
                 continue;
             }
-            // The keys are sorted by user. One that gets this user is out of service only meanwhile.
+            // The keys are sorted by user. A key that moves to this user is out of service only while the user is written.
             let start = keys.partition_point(|plan| plan.report.user < wanted.name);
-            let count =
-                keys[start..].iter().take_while(|plan| name.0 == EntityKind::User && plan.report.user == wanted.name).count();
+            let count = if name.0 == EntityKind::User {
+                keys[start..].iter().take_while(|plan| plan.report.user == wanted.name).count()
+            } else {
+                0
+            };
             for plan in &mut keys[start..start + count] {
                 self.withdraw(author, plan).await?;
             }
@@ -51,7 +56,8 @@ impl Import<'_> {
             }
         }
         for ((kind, name), plan) in entities.iter_mut().rev().filter(|(_, plan)| plan.report.outcome == Removed) {
-            match self.entities().replace(author, &self.entities().find(*kind, name).await?, None).await {
+            let stored = self.entities().find(*kind, name).await?;
+            match self.entities().replace(author, &stored, None).await {
                 Err(AdministrationError::Refused(Refusal::InUse, why)) => {
                     plan.report.outcome = Conflict;
                     plan.report.notes.push(if *kind == EntityKind::User { format!("It is now disabled. {why}") } else { why });
@@ -141,7 +147,8 @@ impl Import<'_> {
             self.database.directory.ensure_revoked(author, id).await?;
             self.log("key", id, "removed");
         }
-        if plan.enables.take_if(|enables| !*enables).is_some() {
+        if plan.enables == Some(false) {
+            plan.enables = None;
             self.set_key_state(author, id, false).await?;
             self.log("key", id, "disabled");
         }
@@ -158,11 +165,10 @@ impl Import<'_> {
         }
         let Some(wanted) = plan.creates.take() else { return Ok(()) };
         let (account, owner) = match &wanted.user {
-            Some(name) => self
-                .entities()
-                .find(EntityKind::User, name)
-                .await
-                .map(|user| (user.record.account, Some(KeyOwner::User(user.id))))?,
+            Some(name) => {
+                let user = self.entities().find(EntityKind::User, name).await?;
+                (user.record.account, Some(KeyOwner::User(user.id)))
+            }
             None => (default_account(store, &self.tenant).await?.id, None),
         };
         let mut expires = None;

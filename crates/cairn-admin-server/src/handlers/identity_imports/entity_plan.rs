@@ -45,25 +45,26 @@ impl Import<'_> {
             export.identities.iter().filter_map(|key| key.access_key_id.as_ref().filter(|id| **id != key.user)).collect();
         let mut counts = BTreeMap::<EntityKind, u64>::new();
         let mut key_counts = BTreeMap::<&str, u64>::new();
-        self.entities
-            .values()
-            .for_each(|entity| *counts.entry(entity.record.kind).or_default() += u64::from(!entity.id.is_built_in()));
-        export.identities.iter().for_each(|key| *key_counts.entry(&key.user).or_default() += 1);
+        for entity in self.entities.values() {
+            *counts.entry(entity.record.kind).or_default() += u64::from(!entity.id.is_built_in());
+        }
+        for identity in &export.identities {
+            *key_counts.entry(&identity.user).or_default() += 1;
+        }
         for (name, namesakes) in by_name {
             let wanted = namesakes[0];
             let existing = self.entities.get(&name);
-            let problem = match namesakes.len() {
-                1 if wanted.kind == EntityKind::User && others_keys.contains(&wanted.name) => {
-                    Some("Its name is the ID of another user's key.".into())
-                }
-                1 if wanted.kind == EntityKind::User && key_counts.get(&*wanted.name) > Some(&USER_KEYS_MAX) => {
-                    Some(format!("A user can have {USER_KEYS_MAX} keys."))
-                }
-                1 if existing.is_none() && counts.get(&wanted.kind) >= Some(&wanted.kind.count_max()) => {
-                    Some(format!("A tenant can have {} of this kind.", wanted.kind.count_max()))
-                }
-                1 => self.problem(wanted, existing, &plans),
-                _ => Some("Several names differ only in letter case, or not at all.".to_owned()),
+            let is_user = wanted.kind == EntityKind::User;
+            let problem = if namesakes.len() > 1 {
+                Some("Several names differ only in letter case, or not at all.".to_owned())
+            } else if is_user && others_keys.contains(&wanted.name) {
+                Some("Its name is the ID of another user's key.".to_owned())
+            } else if is_user && key_counts.get(&*wanted.name).is_some_and(|count| *count > USER_KEYS_MAX) {
+                Some(format!("A user can have {USER_KEYS_MAX} keys."))
+            } else if existing.is_none() && counts.get(&wanted.kind).is_some_and(|count| *count >= wanted.kind.count_max()) {
+                Some(format!("A tenant can have {} of this kind.", wanted.kind.count_max()))
+            } else {
+                self.problem(wanted, existing, &plans)
             };
             let (outcome, note) = match (existing, problem) {
                 (Some(existing), _) if existing.record.source != self.source => {
@@ -81,7 +82,8 @@ impl Import<'_> {
             let matches = matches!(outcome, IdentityOutcome::Created | IdentityOutcome::Unchanged | IdentityOutcome::Updated);
             let notes = note.into_iter().chain(wanted.notes.iter().cloned()).collect();
             let report = ImportedEntity { kind: wanted.kind.to_string(), name: wanted.name.clone(), outcome, notes };
-            plans.insert(name, EntityPlan { report, wanted: matches.then(|| wanted.clone()) });
+            let wanted = if matches { Some(wanted.clone()) } else { None };
+            plans.insert(name, EntityPlan { report, wanted });
         }
         for (name, Entity { record, .. }) in self.entities.iter().filter(|(_, entity)| entity.record.source == self.source) {
             let outcome = self.outcome_of_change(IdentityOutcome::Removed);

@@ -50,10 +50,13 @@ impl WantedKey {
 
     /// Ignores the secret and the state.
     fn difference(&self, stored: &AccessKeyInfo) -> Option<&'static str> {
-        if (&stored.user, &stored.grants, &stored.details.scope) != (&self.user, &self.grants(), &self.scope()) {
-            return Some("with other permissions");
+        if stored.user != self.user || stored.grants != self.grants() || stored.details.scope != self.scope() {
+            Some("with other permissions")
+        } else if stored.details.expires_wall != self.expires {
+            Some("with another expiry")
+        } else {
+            None
         }
-        (stored.details.expires_wall != self.expires).then_some("with another expiry")
     }
 }
 
@@ -61,7 +64,10 @@ impl WantedKey {
 fn wanted(identity: &ForeignIdentity, has_user: bool) -> Result<WantedKey, String> {
     let (user, policy, expires, enabled) = match &identity.of_user {
         Some(key) if has_user => (Some(identity.user.clone()), key.policy.clone(), key.expires, key.enabled),
-        _ => identity.key.clone().map(|key| (None, Some(key.policy), key.expires, true))?,
+        _ => {
+            let key = identity.key.clone()?;
+            (None, Some(key.policy), key.expires, true)
+        }
     };
     let id = identity.access_key_id.as_deref().unwrap_or_default();
     if id.contains(['/', ',']) {
@@ -150,8 +156,8 @@ impl Import<'_> {
             Err(reason) => {
                 plan.report.notes.retain(|note| *note != reason);
                 plan.conclude(IdentityOutcome::Skipped, reason);
-                if let Some(stored) =
-                    stored.filter(|key| has_secret || source_of(key).is_some() || self.is_from_older_import(key))
+                if let Some(stored) = stored
+                    && (has_secret || source_of(stored).is_some() || self.is_from_older_import(stored))
                 {
                     self.plan_removal(&mut plan, stored);
                 }

@@ -70,8 +70,10 @@ impl Findings {
 /// Whether `name` is the address, its host, or the first label of its host name, which is the pod's name on Kubernetes.
 fn names(name: &str, address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let pod = host.split('.').next().filter(|label| label.parse::<u8>().is_err());
-    [Some(address), Some(host), pod].into_iter().flatten().any(|known| known.eq_ignore_ascii_case(name.trim()))
+    let first_label = host.split('.').next().unwrap_or_default();
+    let is_octet = first_label.parse::<u8>().is_ok();
+    let name = name.trim();
+    name.eq_ignore_ascii_case(address) || name.eq_ignore_ascii_case(host) || (!is_octet && name.eq_ignore_ascii_case(first_label))
 }
 
 /// What must happen before Cairn knows whether the server's volumes are lost.
