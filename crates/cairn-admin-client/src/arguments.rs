@@ -72,9 +72,12 @@ pub(crate) fn file(text: &str) -> Result<PathBuf, InvalidValue> {
 /// Parses a duration of whole days.
 pub(crate) fn days(text: &str) -> Result<u32, &'static str> {
     const DAY: u64 = 86_400;
-    let seconds = value::duration(text).ok().map(|period| period.as_secs());
-    let days = seconds.filter(|seconds| seconds.is_multiple_of(DAY)).and_then(|seconds| u32::try_from(seconds / DAY).ok());
-    days.ok_or("expected whole days with a unit, such as 90d, 6mo or 1y")
+    const INVALID: &str = "expected whole days with a unit, such as 90d, 6mo or 1y";
+    let seconds = value::duration(text).map_err(|_| INVALID)?.as_secs();
+    if !seconds.is_multiple_of(DAY) {
+        return Err(INVALID);
+    }
+    u32::try_from(seconds / DAY).map_err(|_| INVALID)
 }
 
 /// Parses a bucket's name, which S3 clients write as `s3://NAME/`. The gateway validates the rest.

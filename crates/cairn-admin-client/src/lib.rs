@@ -112,10 +112,12 @@ impl Client {
         inputs: &Inputs,
         revision: Option<&Revision>,
     ) -> ClientResult<T> {
-        let mut request =
-            inputs.request_if(operation, revision).map_err(|error| Failure::new(FailureCode::Internal, error))?.map(Bytes::from);
-        if let Transport::Endpoint(endpoint) = &self.transport {
-            request.headers_mut().extend(endpoint.authorization().map(|token| (AUTHORIZATION, token)));
+        let request = inputs.request_if(operation, revision).map_err(|error| Failure::new(FailureCode::Internal, error))?;
+        let mut request = request.map(Bytes::from);
+        if let Transport::Endpoint(endpoint) = &self.transport
+            && let Some(token) = endpoint.authorization()
+        {
+            request.headers_mut().insert(AUTHORIZATION, token);
         }
         let (head, body) = self.http.send(request).await.map_err(|error| self.transport.describe(&error))?.into_parts();
         let is_other = |error: &dyn std::fmt::Display| unexpected_response(&self.transport, &head.headers, head.status, error);
@@ -171,7 +173,7 @@ const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The gateway's version, if it differs from this client's.
 fn other_version(headers: &HeaderMap) -> Option<&str> {
     let version = headers.get(SERVER)?.to_str().ok()?.strip_prefix("cairn/")?;
-    (version != OWN_VERSION).then_some(version)
+    if version == OWN_VERSION { None } else { Some(version) }
 }
 
 impl Transport {

@@ -42,8 +42,10 @@ impl Progress {
             self.bar.update(|state| state.set_pos(percent.unwrap_or(0)));
         } else if self.last_line.is_none_or(|printed| printed.elapsed() >= LINE_INTERVAL) {
             self.last_line = Some(Instant::now());
-            self.output
-                .remark(&percent.map_or_else(|| message.to_owned(), |percent| format!("{message} About {percent}% done.")));
+            match percent {
+                Some(percent) => self.output.remark(&format!("{message} About {percent}% done.")),
+                None => self.output.remark(message),
+            }
         }
     }
 }

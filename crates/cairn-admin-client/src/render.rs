@@ -77,7 +77,11 @@ pub fn rest_unknown(outage: &str) -> String {
 /// One line for each distinct `problem` of some items.
 pub fn problems<'a>(effect: &str, all: impl Iterator<Item = &'a Option<String>>) -> String {
     let distinct: BTreeSet<_> = all.flatten().collect();
-    distinct.into_iter().fold(String::new(), |text, problem| format!("{text}\n{effect}: {}.\n", escape::line(problem)))
+    let mut text = String::new();
+    for problem in distinct {
+        let _ = writeln!(text, "\n{effect}: {}.", escape::line(problem));
+    }
+    text
 }
 
 /// Qualifies the statement that writes are accepted.
@@ -382,20 +386,25 @@ fn repair(repair: &Repair, all_online: bool) -> String {
 
 /// The rate of repair and the time left. `None` if no copy is known to be missing.
 pub(crate) fn repair_pace(repair: &Repair) -> Option<String> {
-    let left = match (repair.bytes_left.filter(|left| *left > 0), repair.seconds_left) {
-        (Some(left), Some(seconds)) => format!("{} left, about {}", bytes(left), span(seconds)),
+    if !repair.rebuilding && repair.incomplete_blobs == 0 {
+        return None;
+    }
+    let left = match (repair.bytes_left, repair.seconds_left) {
+        (Some(left), Some(seconds)) if left > 0 => format!("{} left, about {}", bytes(left), span(seconds)),
         _ => "time left unknown".to_owned(),
     };
     let rate = repair.bytes_per_second.map_or_else(|| "rate unknown".to_owned(), |rate| format!("at {}/s", bytes(rate)));
     let limit = repair.limit_bytes_per_second.map(|limit| format!(" (this gateway's limit is {}/s)", bytes(limit)));
-    (repair.rebuilding || repair.incomplete_blobs > 0).then(|| format!("{left}, {rate}{}", limit.unwrap_or_default()))
+    Some(format!("{left}, {rate}{}", limit.unwrap_or_default()))
 }
 
 /// A warning about the versions in which an audit has found wrong bytes. `None` if there are none.
 pub(crate) fn wrong_versions(repair: &Repair) -> Option<String> {
+    if repair.wrong_versions == 0 {
+        return None;
+    }
     let versions = count(repair.wrong_versions, "object version", "object versions");
-    (repair.wrong_versions > 0)
-        .then(|| format!("An audit has found {versions} with other bytes than were stored; see `cairn admin data-audit status`."))
+    Some(format!("An audit has found {versions} with other bytes than were stored; see `cairn admin data-audit status`."))
 }
 
 /// A warning about chunks that have no intact copy. Empty if there are none.
@@ -439,21 +448,27 @@ pub fn permissions(grants: &[Grant], otherwise: &str, scope: &KeyScope, shown_ma
     if shown.is_empty() {
         shown.push(otherwise.to_owned());
     }
-    let limits = [
-        scope.prefix.as_ref().map(|prefix| format!("prefix {prefix}")),
-        scope
-            .no_delete
-            .then(|| scope.allow_delete.as_ref().map_or("no delete".to_owned(), |but| format!("no delete except {but}"))),
-        scope.policy.as_ref().map(|_| "policy".to_owned()),
-    ];
-    let limits: Vec<_> = limits.into_iter().flatten().collect();
+    let mut limits = Vec::new();
+    if let Some(prefix) = &scope.prefix {
+        limits.push(format!("prefix {prefix}"));
+    }
+    if scope.no_delete {
+        limits.push(match &scope.allow_delete {
+            Some(prefix) => format!("no delete except {prefix}"),
+            None => "no delete".to_owned(),
+        });
+    }
+    if scope.policy.is_some() {
+        limits.push("policy".to_owned());
+    }
     if limits.is_empty() { shown.join(", ") } else { format!("{} [{}]", shown.join(", "), limits.join(", ")) }
 }
 
 pub fn permissions_of(key: &Key, shown_max: usize) -> String {
     let without_grants = match &key.user {
         Some(user) => format!("what the user {user} may use"),
-        None => if key.own_buckets { "its account's buckets" } else { "nothing" }.to_owned(),
+        None if key.own_buckets => "its account's buckets".to_owned(),
+        None => "nothing".to_owned(),
     };
     permissions(&key.grants, &without_grants, &key.scope, shown_max) + if key.manage_users { " and the IAM API" } else { "" }
 }
@@ -569,12 +584,14 @@ pub fn buckets(buckets: &[Bucket]) -> String {
                 Versioning::Suspended => "suspended",
             };
             let others = count_and_size(usage.noncurrent_versions, usage.noncurrent_bytes);
-            let of = |held: String, most: Option<String>| most.map_or(held.clone(), |most| format!("{held} of {most}"));
-            let objects = of(number(usage.objects), bucket.quota.objects.map(number));
+            let objects = match bucket.quota.objects {
+                Some(quota) => format!("{} of {}", number(usage.objects), number(quota)),
+                None => number(usage.objects),
+            };
             // A quota also counts noncurrent versions and incomplete uploads.
             let size = match bucket.quota.bytes {
+                Some(quota) => format!("{} of {}", bytes(usage.total_bytes), bytes(quota)),
                 None => bytes(usage.object_bytes),
-                most => of(bytes(usage.total_bytes), most.map(bytes)),
             };
             let public = match bucket {
                 Bucket { public: true, .. } => "yes",

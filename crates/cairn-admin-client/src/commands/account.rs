@@ -67,7 +67,8 @@ pub(super) async fn has_id(client: &Client, tenant: &str, named: &str, id: &str)
     if named.eq_ignore_ascii_case(id) {
         return Ok(true);
     }
-    match (AccountArguments { name: named.to_owned(), tenant: Some(tenant.to_owned()) }).find(client).await {
+    let account = AccountArguments { name: named.to_owned(), tenant: Some(tenant.to_owned()) };
+    match account.find(client).await {
         // A tenant administrator cannot list accounts.
         Err(failure) if matches!(failure.code, FailureCode::NotFound | FailureCode::Forbidden) => Ok(false),
         outcome => Ok(outcome?.id == id),

@@ -88,18 +88,20 @@ pub struct AuditOptions {
 /// Returns bytes per second.
 fn parse_rate(text: &str) -> Result<u64, String> {
     value::check_not_bits(text).map_err(|error| error.to_string())?;
-    match value::size_or(text, 1 << 20).map_err(|error| error.to_string())? {
-        bytes if (1..=1 << 40).contains(&bytes) => Ok(bytes),
-        _ => Err("expected a size above 0 and at most 1TiB".to_owned()),
+    let bytes = value::size_or(text, 1 << 20).map_err(|error| error.to_string())?;
+    if !(1..=1 << 40).contains(&bytes) {
+        return Err("expected a size above 0 and at most 1TiB".to_owned());
     }
+    Ok(bytes)
 }
 
 /// Returns whole seconds, rounded up.
 fn parse_settle(text: &str) -> Result<u64, String> {
-    match value::duration_or(text, Duration::from_secs(1)).map_err(|error| error.to_string())? {
-        wait if wait <= Duration::from_hours(1) => Ok(wait.as_secs() + u64::from(wait.subsec_nanos() > 0)),
-        _ => Err("expected a duration of at most 1h".to_owned()),
+    let wait = value::duration_or(text, Duration::from_secs(1)).map_err(|error| error.to_string())?;
+    if wait > Duration::from_hours(1) {
+        return Err("expected a duration of at most 1h".to_owned());
     }
+    Ok(wait.as_secs() + u64::from(wait.subsec_nanos() > 0))
 }
 
 /// Runs the command. Fails if the audit ends without finding all data intact.
@@ -261,7 +263,10 @@ pub fn text(audit: &Audit) -> String {
     if let Some(started) = &audit.started {
         let _ = writeln!(text, "The audit started at {started}.");
     }
-    text += &audit.contents.as_ref().map_or_else(|| NOT_COMPARED.to_owned(), contents);
+    match &audit.contents {
+        Some(compared) => text += &contents(compared),
+        None => text += NOT_COMPARED,
+    }
     if objects.broken > 0 {
         let broken = count(objects.broken, "object refers", "objects refer");
         let _ = writeln!(text, "ATTENTION: {broken} to data that no online zone can read.");
@@ -269,7 +274,8 @@ pub fn text(audit: &Audit) -> String {
     text += &lost_chunks(audit.chunks_without_copy);
     text.push('\n');
     let mut rows = vec![row(["ZONE", "INTACT", "MISSING", "CORRUPT", "NOT READ", "UNCOMMITTED", "ORPHANED"])];
-    rows.extend(audit.zones.iter().map(|each| zone(each, audit.awaits_review || audit.bucket.is_some())));
+    let is_uncounted = audit.awaits_review || audit.bucket.is_some();
+    rows.extend(audit.zones.iter().map(|audited| zone(audited, is_uncounted)));
     text += &table(&rows);
     if audit.awaits_review {
         text +=

@@ -55,9 +55,11 @@ pub async fn run(client: &Client, output: Output, command: BackupCommand) -> Cli
             let request = NewBackup { directory: directory.clone(), hold_seconds: hold.map(|hold| hold.as_secs()), take_over };
             let started = match client.call(endpoints::StartBackup(request)).await {
                 Err(failure) if existing.is_ignored && failure.code == FailureCode::Exists => {
-                    Some(client.call(endpoints::GetBackup()).await?)
-                        .filter(|running| running.directory == directory)
-                        .ok_or(failure)?
+                    let running = client.call(endpoints::GetBackup()).await?;
+                    if running.directory != directory {
+                        return Err(failure);
+                    }
+                    running
                 }
                 outcome => outcome?,
             };
@@ -171,12 +173,10 @@ fn describe_preserved(listed: &[BackupObject]) -> String {
 
 fn objects(listed: &[BackupObject]) -> String {
     table_of(listed, "", ["TENANT", "BUCKET", "KEY", "VERSION"], |object| {
-        let upload = object.upload_id.as_ref().map(|id| format!("incomplete upload {id}"));
-        row([
-            &object.tenant,
-            &object.bucket,
-            &printable(&object.key),
-            &upload.or_else(|| object.version_id.clone()).unwrap_or_default(),
-        ])
+        let version = match &object.upload_id {
+            Some(id) => format!("incomplete upload {id}"),
+            None => object.version_id.clone().unwrap_or_default(),
+        };
+        row([&object.tenant, &object.bucket, &printable(&object.key), &version])
     })
 }

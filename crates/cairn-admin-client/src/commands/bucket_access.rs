@@ -63,7 +63,8 @@ impl BucketSelection {
     ) -> ClientResult<List<T>> {
         let Self { bucket, mut tenant } = self;
         if let Some(name) = bucket.clone() {
-            tenant = Some(available(client.call(endpoints::GetBucket(name, InTenant { tenant })).await?)?.tenant);
+            let stored = client.call(endpoints::GetBucket(name, InTenant { tenant })).await?;
+            tenant = Some(available(stored)?.tenant);
             list.unavailable_databases.clear();
         } else if let Some(name) = tenant {
             tenant = Some(client.call(endpoints::GetTenant(name)).await?.name);
@@ -182,11 +183,11 @@ async fn report(client: &Client, output: Output, bucket: &BucketArguments, publi
 
 /// Prefixes are quoted, because they can contain any character.
 pub(super) fn list(public: &PublicPrefixes) -> String {
-    let names = public
-        .prefixes
-        .iter()
-        .map(|prefix| if prefix.is_empty() { "the whole bucket".to_owned() } else { format!("{prefix:?}") });
-    if public.prefixes.is_empty() { "none".to_owned() } else { names.collect::<Vec<_>>().join(", ") }
+    if public.prefixes.is_empty() {
+        return "none".to_owned();
+    }
+    let quoted = |prefix: &String| if prefix.is_empty() { "the whole bucket".to_owned() } else { format!("{prefix:?}") };
+    public.prefixes.iter().map(quoted).collect::<Vec<_>>().join(", ")
 }
 
 /// Replaces the alias in one of the bucket's URLs by its name, if anonymous clients can use that: in the default tenant.

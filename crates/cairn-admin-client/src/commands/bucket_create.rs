@@ -39,19 +39,23 @@ pub struct CreateArguments {
 pub async fn run(client: &Client, output: Output, arguments: CreateArguments) -> ClientResult<()> {
     let CreateArguments { bucket, account, existing, settings } = arguments;
     let changes = settings.read()?;
+    let owner = account.as_deref().unwrap_or("root");
     // An existing bucket does not depend on what only a new one needs, such as a free place in the tenant's quota.
-    if !(existing.is_ignored && exists(client, &bucket).await?) {
-        changes.validate(client, &bucket, true).await?;
-        let request = NewBucket { name: bucket.name.clone(), tenant: bucket.tenant.clone(), account: account.clone() };
-        let outcome = client.call(endpoints::CreateBucket(request)).await;
-        let is_full = outcome.as_ref().is_err_and(|failure| failure.code == FailureCode::TooManyBuckets);
-        if !(is_full && existing.is_ignored && exists(client, &bucket).await?)
-            && let Some(made) = existing.accept(outcome)?
-        {
-            return finish(client, output, &bucket, made, &changes, existing).await;
-        }
+    if existing.is_ignored && exists(client, &bucket).await? {
+        return reuse(client, output, &bucket, owner, changes).await;
     }
-    reuse(client, output, &bucket, account.as_deref().unwrap_or("root"), changes).await
+    changes.validate(client, &bucket, true).await?;
+    let request = NewBucket { name: bucket.name.clone(), tenant: bucket.tenant.clone(), account: account.clone() };
+    let outcome = client.call(endpoints::CreateBucket(request)).await;
+    // Another copy of the script may just have filled the quota with this bucket.
+    let is_full = outcome.as_ref().is_err_and(|failure| failure.code == FailureCode::TooManyBuckets);
+    if is_full && existing.is_ignored && exists(client, &bucket).await? {
+        return reuse(client, output, &bucket, owner, changes).await;
+    }
+    match existing.accept(outcome)? {
+        Some(made) => finish(client, output, &bucket, made, &changes, existing).await,
+        None => reuse(client, output, &bucket, owner, changes).await,
+    }
 }
 
 async fn exists(client: &Client, bucket: &BucketArguments) -> ClientResult<bool> {
@@ -103,7 +107,10 @@ async fn reuse(client: &Client, output: Output, bucket: &BucketArguments, owner:
         return Err(found.conflict("has no policy", &advice));
     }
     let versioning = match (changes.versioning, current.versioning) {
-        (Some(true), Versioning::Unversioned) => found.lacks(" --versioning on").then_some(true),
+        (Some(true), Versioning::Unversioned) => {
+            let enables = found.lacks(" --versioning on");
+            if enables { Some(true) } else { None }
+        }
         (Some(enabled), state) if enabled != (state == Versioning::Enabled) => {
             found.differs(if enabled { " --versioning on" } else { " --versioning off" });
             None
@@ -124,9 +131,8 @@ async fn reuse(client: &Client, output: Output, bucket: &BucketArguments, owner:
         }
     }
     let documents = missing_documents(client, bucket, changes, &mut found).await?;
-    Changes { quota, rates, versioning, lock, documents, notify: Vec::new() }
-        .apply(client, bucket, &mut Steps::default())
-        .await?;
+    let missing = Changes { quota, rates, versioning, lock, documents, notify: Vec::new() };
+    missing.apply(client, bucket, &mut Steps::default()).await?;
     let current = client.call(bucket.request(endpoints::GetBucket)).await?;
     output.warnings(&current.warnings);
     found.warn(output, &format!("bucket set {}", bucket.words()));

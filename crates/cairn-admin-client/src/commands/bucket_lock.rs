@@ -41,7 +41,8 @@ impl LockOptions {
     /// The bucket's Object Lock after the command. `--retention none` alone does not turn it on, because that is permanent.
     pub fn applied_to(self, current: Option<ObjectLock>) -> Option<ObjectLock> {
         let default_retention = OrNone::or_keep(self.retention, current.and_then(|lock| lock.default_retention));
-        (current.is_some() || self.object_lock || default_retention.is_some()).then_some(ObjectLock { default_retention })
+        let has_lock = current.is_some() || self.object_lock || default_retention.is_some();
+        if has_lock { Some(ObjectLock { default_retention }) } else { None }
     }
 
     /// The options as a user types them, each after a space.

@@ -140,11 +140,17 @@ impl BucketSettings {
 
 /// Whether a notification configuration that the gateway has written has a rule for a remote, with AWS's ARN or MinIO's.
 pub(super) fn notifies(document: &str, remote: &str) -> bool {
-    let mut texts = ["<Queue>", "<Topic>", "<CloudFunction>"].into_iter().flat_map(|tag| document.split(tag).skip(1));
-    texts.any(|text| {
-        let arn = text.split('<').next().unwrap_or_default();
-        arn.rsplit(':').nth(usize::from(arn.starts_with("arn:minio:"))) == Some(remote)
-    })
+    for tag in ["<Queue>", "<Topic>", "<CloudFunction>"] {
+        for text in document.split(tag).skip(1) {
+            let arn = text.split('<').next().unwrap_or_default();
+            // In MinIO's ARN, one more field follows the name.
+            let fields_after_name = usize::from(arn.starts_with("arn:minio:"));
+            if arn.rsplit(':').nth(fields_after_name) == Some(remote) {
+                return true;
+            }
+        }
+    }
+    false
 }
 
 /// Adds a rule to such a configuration for each remote that it lacks.
@@ -172,18 +178,19 @@ impl Changes {
             documents.insert(NOTIFICATION.to_owned(), Some(subscribed(None, &self.notify)));
         }
         let others = [is_new, self.quota.names_any(), self.rates.names_any(), self.versioning.is_some()];
-        if documents.len() + others.into_iter().filter(|is_step| *is_step).count() > 1 {
-            let planned = PlannedSettings {
-                is_new,
-                quota: self.quota.names_any().then(|| self.quota.applied_to(Quota::default())),
-                rate: self.rates.names_any().then(|| self.rates.applied_to(RateLimit::default())),
-                versioning: self.versioning,
-                documents,
-                only_compares: false,
-            };
-            client.check(bucket.change(endpoints::CheckBucketSettings, planned)).await?;
+        let step_count = documents.len() + others.into_iter().filter(|is_step| *is_step).count();
+        if step_count <= 1 {
+            return Ok(());
         }
-        Ok(())
+        let planned = PlannedSettings {
+            is_new,
+            quota: if self.quota.names_any() { Some(self.quota.applied_to(Quota::default())) } else { None },
+            rate: if self.rates.names_any() { Some(self.rates.applied_to(RateLimit::default())) } else { None },
+            versioning: self.versioning,
+            documents,
+            only_compares: false,
+        };
+        client.check(bucket.change(endpoints::CheckBucketSettings, planned)).await
     }
 
     pub(super) async fn apply(&self, client: &Client, bucket: &BucketArguments, steps: &mut Steps) -> ClientResult<()> {

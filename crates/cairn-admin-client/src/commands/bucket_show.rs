@@ -61,8 +61,13 @@ pub async fn run(client: &Client, output: Output, arguments: &BucketArguments) -
         }
     }
     output.result(&BucketReport { bucket: &bucket, settings }, || {
-        let text = format!("{}\n{}", render::buckets(std::slice::from_ref(&bucket)), facts.text());
-        bucket.warnings.iter().fold(text, |text, warning| format!("{text}Warning: {}\n", render::printable(warning)))
+        let mut text = format!("{}\n{}", render::buckets(std::slice::from_ref(&bucket)), facts.text());
+        for warning in &bucket.warnings {
+            text.push_str("Warning: ");
+            text.push_str(&render::printable(warning));
+            text.push('\n');
+        }
+        text
     })
 }
 

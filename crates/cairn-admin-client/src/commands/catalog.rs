@@ -91,14 +91,18 @@ pub async fn run(client: &Client, output: Output, command: CatalogCommand) -> Cl
 
 /// Fails if the review did not cover everything, for example because it lacked the timeline.
 fn check_reviewed(status: CatalogStatus, database: Option<usize>) -> ClientResult<CatalogStatus> {
-    match std::iter::once(&status).chain(&status.further).nth(database.unwrap_or(0)).filter(|reviewed| reviewed.may_lack) {
-        Some(reviewed) => {
-            let cause = reviewed.unattested.map(|timeline| format!(", because it must also confirm timeline {timeline}"));
-            let status = text_of(reviewed, database);
-            Err(Failure::invalid(format!("the review is incomplete{}.\n{}", cause.unwrap_or_default(), status.trim_end())))
-        }
-        None => Ok(status),
+    let reviewed = match database.unwrap_or(0) {
+        0 => Some(&status),
+        number => status.further.get(number - 1),
+    };
+    if let Some(reviewed) = reviewed
+        && reviewed.may_lack
+    {
+        let cause = reviewed.unattested.map(|timeline| format!(", because it must also confirm timeline {timeline}"));
+        let details = text_of(reviewed, database);
+        return Err(Failure::invalid(format!("the review is incomplete{}.\n{}", cause.unwrap_or_default(), details.trim_end())));
     }
+    Ok(status)
 }
 
 fn text(status: &CatalogStatus) -> String {
@@ -171,8 +175,11 @@ fn text_of(status: &CatalogStatus, number: Option<usize>) -> String {
             let _ = writeln!(text, "  {server}");
         }
     }
-    for sentence in status.gate.iter().flat_map(|gate| std::iter::once(gate.summary()).chain(gate.wait(number))) {
-        let _ = writeln!(text, "{sentence}");
+    if let Some(gate) = &status.gate {
+        let _ = writeln!(text, "{}", gate.summary());
+        if let Some(wait) = gate.wait(number) {
+            let _ = writeln!(text, "{wait}");
+        }
     }
     if let Some(reason) = &status.standby_reads_disabled {
         let _ = writeln!(text, "Standby reads and early failover are disabled: {reason}.");

@@ -291,11 +291,14 @@ pub enum PolicyCommand {
 
 /// The name of a kind in the admin API, and in a sentence.
 #[derive(Clone, Copy, PartialEq)]
-struct Kind(&'static str, &'static str);
+struct Kind {
+    path: &'static str,
+    noun: &'static str,
+}
 
-const USER: Kind = Kind("users", "user");
-const GROUP: Kind = Kind("groups", "group");
-const POLICY: Kind = Kind("policies", "policy");
+const USER: Kind = Kind { path: "users", noun: "user" };
+const GROUP: Kind = Kind { path: "groups", noun: "group" };
+const POLICY: Kind = Kind { path: "policies", noun: "policy" };
 
 enum Request {
     List,
@@ -384,24 +387,25 @@ async fn change_group(
     joining: &[String],
 ) -> ClientResult<()> {
     for user in leaving.iter().chain(joining) {
-        client.call(endpoints::GetEntity(USER.0.to_owned(), user.clone(), tenant.clone())).await?;
+        client.call(endpoints::GetEntity(USER.path.to_owned(), user.clone(), tenant.clone())).await?;
     }
     let none = EntityChange::default;
     let mut steps = super::Steps::default();
     let leaving = leaving.iter().map(|user| (USER, user.as_str(), EntityChange { leave: vec![name.to_owned()], ..none() }));
     let joining = joining.iter().map(|user| (USER, user.as_str(), EntityChange { join: vec![name.to_owned()], ..none() }));
-    let policies = (policies != none()).then_some((GROUP, name, policies));
+    let policies = if policies == none() { None } else { Some((GROUP, name, policies)) };
     let mut changes: Vec<(Kind, &str, EntityChange)> = Vec::new();
     for (kind, name, change) in leaving.chain(policies).chain(joining) {
         // A user who is named twice can leave only once.
-        if !changes.iter().any(|(_, other, earlier)| other.eq_ignore_ascii_case(name) && *earlier == change) {
-            client
-                .check(endpoints::CheckEntityChange(kind.0.to_owned(), name.to_owned(), tenant.clone(), change.clone()))
-                .await?;
-            changes.push((kind, name, change));
+        let is_repeated = changes.iter().any(|(_, other, earlier)| other.eq_ignore_ascii_case(name) && *earlier == change);
+        if is_repeated {
+            continue;
         }
+        let request = endpoints::CheckEntityChange(kind.path.to_owned(), name.to_owned(), tenant.clone(), change.clone());
+        client.check(request).await?;
+        changes.push((kind, name, change));
     }
-    for (Kind(path, noun), name, change) in changes {
+    for (Kind { path, noun }, name, change) in changes {
         let request = endpoints::ChangeEntity(path.to_owned(), name.to_owned(), tenant.clone(), change);
         steps.record(&format!("the {noun} {name}"), client.call(request).await)?;
     }
@@ -410,7 +414,7 @@ async fn change_group(
 
 /// A user's state, groups and policies.
 pub(super) async fn describe_user(client: &Client, tenant: &str, name: &str) -> ClientResult<String> {
-    let request = endpoints::GetEntity(USER.0.to_owned(), name.to_owned(), InTenant { tenant: Some(tenant.to_owned()) });
+    let request = endpoints::GetEntity(USER.path.to_owned(), name.to_owned(), InTenant { tenant: Some(tenant.to_owned()) });
     Ok(sentence(USER, &client.call(request).await?))
 }
 
@@ -433,7 +437,7 @@ pub async fn policy(client: &Client, output: Output, arguments: InOneTenant<Poli
         PolicyCommand::Show { name, document: false, .. } => Request::Show(name),
         PolicyCommand::Show { name, version_id, .. } | PolicyCommand::Get { name, version_id } => {
             let policy =
-                client.call(endpoints::GetEntity(POLICY.0.to_owned(), name, InTenant { tenant: arguments.tenant })).await?;
+                client.call(endpoints::GetEntity(POLICY.path.to_owned(), name, InTenant { tenant: arguments.tenant })).await?;
             let wanted = version_id.as_deref().unwrap_or_else(|| default_version(&policy));
             let version = policy.documents.iter().find(|version| version.name.eq_ignore_ascii_case(wanted)).ok_or_else(|| {
                 Failure::new(
@@ -449,8 +453,8 @@ pub async fn policy(client: &Client, output: Output, arguments: InOneTenant<Poli
 }
 
 async fn send(client: &Client, output: Output, tenant: Option<String>, kind: Kind, request: Request) -> ClientResult<()> {
-    let path = kind.0.to_owned();
-    let noun = kind.1;
+    let path = kind.path.to_owned();
+    let noun = kind.noun;
     let (entity, is_shown) = match request {
         Request::List => {
             let all = client.list(endpoints::ListEntities(path, BucketFilter::of(tenant))).await?;
@@ -492,7 +496,7 @@ async fn reuse(
     client: &Client,
     output: Output,
     tenant: InTenant,
-    Kind(path, noun): Kind,
+    Kind { path, noun }: Kind,
     creation: Creation,
 ) -> ClientResult<()> {
     let EntityChange { name, join, attach, document, .. } = creation.change;
@@ -575,8 +579,11 @@ fn details(kind: Kind, entity: &Entity) -> String {
 fn table(kind: Kind, all: &[Entity]) -> String {
     let count = |entity: &Entity| entity.used_by_count.to_string();
     let own = |entity: &Entity| joined(&policies(entity), "-");
-    let source =
-        |entity: &Entity| entity.source.clone().unwrap_or_else(|| if entity.built_in { "built in" } else { "-" }.to_owned());
+    let source = |entity: &Entity| match &entity.source {
+        Some(source) => source.clone(),
+        None if entity.built_in => "built in".to_owned(),
+        None => "-".to_owned(),
+    };
     match kind {
         POLICY => table_of(all, "No policies.\n", ["NAME", "VERSION", "ATTACHMENTS", "SOURCE"], |policy| {
             row([&policy.name, default_version(policy), &count(policy), &source(policy)])

@@ -66,7 +66,11 @@ impl Found {
 
     /// Records a setting that the item lacks, and returns whether it is to get it.
     pub fn lacks(&mut self, arguments: &str) -> bool {
-        *if self.is_unfinished { &mut self.completed } else { &mut self.differing } += arguments;
+        if self.is_unfinished {
+            self.completed += arguments;
+        } else {
+            self.differing += arguments;
+        }
         self.is_unfinished
     }
 
@@ -78,13 +82,16 @@ impl Found {
         current: Option<T>,
         format: fn(T) -> String,
     ) -> Option<OrNone<T>> {
-        let wanted = named.filter(|wanted| wanted.0 != current)?;
-        let arguments = option(name, &wanted.0.map_or_else(|| "none".to_owned(), format));
-        if current.is_none() {
-            return self.lacks(&arguments).then_some(wanted);
+        let OrNone(wanted) = named?;
+        if wanted == current {
+            return None;
         }
-        self.differs(&arguments);
-        None
+        let arguments = option(name, &wanted.map_or_else(|| "none".to_owned(), format));
+        if current.is_some() {
+            self.differs(&arguments);
+            return None;
+        }
+        if self.lacks(&arguments) { named } else { None }
     }
 
     /// Warns of the differences. `set` is the start of the command that changes the item, without `cairn admin`.

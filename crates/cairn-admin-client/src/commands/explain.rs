@@ -63,12 +63,16 @@ pub async fn run(client: &Client, output: Output, AccessCommand::Explain(options
         *options;
     let resource = resource.as_deref().map_or("", |text| text.strip_prefix("s3://").unwrap_or(text));
     let (bucket, key) = resource.split_once('/').unwrap_or((resource, ""));
-    let who = match (&access_key_id, &role) {
-        (Some(id), _) => format!("the key {id}"),
-        (None, Some(role)) => format!("the role {role}"),
-        (None, None) => user.as_ref().map_or("an anonymous client".to_owned(), |user| format!("the user {user}")),
+    let who = if let Some(id) = &access_key_id {
+        format!("the key {id}")
+    } else if let Some(role) = &role {
+        format!("the role {role}")
+    } else if let Some(user) = &user {
+        format!("the user {user}")
+    } else {
+        "an anonymous client".to_owned()
     };
-    let unless_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let unless_empty = |text: &str| if text.is_empty() { None } else { Some(text.to_owned()) };
     let query = AccessQuery {
         bucket: unless_empty(bucket),
         key: unless_empty(key),

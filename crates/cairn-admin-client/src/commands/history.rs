@@ -70,12 +70,12 @@ fn cells(item: &HistoryItem) -> Vec<String> {
 
 fn render(history: &BucketHistory, filter: &HistoryFilter) -> String {
     let header = ["TIME (UTC)", "OPERATION", "RESULT", "CALLER", "ACCESS KEY", "FROM", "VERSION", "KEY"];
-    let if_empty = match &filter.key {
-        _ if filter.access_key_id.is_some() => {
-            "No such change with this access key is recorded. Check its spelling. The history has no reads and no uploads.\n"
-        }
-        Some(_) => "No deletion of this key is recorded. Check its spelling with --prefix. An overwrite is not a deletion.\n",
-        None => "No such change is recorded.\n",
+    let if_empty = if filter.access_key_id.is_some() {
+        "No such change with this access key is recorded. Check its spelling. The history has no reads and no uploads.\n"
+    } else if filter.key.is_some() {
+        "No deletion of this key is recorded. Check its spelling with --prefix. An overwrite is not a deletion.\n"
+    } else {
+        "No such change is recorded.\n"
     };
     let mut text = table_of(&history.items, if_empty, header, cells) + "\n";
     if history.next.is_some() {

@@ -136,12 +136,18 @@ pub enum ImportCommand {
 impl Selection {
     fn parts(&self) -> (&str, Option<&str>) {
         let source = self.source.trim().trim_end_matches('/');
-        source.split_once('/').map_or((source, None), |(remote, bucket)| (remote, Some(bucket)))
+        match source.split_once('/') {
+            Some((remote, bucket)) => (remote, Some(bucket)),
+            None => (source, None),
+        }
     }
 
     /// The selected buckets of the remote. A bucket that was accepted as left out must be named.
     async fn buckets(&self, client: &Client) -> ClientResult<Vec<String>> {
-        let (remote, None) = self.parts() else { return Ok(self.parts().1.into_iter().map(str::to_owned).collect()) };
+        let (remote, named_bucket) = self.parts();
+        if let Some(bucket) = named_bucket {
+            return Ok(vec![bucket.to_owned()]);
+        }
         let found = client.call(endpoints::GetRemoteBuckets(remote.to_owned())).await?;
         if found.buckets.is_empty() {
             return Err(Failure::new(
@@ -186,12 +192,19 @@ struct Failures(Vec<Failure>);
 
 impl Failures {
     fn keep<T>(&mut self, bucket: &str, result: ClientResult<T>) -> Option<T> {
-        result.map_err(|failure| self.0.push(Failure::new(failure.code, format!("{bucket}: {}", failure.message)))).ok()
+        match result {
+            Ok(value) => Some(value),
+            Err(failure) => {
+                self.0.push(Failure::new(failure.code, format!("{bucket}: {}", failure.message)));
+                None
+            }
+        }
     }
 
     fn into_result(self) -> ClientResult<()> {
-        let message = self.0.iter().map(|failure| failure.message.as_str()).collect::<Vec<_>>().join("\ncairn: ");
-        self.0.first().map_or(Ok(()), |first| Err(Failure::new(first.code, message)))
+        let Some(first) = self.0.first() else { return Ok(()) };
+        let messages: Vec<_> = self.0.iter().map(|failure| failure.message.as_str()).collect();
+        Err(Failure::new(first.code, messages.join("\ncairn: ")))
     }
 }
 
@@ -370,10 +383,9 @@ async fn plan(client: &Client, output: Output, selection: &Selection, checks_all
             let Some(page) = failures.keep(&bucket, page) else { break };
             total.add(page);
             if total.plan.next.is_none() {
-                failures.keep(
-                    &bucket,
-                    total.plan.problem.clone().map_or(Ok(()), |problem| Err(Failure::new(FailureCode::InUse, problem))),
-                );
+                if let Some(problem) = &total.plan.problem {
+                    failures.0.push(Failure::new(FailureCode::InUse, format!("{bucket}: {problem}")));
+                }
                 buckets.push(total);
                 break;
             }
@@ -401,8 +413,12 @@ async fn wait(client: &Client, output: Output, selection: &Selection, timeout: O
         let polled = async {
             let responses = send_all(client, &unasked, endpoints::RequestImportPass).await;
             let mut failures = Failures::default();
-            let mut responses = responses.into_iter();
-            unasked.retain(|import| responses.next().and_then(|response| failures.keep(&import.bucket, response)).is_none());
+            for (import, response) in std::mem::take(&mut unasked).into_iter().zip(responses) {
+                let has_failed = failures.keep(&import.bucket, response).is_none();
+                if has_failed {
+                    unasked.push(import);
+                }
+            }
             // A failure that a retry cannot fix ends the command.
             failures.0.sort_by_key(|failure| failure.code == FailureCode::Unavailable);
             failures.into_result()?;
@@ -430,7 +446,10 @@ async fn wait(client: &Client, output: Output, selection: &Selection, timeout: O
     let mut report = ImportReport { refusals, ..read_report(client, imports, false).await? };
     findings::cover_remotes(client, selection, &mut report).await;
     output.result(&report, || report.text())?;
-    report.problem().map_or(Ok(()), |problem| Err(Failure::new(FailureCode::InUse, problem)))
+    match report.problem() {
+        Some(problem) => Err(Failure::new(FailureCode::InUse, problem)),
+        None => Ok(()),
+    }
 }
 
 async fn read_report(client: &Client, imports: Vec<Import>, all_keys: bool) -> ClientResult<ImportReport> {

@@ -139,11 +139,15 @@ fn render(report: &IdentityImport) -> String {
     for (name, notes) in of_entities.chain(of_keys).filter(|(_, notes)| !notes.is_empty()) {
         let _ = writeln!(text, "\n{}:\n  {}", shown(&name), notes.join("\n  "));
     }
-    let counts = |all: Vec<IdentityOutcome>| {
-        let counts = [Created, Unchanged, Conflict, Skipped, Updated, Removed]
-            .map(|one| (all.iter().filter(|it| **it == one).count(), one));
-        let shown = counts.into_iter().filter(|(count, outcome)| *count > 0 || !matches!(outcome, Updated | Removed));
-        shown.map(|(count, outcome)| format!("{count} {}", label(outcome))).collect::<Vec<_>>().join(", ")
+    let counts = |outcomes: Vec<IdentityOutcome>| {
+        let mut parts = Vec::new();
+        for outcome in [Created, Unchanged, Conflict, Skipped, Updated, Removed] {
+            let count = outcomes.iter().filter(|other| **other == outcome).count();
+            if count > 0 || !matches!(outcome, Updated | Removed) {
+                parts.push(format!("{count} {}", label(outcome)));
+            }
+        }
+        parts.join(", ")
     };
     text.push('\n');
     if let Some(source) = &report.source {

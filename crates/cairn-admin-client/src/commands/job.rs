@@ -103,8 +103,12 @@ fn rate_in_effect(rate: &JobRate) -> String {
 }
 
 fn jobs(items: &[Job]) -> String {
-    let reasons = items.iter().filter_map(|job| Some((&job.name, job.waiting.as_ref()?.replace(char::is_control, " "))));
-    let reasons: Vec<String> = reasons.map(|(name, reason)| format!("\nThe job {name} waits: {reason}.\n")).collect();
+    let mut reasons = Vec::new();
+    for job in items {
+        if let Some(reason) = &job.waiting {
+            reasons.push(format!("\nThe job {} waits: {}.\n", job.name, reason.replace(char::is_control, " ")));
+        }
+    }
     let table = table_of(items, "No jobs.\n", ["JOB", "ZONE", "STATE", "HOLDER", "RATE", "PROGRESS", "LAST ERROR"], |job| {
         let name = if job.database == 0 { job.name.clone() } else { format!("{} (database {})", job.name, job.database) };
         let progress = job

@@ -244,8 +244,8 @@ impl Permissions {
 
     pub(super) fn scope(&self) -> ClientResult<KeyScope> {
         let policy = self.policy.as_deref().map(read_document).transpose();
-        let policy =
-            policy.map_err(|error| Failure::invalid(format!("--policy: {}", error.message)))?.map(|text| text.trim().to_owned());
+        let policy = policy.map_err(|error| Failure::invalid(format!("--policy: {}", error.message)))?;
+        let policy = policy.map(|text| text.trim().to_owned());
         Ok(KeyScope { prefix: self.prefix.clone(), no_delete: self.no_delete, allow_delete: self.allow_delete.clone(), policy })
     }
 }
@@ -253,10 +253,12 @@ impl Permissions {
 impl KeyOptions {
     fn key(self, root: bool, credentials: Option<Credentials>) -> ClientResult<NewKey> {
         let Self { permissions, own_buckets, user, manage_users, expires, existing } = self;
-        let grants = match (root, own_buckets || user.is_some()) {
-            (true, _) => vec![Grant { scope: Scope::Store, bucket: None, access: Access::Administer }],
-            (false, true) => Vec::new(),
-            (false, false) => permissions.grants(),
+        let grants = if root {
+            vec![Grant { scope: Scope::Store, bucket: None, access: Access::Administer }]
+        } else if own_buckets || user.is_some() {
+            Vec::new()
+        } else {
+            permissions.grants()
         };
         let scope = permissions.scope()?;
         let Permissions { tenant, account, description, .. } = permissions;
@@ -380,10 +382,12 @@ async fn show(client: &Client, output: Output, KeyArguments { id, tenant }: KeyA
 }
 
 fn state(key: &Key) -> &'static str {
-    match (key.enabled, key.user_disabled) {
-        (false, _) => "disabled",
-        (true, false) => "enabled",
-        (true, true) => "enabled, but its user is disabled",
+    if !key.enabled {
+        "disabled"
+    } else if key.user_disabled {
+        "enabled, but its user is disabled"
+    } else {
+        "enabled"
     }
 }
 

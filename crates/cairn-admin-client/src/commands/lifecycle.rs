@@ -177,7 +177,13 @@ async fn set(client: &Client, output: Output, arguments: SetArguments) -> Client
 }
 
 fn warned(warnings: &[String]) -> String {
-    warnings.iter().fold(String::new(), |text, warning| text + "Warning: " + &printable(warning) + "\n")
+    let mut text = String::new();
+    for warning in warnings {
+        text.push_str("Warning: ");
+        text.push_str(&printable(warning));
+        text.push('\n');
+    }
+    text
 }
 
 fn listed(label: &str, document: Option<&str>) -> String {
@@ -225,11 +231,14 @@ fn status(items: &[LifecycleStatus]) -> String {
     }
     let mut rows = vec![row(["BUCKET", "TENANT", "STATE", "LAG", "PASS STARTED (UTC)", "EXAMINED", "DELETED", "SIZE", "HIDDEN"])];
     rows.extend(items.iter().map(|item| {
-        let state = match (item.paused, &item.running, item.lag_seconds) {
-            (true, _, _) => "paused",
-            (_, Some(_), _) => "running",
-            (_, _, Some(_)) => "waiting",
-            _ => "done",
+        let state = if item.paused {
+            "paused"
+        } else if item.running.is_some() {
+            "running"
+        } else if item.lag_seconds.is_some() {
+            "waiting"
+        } else {
+            "done"
         };
         let lag =
             item.lag_seconds.map_or_else(|| "-".to_owned(), |seconds| format!("{}h{:02}m", seconds / 3600, seconds / 60 % 60));

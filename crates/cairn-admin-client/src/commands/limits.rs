@@ -47,7 +47,8 @@ impl RateOptions {
 
 /// Joins the limits that are set.
 pub(super) fn summary(limits: impl IntoIterator<Item = Option<String>>) -> String {
-    limits.into_iter().flatten().reduce(|all, limit| format!("{all}, {limit}")).unwrap_or_else(|| "none".to_owned())
+    let limits: Vec<String> = limits.into_iter().flatten().collect();
+    if limits.is_empty() { "none".to_owned() } else { limits.join(", ") }
 }
 
 pub(super) fn rates(rate: RateLimit) -> [Option<String>; 2] {
@@ -83,7 +84,9 @@ fn rate_lines(rate: RateLimit) -> [Vec<String>; 2] {
 }
 
 pub(super) fn of_bucket(name: &str, rate: RateLimit) -> String {
-    table(&[&[row(["BUCKET", name])][..], &rate_lines(rate)].concat())
+    let mut rows = vec![row(["BUCKET", name])];
+    rows.extend(rate_lines(rate));
+    table(&rows)
 }
 
 pub(crate) fn deletion(termination: &Termination) -> String {
@@ -107,6 +110,11 @@ pub(super) fn of_tenant(limits: &TenantLimits) -> String {
         line("Longest retention", limits.retention_days_max.map(u64::from), |days| count(days, "day", "days")),
         row(["State", state(limits.state)]),
     ];
-    let deletion = limits.termination.iter().map(|termination| row(["Deletion", &deletion(termination)]));
-    table(&[&[row(["TENANT", &limits.tenant])][..], &rate_lines(limits.rate), &quota, &deletion.collect::<Vec<_>>()].concat())
+    let mut rows = vec![row(["TENANT", &limits.tenant])];
+    rows.extend(rate_lines(limits.rate));
+    rows.extend(quota);
+    if let Some(termination) = &limits.termination {
+        rows.push(row(["Deletion", &deletion(termination)]));
+    }
+    table(&rows)
 }

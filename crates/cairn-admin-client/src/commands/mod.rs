@@ -69,7 +69,8 @@ fn printed_document(text: &str) -> Option<String> {
     const MEMBERS: [&str; 6] = ["document", "text", "name", "inEffect", "counts", "warnings"];
     let members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text).ok()?;
     let document = members.get("document").xor(members.get("text"))?.as_str()?;
-    members.keys().all(|name| MEMBERS.contains(&name.as_str())).then(|| document.to_owned())
+    let has_only_known_members = members.keys().all(|name| MEMBERS.contains(&name.as_str()));
+    if has_only_known_members { Some(document.to_owned()) } else { None }
 }
 
 /// Prints a document in the form that its command reads. Without one, only standard error says so.
@@ -97,9 +98,18 @@ fn file_argument(path: &std::path::Path) -> String {
 
 /// Describes the character at which a JSON object fails to parse, unless it is ASCII.
 pub(crate) fn pasted_character(text: &str) -> Option<String> {
-    let text = Some(text.trim_end()).filter(|text| text.trim_ascii_start().starts_with('{'))?;
-    let error = serde_json::from_str::<serde_json::Value>(text).err().filter(serde_json::Error::is_syntax)?;
-    let found = text.lines().nth(error.line().checked_sub(1)?)?.get(error.column().checked_sub(1)?..)?.chars().next()?;
+    let text = text.trim_end();
+    if !text.trim_ascii_start().starts_with('{') {
+        return None;
+    }
+    let error = serde_json::from_str::<serde_json::Value>(text).err()?;
+    if !error.is_syntax() {
+        return None;
+    }
+    // The parser counts lines and columns from 1.
+    let line = text.lines().nth(error.line().checked_sub(1)?)?;
+    let offset = error.column().checked_sub(1)?;
+    let found = line.get(offset..)?.chars().next()?;
     let advice = match found {
         '\u{2018}'..='\u{201f}' | '«' | '»' => "a curly quote. Replace each with a straight one (\")",
         '\u{a0}' | '\u{202f}' => "a no-break space. Replace each with a plain one",

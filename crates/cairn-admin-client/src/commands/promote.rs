@@ -53,7 +53,9 @@ fn preview(promotion: &Promotion, name: &str) -> String {
     let mut text = String::new();
     if promotion.held.as_deref() == Some(name) {
         let _ = writeln!(text, "Keeping {name} as the primary gives up those changes.");
-    } else if let (None, Some(chosen)) = (&promotion.primary, promotion.servers.iter().find(|server| server.name == name)) {
+    } else if promotion.primary.is_none()
+        && let Some(chosen) = promotion.servers.iter().find(|server| server.name == name)
+    {
         let _ = writeln!(text, "Promoting {name} loses every acknowledged write that only the other servers have:");
         for other in promotion.servers.iter().filter(|other| other.name != name) {
             let _ = writeln!(text, "  {} {}.", other.name, comparison(other, chosen));
@@ -88,21 +90,15 @@ fn outcome(promotion: &Promotion, name: &str) -> String {
             promotion.holders.join(" and ")
         );
     }
-    let first = if promotion.promoted {
-        format!("{name} is the primary.")
-    } else {
-        format!("{name} is chosen, but is not the primary yet. Repeat this command until it is.")
-    };
+    if !promotion.promoted {
+        return format!("{name} is chosen, but is not the primary yet. Repeat this command until it is.\n");
+    }
     let next = if promotion.gated {
         "Start the other servers now. With Patroni, Cairn gives each a new copy of the database. On Kubernetes, replace both."
     } else {
         "Give each other server a new copy of the database (docs/operations/failover.md#promote-a-server)."
     };
-    if promotion.promoted {
-        format!("{first}\n{next}\nWrites resume when {name} has a standby.\n{REVIEW}\n")
-    } else {
-        first + "\n"
-    }
+    format!("{name} is the primary.\n{next}\nWrites resume when {name} has a standby.\n{REVIEW}\n")
 }
 
 #[cfg(test)]

@@ -57,18 +57,17 @@ pub async fn run(client: &Client, output: Output, command: PublicAccessCommand) 
             ("effective", Some(blocks.effective)),
         ];
         let mut rows = vec![row(["LEVEL", "BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"])];
-        rows.extend(levels.into_iter().filter_map(|(level, block)| {
-            let PublicAccessBlock { block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets } =
-                block?;
-            let state = |is_on| if is_on { "on" } else { "off" };
-            Some(row([
+        let state = |is_on: bool| if is_on { "on" } else { "off" };
+        for (level, block) in levels {
+            let Some(block) = block else { continue };
+            rows.push(row([
                 level,
-                state(block_public_acls),
-                state(ignore_public_acls),
-                state(block_public_policy),
-                state(restrict_public_buckets),
-            ]))
-        }));
+                state(block.block_public_acls),
+                state(block.ignore_public_acls),
+                state(block.block_public_policy),
+                state(block.restrict_public_buckets),
+            ]));
+        }
         table(&rows)
     })
 }

@@ -209,8 +209,12 @@ fn grants(buckets: Vec<String>, tenants: Vec<String>) -> Vec<RemoteGrant> {
 }
 
 fn allowed(remote: &Remote) -> String {
-    let grants = remote.allow.iter().map(|grant| grant.tenant.iter().chain(&grant.bucket).cloned().collect::<Vec<_>>().join("="));
-    grants.reduce(|all, grant| format!("{all}, {grant}")).unwrap_or_else(|| "-".to_owned())
+    let mut grants = Vec::new();
+    for grant in &remote.allow {
+        let parts: Vec<&str> = grant.tenant.iter().chain(&grant.bucket).map(String::as_str).collect();
+        grants.push(parts.join("="));
+    }
+    if grants.is_empty() { "-".to_owned() } else { grants.join(", ") }
 }
 
 fn added(done: &str, AddedRemote { remote, secret, problem, warnings }: &AddedRemote) -> String {
@@ -379,12 +383,19 @@ fn pairs(text: &str) -> Vec<(String, String)> {
     if let Ok(serde_json::Value::Object(fields)) = serde_json::from_str(text) {
         return fields.into_iter().filter_map(|(name, value)| Some((name, value.as_str()?.to_owned()))).collect();
     }
-    let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
-    let pair = |(name, value): (&str, &str)| {
-        let value = value.split_once(" #").map_or(value, |(value, _)| value).trim().trim_matches(['"', '\'']);
-        (name.split_whitespace().last().unwrap_or_default().to_owned(), value.to_owned())
-    };
-    lines.filter_map(|line| line.split_once('=')).map(pair).collect()
+    let mut pairs = Vec::new();
+    for line in text.lines().map(str::trim) {
+        if line.starts_with(['#', ';']) {
+            continue;
+        }
+        let Some((left, right)) = line.split_once('=') else { continue };
+        // A word such as `export` can precede the name.
+        let name = left.split_whitespace().last().unwrap_or_default();
+        let before_comment = right.split_once(" #").map_or(right, |(value, _)| value);
+        let value = before_comment.trim().trim_matches(['"', '\'']);
+        pairs.push((name.to_owned(), value.to_owned()));
+    }
+    pairs
 }
 
 fn select(pairs: &[(String, String)]) -> Result<Credentials, &'static str> {
@@ -394,8 +405,10 @@ fn select(pairs: &[(String, String)]) -> Result<Credentials, &'static str> {
     };
     let ids = values(&["accesskeyid", "accesskey", "miniorootuser"]);
     let secrets = values(&["secretaccesskey", "secretkey", "miniorootpassword"]);
+    if !values(&["sessiontoken"]).is_empty() {
+        return Err("has temporary credentials, which would expire");
+    }
     match (ids.as_slice(), secrets.as_slice()) {
-        _ if !values(&["sessiontoken"]).is_empty() => Err("has temporary credentials, which would expire"),
         ([id], [secret]) => Ok(Credentials { access_key_id: id.clone(), secret_access_key: Secret(secret.clone()) }),
         ([], _) | (_, []) => Err("has no access key ID with a secret access key"),
         _ => Err("has several access keys; keep only the remote's"),

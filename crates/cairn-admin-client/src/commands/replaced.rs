@@ -172,10 +172,12 @@ pub async fn bucket(client: &Client, output: Output, command: OfBucket) -> Clien
         }
         OfBucket::Config(ConfigCommand::Get(config)) => show_document(client, output, &config.bucket, &config.kind, None).await,
         OfBucket::Config(ConfigCommand::Set { config: ConfigArguments { bucket, kind }, file }) => {
-            print_document(output, &bucket, &kind, &set_document(client, &bucket, &kind, Some(read_document(&file)?)).await?)
+            let stored = set_document(client, &bucket, &kind, Some(read_document(&file)?)).await?;
+            print_document(output, &bucket, &kind, &stored)
         }
         OfBucket::Config(ConfigCommand::Delete(ConfigArguments { bucket, kind })) => {
-            print_document(output, &bucket, &kind, &set_document(client, &bucket, &kind, None).await?)
+            let stored = set_document(client, &bucket, &kind, None).await?;
+            print_document(output, &bucket, &kind, &stored)
         }
     }
 }

@@ -107,9 +107,13 @@ impl DataArguments {
 /// A bare number could be meant as a count or as a fraction, so it is refused.
 #[allow(clippy::cast_sign_loss, reason = "the range is checked")]
 pub(crate) fn parse_share(text: &str) -> Result<u32, &'static str> {
-    let percent = text.trim().strip_suffix('%').and_then(|number| number.trim().parse::<f64>().ok());
-    let percent = percent.filter(|percent| (0.0001..=100.0).contains(percent));
-    percent.map(|percent| (percent * 10_000.0).round() as u32).ok_or("expected a percentage from 0.0001% to 100%, such as 5%")
+    const INVALID: &str = "expected a percentage from 0.0001% to 100%, such as 5%";
+    let digits = text.trim().strip_suffix('%').ok_or(INVALID)?;
+    let percent = digits.trim().parse::<f64>().map_err(|_| INVALID)?;
+    if !(0.0001..=100.0).contains(&percent) {
+        return Err(INVALID);
+    }
+    Ok((percent * 10_000.0).round() as u32)
 }
 
 /// Runs the command.
@@ -118,13 +122,12 @@ pub async fn run(client: &Client, output: Output, command: ReplicationCommand) -
         ReplicationCommand::Status(selection) => output.known_list(&selected_queues(client, selection, true).await?, status),
         ReplicationCommand::Wait { bucket, no_verify, data, timeout } => {
             let bucket = Target::find(client, bucket).await?;
-            let waiting = Box::pin(wait(&bucket, output, (!no_verify).then_some(data)));
-            match timeout.limit {
-                None => waiting.await,
-                Some(timeout) => match tokio::time::timeout(timeout.max(TIMEOUT_MIN), waiting).await {
-                    Ok(result) => result,
-                    Err(_) => Err(timed_out(&bucket).await),
-                },
+            let data = if no_verify { None } else { Some(data) };
+            let waiting = Box::pin(wait(&bucket, output, data));
+            let Some(limit) = timeout.limit else { return waiting.await };
+            match tokio::time::timeout(limit.max(TIMEOUT_MIN), waiting).await {
+                Ok(result) => result,
+                Err(_) => Err(timed_out(&bucket).await),
             }
         }
         ReplicationCommand::Verify { bucket, every: Some(every), .. } => schedule(client, output, &bucket, &every).await,
@@ -137,12 +140,13 @@ pub async fn run(client: &Client, output: Output, command: ReplicationCommand) -
             let request =
                 VerifyReplica { prefix: prefix.clone(), read_per_million: data.per_million(), ..VerifyReplica::default() };
             let report = waiting::verify(&bucket, output, request).await?;
-            let scope = bucket.scope(&bucket.queue().await?.0, &prefix);
+            let (queue, _) = bucket.queue().await?;
+            let scope = bucket.scope(&queue, &prefix);
             output.result(&report, || report.text(&bucket.arguments) + &scope)?;
-            report
-                .differences
-                .first()
-                .map_or(Ok(()), |_| Err(incomplete(format!("the replica differs: {}", report.summary(|_| true)))))
+            if report.differences.is_empty() {
+                return Ok(());
+            }
+            Err(incomplete(format!("the replica differs: {}", report.summary(|_| true))))
         }
         ReplicationCommand::Lock(arguments) => lock::run(client, output, arguments).await,
         ReplicationCommand::SendReceived(bucket) => {
@@ -189,7 +193,10 @@ fn shared_destination(queue: &Queue, all: &[Queue]) -> Option<String> {
     let overlaps = |other: &Queue| {
         other.prefixes.iter().any(|one| queue.prefixes.iter().any(|own| own.starts_with(one) || one.starts_with(own)))
     };
-    let mut others = all.iter().filter(|other| !std::ptr::eq(*other, queue) && !other.in_trash && !queue.in_trash);
+    if queue.in_trash {
+        return None;
+    }
+    let mut others = all.iter().filter(|other| !std::ptr::eq(*other, queue) && !other.in_trash);
     let destination = queue.destination.as_ref()?;
     let other = others.find(|other| other.destination == queue.destination && overlaps(other))?;
     Some(format!(
@@ -231,10 +238,13 @@ fn status(queues: &[Queue]) -> String {
         "LOCKS",
     ];
     let cells = |queue: &Queue| {
-        let (time, differences) = queue.verified.as_ref().map_or(("never".to_owned(), "unknown".to_owned()), |last| {
-            let extra = if last.extra > 0 { format!(" ({} extra)", number(last.extra)) } else { String::new() };
-            (minute(&last.time), number(last.differences) + &extra)
-        });
+        let (time, differences) = match &queue.verified {
+            Some(last) => {
+                let extra = if last.extra > 0 { format!(" ({} extra)", number(last.extra)) } else { String::new() };
+                (minute(&last.time), number(last.differences) + &extra)
+            }
+            None => ("never".to_owned(), "unknown".to_owned()),
+        };
         let every = queue.verify_every_seconds.map_or_else(|| "-".to_owned(), span);
         let coverage = queue.verified.as_ref().and_then(|last| last.coverage.as_ref());
         let [versions, locks] = coverage.map_or_else(|| ["unknown"; 2].map(str::to_owned), |found| coverage_cells(queue, found));
@@ -245,15 +255,16 @@ fn status(queues: &[Queue]) -> String {
         let _ = writeln!(text, "\n{warning}");
     }
     for Queue { bucket, verified, .. } in queues {
-        let _ = match verified.as_ref().map(|last| &last.coverage) {
-            Some(Some(found)) if !found.locks.known => writeln!(text, "\nThe locks of {bucket} are unknown. {POLICY_ADVICE}"),
-            Some(None) => {
+        let Some(last) = verified else { continue };
+        let _ = match &last.coverage {
+            Some(coverage) if !coverage.locks.known => writeln!(text, "\nThe locks of {bucket} are unknown. {POLICY_ADVICE}"),
+            None => {
                 writeln!(
                     text,
                     "\nThe locks of {bucket} are unknown until it is verified after `cairn admin upgrade finalize-format --apply`."
                 )
             }
-            _ => Ok(()),
+            Some(_) => Ok(()),
         };
     }
     for Queue { tenant, bucket, .. } in queues.iter().filter(|queue| queue.failed > 0) {
@@ -364,14 +375,15 @@ struct Waited<'a> {
 /// Without `data`, the replica is not verified.
 async fn wait(target: &Target<'_>, output: Output, data: Option<DataArguments>) -> ClientResult<()> {
     let Target { client, arguments, bucket: Bucket { name, .. } } = target;
-    if let Some(warning) = target.queue().await?.1 {
+    let (_, warning) = target.queue().await?;
+    if let Some(warning) = warning {
         output.remark(&warning);
     }
     let report = match data {
         Some(data) => waiting::wait(target, output, data.per_million()).await?,
         None => waiting::drain(target, output).await.map(|_| None)?,
     };
-    let queue = target.queue().await?.0;
+    let (queue, _) = target.queue().await?;
     let result = Waited { queue: &queue, report: report.as_ref() };
     let remote = &queue.remote;
     let Some(report) = &report else {
@@ -403,7 +415,8 @@ async fn wait(target: &Target<'_>, output: Output, data: Option<DataArguments>) 
         } else {
             format!("The remote {remote} has only a part of {name}. Verified {}.\n", report.share())
         };
-        if let extra @ 1.. = report.count(&[DifferenceKind::Extra]) {
+        let extra = report.count(&[DifferenceKind::Extra]);
+        if extra > 0 {
             let objects = count(extra, "object", "objects");
             let _ = writeln!(text, "It also has {objects} that replication has not written; {}.", next("verify"));
         }

@@ -37,8 +37,8 @@ fn keys(rewind: &Rewind) -> u64 {
 pub(super) async fn run(client: &Client, output: Output, arguments: RewindArguments) -> ClientResult<()> {
     let RewindArguments { bucket, to, prefix, confirmation: Confirmation { apply, .. }, resume } = arguments;
     let mut request = RewindBucket { to, prefix: prefix.unwrap_or_default(), apply, after: None, restart: !resume };
-    let prefix = Some(&request.prefix).filter(|prefix| !prefix.is_empty());
-    let option = prefix.map(|prefix| cairn_config::command::option("--prefix", prefix)).unwrap_or_default();
+    let option =
+        if request.prefix.is_empty() { String::new() } else { cairn_config::command::option("--prefix", &request.prefix) };
     let command = |to: &str| format!("cairn admin bucket rewind {} --to {to}{option} --apply", bucket.words());
     let mut total = Rewind::default();
     let mut progress = Progress::new(output);
@@ -52,7 +52,9 @@ pub(super) async fn run(client: &Client, output: Output, arguments: RewindArgume
         }
         request.to.clone_from(&step.to);
         request.after.clone_from(&step.position);
-        request.restart &= !apply;
+        if apply {
+            request.restart = false;
+        }
         let before = if apply { Rewind::default() } else { total };
         total = Rewind {
             unchanged: before.unchanged + step.unchanged,
@@ -94,11 +96,14 @@ pub(super) async fn run(client: &Client, output: Output, arguments: RewindArgume
         if total.uncertain > 0 {
             let _ = writeln!(text, "For {}, the version of that time may be gone.", count(total.uncertain, "key", "keys"));
         }
-        let _ = match (total.restored + total.removed, apply) {
-            (0, _) => writeln!(text, "There is nothing to change."),
-            (_, false) if resume => writeln!(text, "Nothing was changed. To apply it, run: {} --resume", command(&total.to)),
-            (_, false) => writeln!(text, "Nothing was changed. To apply it, run: {}", command(&total.to)),
-            (_, true) => writeln!(text, "To undo it, run: {}", command(&total.started)),
+        let _ = if total.restored + total.removed == 0 {
+            writeln!(text, "There is nothing to change.")
+        } else if apply {
+            writeln!(text, "To undo it, run: {}", command(&total.started))
+        } else if resume {
+            writeln!(text, "Nothing was changed. To apply it, run: {} --resume", command(&total.to))
+        } else {
+            writeln!(text, "Nothing was changed. To apply it, run: {}", command(&total.to))
         };
         text
     })

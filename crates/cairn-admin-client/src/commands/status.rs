@@ -113,12 +113,11 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
         attention: attention.iter().map(|finding| cairn_config::command::complete(finding)).collect(),
     };
     output.result(&report, || format!("{}\n{}", facts.text(), findings(&report.attention)))?;
-    Ok(match &report.status {
-        status if !status.ready || status.data_state() == DataState::Unreadable => ExitCode::FAILURE,
-        status if status.repair.wrong_versions > 0 => ExitCode::FAILURE,
-        status if status.is_fully_replicated() => ExitCode::SUCCESS,
-        _ => ExitCode::from(3),
-    })
+    let status = &report.status;
+    if !status.ready || status.data_state() == DataState::Unreadable || status.repair.wrong_versions > 0 {
+        return Ok(ExitCode::FAILURE);
+    }
+    Ok(if status.is_fully_replicated() { ExitCode::SUCCESS } else { ExitCode::from(3) })
 }
 
 fn safety(status: &StoreStatus, has_weak_points: Option<bool>, has_unknown_places: bool) -> String {
@@ -148,10 +147,12 @@ fn writes(status: &StoreStatus, is_catalog_silent: bool) -> String {
 
 /// The findings name the parts that share a place.
 fn places(placement: &Placement) -> String {
-    let summary = match (placement.shared().next(), placement.unknown.first()) {
-        (Some(_), _) => "parts SHARE a datacentre or a host",
-        (None, Some(_)) => "unknown; see docs/operations/placement.md",
-        (None, None) => "no zones or PostgreSQL servers share a datacentre",
+    let summary = if placement.shared().next().is_some() {
+        "parts SHARE a datacentre or a host"
+    } else if placement.unknown.is_empty() {
+        "no zones or PostgreSQL servers share a datacentre"
+    } else {
+        "unknown; see docs/operations/placement.md"
     };
     std::iter::once(summary).chain(placement.unknown.iter().map(String::as_str)).collect::<Vec<_>>().join("\n")
 }
@@ -189,16 +190,16 @@ fn zone(zone: &Zone) -> Vec<String> {
         _ if zone.phase.is_online() => "UNHEALTHY",
         _ => "NOT SERVING",
     };
-    let space = zone.chunks.map_or_else(
-        || "space unknown".to_owned(),
-        |chunks| {
-            let free = chunks
-                .free_bytes
-                .zip(percent_full(zone))
-                .map(|(free, percent)| format!("{} free ({percent}% full)", bytes(free)));
-            format!("{} used, {}", bytes(chunks.bytes), free.as_deref().unwrap_or("free space unknown"))
-        },
-    );
+    let space = match zone.chunks {
+        Some(chunks) => {
+            let free = match (chunks.free_bytes, percent_full(zone)) {
+                (Some(free), Some(percent)) => format!("{} free ({percent}% full)", bytes(free)),
+                _ => "free space unknown".to_owned(),
+            };
+            format!("{} used, {free}", bytes(chunks.bytes))
+        }
+        None => "space unknown".to_owned(),
+    };
     vec![zone.name.clone(), state.to_owned(), space]
 }
 
@@ -235,7 +236,9 @@ async fn sample(client: &Client) -> ClientResult<Traffic> {
 impl Traffic {
     fn of(page: TracePage, sample_ms: u64) -> Self {
         let mut counts = TraceCounts::default();
-        page.totals.iter().filter(|total| total.kind == TraceTotalKind::All).for_each(|total| counts += total.counts);
+        for total in page.totals.iter().filter(|total| total.kind == TraceTotalKind::All) {
+            counts += total.counts;
+        }
         Self { sample_ms, gateways: page.gateways, counts, totals: page.totals, warnings: page.warnings }
     }
 

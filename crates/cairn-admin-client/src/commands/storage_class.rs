@@ -63,9 +63,11 @@ async fn set(client: &Client, output: Output, class: String, layout: ClassLayout
         if !result.changed {
             return format!("{name} was already {layout}.\n");
         }
-        let warning = match result.zones_with_too_few_disks.join(", ") {
-            zones if zones.is_empty() => zones,
-            zones => format!("Shards share a disk in {zones}. The loss of a zone and one more disk loses this data.\n"),
+        let zones = result.zones_with_too_few_disks.join(", ");
+        let warning = if zones.is_empty() {
+            String::new()
+        } else {
+            format!("Shards share a disk in {zones}. The loss of a zone and one more disk loses this data.\n")
         };
         format!("{name} is now {layout}. `cairn admin storage-class list` shows the progress of the conversion.\n{warning}")
     })
@@ -80,11 +82,14 @@ fn layouts(items: &[StorageClass]) -> String {
 pub fn classes(items: &[StorageClass]) -> String {
     let header = ["CLASS", "LAYOUT", "VERSIONS", "LOGICAL", "PHYSICAL", "WAITING", "ON SHARED DISKS"];
     let table = table_of(items, "", header, |class| {
-        let figures = class.usage.map(|usage| {
-            let sizes = [usage.logical_bytes, usage.physical_bytes, usage.waiting_bytes, usage.shared_disk_bytes].map(bytes);
-            [&[number(usage.versions)][..], &sizes].concat()
-        });
-        [row([&class.name, layout_name(class.layout)]), figures.unwrap_or_else(|| row(["-"; 5]))].concat()
+        let mut cells = row([&class.name, layout_name(class.layout)]);
+        if let Some(usage) = class.usage {
+            cells.push(number(usage.versions));
+            cells.extend([usage.logical_bytes, usage.physical_bytes, usage.waiting_bytes, usage.shared_disk_bytes].map(bytes));
+        } else {
+            cells.extend(row(["-"; 5]));
+        }
+        cells
     });
     let remark = match items.first().and_then(|class| class.usage) {
         None => "Cairn counts the bytes of each class once a layout has been set. No count has finished yet.".to_owned(),
@@ -94,7 +99,8 @@ pub fn classes(items: &[StorageClass]) -> String {
     };
     let mut lines = vec![table, remark];
     for class in items.iter().filter(|class| class.layout == ClassLayout::Replicated) {
-        if let Some(coded) = class.usage.map(|usage| usage.erasure_coded_bytes).filter(|coded| *coded > 0) {
+        let coded = class.usage.map_or(0, |usage| usage.erasure_coded_bytes);
+        if coded > 0 {
             lines.push(format!("{} still has {} of erasure-coded data, which Cairn converts back.", class.name, bytes(coded)));
         }
     }

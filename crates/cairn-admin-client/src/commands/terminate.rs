@@ -95,9 +95,8 @@ async fn contents(client: &Client, tenant: &str) -> ClientResult<Vec<Contents>> 
         let total_bytes = bucket.usage.total_bytes;
         all.push(Contents { name: bucket.name, in_trash: false, objects, total_bytes, locks });
     }
-    for bucket in
-        client.list(endpoints::ListTrash(TenantFilter { tenant: Some(tenant.to_owned()), ..TenantFilter::default() })).await?
-    {
+    let of_tenant = TenantFilter { tenant: Some(tenant.to_owned()), ..TenantFilter::default() };
+    for bucket in client.list(endpoints::ListTrash(of_tenant)).await? {
         let objects = bucket.objects;
         let total_bytes = bucket.total_bytes;
         all.push(Contents { name: bucket.name, in_trash: true, objects, total_bytes, locks: Locks::default() });
@@ -112,10 +111,12 @@ fn as_text(report: &TerminationReport, arguments: &TerminateArguments) -> String
     });
     let keys = count(report.keys, "key", "keys");
     let mut lines = vec![table, format!("The deletion includes its {keys}, and its users, roles, domains and encryption keys.")];
-    let liftable = match (arguments.lift_locks, report.termination.as_ref().is_some_and(|earlier| earlier.lifts_locks)) {
-        (true, _) => "will be deleted",
-        (false, true) => "will be deleted, unless you repeat --apply without --lift-locks",
-        (false, false) => "will be kept, unless you add --lift-locks",
+    let liftable = if arguments.lift_locks {
+        "will be deleted"
+    } else if report.termination.as_ref().is_some_and(|earlier| earlier.lifts_locks) {
+        "will be deleted, unless you repeat --apply without --lift-locks"
+    } else {
+        "will be kept, unless you add --lift-locks"
     };
     for Contents { name, locks, .. } in &report.buckets {
         let retained = |mode: &str, Retained { versions, until }: &Retained| {
@@ -127,9 +128,9 @@ fn as_text(report: &TerminationReport, arguments: &TerminateArguments) -> String
             (retained("GOVERNANCE", &locks.governance), liftable),
             (held, liftable),
         ] {
-            lines.extend(
-                (versions > 0).then(|| format!("In {name}, {} under {lock} {fate}.", count(versions, "version", "versions"))),
-            );
+            if versions > 0 {
+                lines.push(format!("In {name}, {} under {lock} {fate}.", count(versions, "version", "versions")));
+            }
         }
     }
     let tenant = &report.tenant;

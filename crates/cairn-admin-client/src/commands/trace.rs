@@ -120,7 +120,11 @@ impl Printer {
         for (gateway, _) in silent {
             self.notice(&format!("{gateway} has stopped reporting, so any requests that it serves are missing."));
         }
-        page.warnings.iter().filter(|warning| !self.warnings.contains(warning)).for_each(|warning| self.notice(warning));
+        for warning in &page.warnings {
+            if !self.warnings.contains(warning) {
+                self.notice(warning);
+            }
+        }
         self.warnings = page.warnings;
         self.summary.add(page.totals);
         for request in page.requests.iter().take(self.wanted) {

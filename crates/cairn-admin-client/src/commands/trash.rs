@@ -62,7 +62,7 @@ impl TrashedArguments {
         let mut items = if list.items.iter().any(|item| item.id == self.name) { list.items } else { list.complete()? };
         // A tenant can give its bucket the ID of another one as a name.
         let is_id = items.iter().any(|item| item.id == self.name);
-        items.retain(|item| self.name == *if is_id { &item.id } else { &item.name });
+        items.retain(|item| if is_id { item.id == self.name } else { item.name == self.name });
         Ok(items)
     }
 

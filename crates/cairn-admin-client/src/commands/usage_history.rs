@@ -164,11 +164,16 @@ fn as_text(report: &UsageHistoryReport, by: Grouping, step: Option<Step>) -> Str
         return format!("Nothing was used {range}.\n");
     }
     let mut header = if by == Grouping::Bucket { row(["TENANT", "BUCKET"]) } else { row(["TENANT"]) };
-    header.extend(step.map(|_| "START".to_owned()));
+    if step.is_some() {
+        header.push("START".to_owned());
+    }
     header.extend(row(["READS", "WRITES", "LISTS", "DELETES", "IN", "OUT", "GIB-HOURS"]));
     let lines = report.lines().map(|(Subject { tenant, tenant_id, tenant_deleted, bucket }, used)| {
         let mut cells = vec![if *tenant_deleted { format!("{tenant} (deleted, ID {tenant_id})") } else { tenant.clone() }];
-        cells.extend(bucket.clone().into_iter().chain(step.map(|_| minute(&used.start))));
+        cells.extend(bucket.clone());
+        if step.is_some() {
+            cells.push(minute(&used.start));
+        }
         cells.extend([used.reads, used.writes, used.lists, used.deletes].map(number));
         cells.extend([bytes(used.bytes_in), bytes(used.bytes_out), gib_hours(used)]);
         cells
@@ -182,9 +187,14 @@ fn gib_hours(used: &UsagePeriod) -> String {
         let thousandths = u64::try_from((byte_hours * 1000) >> 30).unwrap_or(u64::MAX);
         format!("{}.{:03}", number(thousandths / 1000), thousandths % 1000)
     };
-    let others = used.byte_hours.iter().filter(|(class, _)| *class != CLASSES[0]);
-    let others = others.map(|(class, byte_hours)| format!("{} in {class}", format(*byte_hours)));
-    let trash = (used.trash_byte_hours > 0).then(|| format!("{} more in the trash", format(used.trash_byte_hours)));
-    let others = others.chain(trash);
-    std::iter::once(format(used.byte_hours.values().sum())).chain(others).collect::<Vec<_>>().join("; ")
+    let mut parts = vec![format(used.byte_hours.values().sum())];
+    for (class, byte_hours) in &used.byte_hours {
+        if class != CLASSES[0] {
+            parts.push(format!("{} in {class}", format(*byte_hours)));
+        }
+    }
+    if used.trash_byte_hours > 0 {
+        parts.push(format!("{} more in the trash", format(used.trash_byte_hours)));
+    }
+    parts.join("; ")
 }

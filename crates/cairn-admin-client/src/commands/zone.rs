@@ -240,23 +240,21 @@ async fn drain(client: &Client, output: Output, name: &str, request: DrainServer
     let drained = client.call(endpoints::DrainServer(name.to_owned(), request.clone())).await?;
     let server = &request.server;
     output.result(&drained, || {
-        let first = match (request.cancel, drained.dry_run) {
-            (true, true) => return format!("Dry run: the drain of {server} can be cancelled. Nothing was changed.\n"),
-            (true, false) => {
-                return format!(
-                    "Cancelled the drain of {server}. It takes writes again, except in the volumes that were already drained.\n"
-                );
-            }
-            (false, true) => {
-                format!("Dry run: {server} can be drained, and holds {}. Nothing was changed.", render::bytes(drained.bytes))
-            }
-            (false, false) => {
-                format!("Draining {server}. Keep it running until `cairn admin zone status` says that it can be turned off.")
-            }
+        if request.cancel && drained.dry_run {
+            return format!("Dry run: the drain of {server} can be cancelled. Nothing was changed.\n");
+        }
+        if request.cancel {
+            return format!(
+                "Cancelled the drain of {server}. It takes writes again, except in the volumes that were already drained.\n"
+            );
+        }
+        let first = if drained.dry_run {
+            format!("Dry run: {server} can be drained, and holds {}. Nothing was changed.", render::bytes(drained.bytes))
+        } else {
+            format!("Draining {server}. Keep it running until `cairn admin zone status` says that it can be turned off.")
         };
-        let mut lines = vec![first];
-        lines
-            .push(format!("Shards that have to share a disk: {}", drained.shared_disks.map_or("not counted".to_owned(), amount)));
+        let shared = drained.shared_disks.map_or("not counted".to_owned(), amount);
+        let mut lines = vec![first, format!("Shards that have to share a disk: {shared}")];
         for (label, names) in
             [("Classes set to accept shared disks", &drained.accepting_classes), ("Unhealthy zones", &drained.unhealthy_zones)]
         {

@@ -47,11 +47,12 @@ pub fn step_with(zone: &Zone, status: &StoreStatus, shown: &str) -> Option<Strin
     let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
     let state = status.data_state();
     let figures = status.verdict.and_then(|verdict| verdict.figures);
-    let (wait, is_needed) = match state {
-        DataState::Unreadable => ("", true),
-        DataState::Unknown if status.verdict.is_some() => ("", false),
-        DataState::AtRisk if figures.is_none() => ("", false),
-        _ => (" No action is needed.", false),
+    let is_needed = state == DataState::Unreadable;
+    let wait = match state {
+        DataState::Unreadable => "",
+        DataState::Unknown if status.verdict.is_some() => "",
+        DataState::AtRisk if figures.is_none() => "",
+        _ => " No action is needed.",
     };
     let hardware = if zone.phase == ZonePhase::Serving { "volume servers" } else { "disk" };
     if zone.phase.is_online()

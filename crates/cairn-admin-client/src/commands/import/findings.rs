@@ -48,7 +48,7 @@ pub async fn coverage(client: &Client, selection: &Selection, remote: &str, impo
     Coverage { remote: remote.to_owned(), buckets, not_selected, error, is_whole }
 }
 
-/// Adds the other buckets of the remotes to a verdict. One on whole remotes depends on them.
+/// Adds the other buckets of the remotes to a verdict. A verdict on whole remotes depends on those buckets.
 pub async fn cover_remotes(client: &Client, selection: &Selection, report: &mut ImportReport) {
     let imports: Vec<_> = report.items.iter().map(|item| item.import.clone()).collect();
     for remote in imports.iter().map(|import| &import.remote).collect::<BTreeSet<_>>() {

@@ -58,7 +58,11 @@ pub fn plan(buckets: &[Planned]) -> String {
 
 /// The source's texts may contain control characters.
 fn lines(bucket: &str, texts: impl Iterator<Item = String>) -> String {
-    texts.fold(String::new(), |all, text| all + bucket + ": " + text.replace(char::is_control, " ").trim_end_matches('.') + ".\n")
+    let mut lines = String::new();
+    for text in texts {
+        let _ = writeln!(lines, "{bucket}: {}.", text.replace(char::is_control, " ").trim_end_matches('.'));
+    }
+    lines
 }
 
 /// Prints each note once, with the buckets that have it. The rarest come last, where they are seen.
@@ -172,6 +176,7 @@ impl Reported {
     /// What needs no action.
     pub fn remarks(&self) -> String {
         let Import { bucket, accepted_keys, changing_keys, last_pass, pass, .. } = &self.import;
+        // Without `--all-keys`, one summary replaces the lines on unverified keys.
         let mut remarks: Vec<_> = self.keys_of(Severity::Unverified).collect();
         if !self.lists_all {
             let unverified = last_pass.or(*pass).unwrap_or_default().unverified_keys.max(remarks.len() as u64);
@@ -206,7 +211,10 @@ impl Reported {
 }
 
 fn removal(RemovedCopies { versions, delete_markers, bucket }: &RemovedCopies) -> String {
-    let markers = (*delete_markers > 0).then(|| format!(" and {}", count(*delete_markers, "delete marker", "delete markers")));
+    let markers = match *delete_markers {
+        0 => String::new(),
+        removed => format!(" and {}", count(removed, "delete marker", "delete markers")),
+    };
     let recovery = match bucket {
         Some(bucket) => {
             format!(
@@ -217,9 +225,8 @@ fn removal(RemovedCopies { versions, delete_markers, bucket }: &RemovedCopies) -
         None => "The bucket that kept them has been deleted".to_owned(),
     };
     format!(
-        "The import removed {}{} that the source had deleted or changed. {recovery}",
-        count(*versions, "version", "versions"),
-        markers.unwrap_or_default()
+        "The import removed {}{markers} that the source had deleted or changed. {recovery}",
+        count(*versions, "version", "versions")
     )
 }
 
@@ -268,14 +275,19 @@ impl Coverage {
 
     /// The lines on the buckets that the command does not cover, if there are any.
     pub fn omissions(&self) -> Option<String> {
-        let share = self.buckets.as_ref().and_then(|RemoteBuckets { buckets, left_out, accepted }| {
+        let mut sentences = Vec::new();
+        if let Some(RemoteBuckets { buckets, left_out, accepted }) = &self.buckets {
             let covered = buckets.len().saturating_sub(left_out.len() + accepted.len() + self.not_selected.len());
-            let all = count(buckets.len() as u64, "bucket", "buckets");
-            (covered < buckets.len()).then(|| format!("This covers {} of the {all} of {}.", number(covered as u64), self.remote))
-        });
-        let others = (!self.not_selected.is_empty()).then(|| format!("Other imports have {}.", first_names(&self.not_selected)));
-        let text = [share, others, self.not_imported()].into_iter().flatten().reduce(|all, part| format!("{all} {part}"))?;
-        Some(text + "\n")
+            if covered < buckets.len() {
+                let total = count(buckets.len() as u64, "bucket", "buckets");
+                sentences.push(format!("This covers {} of the {total} of {}.", number(covered as u64), self.remote));
+            }
+        }
+        if !self.not_selected.is_empty() {
+            sentences.push(format!("Other imports have {}.", first_names(&self.not_selected)));
+        }
+        sentences.extend(self.not_imported());
+        if sentences.is_empty() { None } else { Some(sentences.join(" ") + "\n") }
     }
 }
 
@@ -314,7 +326,11 @@ impl ImportReport {
         if !parts.is_empty() {
             problems.push(format!("Not everything is imported: {}.", parts.join(", ")));
         }
-        problems.extend(imports().filter_map(|import| Some(format!("{}: {}.", import.bucket, import.problem.as_ref()?))));
+        for import in imports() {
+            if let Some(problem) = &import.problem {
+                problems.push(format!("{}: {problem}.", import.bucket));
+            }
+        }
         problems.extend(self.remotes.iter().filter_map(Coverage::problem));
         if problems.is_empty() { None } else { Some(problems.join(" ")) }
     }
@@ -388,18 +404,21 @@ impl ImportReport {
 
     fn verdict(&self) -> String {
         let is_copied = |item: &Reported| item.import.up_to_date && item.import.phase == ImportPhase::Copying;
-        match self.items.as_slice() {
-            [] => "",
-            _ if self.source_can_be_turned_off && self.remotes.iter().any(|coverage| coverage.is_whole) => {
-                "Every bucket that the remote's key can see is complete or accepted, so the source can be turned off.\n"
-            }
-            _ if self.source_can_be_turned_off => "These buckets are complete. For them, the source can be turned off.\n",
-            items if items.iter().all(is_copied) && self.problem().is_none() => {
-                let switch = format!("`cairn admin import switch {}`", self.source());
-                return format!("The copy has caught up. Stop all writes to the source, then run {switch}.\n");
-            }
-            _ => "Do not turn off the source yet.\n",
+        if self.items.is_empty() {
+            return String::new();
         }
-        .to_owned()
+        if self.source_can_be_turned_off {
+            let verdict = if self.remotes.iter().any(|coverage| coverage.is_whole) {
+                "Every bucket that the remote's key can see is complete or accepted, so the source can be turned off.\n"
+            } else {
+                "These buckets are complete. For them, the source can be turned off.\n"
+            };
+            return verdict.to_owned();
+        }
+        if self.items.iter().all(is_copied) && self.problem().is_none() {
+            let switch = format!("`cairn admin import switch {}`", self.source());
+            return format!("The copy has caught up. Stop all writes to the source, then run {switch}.\n");
+        }
+        "Do not turn off the source yet.\n".to_owned()
     }
 }

@@ -38,10 +38,12 @@ fn report(bucket: &str, request: &ExpireNow, counts: &LifecycleCounts) -> String
         (counts.skipped, "Kept because their replication is unfinished, or their keys have just changed"),
     ];
     let kept = kept.into_iter().filter(|(count, _)| *count > 0).map(|(count, why)| format!("{why}: {}.\n", number(count)));
-    let end = match (counts.deleted + counts.markers_removed + counts.uploads_aborted, request.apply) {
-        (0, _) => "There is nothing to delete.\n",
-        (_, true) => "The disks get the space back in the background.\n",
-        (_, false) => NOT_APPLIED,
+    let end = if counts.deleted + counts.markers_removed + counts.uploads_aborted == 0 {
+        "There is nothing to delete.\n"
+    } else if request.apply {
+        "The disks get the space back in the background.\n"
+    } else {
+        NOT_APPLIED
     };
     format!("{verb} from {bucket}{place}:\n\n{}\n{}{end}", table(&rows), kept.collect::<String>())
 }

@@ -50,8 +50,11 @@ impl Rules {
         let mut kept_versions = None;
         for rule in self.0.iter_mut().filter(|rule| selects_only(rule, prefix)) {
             let is_active = text(rule, "Status").as_deref() == Some("Enabled") || text(rule, "ID").as_ref() == Some(&id);
-            let old = elements(rule, action).pop().filter(|old| is_active && text(old, "ExpiredObjectDeleteMarker").is_none());
-            if let Some(old) = old {
+            let old = elements(rule, action).pop();
+            if is_active
+                && let Some(old) = old
+                && text(old, "ExpiredObjectDeleteMarker").is_none()
+            {
                 kept_versions = kept_versions.max(text(old, KEPT).and_then(|count| count.parse::<u32>().ok()));
                 *rule = rule.replace(&format!("<{action}>{old}</{action}>"), "");
                 is_replaced = true;
@@ -81,14 +84,17 @@ impl Rules {
 
     /// `None` if there is no rule.
     pub fn document(&self) -> Option<String> {
+        if self.0.is_empty() {
+            return None;
+        }
         let rules = self.0.join("</Rule><Rule>");
-        (!self.0.is_empty()).then(|| format!("<LifecycleConfiguration><Rule>{rules}</Rule></LifecycleConfiguration>"))
+        Some(format!("<LifecycleConfiguration><Rule>{rules}</Rule></LifecycleConfiguration>"))
     }
 
     /// The rules that an edit has changed or removed.
     pub fn replaced_in(&self, edited: &Self) -> Option<String> {
         let replaced = Self(self.0.iter().filter(|rule| !edited.0.contains(rule)).cloned().collect());
-        (!replaced.0.is_empty()).then(|| replaced.describe())
+        if replaced.0.is_empty() { None } else { Some(replaced.describe()) }
     }
 
     /// One line for each rule.

@@ -47,7 +47,9 @@ fn versions(value: u64) -> String {
 
 /// Such as `COMPLIANCE, 30 days`.
 pub(super) fn default_retention(locks: &DestinationLocks) -> Option<String> {
-    Some(format!("{}, {}", locks.mode.as_ref()?, count(locks.days?.into(), "day", "days")))
+    let mode = locks.mode.as_ref()?;
+    let days = locks.days?;
+    Some(format!("{mode}, {}", count(days.into(), "day", "days")))
 }
 
 impl VerificationReport {

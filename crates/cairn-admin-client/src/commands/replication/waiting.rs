@@ -84,9 +84,12 @@ pub async fn drain(bucket: &impl Replicated, output: Output) -> ClientResult<Opt
             (Some(start), Some(now)) if now.oldest.is_some_and(|oldest| oldest <= start.sequence) => false,
             (Some(_), Some(now)) => {
                 // A comparison can request another, which counts. One that later changes have requested does not.
-                let is_overflowing = |(_, dropped): &(u64, u64)| backlog.dropped > *dropped;
-                let (request, _) = awaited.insert(awaited.filter(is_overflowing).unwrap_or((now.requested, backlog.dropped)));
-                now.compared >= now.requested.min(*request)
+                let (request, dropped) = match awaited {
+                    Some((request, dropped)) if backlog.dropped > dropped => (request, dropped),
+                    _ => (now.requested, backlog.dropped),
+                };
+                awaited = Some((request, dropped));
+                now.compared >= now.requested.min(request)
             }
             _ => backlog.lag_seconds.is_none_or(|lag| lag < waited),
         };

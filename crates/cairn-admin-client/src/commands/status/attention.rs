@@ -79,20 +79,24 @@ pub fn of_quotas(summary: &UsageSummary) -> Vec<String> {
 
 /// Each gateway reports its own totals, so a tenant can have several.
 pub fn of_overload(all: TraceCounts, totals: &[TraceTotal]) -> Option<String> {
+    if all.slowed_down == 0 {
+        return None;
+    }
     let mut tenants = BTreeMap::<&str, u64>::new();
     for total in totals {
-        if let (TraceTotalKind::Tenant, Some(tenant), 1..) = (total.kind, &total.tenant, total.counts.slowed_down) {
+        if total.kind == TraceTotalKind::Tenant
+            && total.counts.slowed_down > 0
+            && let Some(tenant) = &total.tenant
+        {
             *tenants.entry(tenant).or_default() += total.counts.slowed_down;
         }
     }
     let most = tenants.into_iter().max_by_key(|(_, slowed_down)| *slowed_down);
     let whose = most.map(|(tenant, slowed_down)| format!(" The tenant {tenant} sent {slowed_down} of them.")).unwrap_or_default();
-    (all.slowed_down > 0).then(|| {
-        format!(
-            "{} in the sample got SlowDown, because of overload or a rate limit.{whose} See `cairn admin trace --status 503`.",
-            count(all.slowed_down, "request", "requests")
-        )
-    })
+    Some(format!(
+        "{} in the sample got SlowDown, because of overload or a rate limit.{whose} See `cairn admin trace --status 503`.",
+        count(all.slowed_down, "request", "requests")
+    ))
 }
 
 pub async fn of_services(client: &Client) -> Vec<String> {
@@ -138,7 +142,10 @@ pub async fn of_services(client: &Client) -> Vec<String> {
 
 fn of_the_rest<T>(subject: &str, list: &List<T>) -> Option<String> {
     let numbers = &list.unavailable_databases;
-    (!numbers.is_empty()).then(|| format!("The state of {subject} in {} is unknown.", name_databases(numbers)))
+    if numbers.is_empty() {
+        return None;
+    }
+    Some(format!("The state of {subject} in {} is unknown.", name_databases(numbers)))
 }
 
 fn of_catalog(first: &CatalogStatus) -> Vec<String> {
@@ -148,7 +155,8 @@ fn of_catalog(first: &CatalogStatus) -> Vec<String> {
         findings.extend(of_database(database).map(|finding| prefix + &finding));
     }
     // The list has little room, and a restore can leave many buckets unreachable.
-    if let buckets @ [_, _, ..] = first.unreachable_buckets.as_slice() {
+    let buckets = &first.unreachable_buckets;
+    if buckets.len() >= 2 {
         let names: Vec<_> = buckets.iter().take(UNREACHABLE_NAMES_MAX).map(|bucket| bucket.name.as_str()).collect();
         findings.extend(first.unreconciled_finding());
         findings.push(format!(
@@ -199,18 +207,18 @@ fn of_jobs(jobs: &[Job]) -> Option<String> {
         matches!(job.state, JobState::Failing | JobState::Paused) || job.stalled_seconds >= job::STALLED_SECONDS_MIN
     });
     let stuck: BTreeSet<_> = stuck.map(|job| format!("{} ({})", job.name, job::state(job))).collect();
-    (!stuck.is_empty())
-        .then(|| format!("Jobs make no progress: {}; see `cairn admin job list`.", crate::render::facts::names(&stuck)))
+    if stuck.is_empty() {
+        return None;
+    }
+    Some(format!("Jobs make no progress: {}; see `cairn admin job list`.", crate::render::facts::names(&stuck)))
 }
 
 fn of_queue(queue: &Queue) -> Option<String> {
     let differences = queue.verified.as_ref().map_or(0, |last| last.differences);
     let command = if queue.replicates { "replication" } else { "notification" };
-    (queue.error.is_some() || queue.failed + queue.set_aside + differences > 0).then(|| {
-        format!(
-            "The remote {} lacks changes of {}; see `cairn admin {command} status`.",
-            queue.remote,
-            name(&queue.tenant, &queue.bucket)
-        )
-    })
+    if queue.error.is_none() && queue.failed + queue.set_aside + differences == 0 {
+        return None;
+    }
+    let bucket = name(&queue.tenant, &queue.bucket);
+    Some(format!("The remote {} lacks changes of {bucket}; see `cairn admin {command} status`.", queue.remote))
 }

@@ -85,8 +85,12 @@ fn details(http: &TracedExchange, shows_all_waits: bool) -> Vec<String> {
     if shows_all_waits || http.duration_ms >= WAITS_FROM_MS {
         lines.push(format!("time: {}", waits(http)));
     }
-    lines.extend(http.limit.iter().map(|it| format!("limit: {}", limit(it))));
-    lines.extend(http.target.iter().map(|target| format!("> {} {target}", http.method)));
+    if let Some(reached) = &http.limit {
+        lines.push(format!("limit: {}", limit(reached)));
+    }
+    if let Some(target) = &http.target {
+        lines.push(format!("> {} {target}", http.method));
+    }
     lines.extend(http.headers.iter().map(|header| format!("> {header}")));
     lines
 }
