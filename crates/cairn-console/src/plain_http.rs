@@ -23,7 +23,8 @@ impl PlainRequest<'_> {
         };
         let is_local_client =
             |client: IpAddr| client.is_loopback() || (is_published_on_localhost && client == self.peer.to_canonical());
-        self.host.and_then(|host| host.parse().ok()).is_some_and(is_local_host) && self.client.is_some_and(is_local_client)
+        let authority = self.host.and_then(|host| host.parse::<Authority>().ok());
+        authority.is_some_and(is_local_host) && self.client.is_some_and(is_local_client)
     }
 }
 

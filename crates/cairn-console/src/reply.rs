@@ -175,9 +175,10 @@ pub fn without_options(message: &str) -> String {
 /// Text in double quotes is the user's own.
 fn first_option(text: &str) -> Option<usize> {
     text.match_indices("--").map(|(at, _)| at).find(|&at| {
-        (at == 0 || text[..at].ends_with([' ', '`', '(']))
-            && text[at + 2..].starts_with(|next: char| next.is_ascii_lowercase())
-            && text[..at].matches('"').count().is_multiple_of(2)
+        let before = &text[..at];
+        let starts_word = before.is_empty() || before.ends_with([' ', '`', '(']);
+        let has_name = text[at + 2..].starts_with(|next: char| next.is_ascii_lowercase());
+        starts_word && has_name && before.matches('"').count().is_multiple_of(2)
     })
 }
 

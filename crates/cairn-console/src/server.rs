@@ -139,7 +139,9 @@ pub fn sign_in_values(settings: &Settings) -> impl Values {
 async fn route(visit: &mut Visit, body: Incoming, session: &mut Session, turn: &mut Turn) -> Outcome {
     let uri = visit.parts.uri.clone();
     let segments = segments(uri.path());
-    if let (true, ["assets", _, name]) = (visit.is_get(), segments.as_slice()) {
+    if visit.is_get()
+        && let ["assets", _, name] = segments.as_slice()
+    {
         return templates::asset(name);
     }
     check_browser(visit)?;
@@ -184,7 +186,8 @@ async fn route(visit: &mut Visit, body: Incoming, session: &mut Session, turn: &
     // S3 admits the requests about objects, which can take long. Taking access away waits behind no page (M2).
     let is_urgent =
         !visit.is_get() && matches!(segments, ["keys", "revoke" | "disable"] | ["people", "remove"] | ["buckets", "private"]);
-    if !is_urgent && !address.as_ref().is_some_and(|address| address.works_on_objects(visit.is_get())) {
+    let works_on_objects = address.as_ref().is_some_and(|address| address.works_on_objects(visit.is_get()));
+    if !is_urgent && !works_on_objects {
         *turn = identity.page_turn(visit).await?;
     }
     // Either session may have ended while the request waited for its form or its turn (K4).

@@ -216,7 +216,12 @@ impl Sessions {
         let Some(shard) = shard_of(ticket) else { return Ok(false) };
         let id = tag(ticket, b"id");
         self.last_read.lock().retain(|record| record.id != id);
-        self.change(database, shard, |records| records.extract_if(.., |record| record.id == id).next().map(drop)).await
+        let remove = |records: &mut Vec<Record>| -> Option<()> {
+            let index = records.iter().position(|record| record.id == id)?;
+            records.remove(index);
+            Some(())
+        };
+        self.change(database, shard, remove).await
     }
 
     /// Removes the records that `ends` selects from this gateway's memory.
@@ -229,7 +234,7 @@ impl Sessions {
         let remove = |records: &mut Vec<Record>| {
             let count = records.len();
             records.retain(|record| !ends(record));
-            (records.len() < count).then_some(())
+            if records.len() < count { Some(()) } else { None }
         };
         for shard in std::iter::once(ADMIN_SHARD).chain(PEOPLE_SHARDS) {
             self.change(database, shard, remove).await?;
@@ -243,7 +248,8 @@ impl Sessions {
         let Some(shard) = shard_of(ticket) else { return Ok(()) };
         let id = tag(ticket, b"id");
         let edit = |records: &mut Vec<Record>| {
-            records.iter_mut().find(|record| record.id == id)?.opened.clone_from(&opened);
+            let record = records.iter_mut().find(|record| record.id == id)?;
+            record.opened.clone_from(&opened);
             Some(())
         };
         self.change(database, shard, edit).await.map(drop)
@@ -273,12 +279,15 @@ impl Sessions {
 
 async fn read(database: &Database, shard: u8) -> Option<Vec<Record>> {
     let _permit = READS.acquire().await.ok()?;
-    Some(NOTE.of(shard).load(database.catalog.notes()).await.ok()?.1.unwrap_or_default())
+    let (_, records) = NOTE.of(shard).load(database.catalog.notes()).await.ok()?;
+    Some(records.unwrap_or_default())
 }
 
 async fn within_deadline<T>(request: impl Future<Output = Option<T>>) -> Outcome<T> {
-    let found = tokio::time::timeout(CATALOG_TIMEOUT, request).await.ok().flatten();
-    found.ok_or_else(|| Problem::unavailable("The catalog is not responding. Try again in a moment."))
+    match tokio::time::timeout(CATALOG_TIMEOUT, request).await {
+        Ok(Some(value)) => Ok(value),
+        _ => Err(Problem::unavailable("The catalog is not responding. Try again in a moment.")),
+    }
 }
 
 /// Appends a record, after removing the expired ones and the oldest that is over a limit.
@@ -292,7 +301,9 @@ fn insert(records: &mut Vec<Record>, new: Record, now: u64) {
 }
 
 fn shard_of(ticket: &str) -> Option<u8> {
-    ticket.split_once('.')?.0.parse().ok().filter(|shard| *shard < PEOPLE_SHARDS.end)
+    let (number, _) = ticket.split_once('.')?;
+    let shard: u8 = number.parse().ok()?;
+    if shard < PEOPLE_SHARDS.end { Some(shard) } else { None }
 }
 
 pub fn is_in_catalog(ticket: &str) -> bool {

@@ -207,23 +207,31 @@ pub async fn identify_other(visit: &Visit, realm: Realm, own: &Identity, allows_
     }
     let lookup = verify(visit, realm.other(), OTHER_PROOF_HEADER, false);
     let found = if allows_stale { tokio::time::timeout(STALE_AFTER, lookup).await.ok()? } else { lookup.await };
-    found.ok()?.filter(|other| visit.is_get() || visit.header(OTHER_IDENTITY_HEADER) == Some(other.owner.name()))
+    let Ok(Some(other)) = found else { return None };
+    let was_shown = visit.header(OTHER_IDENTITY_HEADER) == Some(other.owner.name());
+    if visit.is_get() || was_shown { Some(other) } else { None }
 }
 
 async fn verify(visit: &Visit, realm: Realm, proof_header: &str, allows_stale: bool) -> Outcome<Option<Identity>> {
     let Some(ticket) = ticket(visit, realm)? else { return Ok(None) };
     let record = visit.console.sessions.find(visit.database()?, ticket, visit.console.now(), allows_stale).await?;
     let proof = visit.header(proof_header).unwrap_or_default();
-    let is_valid = |record: &Record| !record.is_link() && (visit.is_get() || record.has_proof(ticket, proof));
-    let Some(record) = record.filter(is_valid) else { return Ok(None) };
+    let Some(record) = record else { return Ok(None) };
+    let is_valid = !record.is_link() && (visit.is_get() || record.has_proof(ticket, proof));
+    if !is_valid {
+        return Ok(None);
+    }
     if !visit.console.trusts(&record, sessions::is_in_catalog(ticket)).await? {
         return Ok(None);
     }
-    let identity = visit.console.identity(record.owner.clone()).await?;
-    if let Some(Identity { owner: Owner::Person(person), key, .. }) = &identity {
-        let lookup = visit.database()?.directory.person(key.as_ref().map(|key| key.tenant), &person.id);
+    let Some(identity) = visit.console.identity(record.owner.clone()).await? else { return Ok(None) };
+    if let Owner::Person(person) = &identity.owner {
+        let lookup = visit.database()?.directory.person(identity.key.as_ref().map(|key| key.tenant), &person.id);
         let stored = if allows_stale {
-            tokio::time::timeout(STALE_AFTER, lookup).await.ok().and_then(Result::ok).flatten()
+            match tokio::time::timeout(STALE_AFTER, lookup).await {
+                Ok(Ok(stored)) => stored,
+                _ => None,
+            }
         } else {
             lookup.await?
         };
@@ -231,8 +239,10 @@ async fn verify(visit: &Visit, realm: Realm, proof_header: &str, allows_stale: b
             return Ok(None);
         }
     }
-    let identity = identity.filter(|found| found.realms().contains(&realm) && record.has_credential(ticket, &found.credential));
-    Ok(identity.map(|identity| Identity { opened: record.opened, ..identity }))
+    if !identity.realms().contains(&realm) || !record.has_credential(ticket, &identity.credential) {
+        return Ok(None);
+    }
+    Ok(Some(Identity { opened: record.opened, ..identity }))
 }
 
 /// Gives an administrator's session the key that was just created for it.
@@ -281,21 +291,26 @@ async fn by_key(visit: &Visit) -> Outcome<Identity> {
     let key = visit.console.find_key(visit.fields.required("key")?).await?;
     // Checked after the lookup, so that concurrent attempts cannot all pass before the first one fails.
     let is_limited = visit.console.attempts.is_exhausted(SourceAddress::of(visit.address()), Instant::now());
-    match key.filter(|key| !is_limited && bool::from(key.secret.expose().ct_eq(secret.as_bytes()))) {
-        Some(key) => Ok(with_key(Owner::Key(key.access_key_id.to_string()), key)),
-        None => Err(refuse(visit, "The access key ID or the secret is wrong, or the key has expired.")),
+    if !is_limited
+        && let Some(key) = key
+        && bool::from(key.secret.expose().ct_eq(secret.as_bytes()))
+    {
+        return Ok(with_key(Owner::Key(key.access_key_id.to_string()), key));
     }
+    Err(refuse(visit, "The access key ID or the secret is wrong, or the key has expired."))
 }
 
 async fn by_token(visit: &Visit) -> Outcome<Identity> {
     // A line that was pasted from the token file starts with the token's name, and can end with a comment.
-    let sent =
-        cairn_config::file::before_comment(visit.fields.required("token")?).split_whitespace().next_back().unwrap_or_default();
-    let found = visit.console.tokens().await?.and_then(|tokens| {
-        let name = tokens.find(sent.as_bytes())?;
-        Some(Identity::of_token(name, tokens.hash_of(name)?))
-    });
-    found.ok_or_else(|| refuse(visit, "This is not an admin token of this gateway. Access keys do not work here."))
+    let line = cairn_config::file::before_comment(visit.fields.required("token")?);
+    let sent = line.split_whitespace().next_back().unwrap_or_default();
+    if let Some(tokens) = visit.console.tokens().await?
+        && let Some(name) = tokens.find(sent.as_bytes())
+        && let Some(hash) = tokens.hash_of(name)
+    {
+        return Ok(Identity::of_token(name, hash));
+    }
+    Err(refuse(visit, "This is not an admin token of this gateway. Access keys do not work here."))
 }
 
 async fn by_link(visit: &Visit) -> Outcome<Identity> {
@@ -343,18 +358,21 @@ fn credential_of(key: &AccessKey) -> Vec<u8> {
 
 fn with_key(owner: Owner, key: Arc<AccessKey>) -> Identity {
     let is_store_administrator = matches!(&owner, Owner::Person(person) if person.is_store_administrator);
-    let basis = Basis { tenant: (!is_store_administrator).then(|| key.tenant_name.to_string()), ..Basis::default() };
+    let tenant = if is_store_administrator { None } else { Some(key.tenant_name.to_string()) };
+    let basis = Basis { tenant, ..Basis::default() };
     Identity { owner, credential: credential_of(&key), key: Some(key), opened: None, basis }
 }
 
 impl Console {
     async fn find_key(&self, id: &str) -> Outcome<Option<Arc<AccessKey>>> {
-        Ok(self.settings.s3.shared().store.access_key(id).await?.filter(|key| !key.has_expired(WallTime(self.now() * 1000))))
+        let key = self.settings.s3.shared().store.access_key(id).await?;
+        Ok(key.filter(|key| !key.has_expired(WallTime(self.now() * 1000))))
     }
 
     async fn tokens(&self) -> Outcome<Option<Tokens>> {
         let Some(source) = self.settings.tokens.clone() else { return Ok(None) };
-        tokio::task::spawn_blocking(move || source.load()).await.map_err(Problem::internal)?.map(Some).map_err(Problem::internal)
+        let loaded = tokio::task::spawn_blocking(move || source.load()).await.map_err(Problem::internal)?;
+        loaded.map(Some).map_err(Problem::internal)
     }
 
     /// Looks up an owner's current credential. `None` if it has ended.
@@ -362,7 +380,8 @@ impl Console {
         match &owner {
             Owner::Key(id) => Ok(self.find_key(id).await?.map(|key| with_key(owner, key))),
             Owner::Token(name) => {
-                Ok(self.tokens().await?.and_then(|tokens| tokens.hash_of(name)).map(|hash| Identity::of_token(name, hash)))
+                let Some(tokens) = self.tokens().await? else { return Ok(None) };
+                Ok(tokens.hash_of(name).map(|hash| Identity::of_token(name, hash)))
             }
             Owner::Caller(name) => {
                 let Some(name) = cairn_admin_api::tokens::tenant_of(name) else { return Ok(Some(Identity::without_key(owner))) };

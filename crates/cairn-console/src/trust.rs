@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::digest;
-use cairn_admin_server::network::Tokens;
 use parking_lot::Mutex;
 
 use crate::Console;
@@ -122,15 +121,28 @@ impl Console {
         let tokens = self.settings.tokens.clone();
         let cas = self.settings.client_cas.clone();
         let read = move || {
+            let mut anchors = Anchors::new();
             // With an empty or unusable file, the admin API accepts no token either.
-            let tokens = tokens.and_then(|source| source.load().ok());
-            let tokens = tokens.iter().flat_map(Tokens::hashes);
-            let tokens = tokens.flat_map(|(name, hash)| [token_anchor(name, &hash), any_token_anchor(name)]);
-            let cas = cas.map(|cas| cas.fingerprints()).unwrap_or_default();
-            tokens.chain(cas.iter().map(String::as_str).map(ca_anchor)).collect::<Anchors>()
+            if let Some(source) = tokens
+                && let Ok(tokens) = source.load()
+            {
+                for (name, hash) in tokens.hashes() {
+                    anchors.insert(token_anchor(name, &hash));
+                    anchors.insert(any_token_anchor(name));
+                }
+            }
+            if let Some(cas) = cas {
+                for fingerprint in cas.fingerprints() {
+                    anchors.insert(ca_anchor(&fingerprint));
+                }
+            }
+            anchors
         };
         let mut current = tokio::task::spawn_blocking(read).await.map_err(Problem::internal)?;
-        current.extend(self.settings.sso.iter().flat_map(|sso| [sso.anchor(), ANY_PROVIDER.to_owned()]));
+        if let Some(sso) = &self.settings.sso {
+            current.insert(sso.anchor());
+            current.insert(ANY_PROVIDER.to_owned());
+        }
         if let Some(before) = known.replace(current.clone()) {
             self.trust.withdrawn.lock().anchors.extend(before.difference(&current).cloned());
         } else {

@@ -93,7 +93,8 @@ impl Fields {
 
     /// A typed or pasted value without surrounding white space, unless it is empty.
     pub fn typed(&self, name: &'static str) -> Option<&str> {
-        Some(self.exact(name).trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')).filter(|text| !text.is_empty())
+        let text = self.exact(name).trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
+        if text.is_empty() { None } else { Some(text) }
     }
 
     pub fn has(&self, name: &'static str) -> bool {

@@ -68,9 +68,9 @@ impl ManagedBucket<'_> {
 impl Administrator<'_> {
     /// The temporary key with which the session has opened this bucket, unless it has ended.
     pub async fn temporary_key(&self, tenant: &str, bucket: &str) -> Outcome<Option<Arc<AccessKey>>> {
-        match self.opened.as_ref().filter(|opened| opened.is(tenant, bucket)) {
-            Some(opened) => sign_in::attached_key(self.visit, opened).await,
-            None => Ok(None),
+        match &self.opened {
+            Some(opened) if opened.is(tenant, bucket) => sign_in::attached_key(self.visit, opened).await,
+            _ => Ok(None),
         }
     }
 

@@ -86,7 +86,8 @@ async fn latest(administrator: &Administrator<'_>, tenant: &str) -> Outcome<Entr
     }
     found.items.sort_by(|one, other| other.item.time.cmp(&one.item.time));
     found.items.truncate(LATEST_MAX as usize);
-    Ok(Entries { next: None, merged: buckets.next.is_some().then_some(buckets.items.len()), ..found })
+    let merged = if buckets.next.is_some() { Some(buckets.items.len()) } else { None };
+    Ok(Entries { next: None, merged, ..found })
 }
 
 /// Reads the page of a bucket's history that the request's fields select.
@@ -97,20 +98,29 @@ async fn read(administrator: &Administrator<'_>, tenant: &str, bucket: &str, lim
     let show = fields.typed("show").unwrap_or("key");
     let mut filter = HistoryFilter {
         tenant: Some(tenant.to_owned()),
-        key: (show == "key" && !key.is_empty()).then(|| key.to_owned()),
-        prefix: (show == "prefix").then(|| key.to_owned()),
-        only: (show == "settings").then(|| show.to_owned()),
+        key: None,
+        prefix: None,
+        only: None,
         access_key_id: None,
         since: None,
         after: fields.typed("after").map(str::to_owned),
         limit: Limit(limit),
     };
+    match show {
+        "key" if !key.is_empty() => filter.key = Some(key.to_owned()),
+        "prefix" => filter.prefix = Some(key.to_owned()),
+        "settings" => filter.only = Some(show.to_owned()),
+        _ => {}
+    }
     let request = |filter: &HistoryFilter| endpoints::ListBucketHistory(bucket.to_owned(), filter.clone());
     let mut found = administrator.call(request(&filter)).await?;
     // A long search returns empty pages, which must not read as "nothing is recorded".
     while found.items.is_empty() && found.next.is_some() {
         filter.after = found.next.take();
-        found = BucketHistory { coverage: found.coverage.take(), ..administrator.call(request(&filter)).await? };
+        // Only the first page has the coverage.
+        let coverage = found.coverage.take();
+        found = administrator.call(request(&filter)).await?;
+        found.coverage = coverage;
     }
     Ok(found)
 }

@@ -53,7 +53,7 @@ impl Administrator<'_> {
         let none = EntityChange::default();
         let other = || fields.required("other").map(str::to_owned);
         // The text is not trimmed, so that an error names the line that the editor shows.
-        let document = fields.typed("document").map(|_| fields.exact("document").to_owned());
+        let document = if fields.has("document") { Some(fields.exact("document").to_owned()) } else { None };
         let required = || document.clone().ok_or_else(|| Problem::invalid("Enter the policy."));
         let change = match action {
             "create" => {

@@ -100,11 +100,13 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let mut totals = BTreeMap::<String, UsagePeriod>::new();
     loop {
         let page = administrator.call(endpoints::GetUsage(filter.clone())).await?;
-        for (name, used) in page.items.iter().flat_map(|item| item.periods.iter().map(|used| (&item.bucket, used))) {
-            // An hour that has begun since the first request has no bar.
-            if let Some(period) = periods.get_mut(&used.start) {
-                period.used.add(used);
-                totals.entry(name.clone()).or_default().add(used);
+        for item in &page.items {
+            for used in &item.periods {
+                // An hour that has begun since the first request has no bar.
+                if let Some(period) = periods.get_mut(&used.start) {
+                    period.used.add(used);
+                    totals.entry(item.bucket.clone()).or_default().add(used);
+                }
             }
         }
         let Some(next) = page.next else { break };

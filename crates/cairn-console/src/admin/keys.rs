@@ -19,7 +19,7 @@ const OF_BUCKET_MAX: usize = 20;
 /// The `NAMESPACE/NAME` of the Bucket resource that a key belongs to. The operator stores it in the description.
 pub fn resource(key: &Key) -> Option<&str> {
     let (resource, _) = key.description.strip_prefix("Kubernetes ")?.split_once(" (")?;
-    resource.contains('/').then_some(resource)
+    if resource.contains('/') { Some(resource) } else { None }
 }
 
 pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
@@ -51,8 +51,8 @@ pub async fn bucket_names(administrator: &Administrator<'_>) -> Vec<String> {
         // The admin API would refuse the request, and log it.
         return Vec::new();
     }
-    let buckets = administrator.list(buckets_of(administrator.tenant()), None, CHOICES_MAX).await;
-    buckets.into_iter().flat_map(|list| list.items).map(|bucket| bucket.name).collect()
+    let Ok(buckets) = administrator.list(buckets_of(administrator.tenant()), None, CHOICES_MAX).await else { return Vec::new() };
+    buckets.items.into_iter().map(|bucket| bucket.name).collect()
 }
 
 fn row(key: Key) -> impl Values {
@@ -99,7 +99,8 @@ pub async fn narrow(administrator: &Administrator<'_>) -> Outcome {
 async fn own_account(administrator: &Administrator<'_>, tenant: &str) -> Outcome<Option<String>> {
     let Some(key) = &administrator.key else { return Ok(None) };
     let own = administrator.visit.database()?.directory.tenant(key.tenant).await?;
-    Ok(own.filter(|own| own.name.as_str() == tenant).map(|_| key.account_name.to_string()))
+    let is_own_tenant = own.is_some_and(|own| own.name.as_str() == tenant);
+    Ok(if is_own_tenant { Some(key.account_name.to_string()) } else { None })
 }
 
 fn grants(fields: &Fields) -> Outcome<Vec<Grant>> {

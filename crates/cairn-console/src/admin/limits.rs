@@ -14,7 +14,7 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let (buckets, pager) = administrator.page(administrator.searched_buckets()).await?;
     let mut rows = Vec::new();
     for bucket in buckets {
-        let rate = bucket.problem.is_none().then(|| describe(bucket.rate.unwrap_or_default()));
+        let rate = if bucket.problem.is_none() { Some(describe(bucket.rate.unwrap_or_default())) } else { None };
         rows.push(values! { name: bucket.name, rate });
     }
     let rate = describe(limits.rate);

@@ -144,7 +144,8 @@ impl<'a> Administrator<'a> {
         let status = response.status();
         let body = response.into_body().collect().await.map_err(Problem::internal)?.to_bytes();
         if !status.is_success() {
-            return Err(Problem::new(status, serde_json::from_slice::<Failure>(&body).map_err(Problem::internal)?.message));
+            let failure: Failure = serde_json::from_slice(&body).map_err(Problem::internal)?;
+            return Err(Problem::new(status, failure.message));
         }
         serde_json::from_slice(&body).map_err(Problem::internal)
     }
@@ -244,10 +245,11 @@ fn buckets_of(tenant: &str) -> endpoints::ListBuckets {
 
 /// Parses a size. The command line reads a bare number as bytes, but in a form it is a forgotten unit.
 fn size_with_unit(text: &str) -> Result<u64, String> {
-    match size(text).map_err(|error| error.to_string())? {
-        1.. if !text.ends_with(char::is_alphabetic) => Err(format!("add a unit, such as {text} GiB or {text} MB")),
-        bytes => Ok(bytes),
+    let bytes = size(text).map_err(|error| error.to_string())?;
+    if bytes > 0 && !text.ends_with(char::is_alphabetic) {
+        return Err(format!("add a unit, such as {text} GiB or {text} MB"));
     }
+    Ok(bytes)
 }
 
 /// Formats a size exactly, so that [`size_with_unit`] reads it back.

@@ -40,7 +40,7 @@ pub async fn step(administrator: &Administrator<'_>) -> Outcome<impl Values> {
         bucket: bucket.map(str::to_owned),
         prefix: prefix.map(|prefix| prefix.trim_end_matches('*').to_owned()).filter(|prefix| !prefix.is_empty()),
         access_key_id: text("key"),
-        statuses: text("show").into_iter().filter(|show| show == "errors").collect(),
+        statuses: if fields.typed("show") == Some("errors") { vec!["errors".to_owned()] } else { Vec::new() },
         min_duration_ms: show.parse().ok(),
         cursor: text("cursor"),
         last: fields.has("last"),

@@ -167,7 +167,8 @@ impl RepairTracker {
         };
         *state = Some(ObservedRepair { peak, peak_time, last_view: now });
         let done = peak.amount - backlog.amount;
-        let left = (u128::from(backlog.amount) * u128::from(now.saturating_sub(peak_time).max(1))).checked_div(done.into());
+        let elapsed = now.saturating_sub(peak_time).max(1);
+        let left = (u128::from(backlog.amount) * u128::from(elapsed)).checked_div(done.into());
         Some(RepairProgress { done, total: peak.amount, seconds_left: left.and_then(|left| left.try_into().ok()) })
     }
 }

@@ -56,7 +56,8 @@ pub async fn export(administrator: &Administrator<'_>) -> Outcome {
         for BucketUsage { tenant, tenant_id, tenant_deleted, bucket, periods } in page.items {
             // Without a step, a bucket has one period.
             let Some(used) = periods.into_iter().next() else { continue };
-            let subject = Subject { tenant, tenant_id, tenant_deleted, bucket: by_bucket.then_some(bucket) };
+            let bucket = if by_bucket { Some(bucket) } else { None };
+            let subject = Subject { tenant, tenant_id, tenant_deleted, bucket };
             sums.entry(subject).and_modify(|sum| sum.add(&used)).or_insert(used);
         }
         let Some(next) = page.next else { break };

@@ -61,11 +61,15 @@ impl Totals {
             self.latencies.iter().zip(&earlier.latencies).map(|(now, before)| (now.bound, now.requests - before.requests));
         let requests: u64 = counts.clone().map(|(_, count)| count).sum();
         let mut seen = 0;
-        let percentile = counts.filter(|(_, count)| *count > 0).find(|(_, count)| {
+        let mut percentile_99 = 0;
+        for (bound, count) in counts {
             seen += count;
-            seen * 100 >= requests * 99
-        });
-        [requests, self.bytes - earlier.bytes, percentile.map_or(0, |(bound, _)| bound), self.errors - earlier.errors]
+            if count > 0 && seen * 100 >= requests * 99 {
+                percentile_99 = bound;
+                break;
+            }
+        }
+        [requests, self.bytes - earlier.bytes, percentile_99, self.errors - earlier.errors]
     }
 }
 

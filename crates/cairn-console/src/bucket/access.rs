@@ -19,7 +19,8 @@ const VERSION: &str = "2012-10-17";
 pub async fn page(page: &BucketPage<'_>) -> Outcome<impl Values> {
     let database = page.visit.database()?;
     let text = page.stored(&POLICY).await?.text;
-    let published: Vec<_> = parse(&text)?.1.iter().filter_map(|statement| published_prefix(page.name, statement)).collect();
+    let (_, statements) = parse(&text)?;
+    let published: Vec<_> = statements.iter().filter_map(|statement| published_prefix(page.name, statement)).collect();
     let found = page.known(POLICY.read);
     let facts = found.map(|found| bucket_facts(found, page.inherited_block()));
     let administered = facts.and_then(|facts| facts.public_prefixes().ok()).unwrap_or_default().to_vec();
@@ -60,7 +61,9 @@ pub async fn change(page: &BucketPage<'_>, action: &str) -> Outcome {
             let stored = page.stored(&POLICY).await?;
             revision::check(fields, &stored.text)?;
             let text = fields.typed("document").map(cairn_policy::exported_policy);
-            text.as_deref().map(parse).transpose()?;
+            if let Some(text) = &text {
+                parse(text)?;
+            }
             stored.replace(text.map_or(Change::Delete, |text| Change::Policy(text.into_owned()))).await?;
             Ok(Reply::done("Policy saved."))
         }
@@ -72,7 +75,10 @@ pub async fn change(page: &BucketPage<'_>, action: &str) -> Outcome {
 
 /// The field `in` says where a published prefix is. Without it, the session that edits the policy decides.
 async fn set_public(page: &BucketPage<'_>, prefix: String, is_public: bool) -> Outcome<()> {
-    let is_statement = page.visit.fields.typed("in").map_or_else(|| page.uses_key_for(&POLICY), |place| place == "policy");
+    let is_statement = match page.visit.fields.typed("in") {
+        Some(place) => place == "policy",
+        None => page.uses_key_for(&POLICY),
+    };
     if !is_statement {
         return page.administered()?.set_public(prefix, is_public).await;
     }
@@ -83,7 +89,8 @@ async fn set_public(page: &BucketPage<'_>, prefix: String, is_public: bool) -> O
 
 /// Splits a policy into its statements and the rest.
 fn parse(text: &str) -> Outcome<(serde_json::Map<String, Value>, Vec<Value>)> {
-    let text = Some(text.trim_start_matches('\u{feff}')).filter(|text| !text.is_empty()).unwrap_or("{}");
+    let text = text.trim_start_matches('\u{feff}');
+    let text = if text.is_empty() { "{}" } else { text };
     let invalid = |error| Problem::invalid(format!("The policy is not a JSON object: {error}"));
     let mut policy: serde_json::Map<_, _> = serde_json::from_str(text).map_err(invalid)?;
     let statements = match policy.remove("Statement") {
@@ -122,9 +129,10 @@ fn statement(bucket: &str, prefix: &str) -> Value {
 
 /// The inverse of [`statement`].
 fn published_prefix(bucket: &str, found: &Value) -> Option<String> {
-    let literal = found["Resource"].as_str()?.split_once('/')?.1.strip_suffix('*')?;
+    let (_, pattern) = found["Resource"].as_str()?.split_once('/')?;
+    let literal = pattern.strip_suffix('*')?;
     let prefix = literal.replace("${?}", "?").replace("${*}", "*").replace("${$}", "$");
-    (statement(bucket, &prefix) == *found).then_some(prefix)
+    if statement(bucket, &prefix) == *found { Some(prefix) } else { None }
 }
 
 #[cfg(test)]

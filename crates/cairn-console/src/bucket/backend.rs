@@ -130,8 +130,11 @@ impl BucketPage<'_> {
 
     /// Whether the key reads and writes a setting. The URL's own session comes first, and the other one does what that cannot.
     pub(super) fn uses_key_for(&self, setting: &Setting) -> bool {
-        let key_changes = self.key_lacks(setting.write).or_else(|| self.key_lacks(setting.read)).is_none();
-        self.admin.is_none() || key_changes && (self.realm == Realm::Key || !self.admin_changes(setting))
+        if self.admin.is_none() {
+            return true;
+        }
+        let key_changes = self.key_lacks(setting.write).is_none() && self.key_lacks(setting.read).is_none();
+        key_changes && (self.realm == Realm::Key || !self.admin_changes(setting))
     }
 
     /// A setting that has not been read, for a change that does not depend on its value.

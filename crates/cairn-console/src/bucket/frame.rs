@@ -96,28 +96,35 @@ fn versioning(bucket: &Bucket) -> &'static str {
 impl BucketPage<'_> {
     /// Returns the bucket if the session may know what this action would show. An administrator may know all of it.
     pub(super) fn known(&self, action: Action) -> Option<&Bucket> {
-        self.admin.as_ref().map(|admin| &*admin.stored).or_else(|| self.key.as_ref()?.allowed(action))
+        match &self.admin {
+            Some(admin) => Some(&*admin.stored),
+            None => self.key.as_ref()?.allowed(action),
+        }
     }
 
     pub(super) fn inherited_block(&self) -> PublicAccessBlock {
-        let of_key = self.key.as_ref().map(|key| key.inherited_block);
-        self.admin.as_ref().map(|admin| admin.inherited_block).or(of_key).unwrap_or(PublicAccessBlock::NONE)
+        if let Some(admin) = &self.admin {
+            return admin.inherited_block;
+        }
+        self.key.as_ref().map_or(PublicAccessBlock::NONE, |key| key.inherited_block)
     }
 
     /// Returns the action's name, unless the browser's own key may perform it.
     pub(super) fn key_lacks(&self, action: Action) -> Option<&'static str> {
         let is_offered = self.key.as_ref().is_some_and(|key| key.offers(action, ""));
-        (!is_offered).then(|| action.name())
+        if is_offered { None } else { Some(action.name()) }
     }
 
     fn lacks_for(&self, content: &Content) -> Option<&'static str> {
+        // An administrator can open the bucket.
+        if self.admin.is_some() {
+            return None;
+        }
         match content {
-            // An administrator can open the bucket.
-            _ if self.admin.is_some() => None,
             Content::Objects(Action::ListBucket) if self.key.as_ref()?.browses() => None,
             Content::Objects(action) => {
                 let key = self.key.as_ref()?;
-                (!key.offers(*action, key.listable(""))).then(|| action.name())
+                if key.offers(*action, key.listable("")) { None } else { Some(action.name()) }
             }
             Content::Setting(setting) => self.key_lacks(setting.read),
             Content::Activity => Some(ADMINISTRATOR),

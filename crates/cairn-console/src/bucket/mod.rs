@@ -84,8 +84,10 @@ pub async fn route(
     data: Option<Incoming>,
 ) -> Outcome {
     let Address { realm, tenant, name, rest } = address;
-    let base =
-        tenant.map_or_else(|| "/buckets".to_owned(), |tenant| format!("/admin/buckets/{}", cairn_admin_api::encode(tenant)));
+    let base = match tenant {
+        Some(tenant) => format!("/admin/buckets/{}", cairn_admin_api::encode(tenant)),
+        None => "/buckets".to_owned(),
+    };
     let url = format!("{base}/{}", cairn_admin_api::encode(name));
     let segments = match rest {
         // The routes that an administrator's bucket had in earlier releases.
@@ -137,7 +139,10 @@ fn joined<T>(outcome: Outcome<T>, is_required: bool) -> Outcome<Option<T>> {
 
 fn moved(visit: &Visit, url: &str, segments: &[&str]) -> Reply {
     let path = [&[url], segments].concat().join("/");
-    Reply::redirect(&visit.parts.uri.query().map_or_else(|| path.clone(), |query| format!("{path}?{query}")))
+    match visit.parts.uri.query() {
+        Some(query) => Reply::redirect(&format!("{path}?{query}")),
+        None => Reply::redirect(&path),
+    }
 }
 
 impl<'a> BucketPage<'a> {
@@ -228,7 +233,9 @@ impl<'a> BucketPage<'a> {
 
     /// The key that changes objects. A temporary key that only reads never does, even if a policy would allow it (ADR 110).
     async fn writer(&self) -> Outcome<InBucket<'_>> {
-        if let Some(temporary) = self.temporary.as_ref().filter(|temporary| temporary.writes()) {
+        if let Some(temporary) = &self.temporary
+            && temporary.writes()
+        {
             return temporary.bucket(self.name).await;
         }
         let message = "This bucket is not open for writing, or its temporary key has ended. Reload its page and open it again.";

@@ -33,25 +33,31 @@ fn lister<'p>(page: &'p BucketPage<'_>) -> Option<&'p InBucket<'p>> {
 
 /// A prefix that needs no correction. The whole bucket must be chosen with `*`, so that a forgotten field cannot select it.
 fn settled(fields: &Fields) -> Outcome<Option<String>> {
-    match fields.exact("prefix") {
-        "" => Err(Problem::invalid("Enter a prefix, or * for the whole bucket.")),
-        all if all.trim() == "*" => Ok(Some(String::new())),
-        // The user has confirmed the result of `describe`.
-        typed => Ok(fields.has("confirmed").then(|| typed.to_owned())),
+    let typed = fields.exact("prefix");
+    if typed.is_empty() {
+        return Err(Problem::invalid("Enter a prefix, or * for the whole bucket."));
     }
+    if typed.trim() == "*" {
+        return Ok(Some(String::new()));
+    }
+    // The user has confirmed the result of `describe`.
+    Ok(if fields.has("confirmed") { Some(typed.to_owned()) } else { None })
 }
 
 /// Corrects a prefix that is written as a path or a pattern, unless names in the bucket really start that way.
 pub async fn meant(page: &BucketPage<'_>, typed: &str) -> Outcome<String> {
     let plain = plain(page.name, typed);
-    let cause = match lister(page) {
-        _ if plain == Some(typed) => return Ok(typed.to_owned()),
-        Some(key) if first(key, typed, 1).await?.is_some_and(|listing| !listing.entries.is_empty()) => {
-            return Ok(typed.to_owned());
-        }
-        Some(_) => "No name starts with",
-        None => "Cannot use",
-    };
+    if plain == Some(typed) {
+        return Ok(typed.to_owned());
+    }
+    let key = lister(page);
+    if let Some(key) = key
+        && let Some(listing) = first(key, typed, 1).await?
+        && !listing.entries.is_empty()
+    {
+        return Ok(typed.to_owned());
+    }
+    let cause = if key.is_some() { "No name starts with" } else { "Cannot use" };
     plain.map(str::to_owned).ok_or_else(|| Problem::invalid(format!("{cause} “{typed:.64}”. {ADVICE}")))
 }
 
@@ -61,12 +67,13 @@ fn plain<'a>(bucket: &str, typed: &'a str) -> Option<&'a str> {
     let in_bucket = |start| text.strip_prefix(start)?.strip_prefix(bucket)?.strip_prefix('/');
     let text = in_bucket("s3://").or_else(|| in_bucket("arn:aws:s3:::")).unwrap_or(text);
     let text = text.trim_start_matches("./").trim_start_matches('/').trim_end_matches('*');
-    Some(text).filter(|text| !text.is_empty() && !text.contains('*') && !text.contains("://"))
+    if text.is_empty() || text.contains('*') || text.contains("://") { None } else { Some(text) }
 }
 
 /// Returns `None` if the key may not list the prefix.
 async fn first(bucket: &InBucket<'_>, prefix: &str, limit: usize) -> Outcome<Option<Listing>> {
-    match (Query { kind: Kind::Objects, prefix, has_folders: false }).first(bucket, limit).await {
+    let query = Query { kind: Kind::Objects, prefix, has_folders: false };
+    match query.first(bucket, limit).await {
         Err(problem) if problem.status == StatusCode::FORBIDDEN => Ok(None),
         listing => listing.map(Some),
     }

@@ -83,11 +83,19 @@ pub fn origin(typed: &str) -> Outcome<String> {
     if text.starts_with('*') || text == "null" {
         return Ok(text.trim_end_matches('/').to_owned());
     }
-    let (scheme, rest) = text.split_once("://").map_or((None, text.as_str()), |(scheme, rest)| (Some(scheme), rest));
+    let (scheme, rest) = match text.split_once("://") {
+        Some((scheme, rest)) => (Some(scheme), rest),
+        None => (None, text.as_str()),
+    };
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    let (host, port) = authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).unwrap_or((authority, "*"));
+    let (host, port) = match authority.rsplit_once(':') {
+        // The last colon of a bare IPv6 address starts no port.
+        Some((host, port)) if !port.ends_with(']') => (host, port),
+        _ => (authority, "*"),
+    };
     let is_host = !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "-._*[]:".contains(c));
-    if !is_host || port != "*" && port.parse::<u16>().is_err() {
+    let is_port = port == "*" || port.parse::<u16>().is_ok();
+    if !is_host || !is_port {
         let advice = "Write it like https://app.example.org, with a non-ASCII name in its xn-- form.";
         return Err(Problem::invalid(format!("“{typed:.64}” is not an origin. {advice}")));
     }
@@ -108,7 +116,8 @@ pub fn lifecycle(form: &Form<'_>, document: &mut Element) -> Outcome<()> {
         let days = form.fields.count(field)?;
         // A number of days replaces an expiration's date. Without its days, the number of versions to keep would delete at once.
         let had_days = rule.child(action).is_some_and(|action| action.child(field).is_some());
-        if days.is_some() && action == "Expiration" || days.is_none() && had_days {
+        let removes_action = if days.is_some() { action == "Expiration" } else { had_days };
+        if removes_action {
             rule.children.retain(|child| child.name != action);
         }
         xml::set(rule, &[action, field], days);
@@ -130,7 +139,10 @@ pub fn notification(form: &Form<'_>, document: &mut Element) -> Outcome<()> {
     let filters = [("prefix", form.prefix.as_str()), ("suffix", suffix)].into_iter().filter(|(_, value)| !value.is_empty());
     let filters = filters.map(|(name, value)| node("FilterRule", [leaf("Name", name), leaf("Value", value)]));
     rule.children.retain(|child| child.name != "Filter");
-    rule.children.extend(Some(node("S3Key", filters)).filter(|key| !key.children.is_empty()).map(|key| node("Filter", [key])));
+    let key = node("S3Key", filters);
+    if !key.children.is_empty() {
+        rule.children.push(node("Filter", [key]));
+    }
     Ok(())
 }
 
@@ -140,8 +152,9 @@ pub fn replication(form: &Form<'_>, document: &mut Element) -> Outcome<()> {
     let bucket = arn("arn:aws:s3:::", form.fields.required("bucket")?);
     let name = |arn: &str| arn.rsplit(['/', ':']).next().map(str::to_owned);
     let old_bucket = document.child("Rule").and_then(|rule| rule.child("Destination")?.child_text("Bucket"));
-    let differs = |(old, new): (Option<&str>, &String)| old.is_some_and(|old| name(old) != name(new));
-    if form.index.is_none() && [(document.child_text("Role"), &role), (old_bucket, &bucket)].into_iter().any(differs) {
+    let has_other_role = document.child_text("Role").is_some_and(|old| name(old) != name(&role));
+    let has_other_bucket = old_bucket.is_some_and(|old| name(old) != name(&bucket));
+    if form.index.is_none() && (has_other_role || has_other_bucket) {
         return Err(Problem::invalid("All rules of a bucket have the same destination. Edit a rule to change it."));
     }
     let priorities = document.children.iter().filter_map(|rule| rule.child_text("Priority")?.parse::<u64>().ok());

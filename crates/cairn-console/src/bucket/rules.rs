@@ -101,8 +101,14 @@ impl Rules {
         warnings.extend(overrides.into_iter().map(|found| found.message));
         // The field `edit` opens the form of the rule with that index.
         let index = page.visit.fields.count("edit")?.map(|index| index as usize);
-        let edited = if lacks.is_none() { index } else { None };
-        let edited = edited.and_then(|index| shown(index, document.children.get(index)?, &mut Vec::new()));
+        let edited = if lacks.is_none()
+            && let Some(index) = index
+            && let Some(rule) = document.children.get(index)
+        {
+            shown(index, rule, &mut Vec::new())
+        } else {
+            None
+        };
         let text = document.to_indented();
         Ok(values! {
             warnings, choices, rules, edited, settings: xml::to_value(&document), revision: revision::of(&text), document: text,
@@ -212,7 +218,7 @@ async fn check_new_values(page: &BucketPage<'_>, old: &Element, new: &Element) -
 }
 
 fn may_preview(page: &BucketPage<'_>) -> bool {
-    page.known(Action::PutLifecycleConfiguration).and(page.known(Action::ListBucketVersions)).is_some()
+    page.known(Action::PutLifecycleConfiguration).is_some() && page.known(Action::ListBucketVersions).is_some()
 }
 
 #[derive(serde::Serialize, schemars::JsonSchema)]

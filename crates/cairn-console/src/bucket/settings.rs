@@ -35,9 +35,10 @@ pub async fn change(page: &BucketPage<'_>, action: &str) -> Outcome {
     let fields = &page.visit.fields;
     match action {
         "versioning" => {
-            let status @ ("Enabled" | "Suspended") = fields.required("status")? else {
+            let status = fields.required("status")?;
+            if !matches!(status, "Enabled" | "Suspended") {
                 return Err(Problem::invalid("The status must be Enabled or Suspended."));
-            };
+            }
             let document = node(VERSIONING.root, [leaf("Status", status)]);
             page.unread(&VERSIONING).await?.replace(Change::Document(document)).await?;
             Ok(Reply::done("Versioning saved."))

@@ -150,7 +150,9 @@ impl Provider {
 
     async fn metadata(&self) -> Result<Metadata, String> {
         let mut discovered = self.discovered.lock().await;
-        if let Some((result, _)) = discovered.as_ref().filter(|(_, until)| Instant::now() < *until) {
+        if let Some((result, until)) = discovered.as_ref()
+            && Instant::now() < *until
+        {
             return result.clone();
         }
         let result = self.discover().await;

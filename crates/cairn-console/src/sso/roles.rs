@@ -47,10 +47,15 @@ impl Roles {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let lines = (1..).zip(text.lines().map(|line| line.trim_start_matches('\u{feff}').trim()));
-        let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-        let lines = lines.map(|(number, line): (u32, _)| parse_line(line).map_err(|why| format!("line {number}: {why}")));
-        lines.collect::<Result<_, _>>().map(Self)
+        let mut lines = Vec::new();
+        for (index, line) in text.lines().enumerate() {
+            let line = line.trim_start_matches('\u{feff}').trim();
+            if line.is_empty() || line.starts_with('#') {
+                continue;
+            }
+            lines.push(parse_line(line).map_err(|why| format!("line {}: {why}", index + 1))?);
+        }
+        Ok(Self(lines))
     }
 
     /// `has` reports whether the token has a claim with a value.
@@ -76,11 +81,16 @@ fn first_word(text: &str) -> Result<(&str, &str), String> {
 }
 
 fn unquote(text: &str) -> Result<&str, String> {
-    match text.strip_prefix('"').map(|rest| rest.split_once('"')) {
-        Some(Some((value, rest))) if rest.is_empty() || rest.trim_start().starts_with('#') => Ok(value),
-        None if !text.contains('"') && !text.starts_with('#') && file::before_comment(text) == text => Ok(text),
-        _ => Err("put the whole value in one pair of double quotes if it has a # or a comment follows it".to_owned()),
+    if let Some(quoted) = text.strip_prefix('"')
+        && let Some((value, rest)) = quoted.split_once('"')
+        && (rest.is_empty() || rest.trim_start().starts_with('#'))
+    {
+        return Ok(value);
     }
+    if !text.contains('"') && !text.starts_with('#') && file::before_comment(text) == text {
+        return Ok(text);
+    }
+    Err("put the whole value in one pair of double quotes if it has a # or a comment follows it".to_owned())
 }
 
 fn parse_line(line: &str) -> Result<RoleLine, String> {

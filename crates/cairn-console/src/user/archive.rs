@@ -90,7 +90,8 @@ pub async fn download(bucket: &InBucket<'_>) -> Outcome {
         return Err(Problem::new(StatusCode::NOT_FOUND, "There are no objects to download."));
     }
     let named = if let [only] = selection.items.as_slice() { &only.key } else { &selection.base };
-    let title = Some(folder::split(named.trim_end_matches('/')).1).filter(|title| !title.is_empty()).unwrap_or(bucket.name);
+    let (_, last_segment) = folder::split(named.trim_end_matches('/'));
+    let title = if last_segment.is_empty() { bucket.name } else { last_segment };
     let disposition = format!("attachment; filename*=UTF-8''{}.zip", encode(title));
 
     // The download outlives this call, so it needs its own copy of the request.
@@ -174,7 +175,9 @@ impl Archive {
     }
 
     async fn check_session(&mut self, visit: &Visit) -> Outcome<()> {
-        if let Some(checked) = self.session_checked.as_mut().filter(|checked| checked.elapsed() >= SESSION_CHECK_INTERVAL) {
+        if let Some(checked) = &mut self.session_checked
+            && checked.elapsed() >= SESSION_CHECK_INTERVAL
+        {
             *checked = Instant::now();
             sign_in::identify(visit, Realm::Admin, false).await?.ok_or_else(|| Problem::forbidden("Your session has ended."))?;
         }
@@ -221,9 +224,8 @@ impl Archive {
         let options = options.large_file(length.is_none_or(|length| length >= zip::ZIP64_BYTES_THR));
         self.writer.start_file(self.names.file(name), options).map_err(Problem::internal)?;
         while let Some(frame) = body.frame().await {
-            self.writer
-                .write_all(&frame.map_err(Problem::internal)?.into_data().unwrap_or_default())
-                .map_err(Problem::internal)?;
+            let frame = frame.map_err(Problem::internal)?;
+            self.writer.write_all(&frame.into_data().unwrap_or_default()).map_err(Problem::internal)?;
             self.pending.send(&self.sender).await?;
         }
         Ok(())
@@ -273,7 +275,7 @@ impl ArchiveNames {
         let known = self.used.len();
         let path = self.folder(prefix);
         self.bytes += path.len();
-        (self.used.len() > known).then_some(path)
+        if self.used.len() > known { Some(path) } else { None }
     }
 
     fn folder(&mut self, prefix: &str) -> String {
@@ -297,7 +299,9 @@ impl ArchiveNames {
     /// Returns whether the path was free.
     fn take(&mut self, path: &str) -> bool {
         let is_new = self.used.insert(self.hasher.hash_one(path.to_lowercase()));
-        self.bytes += if is_new { size_of::<u64>() } else { 0 };
+        if is_new {
+            self.bytes += size_of::<u64>();
+        }
         is_new
     }
 }

@@ -34,10 +34,10 @@ pub async fn listed(user: &User<'_>, listing: Option<&Element>, search: Option<S
     let entries = listing.and_then(|listing| listing.child("Buckets")).map_or(&[][..], |buckets| &buckets.children);
     let rows: Vec<_> = entries.iter().map(|entry| row(user, entry)).collect();
     let buckets = futures::future::join_all(rows).await;
-    let may_create = user.bucket("any-name").await.map(|any| InBucket { found: None, ..any })?.offers(Action::CreateBucket, "");
+    let may_create_any = InBucket { found: None, ..user.bucket("any-name").await? }.offers(Action::CreateBucket, "");
     // A policy may allow only certain names.
-    let may_create =
-        listing.is_some() && (may_create || user.key.user.is_some() || user.key.scope.policy.is_some() && user.key.own_buckets);
+    let may_create_some = user.key.user.is_some() || (user.key.scope.policy.is_some() && user.key.own_buckets);
+    let may_create = listing.is_some() && (may_create_any || may_create_some);
     let next = listing.and_then(|listing| listing.child_text("ContinuationToken"));
     let after = user.visit.fields.has("after");
     Ok(values! { buckets, next, after, search, may_create, unlisted: listing.is_none() })
@@ -66,11 +66,10 @@ pub async fn create(bucket: &InBucket<'_>) -> Outcome {
     bucket.request(Method::PUT).header("x-amz-bucket-object-lock-enabled", locking).bytes().await?;
     if bucket.fields.has("versioning") {
         let document = node("VersioningConfiguration", [leaf("Status", "Enabled")]);
-        bucket.request(Method::PUT).subresource("versioning").document(&document).bytes().await.map_err(
-            |Problem { status, message, .. }| {
-                Problem::new(status, format!("The bucket was created, but versioning is off. {message}"))
-            },
-        )?;
+        let enabled = bucket.request(Method::PUT).subresource("versioning").document(&document).bytes().await;
+        if let Err(Problem { status, message, .. }) = enabled {
+            return Err(Problem::new(status, format!("The bucket was created, but versioning is off. {message}")));
+        }
     }
     Ok(Reply::done_at(&format!("/buckets/{}", bucket.name), "Bucket created."))
 }

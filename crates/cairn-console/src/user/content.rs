@@ -39,7 +39,9 @@ pub async fn download(bucket: &InBucket<'_>) -> Outcome {
     let mut response = reply::with_type(content_type, Body::new(body));
     *response.status_mut() = head.status;
     for name in [ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE] {
-        response.headers_mut().extend(head.headers.get(&name).map(|value| (name.clone(), value.clone())));
+        if let Some(value) = head.headers.get(&name) {
+            response.headers_mut().insert(name, value.clone());
+        }
     }
     reply::set(&mut response, CONTENT_DISPOSITION, &format!("attachment; filename*=UTF-8''{}", encode(folder::split(key).1)));
     reply::set(&mut response, CONTENT_SECURITY_POLICY, "sandbox; default-src 'none'; frame-ancestors 'none'");

@@ -51,10 +51,9 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
         (None, None) => query.page(bucket, Position::of(fields).as_ref(), PAGE_SIZE).await.map(|listing| (listing, false)),
     };
     let may_upload = bucket.offers(Action::PutObject, prefix);
-    let ((Listing { mut entries, next }, is_partly_sorted), is_unlisted) = match listing {
-        Err(problem) if problem.status == StatusCode::FORBIDDEN && may_upload => (<(Listing, bool)>::default(), true),
-        listing => (listing?, false),
-    };
+    // A key that may upload but not list gets the page without entries.
+    let is_unlisted = may_upload && listing.as_ref().is_err_and(|problem| problem.status == StatusCode::FORBIDDEN);
+    let (Listing { mut entries, next }, is_partly_sorted) = if is_unlisted { (Listing::default(), false) } else { listing? };
     // The empty object that stands for the folder itself.
     entries.retain(|entry| entry.key != folder || entry.size != Some(0) || entry.version.is_some());
     entries.sort_by_key(|entry| !entry.is_folder());
@@ -83,11 +82,13 @@ async fn sorted(bucket: &InBucket<'_>, query: Query<'_>, sort: &str) -> Outcome<
             "modified" => first.modified.cmp(&second.modified),
             _ => first.key.cmp(&second.key),
         };
-        second.is_folder().cmp(&first.is_folder()).then(if sort.starts_with('-') { order.reverse() } else { order })
+        let order = if sort.starts_with('-') { order.reverse() } else { order };
+        let folders_first = second.is_folder().cmp(&first.is_folder());
+        folders_first.then(order)
     });
     let start = entries.len().min(bucket.fields.count("after")?.unwrap_or(0) as usize);
-    let next = Some(start + PAGE_SIZE).filter(|end| *end < entries.len());
-    let next = next.map(|end| Position { after: end.to_string(), version: None });
+    let end = start + PAGE_SIZE;
+    let next = if end < entries.len() { Some(Position { after: end.to_string(), version: None }) } else { None };
     Ok((Listing { entries: entries.into_iter().skip(start).take(PAGE_SIZE).collect(), next }, rest.is_some()))
 }
 

@@ -25,7 +25,10 @@ pub struct Position {
 impl Position {
     /// The inverse of [`Self::query`].
     pub fn of(fields: &Fields) -> Option<Self> {
-        let after = Some(fields.exact("after")).filter(|after| !after.is_empty())?;
+        let after = fields.exact("after");
+        if after.is_empty() {
+            return None;
+        }
         Some(Self { after: after.to_owned(), version: fields.typed("after_version").map(Into::into) })
     }
 

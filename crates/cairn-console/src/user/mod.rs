@@ -216,7 +216,10 @@ impl InBucket<'_> {
 
     /// Narrows a prefix to that of the access key, which cannot list the folders above its own.
     pub fn listable<'a>(&'a self, prefix: &'a str) -> &'a str {
-        self.user.key.scope.prefix.as_deref().filter(|scope| scope.starts_with(prefix)).unwrap_or(prefix)
+        match self.user.key.scope.prefix.as_deref() {
+            Some(scope) if scope.starts_with(prefix) => scope,
+            _ => prefix,
+        }
     }
 
     /// `key` is an object's key or a listing's prefix.
@@ -236,8 +239,11 @@ impl InBucket<'_> {
 
     /// Whether a page offers an action. The S3 service decides again when the user performs it.
     pub fn offers(&self, action: Action, key: &str) -> bool {
-        (!self.user.is_temporary || self.user.writes() || action.access() == Access::Read)
-            && !matches!(self.decide(Some(&self.user.key), action, key), Decision::Deny(_))
+        let only_reads = self.user.is_temporary && !self.user.writes();
+        if only_reads && action.access() != Access::Read {
+            return false;
+        }
+        !matches!(self.decide(Some(&self.user.key), action, key), Decision::Deny(_))
     }
 
     /// The same for one of many keys. It lets other requests run first, because a policy can make each decision costly.

@@ -34,7 +34,9 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
         let query = Query { kind: Kind::Versions, prefix: key, has_folders: true };
         history = query.page(bucket, Position::of(bucket.fields).as_ref(), folder::PAGE_SIZE).await?;
         // The key sorts before every longer one.
-        history.next.take_if(|_| history.entries.iter().any(|entry| entry.key != key));
+        if history.entries.iter().any(|entry| entry.key != key) {
+            history.next = None;
+        }
         history.entries.retain(|entry| entry.key == key);
     }
     let (object, problem) = match head {
@@ -42,8 +44,10 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
         Err(problem) if history.entries.is_empty() => return Err(problem),
         Err(problem) => (None, Some(problem.message)),
     };
-    let is_public = |_: &_| version.is_none() && bucket.decide(None, Action::GetObject, key).is_allowed();
-    let public = bucket.allowed(Action::GetBucketPolicyStatus).filter(is_public);
+    let known = bucket.allowed(Action::GetBucketPolicyStatus);
+    let is_public = known.is_some() && version.is_none() && bucket.decide(None, Action::GetObject, key).is_allowed();
+    let public = if is_public { known } else { None };
+    let tagging = if version.is_some() { Action::PutObjectVersionTagging } else { Action::PutObjectTagging };
     let endpoint = bucket.user.endpoint()?;
     let (folder, name) = folder::split(key);
     Ok(values! {
@@ -54,7 +58,7 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
             restore: bucket.offers(Action::PutObject, key) && bucket.offers(Action::GetObjectVersion, key),
             delete: bucket.offers(Action::DeleteObject, key),
             delete_version: bucket.offers(Action::DeleteObjectVersion, key),
-            tag: bucket.offers(version.map_or(Action::PutObjectTagging, |_| Action::PutObjectVersionTagging), key),
+            tag: bucket.offers(tagging, key),
             retain: bucket.offers(Action::PutObjectRetention, key),
             bypass: bucket.offers(Action::BypassGovernanceRetention, key),
             hold: bucket.offers(Action::PutObjectLegalHold, key),
@@ -88,7 +92,7 @@ async fn text(bucket: &InBucket<'_>) -> Option<String> {
     let bytes = bucket.version(Method::GET).ok()?.header("range", Some(&range)).bytes().await.ok()?;
     // The range can end inside a character.
     let is_utf8 = std::str::from_utf8(&bytes).err().is_none_or(|error| error.error_len().is_none());
-    (is_utf8 && !bytes.contains(&0)).then(|| String::from_utf8_lossy(&bytes).into_owned())
+    if is_utf8 && !bytes.contains(&0) { Some(String::from_utf8_lossy(&bytes).into_owned()) } else { None }
 }
 
 pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {

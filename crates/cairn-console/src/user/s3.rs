@@ -133,7 +133,8 @@ fn signer<'a>(user: &'a User<'_>, host: &'a str) -> Signer<'a> {
 
 /// Encodes a key for a path. Browsers resolve `.` and `..`, so the slashes of a key with such a segment are encoded too.
 pub fn encode_key(key: &str) -> String {
-    percent::encode(key, !key.split('/').any(|segment| matches!(segment, "." | ".."))).into_owned()
+    let has_dot_segment = key.split('/').any(|segment| matches!(segment, "." | ".."));
+    percent::encode(key, !has_dot_segment).into_owned()
 }
 
 pub async fn collect(response: S3Response) -> Outcome<Bytes> {

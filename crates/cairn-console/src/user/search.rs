@@ -28,7 +28,8 @@ pub async fn step(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let fields = bucket.fields;
     // Users write *.jpg for a part of a name.
     let typed = fields.typed("search").ok_or_else(|| Problem::invalid("Enter a part of a name."))?;
-    let part = Some(typed.trim_matches('*')).filter(|part| !part.is_empty()).unwrap_or(typed).to_lowercase();
+    let without_stars = typed.trim_matches('*');
+    let part = if without_stars.is_empty() { typed.to_lowercase() } else { without_stars.to_lowercase() };
     let selection = Selection::of(bucket, if fields.has("versions") { Kind::Versions } else { Kind::Objects })?;
     let mut progress: SearchProgress = fields.parsed("progress", |text| serde_json::from_str(text))?.unwrap_or_default();
     let runs = progress.names / NAMES_PER_RUN;

@@ -62,8 +62,9 @@ impl Selection {
         for (field, is_folder) in [("folder", true), ("object", false)] {
             items.extend(bucket.fields.all(field).map(|name| Item { kind, key: format!("{base}{name}"), is_folder }));
         }
-        let is_invalid = |item: &Item| item.key.is_empty() || item.is_folder && !item.key.ends_with('/');
-        if items.iter().any(is_invalid) || !base.is_empty() && !base.ends_with('/') {
+        let is_invalid = |item: &Item| item.key.is_empty() || (item.is_folder && !item.key.ends_with('/'));
+        let is_base_a_folder = base.is_empty() || base.ends_with('/');
+        if items.iter().any(is_invalid) || !is_base_a_folder {
             return Err(Problem::invalid("The selection is not valid. Reload the page."));
         }
         items.sort_by(|first, second| first.key.cmp(&second.key));
@@ -136,10 +137,12 @@ impl Selection {
     async fn page(&self, bucket: &InBucket<'_>, cursor: &mut Cursor, limit: usize) -> Outcome<Vec<Entry>> {
         let Some(&Item { kind, ref key, is_folder }) = self.items.get(cursor.item) else { return Ok(Vec::new()) };
         let is_one_object = !is_folder && kind == Kind::Objects;
-        let limit = match (is_folder, is_one_object) {
-            (true, _) => limit,
-            (_, true) => 1,
-            _ => limit.min(OBJECT_VERSIONS),
+        let limit = if is_folder {
+            limit
+        } else if is_one_object {
+            1
+        } else {
+            limit.min(OBJECT_VERSIONS)
         };
         let query = Query { kind, prefix: key, has_folders: false };
         let (mut entries, mut next) = match query.page(bucket, cursor.position.as_ref(), limit).await {
@@ -151,10 +154,15 @@ impl Selection {
         };
         if !is_folder {
             // A key sorts before every longer one.
-            next.take_if(|next| is_one_object || next.after != *key);
+            if is_one_object || next.as_ref().is_some_and(|position| position.after != *key) {
+                next = None;
+            }
             entries.retain(|entry| entry.key == *key);
         }
-        *cursor = Cursor { item: cursor.item + usize::from(next.is_none()), position: next };
+        if next.is_none() {
+            cursor.item += 1;
+        }
+        cursor.position = next;
         Ok(entries)
     }
 }

@@ -40,9 +40,12 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
             let (Some(bytes), Some(rest)) = (entry.size, entry.key.strip_prefix(folder)) else { continue };
             let name = rest.split_inclusive('/').next().unwrap_or_default();
             for size in [sizes.entry(name.to_owned()).or_default(), &mut total] {
-                size.objects += u64::from(entry.latest);
                 size.bytes += bytes;
-                size.noncurrent_bytes += if entry.latest { 0 } else { bytes };
+                if entry.latest {
+                    size.objects += 1;
+                } else {
+                    size.noncurrent_bytes += bytes;
+                }
             }
         }
         position = listing.next;

@@ -17,7 +17,7 @@ const PAGE_SIZE: usize = 25;
 
 /// The value of `If-None-Match`. A write replaces an object only if the page says so.
 fn unless_confirmed(bucket: &InBucket<'_>) -> Option<&'static str> {
-    (!bucket.fields.has("replace")).then_some("*")
+    if bucket.fields.has("replace") { None } else { Some("*") }
 }
 
 /// Stores a small object, or one part.

@@ -34,7 +34,9 @@ pub fn set(parent: &mut Element, path: &[&str], text: Option<impl std::fmt::Disp
     };
     let removes = text.is_none();
     set(child(parent, name), rest, text);
-    parent.children.retain(|child| !(removes && child.name == *name && child.children.is_empty()));
+    if removes {
+        parent.children.retain(|child| child.name != *name || !child.children.is_empty());
+    }
 }
 
 /// Replaces the children with this name.

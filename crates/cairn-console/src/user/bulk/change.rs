@@ -132,8 +132,11 @@ async fn delete_batch(bucket: &InBucket<'_>, tasks: &[Task]) -> Outcome<Element>
     let mut document = node("Delete", [leaf("Quiet", true)]);
     for task in tasks {
         let Some(version) = batched(task) else { continue };
-        let members = [("Key", Some(task.entry.key.as_str())), ("VersionId", version)];
-        document.children.push(node("Object", members.into_iter().filter_map(|(name, text)| Some(leaf(name, text?)))));
+        let mut object = node("Object", [leaf("Key", task.entry.key.as_str())]);
+        if let Some(version) = version {
+            object.children.push(leaf("VersionId", version));
+        }
+        document.children.push(object);
     }
     if document.child("Object").is_none() {
         return Ok(Element::default());
@@ -204,8 +207,11 @@ fn copy_request<'a>(
     let CopySource { bucket, key, version } = source;
     let version = version.map(|id| format!("?versionId={}", encode(id))).unwrap_or_default();
     let source = format!("{}/{}{version}", bucket.name, s3::encode_key(key));
-    let request = destination.object(Method::PUT, new_key)?.header("x-amz-copy-source", Some(&source));
-    Ok(COPIED_HEADERS.into_iter().fold(request, |request, name| request.header(name, client::header(headers, name))))
+    let mut request = destination.object(Method::PUT, new_key)?.header("x-amz-copy-source", Some(&source));
+    for name in COPIED_HEADERS {
+        request = request.header(name, client::header(headers, name));
+    }
+    Ok(request)
 }
 
 async fn rewind(bucket: &InBucket<'_>, Entry { key, version, .. }: &Entry, newest: u64) -> Outcome<()> {

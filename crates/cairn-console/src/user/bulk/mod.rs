@@ -220,7 +220,8 @@ pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome<impl Values
         _ => step.entries().await?.into_iter().map(Task::remove).collect(),
     };
     let outcomes = if applies {
-        change::apply(bucket, destination.as_ref().map_or(bucket, |destination| &destination.bucket), &tasks).await?
+        let target = destination.as_ref().map_or(bucket, |destination| &destination.bucket);
+        change::apply(bucket, target, &tasks).await?
     } else {
         tasks.iter().map(|task| task.change.foreseen()).collect()
     };
@@ -237,7 +238,7 @@ pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome<impl Values
 fn select(bucket: &InBucket<'_>, operation: Operation) -> Outcome<Selection> {
     // Without versions, deleting needs neither of the permissions for versions.
     let is_unversioned =
-        || bucket.allowed(Action::GetBucketVersioning).is_some_and(|it| it.versioning == Versioning::Unversioned);
+        || bucket.allowed(Action::GetBucketVersioning).is_some_and(|stored| stored.versioning == Versioning::Unversioned);
     let kind = match operation {
         Operation::Restore | Operation::Rewind => Kind::Versions,
         Operation::Empty if !is_unversioned() => Kind::Versions,

@@ -68,9 +68,13 @@ impl<'a> Destination<'a> {
         }
         for item in &selection.items {
             let new = self.new_key(&item.key);
-            let mut folders = selection.items.iter().filter(|other| other.is_folder).map(|other| &other.key);
-            if let Some(folder) = folders.find(|folder| new.starts_with(*folder) || item.is_folder && folder.starts_with(&new)) {
-                return Err(Problem::invalid(format!("The destination overlaps the selected folder {folder}. Choose another.")));
+            for other in selection.items.iter().filter(|other| other.is_folder) {
+                let folder = &other.key;
+                if new.starts_with(folder) || (item.is_folder && folder.starts_with(&new)) {
+                    return Err(Problem::invalid(format!(
+                        "The destination overlaps the selected folder {folder}. Choose another."
+                    )));
+                }
             }
         }
         Ok(())
@@ -117,7 +121,8 @@ impl<'a> Destination<'a> {
     async fn existing_folders(&self, selection: &Selection) -> Vec<String> {
         let existing = async |prefix: String| {
             let listing = Query { kind: Kind::Objects, prefix: &prefix, has_folders: false }.page(&self.bucket, None, 1).await;
-            listing.is_ok_and(|listing| !listing.entries.is_empty()).then_some(prefix)
+            let exists = listing.is_ok_and(|listing| !listing.entries.is_empty());
+            if exists { Some(prefix) } else { None }
         };
         let folders = selection.items.iter().filter(|item| item.is_folder);
         let lookups: Vec<_> = folders.map(|item| existing(self.new_key(&item.key))).collect();

@@ -31,17 +31,15 @@ pub async fn restore(step: &mut Step<'_>) -> Outcome<Vec<Task>> {
     for History { newest, wanted, depth } in histories {
         let was_deleted = newest.is_marker() && seconds(&newest) >= since;
         let wanted = if was_deleted { wanted } else { None };
-        tasks.push(match wanted {
-            None => Task::none(newest, Effect::Unchanged),
-            Some(entry) => {
-                // Unlike a copy, the uncovered version needs no quota and has its ACL. A write can take over the ID `null`.
-                let is_removable = depth == 1 && newest.version.as_deref() != Some("null");
-                let uncovers = is_removable && bucket.offers_after_yield(Action::DeleteObjectVersion, &entry.key).await;
-                let change =
-                    if uncovers { Change::DeleteVersion(newest.version) } else { Change::Copy(newest.key, Existing::None) };
-                Task { entry, effect: Effect::Changed, change }
-            }
-        });
+        let Some(entry) = wanted else {
+            tasks.push(Task::none(newest, Effect::Unchanged));
+            continue;
+        };
+        // Unlike a copy, the uncovered version needs no quota and has its ACL. A write can take over the ID `null`.
+        let is_removable = depth == 1 && newest.version.as_deref() != Some("null");
+        let uncovers = is_removable && bucket.offers_after_yield(Action::DeleteObjectVersion, &entry.key).await;
+        let change = if uncovers { Change::DeleteVersion(newest.version) } else { Change::Copy(newest.key, Existing::None) };
+        tasks.push(Task { entry, effect: Effect::Changed, change });
     }
     Ok(tasks)
 }
@@ -52,7 +50,8 @@ pub async fn rewind(step: &mut Step<'_>, only_starts: bool) -> Outcome<Vec<Task>
     let bucket = step.bucket;
     let progress = &mut step.progress;
     let to = time(bucket, "time")?.ok_or_else(|| Problem::invalid("Enter the time to return to."))?;
-    let (Some(folder), true) = (step.selection.items.first(), step.selection.is_whole) else {
+    let whole_folder = if step.selection.is_whole { step.selection.items.first() } else { None };
+    let Some(folder) = whole_folder else {
         return Err(Problem::invalid("A rewind applies to a whole folder. Clear the selection."));
     };
     // The plan reveals what this listing would (K4).
