@@ -21,7 +21,7 @@ use super::failover::holds::CommitKind;
 use super::failover::primary_monitor::{HEARTBEAT_INTERVAL, NOT_PROVEN, PrimaryMonitor, poll_until};
 use super::failover::standbys::Standbys;
 use super::failover::{heartbeat, outage, probes};
-use super::failure::{Failure, WARNED, describe};
+use super::failure::{Failure, WARNED};
 use super::idle::Idle;
 use super::settings::{PostgresSettings, Primary, Replication};
 use crate::state::Outcome;
@@ -298,11 +298,10 @@ impl Pool {
         let executed = self.under_lease(&connection, connection.client().execute(text, parameters)).await;
         let changed = match executed.map_err(|reason| CatalogError::OutcomeUnknown(reason.to_owned()))? {
             Ok(changed) => changed,
-            // The statement commits itself, so it may have happened unless the server rejected it.
-            Err(error) if error.as_db_error().is_none() => {
-                return Err(CatalogError::OutcomeUnknown(describe(&error)));
-            }
-            Err(error) => return Err(Failure::from(error).into_error()),
+            Err(error) => match Failure::of_commit(&error) {
+                Failure::Unknown(reason) => return Err(CatalogError::OutcomeUnknown(reason)),
+                refusal => return Err(refusal.into_error()),
+            },
         };
         if connection.has_warned() {
             return Err(CatalogError::OutcomeUnknown(WARNED.to_owned()));

@@ -331,6 +331,19 @@ async fn resolves_transactions_whose_response_is_lost() {
     assert_eq!((usage.objects, usage.noncurrent_versions, usage.delete_markers), (0, 60, 60));
 }
 
+/// P2: a server that shuts down can send a FATAL error after it has committed.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: postgres"]
+async fn a_fatal_error_leaves_the_outcome_of_a_single_statement_unknown() {
+    let server = server();
+    let catalog = gateway(server.migrated("fatal_statement").await);
+    let fatal = "CREATE OR REPLACE FUNCTION fatal_statement.skip_numbers(new_session_lock bigint, amount bigint) RETURNS void \
+        LANGUAGE sql AS 'SELECT pg_terminate_backend(pg_backend_pid()); SELECT pg_sleep(10)'";
+    server.connect().await.batch_execute(fatal).await.expect("a new function");
+    let result = catalog.skip_numbers(1).await;
+    assert!(matches!(result, Err(CatalogError::OutcomeUnknown(_))), "{result:?}");
+}
+
 /// P2: a server that stops waiting for its standbys warns and then reports success. The write returns only after a later
 /// synchronous commit is acknowledged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
