@@ -1,7 +1,7 @@
 //! The prepared statements of one connection.
 //!
-//! A request gets any connection of the pool, so it often meets one that lacks its statements. Waiting for their preparation would
-//! cost a round trip. At its first use, a statement therefore runs unnamed, and travels together with its preparation.
+//! A request gets any connection of the pool, so it often meets one that lacks its statements. Waiting for their preparation
+//! would cost a round trip. At its first use, a statement therefore runs unnamed, and travels together with its preparation.
 
 use std::collections::HashMap;
 

@@ -88,7 +88,7 @@ pub(super) struct VersionScan<'a> {
     pub config: &'a AuditConfig,
     /// The only bucket to scan.
     pub only: Option<BucketId>,
-    /// If it is empty, [`VersionScan::run`] checks and counts the versions. Otherwise it finds those that need one of these chunks.
+    /// If it is empty, [`VersionScan::run`] checks and counts the versions. Otherwise it finds those that need these chunks.
     pub lost: &'a LostChunks,
     pub findings: Mutex<Scanned>,
 }

@@ -144,7 +144,11 @@ impl Outcome {
     fn completed(&self, text: &str) -> String {
         let text = escape::line(text);
         // `apply --tenant` would move the file's other buckets into this tenant.
-        if text.contains("`cairn admin apply ") { command::complete(&text) } else { command::complete_for(&self.tenant, &text) }
+        if text.contains("`cairn admin apply -f FILE`") {
+            command::complete(&text)
+        } else {
+            command::complete_for(&self.tenant, &text)
+        }
     }
 
     pub(super) fn error(&mut self, text: &str) {
