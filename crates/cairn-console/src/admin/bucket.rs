@@ -1,8 +1,8 @@
 //! One bucket in the admin API, for the administrator's part of its page.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use cairn_admin_api::{Bucket, Endpoint, InTenant, Revision, Setting as _, endpoints};
+use cairn_admin_api::{Bucket, Endpoint, InTenant, Key, KeyFilter, Revision, Setting as _, endpoints};
 use cairn_admin_server::Authority;
 use cairn_store::api::{self as stored, PublicAccessBlock, StoreError, StoreSettings as _};
 
@@ -19,6 +19,8 @@ pub struct ManagedBucket<'a> {
     /// The same bucket, from which a page derives its warnings and addresses as it does for a key.
     pub stored: Arc<stored::Bucket>,
     pub inherited_block: PublicAccessBlock,
+    /// The result of [`ManagedBucket::resource`], if the page has listed the tenant's keys.
+    resource: OnceLock<Option<String>>,
 }
 
 impl<'a> ManagedBucket<'a> {
@@ -33,7 +35,7 @@ impl<'a> ManagedBucket<'a> {
         let owner = database.directory.tenant_by_name(&found.tenant).await?.ok_or(StoreError::NoSuchBucket)?.id;
         let stored = database.objects.bucket(owner, &found.name).await?.ok_or(StoreError::NoSuchBucket)?;
         let inherited_block = database.objects.inherited_block(owner).await?;
-        Ok(Self { administrator, tenant, name, found, stored, inherited_block })
+        Ok(Self { administrator, tenant, name, found, stored, inherited_block, resource: OnceLock::new() })
     }
 
     pub fn administers_store(&self) -> bool {
@@ -52,8 +54,18 @@ impl<'a> ManagedBucket<'a> {
         }
     }
 
+    pub async fn keys_of_tenant(&self) -> Outcome<Vec<Key>> {
+        let filter = KeyFilter { tenant: Some(self.tenant.to_owned()), ..KeyFilter::default() };
+        let keys = self.administrator.all(endpoints::ListKeys(filter)).await?;
+        self.resource.get_or_init(|| usage::resource(self.name, &keys));
+        Ok(keys)
+    }
+
     /// The Bucket resource with which the operator manages the bucket.
     pub async fn resource(&self) -> Outcome<Option<String>> {
+        if let Some(resource) = self.resource.get() {
+            return Ok(resource.clone());
+        }
         Ok(usage::resource(self.name, &usage::operator_keys(self.administrator, self.tenant).await?))
     }
 

@@ -36,8 +36,7 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
 
 /// The keys whose grants cover a bucket. Those that name it come before those of the whole tenant.
 pub async fn of_bucket(bucket: &ManagedBucket<'_>) -> Outcome<impl Values + use<>> {
-    let filter = KeyFilter { tenant: Some(bucket.tenant.to_owned()), ..KeyFilter::default() };
-    let mut keys = bucket.administrator.all(endpoints::ListKeys(filter)).await?;
+    let mut keys = bucket.keys_of_tenant().await?;
     let names_it = |key: &Key| key.grants.iter().any(|grant| grant.bucket.as_deref() == Some(bucket.name));
     keys.retain(|key| names_it(key) || key.grants.iter().any(|grant| grant.scope != Scope::Bucket));
     keys.sort_by_key(|key| !names_it(key));
