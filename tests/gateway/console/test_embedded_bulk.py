@@ -146,6 +146,8 @@ class Undo(BrowserTest):
         self.fill({"Bucket name": "ledger"})
         self.click("Empty")
         self.sees("1 incomplete upload aborted")
+        # The dialog shows its counts while it is still deleting.
+        expect(self.button("Close")).to_be_visible()
         self.check_page("emptied")
         self.assertEqual(0, self.versions("ledger"))
         self.save("Close")

@@ -143,6 +143,7 @@ class Moves(BrowserTest):
         eventually("the move continues", lambda: self.page.wait_for_timeout(10) or len(held) > 1)
         held[1].continue_()
         self.sees("1 object (4 B) moved")
+        expect(self.button("Close")).to_be_visible()
         self.page.on("dialog", lambda question: self.errors.append(question.type) or question.accept())
         self.save("Close")
 
