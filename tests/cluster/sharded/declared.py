@@ -57,7 +57,7 @@ CALLS = [
     Call("DELETE accounts/$account"),
     Call("POST keys", {"grants": [{"scope": "bucket", "bucket": "second", "access": "read"}]}, {"key": "accessKeyId"}),
     Call("POST keys/$key/expiry", {"seconds": 9000}),
-    Call("POST keys/$key/rotate", {"overlapSeconds": 60}),
+    Call("POST keys/$key/rotate", {"overlapSeconds": 60, "expires": "1d"}),
     Call("POST keys/$key/narrow", {"grants": [{"scope": "bucket", "bucket": "second", "access": "read"}]}),
     Call("POST keys/$key/state", {"enabled": False}),
     Call("DELETE keys/$key"),
