@@ -122,7 +122,7 @@
 {{- end }}
 
 {{- /* A change of mode would replace the store with an empty one under the same name. */ -}}
-{{- $otherMode := "mode: this release already holds a store in the other mode. Install a second release and migrate the data (docs/how-to/migrate.md)" }}
+{{- $otherMode := "mode: this release already holds a store in the other mode. Install a second release and import the buckets (docs/how-to/migrate.md#change-the-helm-charts-mode)" }}
 {{- if eq .Values.mode "directories" }}
   {{- range (lookup "apps/v1" "Deployment" .Release.Namespace "").items }}
     {{- $labels := dig "metadata" "labels" dict . }}
