@@ -19,6 +19,9 @@ use crate::steps::Context;
 use crate::style::sources::Sources;
 use crate::workspace::Workspace;
 
+/// The pages and anchors that the programs and charts of any release name.
+const NAMED_PAGES: &str = "tests/fixtures/named-pages.txt";
+
 /// The text of each page, by its path from the root of the repository.
 type Pages = BTreeMap<String, String>;
 
@@ -76,8 +79,16 @@ fn build(context: &mut Context<'_>) -> anyhow::Result<PathBuf> {
     context.run(tool("mdbook-mermaid").arg("install"))?;
     context.run(tool("mdbook").args(["build", "--dest-dir"]).arg(&site))?;
     let options = ["--offline", "--include-fragments", "--no-progress", "--index-files=index.html", "--root-dir"];
-    context.run(tool("lychee").args(options).arg(&site).arg(&site))?;
+    let named = book.join("named-pages.html");
+    write(&named, links_to_site(&std::fs::read_to_string(root.join(NAMED_PAGES))?))?;
+    context.run(tool("lychee").args(options).arg(&site).arg(&site).arg(&named))?;
     Ok(site)
+}
+
+/// Returns HTML that links to the site's page for each line, which is a path from the root.
+fn links_to_site(paths: &str) -> String {
+    let link = |path: &str| format!("<a href=\"/{}\">{path}</a>", path.replace(".md", ".html"));
+    paths.lines().map(link).collect::<Vec<_>>().join("\n")
 }
 
 /// The targets of the relative links in `text`, which is part of the page `path`, as paths from the root.
