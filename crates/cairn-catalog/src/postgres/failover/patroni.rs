@@ -29,7 +29,7 @@ use serde_json::{Value, json};
 use tokio_postgres::config::Host;
 
 pub use self::etcd::EtcdUser;
-use self::etcd::{Etcd, EtcdEndpoint, encode, parse_error, row, text};
+use self::etcd::{Etcd, encode, parse_error, row, text};
 use self::gate_state::parse_record;
 use super::gate::Record;
 use super::gate_view::RECORD_KEY;
@@ -425,7 +425,7 @@ async fn points_to(connection: &str, address: SocketAddr) -> bool {
 /// the configuration, the member `one`, a vote, the synchronous state, the history and the record of approvals.
 #[cfg(feature = "fuzz")]
 pub fn fuzz_etcd(data: &[u8]) {
-    let _ = EtcdEndpoint::of(&String::from_utf8_lossy(data), None);
+    let _ = etcd::EtcdEndpoint::of(&String::from_utf8_lossy(data), None);
     let rows = ["leader", "config", "members/one", "cairn-failover/a", "sync", "history", RECORD_KEY].into_iter().zip(data.split(|byte| *byte == b'\n')).map(|(key, value)| {
         json!({ "response_range": { "kvs": [{ "key": encode(key), "value": encode(value), "lease": "1", "mod_revision": "1" }] } })
     });

@@ -143,7 +143,7 @@ async fn the_leader_is_matched_by_address() {
 
 #[test]
 fn an_invalid_port_is_not_replaced_by_the_default() {
-    let port = |text| EtcdEndpoint::of(text, None).ok().map(|endpoint| endpoint.origin.port);
+    let port = |text| etcd::EtcdEndpoint::of(text, None).ok().map(|endpoint| endpoint.origin.port);
     assert_eq!(["http://etcd", "https://[::1]", "http://[::1]:7/"].map(port), [Some(2379), Some(2379), Some(7)]);
     assert_eq!(["http://etcd:99999", "http://etcd:238o", "http://me@etcd:1", "http://:1"].map(port), [None; 4]);
 }
