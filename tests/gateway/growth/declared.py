@@ -71,7 +71,7 @@ CALLS = [
     Call("DELETE accounts/$number", growth=PAGED),
     # Keys, users and roles
     Call("POST keys/$key/expiry", {"seconds": 9000}),
-    Call("POST keys/$key/rotate", {"overlapSeconds": 8000, "expires": "1d"}),
+    Call("POST keys/$key/rotate", {"overlapSeconds": 8000, "expires": "1d"}, growth=PAGED),
     Call("POST keys/$key/narrow", {"grants": GRANTS}),
     Call("POST keys/$key/state", {"enabled": True}),
     Call(f"POST iam/users?{OWN}", {"name": "bob"}),
