@@ -58,40 +58,49 @@ pub async fn load_with_file(engines: &Engines, file: &FileKeys) -> Result<KeyRin
     let mut found = supervisor.read_at_startup(Search::Current(online(&directories))).await;
     let in_use = master_keys_in_use(&*engines.catalog).await;
     let in_use = in_use.map_err(|error| ServeError(format!("cannot list the keys in the catalog: {error}")))?;
-    if in_use.keys().any(|id| !file.contains(*id) && recover(&shares_of(&found, *id)).is_err()) {
+    let lacks_shares = |id: &MasterKeyId| !file.contains(*id) && recover(&shares_of(&found, *id)).is_err();
+    if in_use.keys().any(lacks_shares) {
         // The second share may be in a zone that is still catching up.
-        let more = supervisor.read_at_startup(Search::Everywhere).await;
-        let more: Vec<_> =
-            more.into_iter().filter(|share| in_use.contains_key(&share.key_id) && !found.contains(share)).collect();
+        let mut more = supervisor.read_at_startup(Search::Everywhere).await;
+        more.retain(|share| in_use.contains_key(&share.key_id) && !found.contains(share));
         found.extend(more);
     }
+
     let mut keys: Vec<MasterKey> = file.keys().cloned().collect();
     keys.extend(recover_all(&found).into_iter().filter(|key| !file.contains(key.id())));
-    for missing in in_use.keys().filter(|id| keys.iter().all(|key| key.id() != **id)) {
-        supervisor.check_missing(*missing, file, &directories).await.map_err(|error| supervisor.with_problems(error))?;
+    for id in in_use.keys() {
+        if keys.iter().all(|key| key.id() != *id) {
+            supervisor.check_missing(*id, file, &directories).await.map_err(|error| supervisor.with_problems(error))?;
+        }
     }
-    let used = keys.iter().find(|key| in_use.contains_key(&key.id())).or(file.keys().next()).cloned();
-    let current = match (used, recover(&found)) {
-        (Some(used), _) => used,
-        (None, Ok(newest)) if !in_use.is_empty() || is_held_by(&found, ZoneSet::ALL) => newest.key,
-        (None, Err(reason)) if !in_use.is_empty() => {
-            return Err(supervisor.with_problems(ServeError(format!(
-                "cannot reconstruct the master key, which encrypts the access keys and the keys of encrypted objects: {reason}. \
-                 Nothing was changed. Start once with --master-key-file and the exported key \
-                 (docs/operations/backup-and-restore.md)."
-            ))));
-        }
+
+    let current = if let Some(used) = keys.iter().find(|key| in_use.contains_key(&key.id())) {
+        used.clone()
+    } else if let Some(first_in_file) = file.keys().next() {
+        first_in_file.clone()
+    } else if !in_use.is_empty() {
+        recover(&found).map_err(|reason| supervisor.with_problems(cannot_reconstruct(reason)))?.key
+    } else if let Ok(newest) = recover(&found)
+        && is_held_by(&found, ZoneSet::ALL)
+    {
+        newest.key
+    } else {
         // This is a new store, or an earlier start ended before all three zones had their share.
-        (None, _) => {
-            keys.clear();
-            supervisor.generate(&supervisor.directories_when(ZONE_COUNT).await?).await?
-        }
+        keys.clear();
+        supervisor.generate(&supervisor.directories_when(ZONE_COUNT).await?).await?
     };
     keys.retain(|key| key.id() != current.id());
     supervisor.file.get_or_init(|| file.clone());
     *supervisor.keys.lock().await = [&current].into_iter().chain(&keys).cloned().collect();
     engines.jobs.start(Registration::new("key-shares", CHECK_INTERVAL, move |_| ShareCheck(supervisor.clone())).cancellable());
     Ok(KeyRing::with_former(current, keys))
+}
+
+fn cannot_reconstruct(reason: impl std::fmt::Display) -> ServeError {
+    ServeError(format!(
+        "cannot reconstruct the master key, which encrypts the access keys and the keys of encrypted objects: {reason}. Nothing \
+         was changed. Start once with --master-key-file and the exported key (docs/operations/backup-and-restore.md)."
+    ))
 }
 
 fn shares_of(found: &[KeyShare], key: MasterKeyId) -> Vec<KeyShare> {

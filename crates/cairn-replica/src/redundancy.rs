@@ -204,21 +204,16 @@ impl Replicator {
         // A report ends when its blob is incomplete or lost, so the reports are read before both.
         let reported = self.reported_chunks().await?;
         let suspicions = self.suspicions.lock().clone();
-        let (mut evidence, (losses, more), rows) =
+        let (mut evidence, loss_page, rows) =
             futures::try_join!(self.evidence(), self.loss_page(FIRST, self.config.survey_page), self.lost_rows())?;
+        let (losses, next_loss) = loss_page;
         let known_lost = losses.values().filter(|loss| !loss.is_settled()).count() as u64;
         let mut verdict = Verdict { known_lost, has_losses: !losses.is_empty(), ..Verdict::default() };
+
+        // A page of blobs can be judged only against all losses.
         let mut sample = Vec::new();
-        if more.is_none() {
-            // The incomplete blobs with the fewest copies come first, so their first page shows what an older survey has missed.
-            let is_large = evidence.is_large && evidence.current.is_some();
-            let first = if is_large { BlobCursor::Incomplete(None) } else { evidence.first_position() };
-            let page = self.first_page(first, &losses).await?;
-            verdict.found = self.figures_of(&page.blobs, &losses, ZoneSet::EMPTY);
-            if page.next.is_none() && first == evidence.first_position() {
-                verdict.figures = Some(verdict.found);
-            }
-            sample = page.blobs;
+        if next_loss.is_none() {
+            sample = self.add_first_page(&mut verdict, &evidence, &losses).await?;
         }
         if verdict.figures.is_none() {
             self.add_surveys(&mut verdict, &mut evidence).await?;
@@ -227,6 +222,7 @@ impl Replicator {
             self.add_reported(&mut verdict, chunks, &losses);
         }
         verdict.found = verdict.found.max(verdict.figures.unwrap_or_default());
+
         let opening: ZoneSet = ZoneIndex::ALL.into_iter().filter(|zone| self.zones.opening(*zone).is_some()).collect();
         if !opening.is_empty() {
             // B17: an opening zone proves no copy, but it may have them all.
@@ -234,15 +230,29 @@ impl Replicator {
             verdict.found = if self.is_starting_normally() { certain } else { certain.max(verdict.found.at_most_at_risk()) };
         }
         // An opening that has ended before this check has changed the faults.
-        let has_changed = self.faults().await? != evidence.faults;
-        if has_changed {
+        let have_faults_changed = self.faults().await? != evidence.faults;
+        if have_faults_changed {
             verdict.found = Figures::default();
         }
-        if has_changed || !opening.is_empty() || reported.is_none() {
+        if have_faults_changed || !opening.is_empty() || reported.is_none() {
             verdict.figures = None;
         }
         rows.add_to(&mut verdict, &suspicions);
         Ok(verdict)
+    }
+
+    /// Adds what one page of blobs shows, and returns those blobs. If a survey would read no more, the figures are complete.
+    async fn add_first_page(&self, verdict: &mut Verdict, evidence: &Evidence, losses: &Losses) -> PortResult<Vec<Arc<Blob>>> {
+        let survey_start = evidence.first_position();
+        // The incomplete blobs with the fewest copies come first, so their first page shows what an older survey has missed.
+        let has_large_survey = evidence.is_large && evidence.current.is_some();
+        let start = if has_large_survey { BlobCursor::Incomplete(None) } else { survey_start };
+        let page = self.first_page(start, losses).await?;
+        verdict.found = self.figures_of(&page.blobs, losses, ZoneSet::EMPTY);
+        if start == survey_start && page.next.is_none() {
+            verdict.figures = Some(verdict.found);
+        }
+        Ok(page.blobs)
     }
 
     /// Whether every referenced chunk has all its current copies, and no backup reads deleted blobs (B14, S5).

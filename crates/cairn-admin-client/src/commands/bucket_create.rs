@@ -106,30 +106,13 @@ async fn reuse(client: &Client, output: Output, bucket: &BucketArguments, owner:
             format!("Its creation may have been interrupted. Run `cairn admin bucket set {} --policy FILE`.", bucket.words());
         return Err(found.conflict("has no policy", &advice));
     }
-    let versioning = match (changes.versioning, current.versioning) {
-        (Some(true), Versioning::Unversioned) => {
-            let enables = found.lacks(" --versioning on");
-            if enables { Some(true) } else { None }
-        }
-        (Some(enabled), state) if enabled != (state == Versioning::Enabled) => {
-            found.differs(if enabled { " --versioning on" } else { " --versioning off" });
-            None
-        }
-        _ => None,
-    };
+    let versioning = missing_versioning(changes.versioning, &current, &mut found);
     let quota = QuotaOptions {
         size: found.limit("--size", changes.quota.size, current.quota.bytes, format_size),
         objects: found.limit("--objects", changes.quota.objects, current.quota.objects, number),
     };
     let rates = changes.rates.missing(&mut found, current.rate.unwrap_or_default());
-    let mut lock = LockOptions::default();
-    if changes.lock.applied_to(current.object_lock) != current.object_lock {
-        if current.object_lock.is_some() || current.versioning == Versioning::Suspended {
-            found.differs(&changes.lock.arguments());
-        } else if found.lacks(&changes.lock.arguments()) {
-            lock = changes.lock;
-        }
-    }
+    let lock = missing_lock(changes.lock, &current, &mut found);
     let documents = missing_documents(client, bucket, changes, &mut found).await?;
     let missing = Changes { quota, rates, versioning, lock, documents, notify: Vec::new() };
     missing.apply(client, bucket, &mut Steps::default()).await?;
@@ -137,6 +120,31 @@ async fn reuse(client: &Client, output: Output, bucket: &BucketArguments, owner:
     output.warnings(&current.warnings);
     found.warn(output, &format!("bucket set {}", bucket.words()));
     found.print(output, &current)
+}
+
+/// Returns the versioning to set. Only a bucket that has never had versioning gets it, and any other difference is reported.
+fn missing_versioning(wanted: Option<bool>, current: &Bucket, found: &mut Found) -> Option<bool> {
+    let wants_versioning = wanted?;
+    if wants_versioning && current.versioning == Versioning::Unversioned {
+        if found.lacks(" --versioning on") {
+            return Some(true);
+        }
+    } else if wants_versioning != (current.versioning == Versioning::Enabled) {
+        found.differs(if wants_versioning { " --versioning on" } else { " --versioning off" });
+    }
+    None
+}
+
+/// Returns the Object Lock options to set. A bucket that has Object Lock already, or suspended versioning, gets none.
+fn missing_lock(wanted: LockOptions, current: &Bucket, found: &mut Found) -> LockOptions {
+    if wanted.applied_to(current.object_lock) != current.object_lock {
+        if current.object_lock.is_some() || current.versioning == Versioning::Suspended {
+            found.differs(&wanted.arguments());
+        } else if found.lacks(&wanted.arguments()) {
+            return wanted;
+        }
+    }
+    LockOptions::default()
 }
 
 /// Waits briefly, because another copy of the script may just have created the bucket.

@@ -6,7 +6,6 @@
 use std::collections::HashMap;
 
 use bytes::BytesMut;
-use futures::FutureExt as _;
 use futures::future::try_join;
 use parking_lot::Mutex;
 use tokio_postgres::error::SqlState;
@@ -57,16 +56,22 @@ impl StatementCache {
         let typed: Vec<_> = values.iter().map(|value| (*value, type_of(*value))).collect();
         // The preparation goes first. If it failed between the statement and a COMMIT, that COMMIT would roll back and report
         // success.
-        let preparing = self.prepare(client, text).map(Ok);
-        // Only an error that is not the server's ends the wait for the preparation.
-        let running = client.query_typed(text, &typed).map(|rows| match rows {
-            Err(error) if error.code().is_none() => Err(error),
-            rows => Ok(rows),
-        });
-        match Box::pin(try_join(preparing, running)).await? {
-            (Err(cause), Err(error)) if error.code() == Some(&SqlState::IN_FAILED_SQL_TRANSACTION) => Err(cause),
-            (_, rows) => rows,
+        let preparing = async { Ok(self.prepare(client, text).await) };
+        let running = async {
+            match client.query_typed(text, &typed).await {
+                // Only an error without an SQLSTATE, which is not the server's, ends the wait for the preparation.
+                Err(error) if error.code().is_none() => Err(error),
+                response => Ok(response),
+            }
+        };
+        let (preparation, response) = Box::pin(try_join(preparing, running)).await?;
+        // A failed preparation aborts the transaction, and its error names the cause.
+        if let Err(error) = &response
+            && error.code() == Some(&SqlState::IN_FAILED_SQL_TRANSACTION)
+        {
+            preparation?;
         }
+        response
     }
 }
 

@@ -166,6 +166,21 @@ impl User<'_> {
     }
 }
 
+/// Fails if a generated key cannot be provided with these files, or without any.
+fn check_need(need: &Need, files: Option<&KeyFiles<'_>>, mode: Mode) -> Result<(), String> {
+    match (need, files) {
+        (Need::Refuse(cause), _) => Err((*cause).to_owned()),
+        (Need::Generate, None) if mode != Mode::Preview => {
+            Err("the new key needs a directory. Add --credentials-dir DIR".to_owned())
+        }
+        // One key in two stores would give the clients of each the data of both.
+        (Need::Import, Some(files)) if files.has_other_endpoint()? => {
+            Err(format!("{} has the key of another store. Choose another --credentials-dir", files.path.display()))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn describe(permissions: &Permissions) -> String {
     let access = if permissions.access == Access::Read { "read-only" } else { "read-write" };
     permissions.prefix.as_ref().map_or_else(|| access.to_owned(), |prefix| format!("{access} under {prefix:?}"))
@@ -371,54 +386,50 @@ impl Keys<'_> {
     ) -> Result<(), String> {
         let mode = self.run.mode;
         let files = self.run.directory.map(|directory| KeyFiles::new(directory, self.manifest, user.name, &self.run.endpoint));
-        let held = files.as_ref().map(KeyFiles::key).transpose()?.flatten();
+        let held = match &files {
+            Some(files) => files.key()?,
+            None => None,
+        };
         let presence = match &held {
             Some(key) => Some(self.presence(key).await?),
             None => None,
         };
         let need = user.with_files(presence.as_ref());
-        match (&need, &files) {
-            (Need::Refuse(cause), _) => return Err((*cause).to_owned()),
-            (Need::Generate, None) if mode != Mode::Preview => {
-                return Err("the new key needs a directory. Add --credentials-dir DIR".to_owned());
-            }
-            // One key in two stores would give the clients of each the data of both.
-            (Need::Import, Some(files)) if files.has_other_endpoint()? => {
-                return Err(format!("{} has the key of another store. Choose another --credentials-dir", files.path.display()));
-            }
-            _ => {}
-        }
+        check_need(&need, files.as_ref(), mode)?;
         // These go first, because they may allow more than the manifest.
         self.revoke(user.obsolete(false).collect(), subject, OUTDATED, outcome).await?;
         // The store vouches for a key that was issued for this user. Any other key is only as trustworthy as its files.
         let is_issued = matches!(&presence, Some(Presence::Present { key, .. }) if user.has(key));
-        if !is_issued
-            && matches!(need, Need::Keep { .. } | Need::Import)
-            && let (Some(files), Some(held)) = (&files, &held)
+        let uses_held_key = matches!(need, Need::Keep { .. } | Need::Import);
+        if uses_held_key
+            && !is_issued
+            && let Some(files) = &files
+            && let Some(held) = &held
         {
             files.check_private(held)?;
         }
         if presence == Some(Presence::Deleted) {
             declared.add_holder(user.name);
         }
-        let key = match (&need, held) {
-            (Need::KeepWithoutFiles(id), _) => {
-                if let Some(files) = files {
-                    let advice = format!("To get a new one, run `cairn admin key delete {}` first", quoted(id));
-                    outcome.note(&format!("{subject}: {} does not have the key {id}. {advice}", files.path.display()));
-                }
-                return Ok(());
+        if let Need::KeepWithoutFiles(id) = &need {
+            if let Some(files) = files {
+                let advice = format!("To get a new one, run `cairn admin key delete {}` first", quoted(id));
+                outcome.note(&format!("{subject}: {} does not have the key {id}. {advice}", files.path.display()));
             }
-            (Need::KeepDisabled(id), _) => {
-                outcome.note(&format!("{subject}: {id} is disabled, so the user gets no other key"));
-                return Ok(());
-            }
-            (Need::Generate, _) if mode == Mode::CreateMissing && declared.had_key(user.name) => {
-                let cause = "its key was deleted, has expired or differs. `cairn admin apply -f FILE` issues a new one";
-                outcome.skip(&format!("{subject}: {cause}"));
-                return Ok(());
-            }
-            (Need::Keep { .. } | Need::Import, Some(held)) => held,
+            return Ok(());
+        }
+        if let Need::KeepDisabled(id) = &need {
+            outcome.note(&format!("{subject}: {id} is disabled, so the user gets no other key"));
+            return Ok(());
+        }
+        if need == Need::Generate && mode == Mode::CreateMissing && declared.had_key(user.name) {
+            let cause = "its key was deleted, has expired or differs. `cairn admin apply -f FILE` issues a new one";
+            outcome.skip(&format!("{subject}: {cause}"));
+            return Ok(());
+        }
+
+        let key = match held {
+            Some(held) if uses_held_key => held,
             _ => generate(&*self.run.random),
         };
         if mode != Mode::Preview

@@ -418,6 +418,7 @@ fn from_cache(replicator: &Replicator, blob: &Blob, mut piece: Piece) -> (Vec<By
     (slices, piece)
 }
 
+/// Reads a piece in several rounds, and reloads the blob's record between them.
 async fn fetch_from_zones(
     replicator: &Arc<Replicator>,
     request: &ReadRequest,
@@ -439,7 +440,10 @@ async fn fetch_from_zones(
         if is_large && outcome == Some(ReadError::Unavailable) && Instant::now() >= slow_at {
             break;
         }
-        if round > 0 && !std::mem::take(&mut has_moved) {
+        if has_moved {
+            // The record is fresh, and has other copies to try at once.
+            has_moved = false;
+        } else if round > 0 {
             tokio::time::sleep(pause).await;
             pause = backoff.after(pause);
             // A repair or rebuild may have moved the copies since the record was read.
@@ -450,49 +454,43 @@ async fn fetch_from_zones(
             }
             recheck(replicator, request).await?;
         }
-        let mut reports = Vec::new();
-        let mut has_bad_frame = false;
+        let mut damage = Damage::default();
         let mut fetched = if blob.content.layout == Layout::ErasureCoded {
             let read = ShardRead { replicator, blob: &blob, chunk: piece.ordinal, is_urgent: true };
-            read.data(piece.data.clone(), &mut reports).await
+            read.data(piece.data.clone(), &mut damage.missing).await
         } else {
-            fetch_round(replicator, &blob, piece, &request.hinted, &mut reports, &mut has_bad_frame).await
+            fetch_round(replicator, &blob, piece, &request.hinted, &mut damage).await
         };
-        let is_damaged = has_bad_frame || !reports.is_empty();
-        if !reports.is_empty() && fetched.is_err() {
+        let has_missing_copy = !damage.missing.is_empty();
+        if has_missing_copy && fetched.is_ok() {
+            report_in_background(replicator, &blob, fresh_record, damage.missing);
+        } else if has_missing_copy {
             // The copies may have been moved or converted, so reload the record now and retry without backoff. A copy counts as
             // corrupt or lost only if the record still references it after it was found missing.
             match replicator.catalog.blob(blob.id).await {
                 Ok(Some(fresh)) => {
                     let slots = blob.content.layout.slots(piece.ordinal);
                     has_moved = slots.iter().any(|(ordinal, _)| fresh.chunk(*ordinal) != blob.chunk(*ordinal));
-                    replicator.report_if_referenced(Some(&fresh), reports);
+                    replicator.report_if_referenced(Some(&fresh), damage.missing);
                     blob = fresh;
-                    fetched = fetched.map_err(|error| if has_moved { not_lost(error) } else { error });
+                    if has_moved {
+                        fetched = fetched.map_err(not_lost);
+                    }
                 }
                 Ok(None) => return Err(ReadError::Gone),
                 Err(_) => fetched = fetched.map_err(not_lost),
             }
-        } else if !reports.is_empty() {
-            let reporter = Arc::clone(replicator);
-            let old = Arc::clone(&blob);
-            let fresh_record = Arc::clone(fresh_record);
-            replicator.tasks.spawn(async move {
-                let Ok(fresh) = reporter.catalog.blob(old.id).await else { return };
-                reporter.report_if_referenced(fresh.as_deref(), reports);
-                // Saves the next pieces from reading the stale locator.
-                *fresh_record.lock() = fresh.filter(|fresh| fresh.content != old.content);
-            });
         }
+        let may_combine_frames = (has_missing_copy || damage.has_bad_frame) && !has_moved;
         let fetched = match fetched {
-            Err(error) if is_damaged && !has_moved => {
+            Err(error) if may_combine_frames => {
                 Box::pin(replicator.combine_frames(&blob, piece.ordinal, piece.data.clone(), error)).await
             }
             fetched => fetched,
         };
         match fetched {
             Ok(slices) => {
-                let changed = (!Arc::ptr_eq(&blob, &request.blob)).then_some(blob);
+                let changed = if Arc::ptr_eq(&blob, &request.blob) { None } else { Some(blob) };
                 return Ok(Fetched { slices, changed });
             }
             Err(error @ ReadError::Record(_)) => return Err(error),
@@ -507,6 +505,19 @@ async fn fetch_from_zones(
         replicator.tasks.spawn(async move { drop(recorder.record_if_lost(id).await) });
     }
     Err(outcome.unwrap_or(ReadError::Unavailable))
+}
+
+/// Reports the missing copies that the blob's current record still references, without delaying the read.
+fn report_in_background(replicator: &Arc<Replicator>, blob: &Arc<Blob>, fresh_record: &Fresh, missing: Vec<CorruptionReport>) {
+    let reporter = Arc::clone(replicator);
+    let old = Arc::clone(blob);
+    let fresh_record = Arc::clone(fresh_record);
+    replicator.tasks.spawn(async move {
+        let Ok(fresh) = reporter.catalog.blob(old.id).await else { return };
+        reporter.report_if_referenced(fresh.as_deref(), missing);
+        // Saves the next pieces from reading the stale locator.
+        *fresh_record.lock() = fresh.filter(|fresh| fresh.content != old.content);
+    });
 }
 
 /// Downgrades `Lost` to a retryable error, for when the record may reference other copies than those that were read.
@@ -530,15 +541,22 @@ async fn recheck(replicator: &Replicator, request: &ReadRequest) -> Result<(), R
 
 type PendingReads<'a> = FuturesUnordered<BoxFuture<'a, (ZoneIndex, Result<Vec<Bytes>, ZoneError>)>>;
 
-/// Reads from each zone at most once. Referenced copies that their zones do not have are added to `gone`. A copy
-/// that fails verification is reported at once, and sets `has_bad_frame`.
+/// What one round has found wrong with the copies of a chunk.
+#[derive(Default)]
+struct Damage {
+    /// The referenced copies that their zones do not have. They are not reported yet, because they may have moved.
+    missing: Vec<CorruptionReport>,
+    /// Whether a copy has failed verification. That is reported at once.
+    has_bad_frame: bool,
+}
+
+/// Reads from each zone at most once.
 async fn fetch_round(
     replicator: &Arc<Replicator>,
     blob: &Blob,
     piece: &Piece,
     hinted: &HintedRead,
-    gone: &mut Vec<CorruptionReport>,
-    has_bad_frame: &mut bool,
+    damage: &mut Damage,
 ) -> Result<Vec<Bytes>, ReadError> {
     let zones = &replicator.zones;
     let record = |error: cairn_types::frame::FrameError| ReadError::Record(error.to_string());
@@ -564,22 +582,18 @@ async fn fetch_round(
     let mut failed: Vec<ZoneIndex> = Vec::new();
     replicator.earn_hedge();
     loop {
-        let target = match attempt.step(zones.now(), hedge_after, config.failover_after, hedge_denied) {
-            ReadStep::Exhausted if all_corrupt => return Err(ReadError::Lost(piece.ordinal)),
-            ReadStep::Exhausted => return Err(ReadError::Unavailable),
-            ReadStep::Send(zone) => Ok(zone),
-            ReadStep::Hedge(zone) if replicator.spend_hedge() => {
-                Counters::add(&replicator.counters.reads_hedged, 1);
-                Ok(zone)
-            }
-            ReadStep::Hedge(_) => {
+        let step = attempt.step(zones.now(), hedge_after, config.failover_after, hedge_denied);
+        if matches!(step, ReadStep::Hedge(_)) {
+            if !replicator.spend_hedge() {
                 hedge_denied = true;
                 continue;
             }
-            ReadStep::Wait(until) => Err(until),
-        };
-        match target {
-            Ok(zone) => {
+            Counters::add(&replicator.counters.reads_hedged, 1);
+        }
+        match step {
+            ReadStep::Exhausted if all_corrupt => return Err(ReadError::Lost(piece.ordinal)),
+            ReadStep::Exhausted => return Err(ReadError::Unavailable),
+            ReadStep::Send(zone) | ReadStep::Hedge(zone) => {
                 attempt.sent(zones.now());
                 let bytes = span.stored_length();
                 let next = attempt.upcoming().map(|next| zones.with_read_latency(next, bytes, Clone::clone)).unwrap_or_default();
@@ -598,7 +612,7 @@ async fn fetch_round(
                     }
                 }));
             }
-            Err(until) => {
+            ReadStep::Wait(until) => {
                 let wait = until.map_or(Duration::from_secs(3_600), |until| until.saturating_sub(zones.now()));
                 let Ok(Some((zone, result))) = tokio::time::timeout(wait, reads.next()).await else {
                     continue;
@@ -627,10 +641,10 @@ async fn fetch_round(
                 failed.push(zone);
                 all_corrupt &= is_corrupt;
                 if is_gone {
-                    gone.extend(report_of(blob, piece.ordinal, zone));
+                    damage.missing.extend(report_of(blob, piece.ordinal, zone));
                 } else if is_corrupt && let Some(report) = report_of(blob, piece.ordinal, zone) {
                     replicator.report_corruption(report);
-                    *has_bad_frame = true;
+                    damage.has_bad_frame = true;
                 }
             }
         }

@@ -33,10 +33,16 @@ impl Endpoint {
     /// Returns the endpoint if the host is in one of the configured domains. The longest domain of either kind wins.
     pub(crate) fn in_own_domain(config: &Config, parts: &Parts) -> Option<Self> {
         let host = host(parts)?;
-        match (subdomain(host, &config.domains), subdomain(host, &config.website_domains)) {
-            (api, Some(site)) if api.is_none_or(|api| site.len() < api.len()) => Some(Self::Website(site.to_ascii_lowercase())),
-            (Some(""), _) => Some(Self::PathStyle),
-            (api, _) => api.map(|bucket| Self::Bucket(bucket.to_ascii_lowercase())),
+        let api_prefix = subdomain(host, &config.domains);
+        // The longer domain leaves the shorter prefix.
+        if let Some(site) = subdomain(host, &config.website_domains)
+            && api_prefix.is_none_or(|api_prefix| site.len() < api_prefix.len())
+        {
+            return Some(Self::Website(site.to_ascii_lowercase()));
+        }
+        match api_prefix? {
+            "" => Some(Self::PathStyle),
+            bucket => Some(Self::Bucket(bucket.to_ascii_lowercase())),
         }
     }
 

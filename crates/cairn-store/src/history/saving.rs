@@ -237,15 +237,16 @@ impl History {
         let saver = &mut *self.saver.lock().await;
         let catalog = &self.core.catalog;
         // This is read before the entries are taken, so that the acknowledgement covers every change before the query.
-        let head = if catalog.is_shared() { NOTE.load(self.core.notes()).await?.1 } else { None };
-        let queries = head.map_or(saver.acknowledged, |head| head.queries);
-        let is_due = {
-            let pending = self.pending.lock();
-            let has_waited = |since: Instant| occasion == Occasion::Query || since.elapsed() >= DELAY;
-            pending.bytes >= COMMIT_BYTES || pending.since.is_some_and(has_waited)
-        };
-        let is_current = queries == saver.acknowledged && saver.last_save.is_some_and(|last| last.elapsed() < REPORT_INTERVAL);
-        if occasion != Occasion::Stop && is_current && !is_due {
+        let mut queries = saver.acknowledged;
+        if catalog.is_shared()
+            && let (_, Some(head)) = NOTE.load(self.core.notes()).await?
+        {
+            queries = head.queries;
+        }
+        let is_query_waiting = queries != saver.acknowledged;
+        let is_report_due = saver.last_save.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL);
+        let is_due = occasion == Occasion::Stop || is_query_waiting || is_report_due || self.are_entries_due(occasion);
+        if !is_due {
             return Ok(());
         }
         // After a failure, the next poll must try again.
@@ -263,26 +264,39 @@ impl History {
         if saver.format < Some(StoreFormat::V3) {
             saver.rows.clear();
         } else {
-            while saver.rows.iter().map(Row::bytes).sum::<usize>() > COMMIT_BYTES {
-                self.commit(saver, |_| {}).await?;
-            }
-            let reported = saver.reported;
-            let report = |head: &mut Head| {
-                let listed = head.writers.remove(&self.writer).map(|listed| listed.saved);
-                // A catalog that was rolled back lacks entries, and may still have their deletions (P5).
-                if listed < reported {
-                    head.losses.push(Period { first: listed.unwrap_or(self.started.0), last: writer.saved });
-                }
-                if occasion != Occasion::Stop {
-                    head.writers.insert(self.writer, writer);
-                }
-            };
-            self.commit(saver, report).await?;
-            saver.reported = Some(writer.saved);
+            self.commit_and_report(saver, writer, occasion).await?;
         }
         saver.acknowledged = queries;
         saver.last_save = Some(Instant::now());
         self.is_registered.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Whether the pending entries fill a commit, or must not wait any longer.
+    fn are_entries_due(&self, occasion: Occasion) -> bool {
+        let pending = self.pending.lock();
+        let has_waited = |since: Instant| occasion == Occasion::Query || since.elapsed() >= DELAY;
+        pending.bytes >= COMMIT_BYTES || pending.since.is_some_and(has_waited)
+    }
+
+    /// Commits all rows. The last commit also updates this gateway on the list, or removes it when it stops.
+    async fn commit_and_report(&self, saver: &mut Saver, writer: Writer, occasion: Occasion) -> CatalogResult<()> {
+        while saver.rows.iter().map(Row::bytes).sum::<usize>() > COMMIT_BYTES {
+            self.commit(saver, |_| {}).await?;
+        }
+        let last_reported = saver.reported;
+        let report = |head: &mut Head| {
+            let last_listed = head.writers.remove(&self.writer).map(|listed| listed.saved);
+            // A catalog that was rolled back lacks entries, and may still have their deletions (P5).
+            if last_listed < last_reported {
+                head.losses.push(Period { first: last_listed.unwrap_or(self.started.0), last: writer.saved });
+            }
+            if occasion != Occasion::Stop {
+                head.writers.insert(self.writer, writer);
+            }
+        };
+        self.commit(saver, report).await?;
+        saver.reported = Some(writer.saved);
         Ok(())
     }
 

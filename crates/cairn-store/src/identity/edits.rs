@@ -59,31 +59,43 @@ impl Entities<'_> {
         }
         let mut new_bytes = 0;
         for edit in edits {
-            let (Edit::Link(kind, name) | Edit::Unlink(kind, name)) = edit else {
-                apply(record, edit, now)?;
-                if let (Edit::PutInline(..), Some(new)) = (edit, record.documents.last()) {
-                    new_bytes += new.text.len();
-                }
-                // No later edit can make them fit, so the remaining policies are not parsed.
-                if new_bytes > DOCUMENT_BYTES_MAX {
-                    return Err(exceeds(record.kind, DOCUMENT_BYTES_MAX, POLICY_TEXT));
-                }
-                continue;
-            };
-            let found = self.find(*kind, name).await;
-            let is_linked = found.as_ref().is_ok_and(|found| record.links.contains(&(*kind, found.id)));
-            if !is_linked && matches!(edit, Edit::Unlink(EntityKind::Policy, _)) && position(record, name).is_ok() {
-                return Err(Refusal::Missing.because(format!("The policy {name} is inline. Delete it instead of detaching it.")));
-            }
-            let link = (*kind, found?.id);
             match edit {
-                Edit::Link(..) if is_linked => {}
-                Edit::Link(..) => record.links.push(link),
-                _ if is_linked => record.links.retain(|other| *other != link),
-                _ => return Err(Refusal::Missing.because(not_linked(record, *kind, name))),
+                Edit::Link(kind, name) => self.link(record, *kind, name).await?,
+                Edit::Unlink(kind, name) => self.unlink(record, *kind, name).await?,
+                _ => edit_record(record, edit, now)?,
+            }
+            if matches!(edit, Edit::PutInline(..)) {
+                new_bytes += record.documents.last().map_or(0, |added| added.text.len());
+            }
+            // No later edit can make them fit, so the remaining policies are not parsed.
+            if new_bytes > DOCUMENT_BYTES_MAX {
+                return Err(exceeds(record.kind, DOCUMENT_BYTES_MAX, POLICY_TEXT));
             }
         }
         Ok(())
+    }
+
+    async fn link(&self, record: &mut EntityRecord, kind: EntityKind, name: &str) -> AdministrationResult<()> {
+        let link = (kind, self.find(kind, name).await?.id);
+        if !record.links.contains(&link) {
+            record.links.push(link);
+        }
+        Ok(())
+    }
+
+    async fn unlink(&self, record: &mut EntityRecord, kind: EntityKind, name: &str) -> AdministrationResult<()> {
+        let found = self.find(kind, name).await;
+        if let Ok(target) = &found
+            && record.links.contains(&(kind, target.id))
+        {
+            record.links.retain(|link| *link != (kind, target.id));
+            return Ok(());
+        }
+        if kind == EntityKind::Policy && position(record, name).is_ok() {
+            return Err(Refusal::Missing.because(format!("The policy {name} is inline. Delete it instead of detaching it.")));
+        }
+        found?;
+        Err(Refusal::Missing.because(not_linked(record, kind, name)))
     }
 }
 
@@ -99,7 +111,8 @@ fn not_linked(record: &EntityRecord, kind: EntityKind, name: &str) -> String {
     }
 }
 
-fn apply(record: &mut EntityRecord, edit: &Edit, now: WallTime) -> AdministrationResult<()> {
+/// Makes a change that needs no other entity.
+fn edit_record(record: &mut EntityRecord, edit: &Edit, now: WallTime) -> AdministrationResult<()> {
     let is_managed = record.kind == EntityKind::Policy;
     let document = |name: &str, text: &str, is_in_effect| -> AdministrationResult<_> {
         Policy::parse(text, PolicyKind::Identity).map_err(|error| Refusal::MalformedPolicy.because(error.to_string()))?;
@@ -135,13 +148,9 @@ fn apply(record: &mut EntityRecord, edit: &Edit, now: WallTime) -> Administratio
         Edit::Update(text) if is_managed => {
             let previous = record.in_effect().next().cloned();
             if previous.as_ref().is_none_or(|previous| previous.text != *text) {
-                apply(record, &Edit::AddVersion(text.clone(), true), now)?;
+                edit_record(record, &Edit::AddVersion(text.clone(), true), now)?;
             }
-            while record.documents.len() > VERSIONS_MAX || document_bytes(record) > DOCUMENT_BYTES_MAX {
-                let is_oldest_previous = previous.as_ref().is_some_and(|previous| previous.name == record.documents[0].name);
-                let spares_oldest = is_oldest_previous && record.documents.len() > 2;
-                record.documents.remove(usize::from(spares_oldest));
-            }
+            delete_oldest_versions(record, previous.as_ref());
         }
         Edit::SetDefault(name) if is_managed => {
             let default = position(record, name)?;
@@ -159,6 +168,18 @@ fn apply(record: &mut EntityRecord, edit: &Edit, now: WallTime) -> Administratio
         _ => return Err(Refusal::Invalid.because(format!("That change does not apply to a {}.", record.kind))),
     }
     Ok(())
+}
+
+/// Deletes versions until the policy is within its limits. The previous default goes last.
+fn delete_oldest_versions(record: &mut EntityRecord, previous_default: Option<&PolicyDocument>) {
+    while record.documents.len() > VERSIONS_MAX || document_bytes(record) > DOCUMENT_BYTES_MAX {
+        let was_oldest_default = previous_default.is_some_and(|previous| previous.name == record.documents[0].name);
+        if was_oldest_default && record.documents.len() > 2 {
+            record.documents.remove(1);
+        } else {
+            record.documents.remove(0);
+        }
+    }
 }
 
 fn position(record: &EntityRecord, name: &str) -> AdministrationResult<usize> {

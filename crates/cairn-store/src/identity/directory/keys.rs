@@ -130,17 +130,19 @@ impl Directory {
             }
             of = KeysOf::User(tenant, self.store.entities_of(tenant).find(EntityKind::User, name).await?.id);
         }
-        // The position of the next page must not reveal the ID of a key that the actor may not see.
-        loop {
+        let may_see = |key: &AccessKeyInfo| selection.tenant.is_none_or(|tenant| tenant == key.tenant) && is_visible(key, actor);
+        let mut page = loop {
             let mut page = self.store.list_access_keys(of, after, limit).await?;
             after = page.next_after().map(AccessKeyInfo::cursor);
-            page.entries.retain(|key| selection.tenant.is_none_or(|tenant| tenant == key.tenant) && is_visible(key, actor));
+            page.entries.retain(may_see);
             if !page.entries.is_empty() || after.is_none() {
-                let next = page.next_after().map(AccessKeyInfo::cursor);
-                page.entries.retain(|key| key.details.role.is_none() && selection.contains(key));
-                return Ok(KeyPage { keys: page.entries, next });
+                break page;
             }
-        }
+        };
+        // The position comes from a key that the actor may see, so it reveals the ID of no other key.
+        let next = page.next_after().map(AccessKeyInfo::cursor);
+        page.entries.retain(|key| key.details.role.is_none() && selection.contains(key));
+        Ok(KeyPage { keys: page.entries, next })
     }
 
     /// Lists roles by ID.
