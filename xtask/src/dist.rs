@@ -16,6 +16,7 @@ use crate::image;
 use crate::process::capture;
 use crate::provision::{BUILDAH, HELM};
 use crate::steps::Context;
+use crate::style::sources::Sources;
 use crate::workspace::Workspace;
 use architecture::Architecture;
 
@@ -158,6 +159,8 @@ pub fn install(
     for file in [
         "README.md",
         "CHANGELOG.md",
+        "ARCHITECTURE.md",
+        "SECURITY.md",
         "docs/reference/configuration.md",
         "charts/cairn/files/alerts.yaml",
         "charts/cairn/files/dashboard.json",
@@ -166,7 +169,17 @@ pub fn install(
     ] {
         copy_into(context, file, &documents)?;
     }
+    copy_manual(context.workspace, &documents)?;
     normalize_modes(context, prefix)
+}
+
+/// Copies the manual's pages with their paths, because messages name pages such as `docs/operations/recover.md`.
+fn copy_manual(workspace: &Workspace, documents: &Path) -> anyhow::Result<()> {
+    let sources = Sources::read(&workspace.root().join("docs"))?;
+    for page in sources.all().filter(|file| file.is("md")) {
+        write(&documents.join("docs").join(&page.path), &page.text)?;
+    }
+    Ok(())
 }
 
 /// The file with the binary's symbols. The binary records its name, so that debuggers and backtraces find it.

@@ -53,11 +53,19 @@ install_package() {
     systemctl daemon-reload
 }
 
+# Each page that the installed binary names is installed too.
+has_named_pages() {
+    grep -aoE 'docs/[a-z/-]+\.md' "$1/bin/cairn" | sort -u >pages
+    [ -s pages ]
+    (cd "$1/share/doc/cairn" && xargs ls) <pages
+}
+
 tarball() {
     install_package tarball
     [ "$(command -v cairn)" = /usr/local/bin/cairn ]
     [ "$(readelf --sections /usr/local/bin/cairn | grep -cE 'symtab|debug_info|interp')" = 0 ]
     grep '^aws-lc-sys ' /usr/local/share/doc/cairn/copyright
+    has_named_pages /usr/local
     serve_and_tour
 }
 
@@ -70,6 +78,7 @@ debian() {
     install_package debian
     [ "$(property ActiveState)" = inactive ]
     [ -z "$(dpkg --verify cairn)" ]
+    has_named_pages /usr
     [ -z "$(systemd-analyze verify cairn.service 2>&1)" ]
     systemd-analyze security --offline=true --threshold=15 cairn.service | tail -n 1
     block start
