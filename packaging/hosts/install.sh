@@ -132,11 +132,11 @@ check_directory() {
 check_backup_path() {
     mount=${backup_path%/*}
     if ! device=$(timeout --signal=KILL 10 stat -c %d "$mount/." 2>/dev/null); then
-        problem "the backup destination $mount is missing or does not respond. Mount it on each zone's first host."
+        problem "the backup destination $mount is missing or does not respond. Mount it on each zone's database host."
     elif [ "$device" = "$(stat -c %d /)" ]; then
-        problem "the backup destination $mount is on the root file system. Mount storage there that all first hosts share."
+        problem "the backup destination $mount is on the root file system. Mount storage there that all database hosts share."
     elif [ -d "$backup_path" ] && id postgres >/dev/null 2>&1 && ! as_postgres test -w "$backup_path"; then
-        problem "postgres cannot write to $backup_path. Give that user the same ID on each zone's first host."
+        problem "postgres cannot write to $backup_path. Give that user the same ID on each zone's database host."
     fi
 }
 
@@ -179,8 +179,8 @@ check_host() {
         check_secret patroni/patroni.yml '^ *password:' "database password"
     fi
     [ ! -d etc/backup ] || check_secret backup/pgbackrest.conf '^repo1-cipher-pass' "backup passphrase"
-    [ -z "$rejoins" ] || [ -d etc/etcd ] || problem "--rejoin is for a zone's first host. Install $host without it."
-    [ -z "$restores" ] || [ -d etc/backup ] || problem "--restore is for a zone's first host in a cluster that has a backup."
+    [ -z "$rejoins" ] || [ -d etc/etcd ] || problem "--rejoin is for a zone's database host. Install $host without it."
+    [ -z "$restores" ] || [ -d etc/backup ] || problem "--restore is for a zone's database host in a cluster that has a backup."
     [ -z "$restores" ] || [ -z "$rejoins$skipped" ] || problem "--restore cannot be combined with another option."
 }
 
@@ -363,5 +363,5 @@ if [ -n "$outdated" ]; then
 elif [ -z "$started" ]; then
     echo "$host is up to date."
 fi
-[ -z "$restores" ] || echo "When all three first hosts are prepared, run on one of them: sudo cairn-host restore-catalog"
+[ -z "$restores" ] || echo "When all three database hosts are prepared, run on one of them: sudo cairn-host restore-catalog"
 echo "$PWD holds secrets, so delete it now."

@@ -354,7 +354,7 @@ fn repair(repair: &Repair, all_online: bool) -> String {
     } else if repair.incomplete_blobs > 0 {
         // The server stops counting at 1,000.
         let at_least = if repair.incomplete_blobs >= 1000 { "at least " } else { "" };
-        let incomplete = count(repair.incomplete_blobs, "blob has", "blobs have");
+        let incomplete = count(repair.incomplete_blobs, "object or part has", "objects or parts have");
         let _ = writeln!(text, "Repair: {at_least}{incomplete} fewer than three copies{copied}.");
     } else if repair.damage_waiting == 0 {
         // An offline zone may turn out to lack data when it returns.

@@ -249,7 +249,7 @@ async fn verify(
         return Ok(status);
     }
     Err(failed(format!(
-        "{} damaged. Move the listed blob files away and run the backup again. If the store is lost, restore with \
+        "{} damaged. Move the listed data files away and run the backup again. If the store is lost, restore with \
          --skip-damaged.",
         count(damaged, "file is", "files are")
     )))

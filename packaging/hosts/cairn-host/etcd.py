@@ -137,7 +137,7 @@ def check_can_reset(machine: Machine) -> None:
             get(machine, PATRONI_KEYS + "initialize", [other])
         except Failure:
             raise Failure(f"{other.name} still runs a member of the old etcd. Run install.sh --restore there first") from None
-        raise Failure("etcd has a majority on the other first hosts. Use --rejoin instead of --restore")
+        raise Failure("etcd has a majority on the other database hosts. Use --rejoin instead of --restore")
 
 
 def reset(machine: Machine) -> None:
@@ -171,7 +171,7 @@ def rejoin(machine: Machine) -> None:
     try:
         wait(replace, 30)
     except Failure as failure:
-        raise Failure(f"--rejoin needs etcd on both other first hosts: {failure}") from None
+        raise Failure(f"--rejoin needs etcd on both other database hosts: {failure}") from None
     JOIN_SETTING.parent.mkdir(exist_ok=True)
     JOIN_SETTING.write_text("[Service]\nEnvironment=ETCD_INITIAL_CLUSTER_STATE=existing\n")
     say(f"Replaced the etcd member {machine.own.name}.")

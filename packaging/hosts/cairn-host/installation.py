@@ -96,7 +96,7 @@ def check_started(machine: Machine, has_gateway: bool) -> None:
     try:
         wait(lambda: check_majority(machine), 8)
     except Unreachable:
-        say("This host waits for the first hosts of the other zones. If they are installed, open the ports between them.")
+        say("This host waits for the database hosts of the other zones. If they are installed, open the ports between them.")
         return
     tools = Tools()
     wait(lambda: check_database(machine, tools), START_SECONDS)

@@ -41,7 +41,7 @@ class Peer:
     name: str
     zone: str
     address: str
-    # The directory in which a zone's first host keeps PostgreSQL's files.
+    # The directory in which a zone's database host keeps PostgreSQL's files.
     database: str | None
     disks: int
 
@@ -78,7 +78,7 @@ class Machine:
     def database(self) -> Path:
         """The parent of PostgreSQL's data directory. It also holds the server's socket."""
         if not self.own.database:
-            raise Failure(f"run this on a zone's first host: {', '.join(host.name for host in self.first_hosts)}")
+            raise Failure(f"run this on a zone's database host: {', '.join(host.name for host in self.first_hosts)}")
         return Path(self.own.database, "cairn-postgresql")
 
     def connect(self, host: Peer, port: int) -> http.client.HTTPConnection:

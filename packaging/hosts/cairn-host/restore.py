@@ -174,7 +174,7 @@ def start_other_hosts(machine: Machine, powered_off: list[str]) -> None:
     try:
         survey.require(machine, SURVEY, 0, running)
     except Failure as failure:
-        say(f"warning: {failure}.\nRun there: sudo systemctl start {GATEWAY}, and on a first host also {PATRONI}", STDERR)
+        say(f"warning: {failure}.\nRun there: sudo systemctl start {GATEWAY}, and on a database host also {PATRONI}", STDERR)
     finally:
         # A host that is installed later must not start its gateway unasked.
         with contextlib.suppress(Failure):

@@ -48,7 +48,7 @@ def passwords_valid_until(end: str) -> str:
 
 
 def check_host(machine: Machine, major: int) -> None:
-    """Runs on each first host."""
+    """Runs on each database host."""
     run([versions.programs_of(major) / "postgres", "--version"], user="postgres")
     found = {"Patroni": machine.request(machine.own, 8008, "/patroni")["patroni"]["version"]}
     if machine.backup_interval_seconds:
@@ -242,11 +242,11 @@ def finish(machine: Machine, upgrade: Upgrade, seconds: float) -> None:
     if machine.backup_interval_seconds:
         wait(check_backup, seconds)
     maintenance.unlock(machine, upgrade.host)
-    say(f"The cluster runs PostgreSQL {upgrade.new_major}. On each first host, you can delete {upgrade.old_data(machine)}.")
+    say(f"The cluster runs PostgreSQL {upgrade.new_major}. On each database host, you can delete {upgrade.old_data(machine)}.")
 
 
 def go_back(machine: Machine, upgrade: Upgrade) -> None:
-    """Works on any first host. No gateway has used the new cluster, so the old directories have every commit."""
+    """Works on any database host. No gateway has used the new cluster, so the old directories have every commit."""
     systemctl("stop", f"{UNIT}*")
     if upgrade.stage == Stage.PAUSED:
         config = configuration(machine)

@@ -157,5 +157,5 @@ def lose_two_first_hosts() -> None:
     assert any(name.endswith("-replaced") for name in old_directories(survivor))
     check_result(old)
     write()
-    compare("two first hosts", began)
+    compare("two database hosts", began)
     backed_up()

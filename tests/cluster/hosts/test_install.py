@@ -41,7 +41,7 @@ def test_installation() -> None:
     GENEVA.run(f"sudo mv {package} {package}.hidden")
     assert "cannot use etcd" in GENEVA.run(block("install"), fails=True)
     GENEVA.run(f"sudo mv {package}.hidden {package}")
-    assert all("waits for the first hosts" in output for output in each(lambda host: host.run(block("install")), HOSTS[:2]))
+    assert all("waits for the database hosts" in output for output in each(lambda host: host.run(block("install")), HOSTS[:2]))
     assert "waits for" not in LUCERNE.run(block("install"))
     start_clients()
     backed_up()

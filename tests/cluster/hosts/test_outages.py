@@ -79,7 +79,7 @@ def test_long_outage() -> None:
 
 
 def test_reinstallation() -> None:
-    with load.running("the reinstallation of a first host"):
+    with load.running("the reinstallation of a database host"):
         host = primary()
         machines.cut_power([host])
         host.erase(with_disks=False)

@@ -129,7 +129,7 @@ async fn follow(client: &Client, output: Output, mut backup: Backup) -> ClientRe
 }
 
 fn copied(backup: &Backup) -> String {
-    format!("Copied {} of blobs and reused {}.", bytes(backup.bytes_copied), bytes(backup.bytes_reused))
+    format!("Copied {} of object data and reused {}.", bytes(backup.bytes_copied), bytes(backup.bytes_reused))
 }
 
 /// Describes what a backup holds.
@@ -141,7 +141,7 @@ pub fn describe(contents: &BackupContents) -> String {
         contents.store,
         contents.taken,
         count(contents.rows, "catalog row", "catalog rows"),
-        count(contents.blobs, "blob", "blobs"),
+        count(contents.blobs, "data file", "data files"),
         bytes(contents.blob_bytes),
         contents.master_keys.join(", "),
     )

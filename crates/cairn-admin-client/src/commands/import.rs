@@ -104,7 +104,7 @@ pub enum ImportCommand {
         #[arg(long)]
         all_keys: bool,
     },
-    /// Accept a bucket that is not imported, or reported keys, so that the verdict no longer depends on them
+    /// Accept a bucket that is not imported, or reported keys, so that `import wait` no longer fails for them
     Accept(findings::AcceptArguments),
     /// Let an import continue although its source is another server, or is much emptier
     ///

@@ -139,10 +139,9 @@ pub fn text(migration: &Migration) -> String {
     };
     let _ = writeln!(
         text,
-        "{}, {} copied in {}, {} s elapsed; {} compared in this pass.",
+        "{}, {} of object data copied, {} s elapsed; {} compared in this pass.",
         count(migration.rows_changed, "row written", "rows written"),
         bytes(migration.bytes_copied),
-        count(migration.blobs_copied, "blob", "blobs"),
         number(migration.seconds),
         count(migration.rows_compared, "row", "rows"),
     );
@@ -178,7 +177,7 @@ mod tests {
         let done = text(&migration(MigrationState::Done, None));
         assert!(done.contains("Start gateways with /etc/cairn/new.toml") && done.contains("1.2 s at most"), "{done}");
         assert!(
-            done.ends_with("2 rows written, 1.0 MiB copied in 1 blob, 61 s elapsed; 12,345 rows compared in this pass.\n"),
+            done.ends_with("2 rows written, 1.0 MiB of object data copied, 61 s elapsed; 12,345 rows compared in this pass.\n"),
             "{done}"
         );
         let following = text(&migration(MigrationState::Following, Some("why")));

@@ -148,7 +148,10 @@ fn corrupt_copies_count_as_pending_repair() {
     assert!(text.contains("\nRepair: 13 corrupt copies found since the gateway started, 0 replaced.\n"), "{text}");
     waiting.repair = Repair { damage_waiting: 1, incomplete_blobs: 2, ..waiting.repair };
     let text = store_status(&waiting);
-    assert!(text.contains("Repair: 2 blobs have fewer than three copies.\nRepair: 1 corrupt copy is waiting to"), "{text}");
+    assert!(
+        text.contains("Repair: 2 objects or parts have fewer than three copies.\nRepair: 1 corrupt copy is waiting to"),
+        "{text}"
+    );
     waiting.repair.damage_waiting = 0;
     assert!(!store_status(&waiting).contains("rechecked"));
 }

@@ -107,7 +107,7 @@ impl Core {
             (None, Some(why)) if there == 0 => Sealed::Unreadable(why),
             (Some(why), _) | (_, Some(why)) => Sealed::Partly(there, why),
             _ if there == 0 && !servers.is_empty() => Sealed::Nowhere,
-            _ => Sealed::Partly(there, format!("{there} of {} replicas of volume {volume} have its latest seal", servers.len())),
+            _ => Sealed::Partly(there, format!("{there} of {} replicas of volume {volume} are up to date", servers.len())),
         }
     }
 

@@ -22,7 +22,7 @@ const CREDENTIALS_BYTES_MAX: u64 = 64 << 10;
 /// Where and how the catalog is backed up.
 #[derive(Debug, Serialize)]
 pub struct Backup {
-    /// A directory on each zone's first host, or a prefix in the bucket.
+    /// A directory on each zone's database host, or a prefix in the bucket.
     pub path: String,
     pub bucket: Option<Bucket>,
     interval_seconds: u64,

@@ -41,8 +41,8 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&Install
         let hosts = layout.hosts.len();
         let needed = connections(layout.hosts.len());
         if needed > connections(previous.hosts.len()) {
-            steps.push(format!("On one zone's first host: {PATRONICTL} edit-config -p max_connections={needed}"));
-            steps.push("On each zone's first host: sudo cairn-host restart".to_owned());
+            steps.push(format!("On one zone's database host: {PATRONICTL} edit-config -p max_connections={needed}"));
+            steps.push("On each zone's database host: sudo cairn-host restart".to_owned());
         } else if needed > connections(0) {
             // The administrator may not have followed the steps of the run that added the hosts.
             reminder =

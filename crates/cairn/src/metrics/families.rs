@@ -189,9 +189,9 @@ families! {
 
     REPAIR_KNOWN = "cairn_repair_known" Gauge []
         "1 if the repair backlog could be read from the catalog; otherwise the rebuilding and incomplete_blobs metrics are absent.";
-    REPAIR_REBUILDING = "cairn_repair_rebuilding" Gauge [] "1 while blobs are scanned for the copies that a zone has lost.";
+    REPAIR_REBUILDING = "cairn_repair_rebuilding" Gauge [] "1 while Cairn scans the catalog for the copies that a zone has lost.";
     REPAIR_INCOMPLETE = "cairn_repair_incomplete_blobs" Gauge []
-        "Under-replicated blobs (fewer than three copies), counted up to 1,000.";
+        "Objects and parts whose data has fewer than three copies, counted up to 1,000.";
     REPAIR_SECONDS_LEFT = "cairn_repair_remaining_seconds" Gauge []
         "Estimated time until all chunks have three copies; absent while that is unknown.";
     REPAIR_RATE = "cairn_repair_bytes_per_second" Gauge []
@@ -205,7 +205,7 @@ families! {
     WRONG_VERSIONS = "cairn_wrong_versions" Gauge []
         "Object versions in which an audit has found other bytes than were stored. Any value above 0 needs an administrator.";
     DATA_STATE = "cairn_data_state" Gauge ["state"]
-        "1 for the verdict on the stored data, and 0 for the other states: healthy, degraded, at_risk, unknown or unreadable.";
+        "1 for the health of the stored data, and 0 for the other states: healthy, degraded, at_risk, unknown or unreadable.";
     DATA_BYTES = "cairn_data_bytes" Gauge ["condition"]
         "Data that is not fully protected: unreadable, at_risk, degraded or accepted (as lost). Absent while unknown.";
     DATA_AGE = "cairn_data_figures_age_seconds" Gauge [] "The age of cairn_data_bytes. Absent while unknown.";
