@@ -119,12 +119,12 @@ fn respond(admin: &Admin, stalled_for: Duration, method: &Method, path: &str) ->
 /// Explains why the store does not accept writes. `/readyz` serves this without authentication, so it must not contain paths.
 pub fn why_not_ready(admin: &Admin, database: &Database) -> String {
     let status = database.store.status();
-    let takes = |index: &ZoneIndex| {
+    let is_writable = |index: &ZoneIndex| {
         let health = &status.zones[index.get()];
         health.incarnation.is_some() && health.writes_pass && database.backend.is_online(*index)
     };
-    let taking = ZoneIndex::ALL.iter().filter(|index| takes(index)).count();
-    if taking >= 2 {
+    let writable = ZoneIndex::ALL.iter().filter(|index| is_writable(index)).count();
+    if writable >= 2 {
         return database.catalog.outage_cause().unwrap_or("the store has no writer session yet").to_owned();
     }
     let mut reasons = Vec::new();
@@ -146,7 +146,7 @@ pub fn why_not_ready(admin: &Admin, database: &Database) -> String {
         };
         reasons.push(format!("{name} is {reason}"));
     }
-    format!("{taking} of 3 zones can be written and 2 are needed ({})", reasons.join(", "))
+    format!("{writable} of 3 zones can be written and 2 are needed ({})", reasons.join(", "))
 }
 
 #[cfg(test)]

@@ -140,21 +140,18 @@ impl Migration {
             }
         };
         let moving = StoreMigration::new(from, store.clone());
-        let begun = match check_clock(&engines.catalog()).await {
-            Ok(()) => moving.begin(&name).await.map_err(|error| error.to_string()),
-            Err(error) => Err(error),
-        };
-        let outcome = match begun {
-            Ok(()) => {
-                *self.running.lock() = Arc::downgrade(&moving);
-                if *self.ending.borrow() {
-                    moving.end();
-                }
-                let is_done = moving.run(stop).await;
-                Ok(if is_done { RunEnd::Done } else { RunEnd::Stopped })
+        let copying = async {
+            check_clock(&engines.catalog()).await?;
+            moving.begin(&name).await.map_err(|error| error.to_string())?;
+            *self.running.lock() = Arc::downgrade(&moving);
+            // The administrator may have requested the cutover while the target was opening.
+            if *self.ending.borrow() {
+                moving.end();
             }
-            Err(error) => Err(error),
+            let is_done = moving.run(stop).await;
+            Ok(if is_done { RunEnd::Done } else { RunEnd::Stopped })
         };
+        let outcome: Result<RunEnd, String> = copying.await;
         // Another process can open the target only after every handle is dropped.
         *self.last.lock() = Some(moving.report());
         *self.running.lock() = Weak::new();
@@ -184,13 +181,13 @@ impl Migration {
     /// would open it, because the session and the caches of the copy are older than the copied rows.
     async fn deliver_last_logs(&self, target: Box<dyn MigrationTarget>) -> Result<(), String> {
         let engines = tokio::time::timeout(LOGS_AFTER_MAX, target.open()).await.map_err(|_| "it did not open in time")??;
-        let delivered = async {
+        let delivering = async {
             let store = engines.start_store().await?;
             let delivered = self.logs.hand_over(&store, LOGS_AFTER_MAX).await;
             store.stop(STOP_MAX).await;
             delivered.map_err(|error| error.to_string())
         };
-        let delivered = delivered.await;
+        let delivered = delivering.await;
         engines.close().await;
         delivered
     }

@@ -39,14 +39,17 @@ impl OutageScope {
             Outage::Refused => return Self::All,
             Outage::Bucket => {}
         }
+        // The ID of a bucket in the trash contains the number of its database.
         if let Some(id) = path.get("id").and_then(Value::as_str) {
-            return id.trim_start_matches("trash-").parse().map_or(Self::None, |id| Self::Database(BucketId(id).database()));
+            let Ok(id) = id.trim_start_matches("trash-").parse() else { return Self::None };
+            return Self::Database(BucketId(id).database());
         }
         let text = |value: Option<&Value>| value.and_then(Value::as_str).map(str::to_owned);
-        let input = |name: &str| text(query.get(name)).or_else(|| text(body.get(name)));
+        let in_query_or_body = |field: &str| text(query.get(field)).or_else(|| text(body.get(field)));
         let in_path = if operation.path.starts_with("/v1/buckets/") { text(path.get("name")) } else { None };
-        let name = in_path.or_else(|| input("bucket")).or_else(|| input("name"));
-        name.map_or(Self::None, |name| Self::Bucket { tenant: input("tenant"), name })
+        let name = in_path.or_else(|| in_query_or_body("bucket")).or_else(|| in_query_or_body("name"));
+        let Some(name) = name else { return Self::None };
+        Self::Bucket { tenant: in_query_or_body("tenant"), name }
     }
 
     /// The numbers of the databases. If the bucket cannot be found, the handler reports that.

@@ -102,8 +102,7 @@ pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<Adm
     let precondition = Precondition::of(&parts.headers, operation)?;
     let captured = RawPathParams::from_request_parts(&mut parts, &()).await;
     let captured = captured.map_err(|error| ApiError::invalid(error.body_text()))?;
-    let path = captured.iter().map(|(name, value)| (name.to_owned(), if value == EMPTY_SEGMENT { "" } else { value }.into()));
-    let path = path.collect();
+    let path = path_parameters(&captured);
     let query = parse_query(parts.uri.query().unwrap_or_default())?;
     let body = if operation.has_body {
         connections::read_body(body, operation.body_bytes_max).await?
@@ -126,6 +125,16 @@ pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<Adm
     };
     let authorized = turn.run(Box::pin(confining)).await.inspect_err(log)?;
     Ok(Admitted { context: RequestContext::new(admin, caller, operation, precondition)?, authorized, turn })
+}
+
+/// Returns the captured segments by name, and restores the empty ones.
+fn path_parameters(captured: &RawPathParams) -> Map<String, Value> {
+    let mut parameters = Map::new();
+    for (name, value) in captured {
+        let value = if value == EMPTY_SEGMENT { "" } else { value };
+        parameters.insert(name.to_owned(), value.into());
+    }
+    parameters
 }
 
 fn parse_body<T: DeserializeOwned>(text: &str) -> ApiResult<T> {

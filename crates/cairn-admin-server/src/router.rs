@@ -115,6 +115,7 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
         return Err(ApiError::new(FailureCode::Forbidden, message));
     }
     let scope = OutageScope::of(&operation, &inputs);
+    // Only a mutation has an action for the audit log.
     let Some(action) = operation.action else {
         let reading = async move {
             // Freeing a large body takes time too.
@@ -137,6 +138,7 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
             ApiResult::Ok(outcome)
         };
         let outcome = turn.run(Box::pin(changing)).await?;
+        // The wait for the caches does no work, so it holds no turn.
         drop(turn);
         if operation.removes_bucket {
             admin.database()?.objects.wait_for_cache_expiry().await;
@@ -144,6 +146,7 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
         Ok(outcome?.response)
     };
     let aborted = |_| Err(ApiError::new(FailureCode::Internal, "the change was interrupted; check whether it took effect"));
+    // In its own task, the mutation continues if the client disconnects.
     cairn_jobs::spawn_bounded(mutation).await.unwrap_or_else(aborted)
 }
 

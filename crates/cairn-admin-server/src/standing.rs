@@ -43,9 +43,12 @@ pub(crate) async fn check(
     let directory = &admin.database()?.directory;
     let token = token_hash(admin, caller).await?;
     let demand = demand(operation);
-    // The request may have waited for its turn meanwhile. The console still revokes its temporary keys.
-    let has_ended = token != first_token || (token.is_none() && caller.token().is_some() && admin.tokens.get().is_some());
-    if has_ended && !(caller.is_in_console() && demand == Demand::Revocation) {
+    // The request may have waited for its turn meanwhile.
+    let has_changed = token != first_token;
+    let is_removed = token.is_none() && caller.token().is_some() && admin.tokens.get().is_some();
+    // The console still revokes its temporary keys.
+    let is_console_revocation = caller.is_in_console() && demand == Demand::Revocation;
+    if (has_changed || is_removed) && !is_console_revocation {
         return Err(ApiError::new(FailureCode::Unauthenticated, "the token has been removed or replaced. Nothing was changed."));
     }
     Ok(directory.admit(tenant, token, demand).await?)

@@ -71,7 +71,10 @@ async fn put(
         Err(AdministrationError::Store(StoreError::ObjectLock(refusal))) => {
             Err(ApiError::new(FailureCode::Retained, retained(name, refusal)))
         }
-        outcome => Ok(views(database, vec![outcome?]).await?.pop().ok_or(StoreError::NoSuchBucket)?),
+        outcome => {
+            let mut shown = views(database, vec![outcome?]).await?;
+            shown.pop().ok_or_else(|| StoreError::NoSuchBucket.into())
+        }
     }
 }
 

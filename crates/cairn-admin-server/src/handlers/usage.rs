@@ -45,20 +45,21 @@ async fn summary(database: &Database) -> ApiResult<UsageSummary> {
         scans.push(tokio::time::timeout(ADDITIONAL_TIMEOUT, store.if_available(Box::pin(store.all_usage()))));
     }
     let (first, additional) = tokio::join!(database.store.all_usage(), futures::future::join_all(scans));
-    let (mut all, elsewhere): (Vec<_>, Vec<_>) = first?.into_iter().partition(|bucket| bucket.id.database() == 0);
+    let (mut counted, elsewhere): (Vec<_>, Vec<_>) = first?.into_iter().partition(|bucket| bucket.id.database() == 0);
     // Outside the trash, a bucket in an additional database exists only while the first has its name.
     let mut unknown: BTreeSet<_> = elsewhere.iter().map(|bucket| bucket.id).collect();
     let mut summary = UsageSummary::default();
     for (number, scan) in (1..).zip(additional) {
-        if let Ok(Ok(found)) = scan {
-            all.extend(found.into_iter().filter(|bucket| bucket.record.trashed.is_some() || unknown.contains(&bucket.id)));
+        if let Ok(Ok(scanned)) = scan {
+            let exists = |bucket: &UsedBucket| bucket.record.trashed.is_some() || unknown.contains(&bucket.id);
+            counted.extend(scanned.into_iter().filter(exists));
             unknown.retain(|id| id.database() != number);
         } else {
             summary.unavailable_databases.push(number);
         }
     }
     summary.add_unknown(unknown.len() as u64);
-    for UsedBucket { record, usage, .. } in all {
+    for UsedBucket { record, usage, .. } in counted {
         let quota = Quota { objects: record.quota.objects, bytes: record.quota.bytes };
         match record.trashed {
             None => summary.add(&TenantNames::unknown(record.tenant), record.name.as_str(), usage_view(&usage), quota),

@@ -61,26 +61,35 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
     }
     status.erasure_coding = super::storage_classes::erasure_coding(first).await;
     let total_bytes = largest_size(&status.zones);
-    for zone in status.zones.iter_mut().filter(|zone| zone.rebuild.is_some()) {
+    add_rebuild_progress(&mut status.zones, total_bytes);
+    let total = |counter| first.databases().map(|database| database.store.jobs().counts()[counter]).sum::<u64>();
+    status.repair.bytes_per_second = Some(total(repair::REPAIR_BYTES_PER_SECOND)).filter(|rate| *rate > 0);
+    status.repair.limit_bytes_per_second = Some(total(repair::REPAIR_LIMIT)).filter(|limit| *limit > 0);
+    let has_backlog = status.repair.incomplete_blobs > 0 || status.repair.rebuilding;
+    // Repair cannot finish while data is unreadable, so there is no estimate.
+    if has_backlog && matches!(status.data_state(), DataState::Degraded | DataState::AtRisk | DataState::Unknown) {
+        add_repair_estimate(&mut status, total_bytes);
+    }
+    Ok(status)
+}
+
+/// Compares each rebuilding zone with the largest one, which has `total_bytes`.
+fn add_rebuild_progress(zones: &mut [api::Zone], total_bytes: u64) {
+    for zone in zones.iter_mut().filter(|zone| zone.rebuild.is_some()) {
         let copied_bytes = zone.chunks.map_or(0, |chunks| chunks.bytes);
         let percent = copied_bytes.saturating_mul(100).checked_div(total_bytes).unwrap_or(0).min(99);
         zone.rebuild = Some(api::Rebuild { copied_bytes, total_bytes, percent });
     }
-    let total = |counter| first.databases().map(|database| database.store.jobs().counts()[counter]).sum::<u64>();
-    status.repair.bytes_per_second = Some(total(repair::REPAIR_BYTES_PER_SECOND)).filter(|rate| *rate > 0);
-    status.repair.limit_bytes_per_second = Some(total(repair::REPAIR_LIMIT)).filter(|limit| *limit > 0);
-    // Repair cannot finish while data is unreadable, so there is no estimate.
-    if (status.repair.incomplete_blobs > 0 || status.repair.rebuilding)
-        && matches!(status.data_state(), DataState::Degraded | DataState::AtRisk | DataState::Unknown)
-    {
-        let bytes_left: u64 = status.zones.iter().filter_map(|zone| Some(total_bytes - zone.chunks?.bytes)).sum();
-        // The sizes do not show the work if one is unknown, or if all zones lack equally much.
-        let is_known = bytes_left > 0 && status.zones.iter().all(|zone| zone.chunks.is_some());
-        let known = if is_known { Some(bytes_left) } else { recently_degraded_bytes(&status) };
-        status.repair.bytes_left = Some(known.unwrap_or(bytes_left));
-        status.repair.seconds_left = known.zip(status.repair.bytes_per_second).map(|(left, rate)| left.div_ceil(rate));
-    }
-    Ok(status)
+}
+
+/// Estimates the bytes and the time until every zone is as large as the largest one, which has `total_bytes`.
+fn add_repair_estimate(status: &mut api::StoreStatus, total_bytes: u64) {
+    let size_difference: u64 = status.zones.iter().filter_map(|zone| Some(total_bytes - zone.chunks?.bytes)).sum();
+    // The sizes do not show the work if one is unknown, or if all zones lack equally much.
+    let sizes_show_work = size_difference > 0 && status.zones.iter().all(|zone| zone.chunks.is_some());
+    let bytes_left = if sizes_show_work { Some(size_difference) } else { recently_degraded_bytes(status) };
+    status.repair.bytes_left = Some(bytes_left.unwrap_or(size_difference));
+    status.repair.seconds_left = bytes_left.zip(status.repair.bytes_per_second).map(|(left, rate)| left.div_ceil(rate));
 }
 
 /// The status of an additional database, and whether that database is available.
@@ -200,8 +209,8 @@ fn slow_disks(database: &Database, zone: ZoneIndex, path: &str) -> Vec<api::Slow
     described.collect()
 }
 
-/// `wait` is the deadline for the catalog.
-async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, wait: Duration) -> api::StoreStatus {
+/// Returns the state of each zone, without what only the catalog knows, and the zones that are full.
+async fn zones_of(admin: &Admin, database: &Database) -> (Vec<api::Zone>, ZoneSet) {
     let status = database.store.status();
     let mut zones = Vec::new();
     let mut full = space::full_zones(database);
@@ -244,6 +253,12 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, w
             slow_disks: slow_disks(database, index, path),
         });
     }
+    (zones, full)
+}
+
+/// `wait` is the deadline for the catalog.
+async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, wait: Duration) -> api::StoreStatus {
+    let (mut zones, full) = zones_of(admin, database).await;
     let verdict = database.store.replicator().verdict_within(wait);
     let wrong_versions = database.audits.wrong_versions(wait);
     let (mut backlog, verdict, wrong_versions, catalog_time_lag_seconds) =

@@ -90,16 +90,14 @@ pub(crate) enum Presented<'a> {
 /// Extracts the bearer token (RFC 6750, section 2.1). The scheme is case-insensitive (RFC 9110, section 11.1).
 pub(crate) fn presented(headers: &HeaderMap) -> Presented<'_> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
-    let value = values.next();
-    let rest = values.next();
-    let Some(value) = value else { return Presented::Nothing };
-    match value.as_bytes().split_first_chunk::<7>() {
-        Some((scheme, token)) if scheme.eq_ignore_ascii_case(b"bearer ") && rest.is_none() => {
-            let token = token.trim_ascii();
-            if token.is_empty() || token.len() > TOKEN_LENGTH_MAX { Presented::Other } else { Presented::Token(token) }
-        }
-        _ => Presented::Other,
+    let Some(value) = values.next() else { return Presented::Nothing };
+    let is_repeated = values.next().is_some();
+    let Some((scheme, token)) = value.as_bytes().split_first_chunk::<7>() else { return Presented::Other };
+    if is_repeated || !scheme.eq_ignore_ascii_case(b"bearer ") {
+        return Presented::Other;
     }
+    let token = token.trim_ascii();
+    if token.is_empty() || token.len() > TOKEN_LENGTH_MAX { Presented::Other } else { Presented::Token(token) }
 }
 
 impl Authenticator {

@@ -96,13 +96,14 @@ impl TraceFilter {
         let is_operation = |name: &String| name == record.operation || name == record.origin.name();
         let lasted = |least_ms: u64| exchange.is_some_and(|exchange| exchange.duration >= Duration::from_millis(least_ms));
         let mut keys = record.key.iter().chain(record.deletions.iter().map(|deletion| &deletion.key));
+        let selects_all_keys = self.prefix.is_none() && self.key.is_none();
         self.has_tenant(record.tenant)
             && self.has_status(exchange.map(|exchange| exchange.status))
             && self.bucket.as_ref().is_none_or(is_bucket)
             && self.access_key_id.as_ref().is_none_or(is_caller)
             && (self.operations.is_empty() || self.operations.iter().any(is_operation))
             && self.min_duration_ms.is_none_or(lasted)
-            && ((self.prefix.is_none() && self.key.is_none()) || keys.any(|key| self.has_key(key)))
+            && (selects_all_keys || keys.any(|key| self.has_key(key)))
     }
 
     fn has_tenant(&self, tenant: Option<TenantId>) -> bool {

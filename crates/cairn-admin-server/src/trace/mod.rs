@@ -27,7 +27,7 @@ use self::feed::Feed;
 pub(crate) use self::filter::TraceFilter;
 #[cfg(feature = "fuzz")]
 pub(crate) use self::reader::fuzz;
-use self::relay::Relay;
+use self::relay::{Relay, Traces};
 use crate::Admin;
 
 /// How often a gateway looks for traces, and reports to them.
@@ -62,7 +62,8 @@ pub(crate) struct Tracer {
 fn has_room<'a>(running: impl Iterator<Item = &'a TraceFilter> + Clone, new: &TraceFilter) -> bool {
     let confined = running.clone().filter(|filter| filter.is_confined);
     let of_tenant = confined.clone().filter(|filter| filter.tenant == new.tenant).count();
-    running.count() < TRACES_MAX && (!new.is_confined || (confined.count() < OF_TENANTS_MAX && of_tenant < OF_A_TENANT_MAX))
+    let has_room_for_tenant = confined.count() < OF_TENANTS_MAX && of_tenant < OF_A_TENANT_MAX;
+    running.count() < TRACES_MAX && (!new.is_confined || has_room_for_tenant)
 }
 
 impl Feed {
@@ -70,6 +71,14 @@ impl Feed {
         let mut lease = self.lease.lock();
         lease.renewed = Instant::now();
         lease.queried = Some(Instant::now());
+    }
+
+    /// Renews the lease if the catalog's count of renewals has changed, which shows a query to any gateway.
+    fn observe_renewals(&self, renewals: u64) {
+        let previous = self.lease.lock().renewals.replace(renewals);
+        if previous != Some(renewals) {
+            self.lease.lock().renewed = Instant::now();
+        }
     }
 
     fn is_queried_here(&self) -> bool {
@@ -116,30 +125,32 @@ impl Tracer {
         relayed
     }
 
+    /// Creates the feeds of new samples. Returns whether it has created one.
+    fn join_samples(&self, traces: &Traces, room: usize) -> bool {
+        let mut has_joined = false;
+        for (id, listed) in traces {
+            let is_new = !self.feeds.read().contains_key(id);
+            if is_new && listed.filter.is_sample {
+                has_joined |= self.feed(id, &listed.filter, room).is_some();
+            }
+        }
+        has_joined
+    }
+
     async fn exchange(&self, relay: &Relay<'_>) -> CatalogResult<()> {
         let traces = relay.traces().await?;
         self.retain(|id, feed| traces.contains_key(id) || feed.is_queried_here());
         let room = RELAYED_ROOM / traces.len().max(1);
-        let mut feeds = Vec::new();
-        let mut batches = Vec::new();
-        let mut joins_sample = false;
-        for (id, listed) in &traces {
-            let is_new = !self.feeds.read().contains_key(id);
-            if is_new && listed.filter.is_sample {
-                joins_sample |= self.feed(id, &listed.filter, room).is_some();
-            }
-        }
         // A sample ends before this gateway's next round.
-        if joins_sample {
+        if self.join_samples(&traces, room) {
             tokio::time::sleep(sample::SPAN_MIN).await;
         }
+        let mut feeds = Vec::new();
+        let mut batches = Vec::new();
         for (id, listed) in &traces {
             let room = if listed.filter.is_confined { room.min(RELAYED_ROOM_OF_TENANT) } else { room };
             let Some(feed) = self.feed(id, &listed.filter, room) else { continue };
-            let previous_renewals = feed.lease.lock().renewals.replace(listed.renewals);
-            if previous_renewals != Some(listed.renewals) {
-                feed.lease.lock().renewed = Instant::now();
-            }
+            feed.observe_renewals(listed.renewals);
             if feed.has_expired() {
                 relay.end(id).await?;
             } else if !feed.is_queried_here() {

@@ -81,11 +81,14 @@ impl<'a> Relay<'a> {
         for _ in 0..END_ATTEMPTS_MAX {
             let found = NOTE.entries(self.0, trace.as_bytes(), &[], ENTRIES_AT_ONCE).await?;
             let Some(mut traces) = found.value.filter(|traces| traces.contains_key(trace)) else { break };
-            if found.next.is_none() {
+            // The trace stays listed until its last batches are deleted.
+            let is_last_page = found.next.is_none();
+            if is_last_page {
                 traces.remove(trace);
             }
             let deletions: EntryChanges = found.page.entries.into_iter().map(|(key, _)| (key, None)).collect();
-            if NOTE.save_entries(self.0, found.revision, &traces, None, deletions).await? && found.next.is_none() {
+            let is_saved = NOTE.save_entries(self.0, found.revision, &traces, None, deletions).await?;
+            if is_saved && is_last_page {
                 break;
             }
         }
