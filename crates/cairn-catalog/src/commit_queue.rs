@@ -94,12 +94,15 @@ impl Limit {
 impl QueueState {
     fn fill_slots(&mut self) {
         while self.running <= self.limit.now {
-            let is_full = self.running == self.limit.now;
-            let waiting = self.lines.values_mut().filter(|line| !line.waiters.is_empty() && (!is_full || line.running == 0));
-            let Some(line) = waiting.min_by_key(|line| (line.running, line.waiters.front().map(|waiter| waiter.since))) else {
-                break;
-            };
-            if line.waiters.pop_front().is_some_and(|waiter| waiter.turn.send(()).is_ok()) {
+            // The slot beyond the limit is only for a line without a running commit.
+            let is_extra_slot = self.running == self.limit.now;
+            let may_start = |line: &Line| !line.waiters.is_empty() && (!is_extra_slot || line.running == 0);
+            let candidates = self.lines.values_mut().filter(|line| may_start(line));
+            let next = candidates.min_by_key(|line| (line.running, line.waiters.front().map(|waiter| waiter.since)));
+            let Some(line) = next else { break };
+            let Some(waiter) = line.waiters.pop_front() else { break };
+            // This fails if the request was cancelled.
+            if waiter.turn.send(()).is_ok() {
                 line.running += 1;
                 self.running += 1;
             }

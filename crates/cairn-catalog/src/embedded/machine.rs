@@ -187,22 +187,23 @@ impl LogMachine {
                 has_free_space: Arc::new(AtomicBool::new(true)),
             };
             for zone in ZoneIndex::ALL {
-                loop {
-                    let incarnation = machine.log.incarnation(zone);
-                    let retirement =
-                        Command::RetireIncarnation(RetireIncarnation { zone, incarnation, spares_last_copies: false });
-                    match machine.send(retirement, None).await {
-                        // The zone's supervisor has just started a newer incarnation, which the same batch recorded in the state.
-                        Err(CatalogError::Refused(_)) if machine.log.incarnation(zone) > incarnation => {}
-                        result => {
-                            result?;
-                            break;
-                        }
-                    }
-                }
+                machine.record_incarnation(zone).await?;
             }
             Ok(machine)
         })
+    }
+
+    /// Records the zone's current incarnation in the state.
+    async fn record_incarnation(&self, zone: ZoneIndex) -> CatalogResult<()> {
+        loop {
+            let incarnation = self.log.incarnation(zone);
+            let retirement = Command::RetireIncarnation(RetireIncarnation { zone, incarnation, spares_last_copies: false });
+            match self.send(retirement, None).await {
+                // The zone's supervisor has just started a newer incarnation, which the same batch recorded in the state.
+                Err(CatalogError::Refused(_)) if self.log.incarnation(zone) > incarnation => {}
+                result => return result.map(drop),
+            }
+        }
     }
 
     /// The log.

@@ -99,6 +99,16 @@ pub(super) fn attributes(metadata: &cairn_types::ObjectMetadata, tags: &[(String
     attributes
 }
 
+/// The inverse of [`attributes`].
+fn decode_attributes(column: &[u8]) -> Result<(cairn_types::ObjectMetadata, cairn_types::records::Tags), Problem> {
+    let (&format, encoded) = column.split_first().ok_or(Problem::Short)?;
+    if format != ATTRIBUTES_FORMAT {
+        return Err(Problem::Format(format));
+    }
+    let mut rest = Bytes::copy_from_slice(encoded);
+    Ok((Field::read(&mut rest)?, Field::read(&mut rest)?))
+}
+
 /// The concatenated ids of the extents' blobs; `None` if an extent is inline.
 fn blob_ids(extents: &[Extent]) -> Option<Vec<u8>> {
     let mut ids = Vec::with_capacity(extents.len() * 16);
@@ -240,16 +250,8 @@ impl VersionColumns {
             }
             _ => return Err(corrupt("a body")),
         };
-        let mut rest = Bytes::copy_from_slice(self.attributes.as_deref().unwrap_or_default());
-        let mut read = || {
-            match rest.first() {
-                Some(&ATTRIBUTES_FORMAT) => drop(rest.split_to(1)),
-                Some(other) => return Err(Problem::Format(*other)),
-                None => return Err(Problem::Short),
-            }
-            Ok((Field::read(&mut rest)?, Field::read(&mut rest)?))
-        };
-        let (metadata, tags) = read().map_err(|problem| CatalogError::Corrupt(format!("a version's attributes: {problem}")))?;
+        let (metadata, tags) = decode_attributes(self.attributes.as_deref().unwrap_or_default())
+            .map_err(|problem| CatalogError::Corrupt(format!("a version's attributes: {problem}")))?;
         let lock = self.object_lock.as_deref().map(|bytes| decode(bytes, "a lock")).transpose()?;
         Ok(VersionRow::Version(VersionRecord { summary, details: VersionDetails { body, metadata, tags, lock } }))
     }

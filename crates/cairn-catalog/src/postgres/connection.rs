@@ -524,35 +524,41 @@ pub(super) fn hosts(settings: &PostgresSettings) -> Result<Vec<Config>, Failure>
         if let Some(port) = ports.get(index).or_else(|| ports.first()) {
             config.port(*port);
         }
-        if let Some(user) = all.get_user() {
-            config.user(user);
-        }
-        if let Some(password) = settings.connection.password().map(str::as_bytes).or_else(|| all.get_password()) {
-            config.password(password);
-        }
-        if let Some(database) = all.get_dbname() {
-            config.dbname(database);
-        }
-        // Start-up options apply to the first statements and override the defaults of roles and databases. The administrator may
-        // override `enable_seqscan`. It is off because plans are cached, and a small table may soon be large.
-        let options = all.get_options().unwrap_or_default();
-        config
-            .options(format!("-c enable_seqscan=off {options} -c default_transaction_read_only=off -c statement_timeout=0"))
-            .application_name(all.get_application_name().unwrap_or("cairn"))
-            .ssl_mode(ssl_mode)
-            .channel_binding(all.get_channel_binding())
-            .keepalives(all.get_keepalives())
-            // Detects a connection that a firewall has dropped in seconds instead of 15 minutes. The connection string overrides
-            // these.
-            .tcp_user_timeout(all.get_tcp_user_timeout().copied().unwrap_or(TCP_USER_TIMEOUT))
-            .keepalives_idle(if is_set("keepalives_idle") { all.get_keepalives_idle() } else { KEEPALIVES_IDLE })
-            .keepalives_interval(all.get_keepalives_interval().unwrap_or(KEEPALIVES_INTERVAL))
-            .keepalives_retries(all.get_keepalives_retries().unwrap_or(KEEPALIVES_RETRIES))
-            .connect_timeout(all.get_connect_timeout().copied().unwrap_or(settings.connect_wait_max))
-            .target_session_attrs(TargetSessionAttrs::ReadWrite);
+        config.ssl_mode(ssl_mode);
+        add_common_options(&mut config, &all, settings);
         hosts.push(config);
     }
     if hosts.is_empty() { Err(refused().into()) } else { Ok(hosts) }
+}
+
+/// Adds the login and the options that all hosts of the `parsed` connection string share.
+fn add_common_options(config: &mut Config, parsed: &Config, settings: &PostgresSettings) {
+    if let Some(user) = parsed.get_user() {
+        config.user(user);
+    }
+    if let Some(password) = settings.connection.password().map(str::as_bytes).or_else(|| parsed.get_password()) {
+        config.password(password);
+    }
+    if let Some(database) = parsed.get_dbname() {
+        config.dbname(database);
+    }
+    // Start-up options apply to the first statements and override the defaults of roles and databases. The administrator may
+    // override `enable_seqscan`. It is off because plans are cached, and a small table may soon be large.
+    let options = parsed.get_options().unwrap_or_default();
+    let has_keepalives_idle = settings.connection.reveal().contains("keepalives_idle");
+    config
+        .options(format!("-c enable_seqscan=off {options} -c default_transaction_read_only=off -c statement_timeout=0"))
+        .application_name(parsed.get_application_name().unwrap_or("cairn"))
+        .channel_binding(parsed.get_channel_binding())
+        .keepalives(parsed.get_keepalives())
+        // Detects a connection that a firewall has dropped in seconds instead of 15 minutes. The connection string overrides
+        // these.
+        .tcp_user_timeout(parsed.get_tcp_user_timeout().copied().unwrap_or(TCP_USER_TIMEOUT))
+        .keepalives_idle(if has_keepalives_idle { parsed.get_keepalives_idle() } else { KEEPALIVES_IDLE })
+        .keepalives_interval(parsed.get_keepalives_interval().unwrap_or(KEEPALIVES_INTERVAL))
+        .keepalives_retries(parsed.get_keepalives_retries().unwrap_or(KEEPALIVES_RETRIES))
+        .connect_timeout(parsed.get_connect_timeout().copied().unwrap_or(settings.connect_wait_max))
+        .target_session_attrs(TargetSessionAttrs::ReadWrite);
 }
 
 /// Returns the first attempt that succeeds. If all fail, returns an error that an administrator must resolve, or else every

@@ -80,14 +80,14 @@ pub async fn examine(
     for (location, waived) in locations.iter_mut().zip(waived) {
         location.mount_waived = waived;
     }
-    let (probed, remembered) = probe_all(&locations, Default::default(), PROBE_TIMEOUT).await;
+    let (probed, was_mount_point) = probe_all(&locations, Default::default(), PROBE_TIMEOUT).await;
     for zone in ZoneIndex::ALL.into_iter().filter(|zone| waived[zone.get()]) {
         let name = &names[zone.get()];
         let path = locations[zone.get()].path.display();
         if environment.disk.is_mount_point(&locations[zone.get()].path).await.unwrap_or(false) {
             return refuse(format!("{name}: {path} is a mount point, so it does not need to be adopted."));
         }
-        if !remembered[zone.get()] {
+        if !was_mount_point[zone.get()] {
             return refuse(format!(
                 "{name}: {path} was not a mount point when it was last used, so it does not need to be adopted."
             ));
@@ -101,8 +101,19 @@ pub async fn examine(
         }
         Start::Form { .. } => return refuse("These directories do not hold an initialized store.".to_owned()),
     };
+    let zones = adopted_zones(&names, &roles, &probed, waived)?;
+    Ok(Adoption { environment: environment.clone(), locations, probed, zones })
+}
+
+/// Returns the contents of the `waived` zones. Fails unless every zone votes, or is waived and empty.
+fn adopted_zones(
+    names: &[ZoneName; ZONE_COUNT],
+    roles: &[Role; ZONE_COUNT],
+    probed: &[Probed; ZONE_COUNT],
+    waived: [bool; ZONE_COUNT],
+) -> Result<Vec<(ZoneIndex, Adopted)>, NotAdopted> {
     let mut zones = Vec::new();
-    let mut message = Vec::new();
+    let mut problems = Vec::new();
     for zone in ZoneIndex::ALL {
         let name = &names[zone.get()];
         let found = &probed[zone.get()].found;
@@ -114,18 +125,18 @@ pub async fn examine(
             }
             (Role::Voter, _) => {}
             (_, Found::Empty) if waived[zone.get()] => zones.push((zone, Adopted::Empty)),
-            (Role::Diverged(_), _) => message.push(format!("\n  {name}: {DIVERGED}")),
+            (Role::Diverged(_), _) => problems.push(format!("\n  {name}: {DIVERGED}")),
             (Role::Lost(reason) | Role::RebuildCatalog(reason) | Role::Out(reason), _) => {
-                message.push(format!("\n  {name}: {reason}"));
+                problems.push(format!("\n  {name}: {reason}"));
             }
         }
     }
-    if !message.is_empty() {
+    if !problems.is_empty() {
         let why = "A zone can be adopted only if all three zones are present, intact and consistent with each other. Otherwise Cairn \
                    cannot verify that the directory is up to date.";
-        return refuse(format!("{why}{}\n", message.concat()));
+        return refuse(format!("{why}{}\n", problems.concat()));
     }
-    Ok(Adoption { environment: environment.clone(), locations, probed, zones })
+    Ok(zones)
 }
 
 impl Adoption {

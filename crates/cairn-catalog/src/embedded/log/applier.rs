@@ -195,6 +195,7 @@ async fn handle(
     notify: &(impl Fn(ApplierEvent) + Send + Sync),
 ) -> Result<bool, Ended> {
     let Request::TakeOver(index, request) = request else { return Ok(false) };
+    // A queued request supersedes this one.
     if requests.is_empty() {
         take_over(parts, index, requests).await?;
         notify(ApplierEvent::TakenOver { request, applied: applied_index(parts) });
@@ -247,7 +248,7 @@ async fn apply_up_to(parts: &Parts, index: u64) -> Result<bool, Ended> {
         match parts.state.apply(&gathered, position) {
             // A late call from the sequencer has applied them in the meantime.
             Err(KeyValueError::OutOfOrder { .. }) if applied_index(parts) > applied => {}
-            applied => applied.map_err(|error| Ended::by(&error))?,
+            result => result.map_err(|error| Ended::by(&error))?,
         }
         parts.applying.fetch_add(1, Ordering::Relaxed);
         parts.progress.fetch_add(1, Ordering::Relaxed);

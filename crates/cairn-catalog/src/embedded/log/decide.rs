@@ -83,23 +83,11 @@ pub const DIVERGED: &str = "its history is not that of the other zones; it may b
 
 /// Decides what startup does. `names` are the configured zones.
 #[must_use]
-#[allow(clippy::match_same_arms, reason = "one line per case")]
 pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> Start {
     let mut found = found.clone();
     refuse_foreign_zones(names, &mut found);
     let identities: Vec<&Identity> = found.iter().filter_map(Found::identity).collect();
-    let forming = |found: &Found| matches!(found, Found::Empty) || found.is_in_state(ZoneState::Forming);
-    if found.iter().all(forming) {
-        return Start::Form { store: identities.first().map(|identity| identity.store) };
-    }
-    // Some zones are initialized, others are not, and none has a batch: initialization was interrupted in its second phase.
-    // A later incarnation without a batch is waiting for the history that an administrator chose.
-    let young = |found: &Found| found.member().is_some_and(|member| member.last.index == 0 && member.identity.incarnation.0 == 1);
-    // Every quorum includes one of any two zones. If two zones hold no batch, nothing was acknowledged, so a wiped zone held
-    // nothing either. A single zone proves this only while it is still initializing.
-    let proof = |found: &Found| young(found) || found.is_in_state(ZoneState::Forming);
-    let nothing_was_acknowledged = found.iter().filter(|found| proof(found)).count() >= 2;
-    if found.iter().all(|found| young(found) || forming(found)) && found.iter().any(forming) && nothing_was_acknowledged {
+    if needs_initialization(&found) {
         return Start::Form { store: identities.first().map(|identity| identity.store) };
     }
     let Some(store) = identities.first().map(|identity| identity.store) else {
@@ -110,17 +98,7 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
     let loser = if let Resolution::Loser(zone, keep) = resolution { Some((zone, keep)) } else { None };
     let diverged = loser.map(|(zone, _)| zone);
     let lost = ZoneIndex::ALL.map(|zone| lost_data(&found, zone, diverged));
-    let mut voters: Vec<(ZoneIndex, &Member)> = Vec::new();
-    for zone in ZoneIndex::ALL {
-        if lost[zone.get()].is_some() || diverged == Some(zone) {
-            continue;
-        }
-        if let Some(member) = found[zone.get()].member()
-            && (member.identity.state == ZoneState::Formed || !holds(Rule::L8))
-        {
-            voters.push((zone, member));
-        }
-    }
+    let voters = find_voters(&found, &lost, diverged);
     let newest = voters.iter().max_by_key(|(_, member)| rank(member.last)).map(|(zone, _)| *zone);
     let source = if voters.len() >= 2 { newest } else { None };
     let histories = if resolution == Resolution::Ambiguous { logs.histories() } else { Vec::new() };
@@ -146,19 +124,63 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
     let promised = identities.iter().map(|identity| identity.promise).max().unwrap_or(0);
     let written = voters.iter().map(|(_, member)| member.last.epoch).max().unwrap_or(0);
     let epoch = if holds(Rule::L2) { promised.max(written) + 1 } else { written + 1 };
-    let mut roles = ZoneIndex::ALL.map(|zone| match (&found[zone.get()], &lost[zone.get()]) {
-        (_, Some(reason)) => Role::Lost(reason.clone()),
-        (Found::Member(member), None) if member.identity.state == ZoneState::Formed => Role::Voter,
-        (Found::Member(_), None) => Role::RebuildCatalog("its initialization was not finished".to_owned()),
-        (Found::Voteless(_, reason), None) => Role::RebuildCatalog(reason.clone()),
-        (Found::Empty, None) => Role::Lost("its directory is empty".to_owned()),
-        (Found::DataLost(reason), None) => Role::Lost(reason.clone()),
-        (Found::Offline(reason) | Found::Refused(reason), None) => Role::Out(reason.clone()),
+    let mut roles = ZoneIndex::ALL.map(|zone| match &lost[zone.get()] {
+        Some(reason) => Role::Lost(reason.clone()),
+        None => role_of(&found[zone.get()]),
     });
     if let Some((zone, keep)) = loser {
         roles[zone.get()] = Role::Diverged(keep);
     }
     Start::Serve { store, source, epoch, roles }
+}
+
+/// Whether the store is new, or its initialization was interrupted before anything was acknowledged (L8).
+fn needs_initialization(found: &[Found; ZONE_COUNT]) -> bool {
+    let forming = |found: &Found| matches!(found, Found::Empty) || found.is_in_state(ZoneState::Forming);
+    if found.iter().all(forming) {
+        return true;
+    }
+    // Some zones are initialized, others are not, and none has a batch: initialization was interrupted in its second phase.
+    // A later incarnation without a batch is waiting for the history that an administrator chose.
+    let young = |found: &Found| found.member().is_some_and(|member| member.last.index == 0 && member.identity.incarnation.0 == 1);
+    let was_interrupted = found.iter().all(|found| young(found) || forming(found)) && found.iter().any(forming);
+    // Every quorum includes one of any two zones. If two zones hold no batch, nothing was acknowledged, so a wiped zone held
+    // nothing either. A single zone proves this only while it is still initializing.
+    let proof = |found: &Found| young(found) || found.is_in_state(ZoneState::Forming);
+    let nothing_was_acknowledged = found.iter().filter(|found| proof(found)).count() >= 2;
+    was_interrupted && nothing_was_acknowledged
+}
+
+/// The initialized zones that have neither lost data nor diverged.
+fn find_voters<'found>(
+    found: &'found [Found; ZONE_COUNT],
+    lost: &[Option<String>; ZONE_COUNT],
+    diverged: Option<ZoneIndex>,
+) -> Vec<(ZoneIndex, &'found Member)> {
+    let mut voters = Vec::new();
+    for zone in ZoneIndex::ALL {
+        if lost[zone.get()].is_some() || diverged == Some(zone) {
+            continue;
+        }
+        if let Some(member) = found[zone.get()].member()
+            && (member.identity.state == ZoneState::Formed || !holds(Rule::L8))
+        {
+            voters.push((zone, member));
+        }
+    }
+    voters
+}
+
+/// The role of a zone that the other zones' marks do not contradict.
+fn role_of(found: &Found) -> Role {
+    match found {
+        Found::Member(member) if member.identity.state == ZoneState::Formed => Role::Voter,
+        Found::Member(_) => Role::RebuildCatalog("its initialization was not finished".to_owned()),
+        Found::Voteless(_, reason) => Role::RebuildCatalog(reason.clone()),
+        Found::Empty => Role::Lost("its directory is empty".to_owned()),
+        Found::DataLost(reason) => Role::Lost(reason.clone()),
+        Found::Offline(reason) | Found::Refused(reason) => Role::Out(reason.clone()),
+    }
 }
 
 /// Marks zones as refused if they have the wrong name or belong to another store than the majority (L9).

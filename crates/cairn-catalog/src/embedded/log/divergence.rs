@@ -42,12 +42,17 @@ impl Evidence {
             return None;
         }
         let was_brought_here = self.quorum_is_in_place && !self.is_in_place;
-        match (self.committed, self.changed) {
-            (Includes::Yes, _) => Some(Keep::Nothing),
-            (_, Includes::Yes) => Some(Keep::Catalog),
-            (Includes::Unknown, Includes::Unknown) => Some(if was_brought_here { Keep::Catalog } else { Keep::Everything }),
-            _ => was_brought_here.then_some(Keep::Everything),
+        if self.committed == Includes::Yes {
+            return Some(Keep::Nothing);
         }
+        if self.changed == Includes::Yes {
+            return Some(Keep::Catalog);
+        }
+        let is_trimmed = self.committed == Includes::Unknown && self.changed == Includes::Unknown;
+        if is_trimmed {
+            return Some(if was_brought_here { Keep::Catalog } else { Keep::Everything });
+        }
+        if was_brought_here { Some(Keep::Everything) } else { None }
     }
 }
 
@@ -152,6 +157,7 @@ impl<'found> Logs<'found> {
     pub(super) fn histories(&self) -> Vec<History> {
         let agreeing = self.pairs().filter(|(older, newer)| !self.conflict(*older, *newer));
         let mut groups: Vec<Vec<Log<'_>>> = agreeing.map(|(older, newer)| vec![newer, older]).collect();
+        // If all three pairs agree, the zones are one group.
         if groups.len() == ZONE_COUNT {
             groups = vec![self.0.iter().rev().copied().collect()];
         }

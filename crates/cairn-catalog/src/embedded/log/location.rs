@@ -153,11 +153,8 @@ impl Location {
         let exists = !matches!(inspection, Inspection::Empty { exists: false });
         let records_mount_point = matches!(&inspection, Inspection::Identity(identity) if identity.mount_points[self.zone.get()]);
         let disk = &*self.environment.disk;
-        if (was_mount_point || records_mount_point)
-            && !self.mount_waived
-            && holds(Rule::L9)
-            && !(exists && disk.is_mount_point(&self.path).await?)
-        {
+        let needs_mount = (was_mount_point || records_mount_point) && !self.mount_waived && holds(Rule::L9);
+        if needs_mount && !(exists && disk.is_mount_point(&self.path).await?) {
             let reason =
                 "its file system is not mounted: the directory used to be a mount point and is now on its parent's file system";
             return only(Found::Refused(reason.to_owned()));
@@ -180,8 +177,8 @@ impl Location {
             return only(Found::Voteless(Box::new(identity), "it is another zone or belongs to another store".to_owned()));
         }
         let is_in_place = identity.has_origin(lock, &self.path);
-        if lock.is_some() && identity.origin.is_some() && !is_in_place && disk.metadata(&self.path.join("lock")).await?.links > 1
-        {
+        let may_be_copy = lock.is_some() && identity.origin.is_some() && !is_in_place;
+        if may_be_copy && disk.metadata(&self.path.join("lock")).await?.links > 1 {
             let reason = "it is a copy made of hard links, so writing to it would change the original. Copy it with `cp -a`";
             return only(Found::Refused(reason.to_owned()));
         }

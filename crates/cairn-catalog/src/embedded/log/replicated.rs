@@ -7,7 +7,7 @@ use std::time::Duration;
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::{Identity, Keep, Origin};
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::{Incarnation, StoreFormat, StoreId, ZoneIndex};
+use cairn_types::{Incarnation, StoreFormat, StoreId, ZoneIndex, ZoneName};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -174,7 +174,7 @@ impl<M: Machine> Replicated<M> {
     }
 
     /// Waits for two zones to agree. Times out only if there is no progress, however long a copy takes.
-    async fn establish(&self, source: ZoneIndex, others_can: bool, stuck_after: Duration) -> Established {
+    async fn establish(&self, source: ZoneIndex, others_are_quorum: bool, stuck_after: Duration) -> Established {
         let mut furthest_batch = [0; ZONE_COUNT];
         let mut furthest_rows = [0; ZONE_COUNT];
         let mut progressed_at = Instant::now();
@@ -200,9 +200,10 @@ impl<M: Machine> Replicated<M> {
                     source_waits_since = Instant::now();
                     None
                 }
-                _ => (source_waits_since.elapsed() >= stuck_after).then(|| "it does not respond".to_owned()),
+                _ if source_waits_since.elapsed() >= stuck_after => Some("it does not respond".to_owned()),
+                _ => None,
             };
-            if others_can && let Some(reason) = stuck {
+            if others_are_quorum && let Some(reason) = stuck {
                 return Established::WithoutSource(reason);
             }
             if progressed_at.elapsed() >= ESTABLISH_TIMEOUT {
@@ -432,28 +433,33 @@ impl Decided {
                 Err(reason) => roles[index] = Role::Out(reason),
             }
         }
-        // Zones that an administrator has emptied for another history have a later incarnation than their own logs record.
-        let is_waiting = |history: &Base| {
-            let incarnations = ready.iter().map(|ready| ready.as_ref().map(|(directory, _)| directory.identity().incarnation.0));
-            incarnations.zip(history.marks).any(|(incarnation, mark)| incarnation > Some(mark.incarnation))
-        };
-        match newest(&ready) {
-            Some((_, history)) if is_waiting(&history) => {
-                Err(StartError::Failed("only one zone holds the chosen history so far, and it is not available".to_owned()))
-            }
-            Some((source, history)) if ready.iter().flatten().count() >= 2 => {
-                Ok(Self { store, epoch, source, history, roles, probed, ready, mount_points })
-            }
-            _ => {
-                let reason = |(name, role): (_, &Role)| match role {
-                    Role::Out(reason) | Role::Lost(reason) | Role::RebuildCatalog(reason) => Some(format!("{name}: {reason}")),
-                    Role::Voter | Role::Diverged(_) => None,
-                };
-                let reasons: Vec<String> = names.iter().zip(&roles).filter_map(reason).collect();
-                Err(StartError::Failed(format!("the new epoch could not be promised in two zones: {}", reasons.join("; "))))
-            }
+        let Some((source, history)) = newest(&ready) else { return Err(too_few_promises(names, &roles)) };
+        if awaits_chosen_history(&ready, &history) {
+            return Err(StartError::Failed("only one zone holds the chosen history so far, and it is not available".to_owned()));
+        }
+        if ready.iter().flatten().count() < 2 {
+            return Err(too_few_promises(names, &roles));
+        }
+        Ok(Self { store, epoch, source, history, roles, probed, ready, mount_points })
+    }
+}
+
+/// Zones that an administrator has emptied for another history have a later incarnation than their own logs record.
+fn awaits_chosen_history(ready: &[Option<Ready>; ZONE_COUNT], history: &Base) -> bool {
+    ready.iter().zip(history.marks).any(|(zone, mark)| {
+        let Some((directory, _)) = zone else { return false };
+        directory.identity().incarnation.0 > mark.incarnation
+    })
+}
+
+fn too_few_promises(names: &[ZoneName; ZONE_COUNT], roles: &[Role; ZONE_COUNT]) -> StartError {
+    let mut reasons = Vec::new();
+    for (name, role) in names.iter().zip(roles) {
+        if let Role::Out(reason) | Role::Lost(reason) | Role::RebuildCatalog(reason) = role {
+            reasons.push(format!("{name}: {reason}"));
         }
     }
+    StartError::Failed(format!("the new epoch could not be promised in two zones: {}", reasons.join("; ")))
 }
 
 fn first_task(found: &Found, ready: Option<Ready>, role: Role) -> Task {

@@ -364,9 +364,7 @@ impl<M: Machine> Sequencer<M> {
     }
 
     fn unlink(&mut self, zone: ZoneIndex, reason: Ended) {
-        let Some(link) = self.links[zone.get()].take() else {
-            return;
-        };
+        let Some(link) = self.links[zone.get()].take() else { return };
         // Other tasks may still hold handles to the worker, and the zone can be reopened only after it has stopped.
         link.worker.close();
         self.shared.copies.set_linked(zone, None);
@@ -408,9 +406,7 @@ impl<M: Machine> Sequencer<M> {
     }
 
     fn handle_report(&mut self, zone: ZoneIndex, number: u64, report: LogReport) {
-        let Some(link) = self.links[zone.get()].as_mut().filter(|link| link.number == number) else {
-            return;
-        };
+        let Some(link) = self.links[zone.get()].as_mut().filter(|link| link.number == number) else { return };
         match report {
             LogReport::Durable(index) => {
                 link.durable = index;
@@ -465,11 +461,9 @@ impl<M: Machine> Sequencer<M> {
         // Prefer a zone that has not hung, then the one with the longest durable log, because only durable batches can be
         // applied.
         let rank = |link: &Link| (Reverse(link.failed_over_at), link.durable, Reverse(link.number));
-        let voting = |zone: &ZoneIndex| self.links[zone.get()].as_ref().filter(|link| link.votes).map(rank);
-        let candidate = ZoneIndex::ALL.into_iter().filter(|zone| voting(zone).is_some());
-        let Some(zone) = candidate.max_by_key(|zone| (voting(zone), Reverse(zone.get()))) else {
-            return;
-        };
+        let linked = ZoneIndex::ALL.into_iter().filter_map(|zone| Some((zone, self.links[zone.get()].as_ref()?)));
+        let voting = linked.filter(|(_, link)| link.votes);
+        let Some((zone, _)) = voting.max_by_key(|(zone, link)| (rank(link), Reverse(zone.get()))) else { return };
         self.request_takeover(zone, Instant::now());
     }
 
@@ -614,28 +608,7 @@ impl<M: Machine> Sequencer<M> {
         let mut rest = commands.split_off(evaluated.outcomes.len().min(commands.len()));
         let refused = if evaluated.command_failed && !rest.is_empty() { Some(rest.remove(0)) } else { None };
         self.requeue(rest, Vec::new());
-        let mut releases: Vec<Release> = Vec::new();
-        let mut ended = Vec::new();
-        let mut marks = self.marks;
-        for (zone, incarnation, reply) in retirements {
-            let mark = &mut marks[zone.get()];
-            if mark.incarnation == incarnation.0 {
-                if ended.len() == evaluated.retired {
-                    // The state could not be read. The caller sees its reply channel close.
-                    continue;
-                }
-                let next = Incarnation(incarnation.0 + 1);
-                mark.incarnation = next.0;
-                mark.log_index = 0;
-                mark.segment_position = 0;
-                *self.shared.incarnations[zone.get()].lock() = IncarnationState { incarnation: next, segment_position: 0 };
-                ended.push((zone, next));
-            }
-            let now = Incarnation(mark.incarnation);
-            releases.push(Box::new(move |result| {
-                let _ = reply.send(result.map(|()| now));
-            }));
-        }
+        let (marks, ended, mut releases) = self.end_incarnations(retirements, evaluated.retired);
         for ((_, reply), outcome) in commands.into_iter().zip(evaluated.outcomes) {
             releases.push(Box::new(move |result: Result<(), Unavailable>| {
                 let _ = reply.send(result.map(|()| outcome));
@@ -663,15 +636,43 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
+    /// Ends the `retired` incarnations that the batch records. Returns the new marks, the next incarnations and the replies.
+    fn end_incarnations(&self, queued: Vec<Retirement>, retired: usize) -> (Marks, Vec<(ZoneIndex, Incarnation)>, Vec<Release>) {
+        let mut releases: Vec<Release> = Vec::new();
+        let mut ended = Vec::new();
+        let mut marks = self.marks;
+        for (zone, incarnation, reply) in queued {
+            let mark = &mut marks[zone.get()];
+            if mark.incarnation == incarnation.0 {
+                if ended.len() == retired {
+                    // The state could not be read. The caller sees its reply channel close.
+                    continue;
+                }
+                let next = Incarnation(incarnation.0 + 1);
+                mark.incarnation = next.0;
+                mark.log_index = 0;
+                mark.segment_position = 0;
+                *self.shared.incarnations[zone.get()].lock() = IncarnationState { incarnation: next, segment_position: 0 };
+                ended.push((zone, next));
+            }
+            let now = Incarnation(mark.incarnation);
+            releases.push(Box::new(move |result| {
+                let _ = reply.send(result.map(|()| now));
+            }));
+        }
+        (marks, ended, releases)
+    }
+
     /// Handles commands that are too large for one batch: retries with half of them, and rejects a single command that is too
     /// large.
     fn split_batch(&mut self, mut commands: Vec<Waiting<M>>, retirements: Vec<Retirement>, evaluated: usize, reason: &str) {
+        if evaluated == 0 && !retirements.is_empty() {
+            self.commands_max = None;
+            tracing::error!(%reason, "cannot retire a zone's incarnation");
+            return self.requeue(commands, Vec::new());
+        }
         if evaluated > 1 || !retirements.is_empty() {
-            self.commands_max = (evaluated > 0).then_some(evaluated / 2);
-            if evaluated == 0 {
-                tracing::error!(%reason, "cannot retire a zone's incarnation");
-                return self.requeue(commands, Vec::new());
-            }
+            self.commands_max = Some(evaluated / 2);
         } else if !commands.is_empty() {
             let (_, reply) = commands.remove(0);
             let _ = reply.send(Err(Unavailable::Refused(reason.to_owned())));
@@ -716,9 +717,7 @@ impl<M: Machine> Sequencer<M> {
         self.in_flight = Some(InFlight { batch: batch.clone(), writes, releases, committed: false });
         let oldest_kept = self.recent.front().map_or(0, |batch| batch.position.index);
         for zone in ZoneIndex::ALL {
-            let Some(link) = self.links[zone.get()].as_mut() else {
-                continue;
-            };
+            let Some(link) = self.links[zone.get()].as_mut() else { continue };
             link.waiting_since.get_or_insert_with(Instant::now);
             if link.durable + 1 < oldest_kept {
                 self.unlink(zone, Ended::Offline("it lags too far behind".to_owned()));

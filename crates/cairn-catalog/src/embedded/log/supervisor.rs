@@ -34,8 +34,9 @@ use super::events::{Event, History, Linked, Linking, Machine, Reply, Shared};
 use super::found::{Found, behind_mark};
 use super::location::{Location, Probed};
 use super::mounts;
+use super::spares::Spares;
 use super::worker::{LogReport, LogWorker};
-use super::zone_log::{OpenError, ZoneLog};
+use super::zone_log::{LogFound, OpenError, ZoneLog};
 use crate::embedded::keyvalue::{KeyValue, KeyValueEngine, KeyValueError};
 
 /// A zone's published status.
@@ -142,32 +143,11 @@ impl<M: Machine> Supervisor<M> {
             if self.events.is_closed() {
                 return;
             }
-            let mut rebuild = None;
-            match result {
-                Ok(Ended::Retired(next)) => {
-                    rebuild = Some(Task::NewIncarnation("its segments have lost data".to_owned(), Some(next), Keep::Nothing));
-                }
-                Ok(Ended::Offline(reason)) => {
-                    if began.elapsed() >= backoff.max {
-                        // It was healthy until now, so reset the backoff.
-                        pause = backoff.min;
-                    }
-                    self.publish(ZonePhase::Offline(reason), None);
-                }
-                Err(Failure::Retry(reason)) if reason.is_empty() => {}
-                Err(Failure::Retry(reason)) => {
-                    self.publish(ZonePhase::Offline(reason), None);
-                }
-                Err(Failure::NewCatalog(reason)) => rebuild = Some(Task::NewCatalog(reason)),
-                Ok(Ended::Spared(reason)) => rebuild = Some(Task::Refresh(reason, Old::Usable)),
-                Ok(Ended::StateLost(reason)) | Err(Failure::StateLost(reason)) => {
-                    rebuild = Some(Task::Refresh(reason, Old::Useless));
-                }
-                Err(Failure::TooFarBehind) => {
-                    rebuild = Some(Task::Refresh("the other zones' logs no longer hold what it missed".to_owned(), Old::Useless));
-                }
+            if matches!(result, Ok(Ended::Offline(_))) && began.elapsed() >= backoff.max {
+                // It was healthy until now, so reset the backoff.
+                pause = backoff.min;
             }
-            task = if let Some(task) = rebuild {
+            task = if let Some(task) = self.handle_result(result) {
                 task
             } else {
                 self.directory = None;
@@ -178,6 +158,27 @@ impl<M: Machine> Supervisor<M> {
                 pause = backoff.after(pause);
                 self.probe().await
             };
+        }
+    }
+
+    /// Returns the rebuild that a task's result calls for. Without one, the zone is probed again after the backoff.
+    fn handle_result(&mut self, result: Result<Ended, Failure>) -> Option<Task> {
+        match result {
+            // `Task::Reprobe` has already published its phase.
+            Err(Failure::Retry(reason)) if reason.is_empty() => None,
+            Ok(Ended::Offline(reason)) | Err(Failure::Retry(reason)) => {
+                self.publish(ZonePhase::Offline(reason), None);
+                None
+            }
+            Ok(Ended::Retired(next)) => {
+                Some(Task::NewIncarnation("its segments have lost data".to_owned(), Some(next), Keep::Nothing))
+            }
+            Err(Failure::NewCatalog(reason)) => Some(Task::NewCatalog(reason)),
+            Ok(Ended::Spared(reason)) => Some(Task::Refresh(reason, Old::Usable)),
+            Ok(Ended::StateLost(reason)) | Err(Failure::StateLost(reason)) => Some(Task::Refresh(reason, Old::Useless)),
+            Err(Failure::TooFarBehind) => {
+                Some(Task::Refresh("the other zones' logs no longer hold what it missed".to_owned(), Old::Useless))
+            }
         }
     }
 
@@ -230,9 +231,14 @@ impl<M: Machine> Supervisor<M> {
         if let Some(reason) = lost {
             return Task::NewIncarnation(reason, None, Keep::Nothing);
         }
+        self.open_probed(found, log).await
+    }
+
+    /// Opens the log of a zone that belongs to the store's history and has not lost its data.
+    async fn open_probed(&mut self, found: Found, log: Option<LogFound>) -> Task {
         match (found, log) {
-            (Found::Member(found), Some(log)) => {
-                match self.location.take(&found.identity, self.lock.clone(), log, self.trusted_index).await {
+            (Found::Member(member), Some(log)) => {
+                match self.location.take(&member.identity, self.lock.clone(), log, self.trusted_index).await {
                     Ok((directory, log)) => {
                         self.lock = Some(directory.lock().clone());
                         self.committed_index = self.committed_index.min(log.last().index);
@@ -388,7 +394,7 @@ impl<M: Machine> Supervisor<M> {
         durable: &mut watch::Receiver<u64>,
         state: Arc<dyn KeyValue>,
         has_vote: bool,
-        spares: Arc<super::spares::Spares>,
+        spares: Arc<Spares>,
     ) -> Result<Ended, Failure> {
         let zone = self.location.zone;
         let number = self.link;
@@ -411,7 +417,7 @@ impl<M: Machine> Supervisor<M> {
         let applier_ended = self.spawn_worker("apply", running);
         let applied = state.applied();
         let result = async {
-            let mut ended = loop {
+            let ended = loop {
                 self.catch_up(worker, last, durable).await?;
                 if let Some(applied) = applied.filter(|applied| applied.index > 0)
                     && !matches_log(applied, &self.history().await?, worker).await?
@@ -434,54 +440,9 @@ impl<M: Machine> Supervisor<M> {
                 }
             };
             if !has_vote {
-                // L7: once the identity gives the zone a vote, a restart relies on its log, so the log must be complete first.
-                let committed = self.history().await?.last.index;
-                let failed = |_| Failure::Retry("its log failed".to_owned());
-                durable.wait_for(|index| *index >= committed).await.map_err(failed)?;
-                directory.update(|identity| identity.state = ZoneState::Formed).await?;
-                self.events.send(Event::Vote(zone, number)).map_err(gone)?;
-                self.events.send(Event::Hold(zone, None)).map_err(gone)?;
+                self.start_voting(directory, durable).await?;
             }
-            self.location.check_mount(&self.mount_points).await?;
-            let mut known = self.mount_points.subscribe();
-            let mount_points = *known.borrow_and_update();
-            directory.update(|identity| identity.mount_points = mount_points).await?;
-            self.publish(ZonePhase::Voting, Some(directory.clone()));
-            let making_spares = async {
-                if let Err(error) = spares.run().await {
-                    tracing::warn!(%error, "cannot preallocate log files; continuing without them");
-                }
-                std::future::pending::<()>().await;
-            };
-            let probing = async {
-                // L6 for an idle zone: notice a missing directory even if nothing is written.
-                loop {
-                    tokio::time::sleep(self.settings.check_interval).await;
-                    if let Err(error) = directory.check_present().await {
-                        return error.to_string();
-                    }
-                    self.shared.copies.save_marker(zone, directory).await;
-                }
-            };
-            let participation = async {
-                tokio::select! {
-                    biased;
-                    reason = &mut ended => Ok(reason.unwrap_or_else(|_| Ended::Offline("the service is stopping".to_owned()))),
-                    reason = probing => {
-                        let _ = self.events.send(Event::Unlink(zone, number, Ended::Offline(reason.clone())));
-                        Ok(Ended::Offline(reason))
-                    }
-                    () = making_spares => Ok(Ended::Offline(String::new())),
-                }
-            };
-            mounts::recording(
-                directory,
-                known,
-                self.shared.format.subscribe(),
-                self.shared.is_in_place.subscribe(),
-                participation,
-            )
-            .await
+            self.stay_linked(directory, spares, ended).await
         }
         .await;
         if result.is_err() {
@@ -491,6 +452,70 @@ impl<M: Machine> Supervisor<M> {
         let _ = applier_ended.await;
         self.shared.copies.save_marker(zone, directory).await;
         result
+    }
+
+    /// Gives a rebuilt zone its vote.
+    async fn start_voting(&self, directory: &ZoneDirectory, durable: &mut watch::Receiver<u64>) -> Result<(), Failure> {
+        let zone = self.location.zone;
+        // L7: once the identity gives the zone a vote, a restart relies on its log, so the log must be complete first.
+        let committed = self.history().await?.last.index;
+        let failed = |_| Failure::Retry("its log failed".to_owned());
+        durable.wait_for(|index| *index >= committed).await.map_err(failed)?;
+        directory.update(|identity| identity.state = ZoneState::Formed).await?;
+        self.events.send(Event::Vote(zone, self.link)).map_err(gone)?;
+        self.events.send(Event::Hold(zone, None)).map_err(gone)?;
+        Ok(())
+    }
+
+    /// Maintains a voting zone's identity and spare files, and checks its directory, until its link ends.
+    async fn stay_linked(
+        &mut self,
+        directory: &Arc<ZoneDirectory>,
+        spares: Arc<Spares>,
+        mut ended: oneshot::Receiver<Ended>,
+    ) -> Result<Ended, Failure> {
+        let zone = self.location.zone;
+        let number = self.link;
+        self.location.check_mount(&self.mount_points).await?;
+        let mut known = self.mount_points.subscribe();
+        let mount_points = *known.borrow_and_update();
+        directory.update(|identity| identity.mount_points = mount_points).await?;
+        self.publish(ZonePhase::Voting, Some(directory.clone()));
+        let making_spares = async {
+            if let Err(error) = spares.run().await {
+                tracing::warn!(%error, "cannot preallocate log files; continuing without them");
+            }
+            std::future::pending::<()>().await;
+        };
+        let probing = async {
+            // L6 for an idle zone: notice a missing directory even if nothing is written.
+            loop {
+                tokio::time::sleep(self.settings.check_interval).await;
+                if let Err(error) = directory.check_present().await {
+                    return error.to_string();
+                }
+                self.shared.copies.save_marker(zone, directory).await;
+            }
+        };
+        let participation = async {
+            tokio::select! {
+                biased;
+                reason = &mut ended => Ok(reason.unwrap_or_else(|_| Ended::Offline("the service is stopping".to_owned()))),
+                reason = probing => {
+                    let _ = self.events.send(Event::Unlink(zone, number, Ended::Offline(reason.clone())));
+                    Ok(Ended::Offline(reason))
+                }
+                () = making_spares => Ok(Ended::Offline(String::new())),
+            }
+        };
+        mounts::recording(
+            directory,
+            known,
+            self.shared.format.subscribe(),
+            self.shared.is_in_place.subscribe(),
+            participation,
+        )
+        .await
     }
 
     /// Copies batches from the linked zones until the zone's log reaches those that the sequencer has in memory (L3).

@@ -110,15 +110,12 @@ async fn run(
         match request {
             Request::Append(mut batches) => {
                 // All queued appends share this sync. It does not wait for more.
-                loop {
-                    match requests.try_recv() {
-                        Ok(Request::Append(more)) => batches.extend(more),
-                        Ok(other) => {
-                            following = Some(other);
-                            break;
-                        }
-                        Err(_) => break,
-                    }
+                while let Ok(queued) = requests.try_recv() {
+                    let Request::Append(more) = queued else {
+                        following = Some(queued);
+                        break;
+                    };
+                    batches.extend(more);
                 }
                 let appended = log.append(&batches).await;
                 let before = Instant::now();

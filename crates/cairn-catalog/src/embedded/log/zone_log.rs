@@ -482,8 +482,9 @@ impl ZoneLog {
             if bytes.is_empty() {
                 break;
             }
-            offset += bytes.len() as u64;
-            active.file.write_at(offset - bytes.len() as u64, &[bytes]).await?;
+            let read_length = bytes.len() as u64;
+            active.file.write_at(offset, &[bytes]).await?;
+            offset += read_length;
         }
         Ok(())
     }

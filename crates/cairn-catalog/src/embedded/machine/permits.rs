@@ -144,29 +144,31 @@ impl HangDetector {
     /// Whether the read has made no progress for too long. While it waits for a permit: whether none of the permit holders has
     /// ended or been busy for that long.
     pub(super) fn hangs(&mut self) -> bool {
-        let started = self.progress.as_ref().and_then(|progress| progress.started.get().map(|started| (progress, *started)));
-        let (mark, since) = match started {
-            Some((progress, (started, cpu))) => {
-                if self.cpu.get_or_insert(cpu).is_busy(started.elapsed(), self.hangs_after) {
-                    progress.step();
-                    self.permits.activity.fetch_add(1, Ordering::Relaxed);
-                }
-                (ProgressMark { has_started: true, count: progress.steps.load(Ordering::Relaxed) }, started)
-            }
-            None => (ProgressMark { has_started: false, count: self.permits.activity.load(Ordering::Relaxed) }, Instant::now()),
-        };
-        match self.seen {
-            Some((seen, since)) if seen == mark => since.elapsed() >= self.hangs_after,
+        let (mark, began) = self.observe();
+        let Some((last_mark, last_seen)) = self.seen else {
             // The first check covers the whole time since the read started.
-            None => {
-                self.seen = Some((mark, since));
-                since.elapsed() >= self.hangs_after && mark.count == 0
-            }
-            Some(_) => {
-                self.seen = Some((mark, Instant::now()));
-                false
-            }
+            self.seen = Some((mark, began));
+            return began.elapsed() >= self.hangs_after && mark.count == 0;
+        };
+        if mark == last_mark {
+            return last_seen.elapsed() >= self.hangs_after;
         }
+        self.seen = Some((mark, Instant::now()));
+        false
+    }
+
+    /// Returns the progress so far, which includes the use of CPU time, and the read's start or else the current time.
+    fn observe(&mut self) -> (ProgressMark, Instant) {
+        if let Some(progress) = &self.progress
+            && let Some(&(started, cpu)) = progress.started.get()
+        {
+            if self.cpu.get_or_insert(cpu).is_busy(started.elapsed(), self.hangs_after) {
+                progress.step();
+                self.permits.activity.fetch_add(1, Ordering::Relaxed);
+            }
+            return (ProgressMark { has_started: true, count: progress.steps.load(Ordering::Relaxed) }, started);
+        }
+        (ProgressMark { has_started: false, count: self.permits.activity.load(Ordering::Relaxed) }, Instant::now())
     }
 }
 

@@ -103,11 +103,14 @@ impl CloudNativePg {
         };
         status.lease.admit(primary.instance)?;
         let confirmation = Confirmation { remaining: LEASE_DURATION, approvals: approvals(&status) };
-        let doubt = match (status.verdict(address), api_error) {
-            (Verdict::Refused(reason), _) => return Err(reason),
-            (Verdict::Confirmed, None) => return Ok(confirmation),
-            (Verdict::FailoverPending, None) => "CloudNativePG has started a failover".to_owned(),
-            (_, Some(error)) => error,
+        let verdict = status.verdict(address);
+        if let Verdict::Refused(reason) = verdict {
+            return Err(reason);
+        }
+        let doubt = match api_error {
+            Some(error) => error,
+            None if verdict == Verdict::Confirmed => return Ok(confirmation),
+            None => "CloudNativePG has started a failover".to_owned(),
         };
         let mut queries = self.receivers.query(&status.standbys(address), primary);
         let mut streaming = 0;

@@ -173,19 +173,7 @@ pub(super) async fn check(
     let own = if has_receipts { monitor.receipts.lock().all() } else { Vec::new() };
     let listed = monitor.servers.lock().outcomes().count().saturating_sub(1);
     let links = monitor.comparisons.lock().others(primary);
-    let reads: Vec<_> = links
-        .iter()
-        .map(|(server, link)| timeout(LEASE_DURATION, history::read(link.client(), server.clone(), has_receipts)))
-        .collect();
-    let responses = join_all(reads).await;
-    let have_all_responded = responses.iter().all(|response| matches!(response, Ok(Ok(_))));
-    let mut others = Vec::new();
-    for (server, response) in links.into_keys().zip(responses) {
-        others.push(match response {
-            Ok(Ok(history)) => history,
-            Ok(Err(_)) | Err(_) => History { server, is_incomplete: true, ..History::default() },
-        });
-    }
+    let (others, have_all_responded) = read_histories(links, has_receipts).await;
     let on_primary =
         timeout(LEASE_DURATION, history::read(client, primary.endpoint.to_string(), has_receipts)).await.map_err(timed_out)??;
     let mut comparison = decisions::compare(&on_primary, &others, listed, &own);
@@ -213,6 +201,24 @@ pub(super) async fn check(
         comparisons.settled = Some(scope);
     }
     Ok(())
+}
+
+/// Returns each server's history, and whether all have responded. One that has not gets an incomplete history.
+async fn read_histories(links: BTreeMap<String, Link>, has_receipts: bool) -> (Vec<History>, bool) {
+    let reads: Vec<_> = links
+        .iter()
+        .map(|(server, link)| timeout(LEASE_DURATION, history::read(link.client(), server.clone(), has_receipts)))
+        .collect();
+    let responses = join_all(reads).await;
+    let have_all_responded = responses.iter().all(|response| matches!(response, Ok(Ok(_))));
+    let mut others = Vec::new();
+    for (server, response) in links.into_keys().zip(responses) {
+        others.push(match response {
+            Ok(Ok(history)) => history,
+            Ok(Err(_)) | Err(_) => History { server, is_incomplete: true, ..History::default() },
+        });
+    }
+    (others, have_all_responded)
 }
 
 pub(super) fn timed_out(_: tokio::time::error::Elapsed) -> Failure {

@@ -190,24 +190,27 @@ impl Heartbeats {
                     self.beat(connection);
                 }
             }
-            Err(failure) => {
-                tracing::debug!(error = %failure, "cannot open a heartbeat connection");
-                self.reasons.insert(index, failure.to_string());
-                self.monitor.connection_errors.lock().insert(host, failure.to_string());
-                let is_last = self.failed.len() + 1 >= self.hosts.len() && self.beats.is_empty() && self.idle.is_empty();
-                if is_last {
-                    let error = self.reasons.values().cloned().collect::<Vec<_>>().join("; ");
-                    tracing::warn!(error, "cannot reach a PostgreSQL primary");
-                }
-                let error = if let Failure::Rejected(error) = failure { Some(error) } else { None };
-                self.failed.insert(index, error);
-                // Requests fail only once every host has failed.
-                if self.failed.len() == self.hosts.len() {
-                    let error = self.failed.values().flatten().next().cloned();
-                    if error.is_some() {
-                        self.monitor.refuse(error);
-                    }
-                }
+            Err(failure) => self.note_open_failure(index, host, failure),
+        }
+    }
+
+    /// Records why a host cannot be used, and reports it once no other host can be used either.
+    fn note_open_failure(&mut self, index: usize, host: String, failure: Failure) {
+        tracing::debug!(error = %failure, "cannot open a heartbeat connection");
+        self.reasons.insert(index, failure.to_string());
+        self.monitor.connection_errors.lock().insert(host, failure.to_string());
+        let is_last = self.failed.len() + 1 >= self.hosts.len() && self.beats.is_empty() && self.idle.is_empty();
+        if is_last {
+            let error = self.reasons.values().cloned().collect::<Vec<_>>().join("; ");
+            tracing::warn!(error, "cannot reach a PostgreSQL primary");
+        }
+        let error = if let Failure::Rejected(error) = failure { Some(error) } else { None };
+        self.failed.insert(index, error);
+        // Requests fail only once every host has failed.
+        if self.failed.len() == self.hosts.len() {
+            let error = self.failed.values().flatten().next().cloned();
+            if error.is_some() {
+                self.monitor.refuse(error);
             }
         }
     }

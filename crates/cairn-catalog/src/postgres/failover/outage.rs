@@ -92,6 +92,7 @@ async fn handle_outages(monitor: Arc<PrimaryMonitor>, witness: Option<Arc<dyn Wi
     loop {
         sleep(POLL_INTERVAL).await;
         let outage = monitor.standbys(OVERDUE);
+        // The standbys' highest position serves reads only if the witness confirms that it survives the election (P6).
         if let (Some(witness), Some((primary, standbys))) = (&witness, &outage)
             && let Some(position) = standbys.awaiting_witness()
             && Instant::now() >= next_confirmation

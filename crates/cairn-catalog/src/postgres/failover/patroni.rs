@@ -342,9 +342,10 @@ fn rows(response: &Value, index: usize) -> &[Value] {
 
 /// Parses the response to the query of [`Patroni::state`]. Fails if no member holds the lock, or if Patroni is paused.
 fn read(response: &Value, prefix: &str) -> Result<LeaderState, StateError> {
-    let rows = |index| rows(response, index);
+    let [lock_rows, config_rows, member_rows, vote_rows, sync_rows, history_rows, record_rows] =
+        std::array::from_fn(|index| rows(response, index));
     let document = |entry: &Value, what: &str| serde_json::from_slice::<Value>(&row(entry)?.1).map_err(|_| parse_error(what));
-    let config = rows(1).first().ok_or_else(|| {
+    let config = config_rows.first().ok_or_else(|| {
         format!(
             "Patroni's configuration is missing below {prefix} in etcd. Check patroni.scope and patroni.namespace. If Patroni's own \
              file has an `etcd:` section, it uses etcd's v2 API: change the section to `etcd3:`"
@@ -354,24 +355,22 @@ fn read(response: &Value, prefix: &str) -> Result<LeaderState, StateError> {
     if !matches!(settings["pause"], Value::Null | Value::Bool(false)) {
         return Err(StateError::Paused);
     }
-    let lock = rows(0).first().ok_or(StateError::NoLeader { is_failsafe: is_on(&settings["failsafe_mode"]) })?;
+    let lock = lock_rows.first().ok_or(StateError::NoLeader { is_failsafe: is_on(&settings["failsafe_mode"]) })?;
     let leader = String::from_utf8(row(lock)?.1.to_vec()).map_err(|_| parse_error("the leader's name"))?;
     let name = format!("{prefix}members/{leader}");
-    let member = rows(2).iter().find(|member| row(member).is_ok_and(|(key, _)| key == name));
-    let entry = member.ok_or_else(|| format!("{leader} holds the leader lock but is not a member"))?;
+    let entry = member_rows.iter().find(|member| row(member).is_ok_and(|(key, _)| key == name));
+    let entry = entry.ok_or_else(|| format!("{leader} holds the leader lock but is not a member"))?;
     let member = document(entry, "a member")?;
     let revision = text(lock, "/mod_revision")?.to_owned();
     let mut votes = BTreeMap::new();
-    for vote in rows(3) {
+    for vote in vote_rows {
         let (key, against) = row(vote)?;
         if against == revision {
             votes.insert(key.strip_prefix(prefix).unwrap_or(&key).to_owned(), text(vote, "/mod_revision")?.to_owned());
         }
     }
-    let sync = rows(4).first().and_then(|sync| document(sync, "the synchronous state").ok()).unwrap_or_default();
-    // `quorum` is the number of other voters that a candidate must compare its position with.
-    let voters = sync["sync_standby"].as_str().map(|names| names.split(',').count());
-    let history = rows(5).first().and_then(|history| document(history, "the history").ok()).unwrap_or_default();
+    let sync = sync_rows.first().and_then(|sync| document(sync, "the synchronous state").ok()).unwrap_or_default();
+    let history = history_rows.first().and_then(|history| document(history, "the history").ok()).unwrap_or_default();
     let parent = history.as_array().and_then(|lines| lines.last()?.get(0)?.as_i64());
     Ok(LeaderState {
         term: text(response, "/header/raft_term")?.to_owned(),
@@ -385,8 +384,8 @@ fn read(response: &Value, prefix: &str) -> Result<LeaderState, StateError> {
         is_strict: is_strict(&settings),
         election: ElectionSettings::of(&settings),
         votes,
-        record: rows(6).first().map(parse_record).transpose()?,
-        consulted: voters.filter(|voters| sync["quorum"] == voters - 1 && sync["leader"] == leader),
+        record: record_rows.first().map(parse_record).transpose()?,
+        consulted: consulted_voters(&sync, &leader),
         leader,
         // etcd omits a lease of 0, which means none.
         member: MemberRecord {
@@ -395,6 +394,13 @@ fn read(response: &Value, prefix: &str) -> Result<LeaderState, StateError> {
             lease: text(entry, "/lease").unwrap_or("0").to_owned(),
         },
     })
+}
+
+/// The number of this leader's voting standbys, if a candidate must compare its position with all the others.
+fn consulted_voters(sync: &Value, leader: &str) -> Option<usize> {
+    let voters = sync["sync_standby"].as_str()?.split(',').count();
+    // `quorum` is the number of other voters that a candidate must compare its position with.
+    if sync["quorum"] == voters - 1 && sync["leader"] == leader { Some(voters) } else { None }
 }
 
 fn is_strict(settings: &Value) -> bool {

@@ -239,6 +239,7 @@ impl PrimaryMonitor {
         let is_required = settings.replication == Replication::Required;
         let awaited = if is_required { Some(connection.statement(REPLICATION).await?) } else { None };
         let number = connection.next_number();
+        // Clears earlier warnings.
         connection.has_warned();
         let connection = &*connection;
         let primary = &connection.server;
@@ -290,14 +291,16 @@ impl PrimaryMonitor {
             return Err(Failure::Unreachable("the server's timeline changed during the connection".to_owned()));
         }
         let record = record?;
-        if is_required && !row.get::<_, bool>(2) && !self.has_no_standby.swap(true, Ordering::AcqRel) {
+        let lacks_standby_names = is_required && !row.get::<_, bool>(2);
+        if lacks_standby_names && !self.has_no_standby.swap(true, Ordering::AcqRel) {
             tracing::error!("synchronous_standby_names is empty: this gateway rejects all writes until it is restarted (P3)");
             self.last.send_modify(|_| {});
         }
         let proof = proof?;
         let has_excluded = record.as_ref().is_some_and(approvals::excludes_any);
         self.note_gate(record, proof.as_ref().map(|proof| proof.get(4)));
-        if proof.as_ref().is_some_and(|proof| !proof.get::<_, bool>(0)) {
+        let is_unreplicated = proof.as_ref().is_some_and(|proof| !proof.get::<_, bool>(0));
+        if is_unreplicated {
             // The cause may be another gateway's hold, or a diverged standby.
             self.comparisons.lock().request();
             return Err(Failure::Unreachable(
@@ -314,7 +317,7 @@ impl PrimaryMonitor {
         self.observe(&primary.endpoint, Some(primary.instance));
         let writes_from = self.writes_from(primary, age, sent);
         let mark = Mark { oldest_running: row.get("oldest_running"), commit: LaneCommit { lane: connection.lane, number }, sent };
-        let mut beat = Beat {
+        let beat = Beat {
             sent,
             primary: primary.clone(),
             writes_from,
@@ -327,22 +330,26 @@ impl PrimaryMonitor {
             is_revoked: false,
         };
         if !self.grant(&beat, is_required)? {
-            let ((), _, are_earlier_leases_over) = futures::try_join!(
-                await_delayed_commits(connection),
-                settings.check_witness(primary),
-                settings.readmit(primary)
-            )?;
-            if are_earlier_leases_over {
-                beat.writes_from = sent;
-                *self.seen.lock() = Some(Seen { primary: primary.clone(), writes_from: sent });
-            }
-            self.grant(&beat, false)?;
+            self.readmit(settings, connection, beat).await?;
         }
         // From now on, a server that lacks this heartbeat or anything before it has lost commits.
         self.acked.lock().beat(&acked, LaneCommit { lane: connection.lane, number }, primary.instance, time_ms, sent);
         if let Some(receipts) = &receipts {
             self.receipts.lock().note_stored(receipts);
         }
+        Ok(())
+    }
+
+    /// Takes a lease after a time without one, in which others may have read from the standbys (P6) or fenced the server.
+    async fn readmit(&self, settings: &PostgresSettings, connection: &Connection, mut beat: Beat) -> Result<(), Failure> {
+        let primary = &connection.server;
+        let ((), _, are_earlier_leases_over) =
+            futures::try_join!(await_delayed_commits(connection), settings.check_witness(primary), settings.readmit(primary))?;
+        if are_earlier_leases_over {
+            beat.writes_from = beat.sent;
+            *self.seen.lock() = Some(Seen { primary: primary.clone(), writes_from: beat.sent });
+        }
+        self.grant(&beat, false)?;
         Ok(())
     }
 

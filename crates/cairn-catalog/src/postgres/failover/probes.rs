@@ -48,10 +48,11 @@ type Host = Arc<(Mutex<Vec<Endpoint>>, Config)>;
 
 /// Each address has its own task, because any of them may hang.
 async fn probe_host(mut probes: Children<Endpoint>, monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, host: Host) {
+    let (known_endpoints, config) = &*host;
     loop {
         // If resolution fails, the previous addresses stay.
-        if let Ok(targets) = resolve_targets(&settings, &host.1).await {
-            let mut endpoints = host.0.lock();
+        if let Ok(targets) = resolve_targets(&settings, config).await {
+            let mut endpoints = known_endpoints.lock();
             let mut servers = monitor.servers.lock();
             let before = std::mem::replace(&mut *endpoints, targets.iter().map(|target| target.endpoint.clone()).collect());
             for gone in before.iter().filter(|endpoint| !endpoints.contains(endpoint)) {
@@ -88,22 +89,7 @@ async fn probe_server(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, 
         };
         let result = timeout(LEASE_DURATION, probe).await;
         let was_shut_down = previous.is_some_and(|link| link.was_shut_down());
-        let outcome = match &result {
-            Ok(Ok((row, _))) if ServerInstance::of(row).is_primary() => Ok(ServerRole::Primary),
-            Ok(Ok(_)) => Ok(ServerRole::Standby),
-            Ok(Err(error)) => Err(ProbeFailure { error: describe(error), is_restart: was_shut_down || announces_restart(error) }),
-            Err(_) => {
-                Err(ProbeFailure { error: format!("no response within {} s", LEASE_DURATION.as_secs()), is_restart: false })
-            }
-        };
-        let sighting = match &result {
-            Ok(Ok((row, link))) => {
-                Some(Sighting { instance: ServerInstance::of(row), positions: [row.get(3), row.get(4)], link: link.clone() })
-            }
-            Ok(Err(_)) | Err(_) => None,
-        };
-        monitor.comparisons.lock().probed(endpoint, sighting);
-        monitor.servers.lock().note_probe(endpoint, outcome, Instant::now());
+        note_result(&monitor, endpoint, &result, was_shut_down);
         match result {
             Ok(Ok((row, link))) => {
                 monitor.observe(endpoint, Some(ServerInstance::of(&row)).filter(ServerInstance::is_primary));
@@ -123,6 +109,29 @@ async fn probe_server(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, 
         }
         sleep_until(next).await;
     }
+}
+
+/// A probe's row and its connection. The outer error is a timeout.
+type ProbeResult = Result<Result<(Row, Link), tokio_postgres::Error>, tokio::time::error::Elapsed>;
+
+/// Records a probe for the comparison of the servers (P11, P12), and as the server's last outcome.
+fn note_result(monitor: &PrimaryMonitor, endpoint: &Endpoint, result: &ProbeResult, was_shut_down: bool) {
+    let outcome = match result {
+        Ok(Ok((row, _))) if ServerInstance::of(row).is_primary() => Ok(ServerRole::Primary),
+        Ok(Ok(_)) => Ok(ServerRole::Standby),
+        Ok(Err(error)) => Err(ProbeFailure { error: describe(error), is_restart: was_shut_down || announces_restart(error) }),
+        Err(_) => {
+            Err(ProbeFailure { error: format!("no response within {} s", LEASE_DURATION.as_secs()), is_restart: false })
+        }
+    };
+    let sighting = match result {
+        Ok(Ok((row, link))) => {
+            Some(Sighting { instance: ServerInstance::of(row), positions: [row.get(3), row.get(4)], link: link.clone() })
+        }
+        Ok(Err(_)) | Err(_) => None,
+    };
+    monitor.comparisons.lock().probed(endpoint, sighting);
+    monitor.servers.lock().note_probe(endpoint, outcome, Instant::now());
 }
 
 /// The status of a promoted server, if it may serve reads (P6). With the gate, the record must permit it.

@@ -40,15 +40,20 @@ pub(in crate::postgres) fn all(pool: &Pool) -> Vec<ServerReport> {
     hosts(pool.settings()).unwrap_or_default().iter().flat_map(|host| of_host(pool, host)).collect()
 }
 
+/// Why no heartbeat to the host with this address has given a lease.
+fn why_unverified(pool: &Pool, name: &str) -> String {
+    match pool.monitor().connection_errors.lock().get(name) {
+        Some(error) => error.strip_prefix(&format!("{name}: ")).unwrap_or(error).to_owned(),
+        None => "it has acknowledged no recent heartbeat, and may have no synchronous standby".to_owned(),
+    }
+}
+
 fn of_host(pool: &Pool, host: &Config) -> Vec<ServerReport> {
     let monitor = pool.monitor();
     let name = address(host);
     let own = endpoint_of(host);
     let is_verified = monitor.verified_primary().is_some();
-    let heartbeat_error = (!is_verified).then(|| match monitor.connection_errors.lock().get(&name) {
-        Some(error) => error.strip_prefix(&format!("{name}: ")).unwrap_or(error).to_owned(),
-        None => "it has acknowledged no recent heartbeat, and may have no synchronous standby".to_owned(),
-    });
+    let heartbeat_error = if is_verified { None } else { Some(why_unverified(pool, &name)) };
     let divergence = monitor.divergence();
     let servers = monitor.servers.lock();
     let probed: Vec<_> = servers.outcomes().filter(|(at, _)| (&at.host, at.port) == (&own.host, own.port)).collect();

@@ -12,6 +12,13 @@ use crate::embedded::keyvalue::KeyValueError;
 /// every attempt.
 const BACKOFF: Backoff = Backoff { min: Duration::from_secs(1), max: Duration::from_secs(64) };
 
+/// Why the background thread has stopped waiting.
+enum Wakeup {
+    Stop,
+    Requested,
+    Idle,
+}
+
 /// Why the last round of background work failed.
 pub(super) struct Failure {
     detail: String,
@@ -61,18 +68,10 @@ impl StoreInner {
         let mut is_compacted = false;
         let mut pause = BACKOFF.min;
         loop {
-            let is_idle = {
-                let mut background = self.background.lock();
-                let mut is_idle = false;
-                while !background.wanted && !background.stop && !is_idle {
-                    is_idle = self.changed.wait_for(&mut background, self.options.idle_after).timed_out();
-                }
-                if background.stop {
-                    return;
-                }
-                is_idle &= !background.wanted;
-                background.wanted = false;
-                is_idle
+            let is_idle = match self.wait_for_work() {
+                Wakeup::Stop => return,
+                Wakeup::Requested => false,
+                Wakeup::Idle => true,
             };
             if is_idle && is_compacted && !self.needs_space_from_deletions() {
                 continue;
@@ -100,6 +99,23 @@ impl StoreInner {
                 // Reset only here: a successful flush does not show that idle compaction works.
                 pause = BACKOFF.min;
             }
+        }
+    }
+
+    /// Waits until the store is closed, work is requested, or the store is idle. Clears the request.
+    fn wait_for_work(&self) -> Wakeup {
+        let mut background = self.background.lock();
+        let mut has_timed_out = false;
+        while !background.wanted && !background.stop && !has_timed_out {
+            has_timed_out = self.changed.wait_for(&mut background, self.options.idle_after).timed_out();
+        }
+        if background.stop {
+            Wakeup::Stop
+        } else if background.wanted {
+            background.wanted = false;
+            Wakeup::Requested
+        } else {
+            Wakeup::Idle
         }
     }
 

@@ -89,13 +89,11 @@ impl StoreInner {
     /// Whether this many bytes of rows can be compacted now, together with the rewritten values, of which at most three quarters
     /// are live.
     pub(super) fn space_to_compact(&self, row_bytes: u64) -> Fit {
-        match (self.options.free_bytes)(&self.directory) {
-            Ok(free) if 4 * fitting_into(free, &self.directory) < 3 * self.compaction_limit.thousandths => {
-                Fit::TooLittleForValues
-            }
-            Ok(free) if free / STORES >= row_bytes => Fit::Enough,
-            _ => Fit::TooLittleForRows,
+        let Ok(free) = (self.options.free_bytes)(&self.directory) else { return Fit::TooLittleForRows };
+        if 4 * fitting_into(free, &self.directory) < 3 * self.compaction_limit.thousandths {
+            return Fit::TooLittleForValues;
         }
+        if free / STORES >= row_bytes { Fit::Enough } else { Fit::TooLittleForRows }
     }
 
     /// Checks whether the fraction should change. Runs after each round of background work, once leftover files are deleted.
@@ -104,8 +102,12 @@ impl StoreInner {
         let is_full = matches!(failure, Some(KeyValueError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull);
         let fitting = || fitting(&self.options, &self.directory);
         met_full_disk.fetch_or(is_full, Ordering::AcqRel);
-        let is_changed =
-            if is_full { fitting() < *thousandths } else { *thousandths < ALL && fitting() >= ALL.min(2 * thousandths + 1) };
+        let is_changed = if is_full {
+            fitting() < *thousandths
+        } else {
+            // A limited store is reopened only once all of its files fit, or more than twice its fraction.
+            *thousandths < ALL && fitting() >= ALL.min(2 * thousandths + 1)
+        };
         has_changed.fetch_or(is_changed, Ordering::AcqRel);
     }
 }

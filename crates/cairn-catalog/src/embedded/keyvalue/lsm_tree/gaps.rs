@@ -97,6 +97,7 @@ impl Gaps {
         if from > end {
             return;
         }
+        // A batch that was reported during the search may have changed the value.
         let value = value.filter(|value| self.written < visible && value.len() < COPY_BELOW).cloned();
         let mut gap = Gap { from, value, visible: visible.max(self.written + 1) };
         // All cached gaps are valid as of the last reported batch, as this one is, so they can be merged.
@@ -115,19 +116,26 @@ impl Gaps {
         self.written = sequence;
         for write in writes {
             let (table, key) = write.target();
-            if matches!(write, Write::Put { .. }) {
-                for search in self.searches.values_mut().filter(|search| search.table == table && search.from <= key) {
-                    if search.first_put.as_ref().is_none_or(|first| key < first) {
-                        search.first_put = Some(Bytes::copy_from_slice(key));
-                    }
-                }
+            let is_put = matches!(write, Write::Put { .. });
+            if is_put {
+                self.limit_searches(table, key);
             }
-            let changes = |end: &[u8]| matches!(write, Write::Put { .. }) || key == end;
+            // A put ends the gap at its key. A deletion matters only at the gap's end, whose value is cached.
+            let changes = |end: &[u8]| is_put || key == end;
             if self.first_touching(table, key, key).is_some_and(|(end, _)| changes(end))
                 && let Some((_, gap)) = self.take_touching(table, key, key)
             {
                 // Copy the key, which would otherwise pin the whole batch in memory.
                 self.insert(table, Bytes::copy_from_slice(key), Gap { value: None, ..gap });
+            }
+        }
+    }
+
+    /// Tells the searches in progress of a new row, beyond which their gaps must not extend.
+    fn limit_searches(&mut self, table: Table, key: &[u8]) {
+        for search in self.searches.values_mut().filter(|search| search.table == table && search.from <= key) {
+            if search.first_put.as_ref().is_none_or(|first| key < first) {
+                search.first_put = Some(Bytes::copy_from_slice(key));
             }
         }
     }

@@ -21,6 +21,19 @@ use crate::embedded::keyvalue::KeyValueError;
 /// compaction is therefore at most this plus one.
 pub(super) const MERGE_RATIO: u64 = 16;
 
+/// Chooses the next merge above the last level from each level's number of runs. Returns `None` if there is nothing to merge.
+fn next_upper_merge(runs: &[usize]) -> Option<PullDown> {
+    // The target is the second-to-last level.
+    let [higher @ .., target_runs, _] = runs else { return None };
+    if higher.iter().sum::<usize>() + target_runs <= 1 {
+        return None;
+    }
+    // Merge the lowest level first, because newer rows must never end up below older ones.
+    let from = higher.iter().rposition(|count| *count > 0)?;
+    let to = higher.len();
+    Some(PullDown(u8::try_from(from).ok()?, u8::try_from(to).ok()?))
+}
+
 impl StoreInner {
     /// Merges sorted runs if that is worthwhile, until other work is requested.
     pub(super) fn compact_idle(&self, strategies: &Strategies) -> Result<(), KeyValueError> {
@@ -58,17 +71,8 @@ impl StoreInner {
         let mut merged = false;
         loop {
             let runs = guarded(&self.directory, || Ok(self.runs()))?;
-            // The target is the second-to-last level. Merge the lowest level first, because newer rows must never end up below
-            // older ones.
-            let [higher @ .., to, _] = runs.as_slice() else { return Ok(merged) };
-            let is_several = higher.iter().sum::<usize>() + to > 1;
-            let Some(from) = higher.iter().rposition(|runs| *runs > 0) else { return Ok(merged) };
-            if !is_several || self.is_wanted() {
-                return Ok(merged);
-            }
-            let Ok(from) = u8::try_from(from) else { return Ok(merged) };
-            let Ok(to) = u8::try_from(higher.len()) else { return Ok(merged) };
-            if !self.compact(&Arc::new(PullDown(from, to)))? {
+            let Some(merge) = next_upper_merge(&runs) else { return Ok(merged) };
+            if self.is_wanted() || !self.compact(&Arc::new(merge))? {
                 return Ok(merged);
             }
             merged = true;

@@ -103,7 +103,8 @@ impl StoreInner {
                 last.flat_map(|run| run.iter()).filter(|table| table.tombstone_count() == table.metadata.item_count);
             let mut dropped = false;
             for range in only_tombstones.map(|table| &table.metadata.key_range) {
-                if version.iter_tables().filter(|table| is_within(&table.metadata.key_range, range)).count() == 1 {
+                let files_in_range = version.iter_tables().filter(|table| is_within(&table.metadata.key_range, range)).count();
+                if files_in_range == 1 {
                     self.tree.drop_range(range.min().clone()..=range.max().clone())?;
                     dropped = true;
                 }

@@ -158,15 +158,10 @@ impl<M: Machine> Supervisor<M> {
                 Stop::Finished => break,
                 Stop::Closed => "the source catalog was closed".to_owned(),
                 Stop::Unreadable(error) => {
-                    // Move client reads away from these rows too.
-                    if let Some(source) = source.upgrade() {
-                        if matches!(error, KeyValueError::Corrupt { .. }) {
-                            self.shared.copies.found_corruption(&source);
-                        }
-                        let _ = self.events.send(Event::ReadElsewhere(source));
-                    }
+                    self.report_unreadable(&source, &error);
                     let why = format!("the source catalog cannot be read: {error}");
                     let failed_before = failed_at.replace(copying.cursor.clone());
+                    // If two sources fail at the same row, only reading by key can pass it. That is tried once.
                     if failed_before.as_ref() == Some(&copying.cursor) {
                         if has_read_by_key || M::REFERENCED_TABLE != Some(Table::new(copying.cursor.0)) {
                             return Err(Failure::Retry(why));
@@ -183,17 +178,32 @@ impl<M: Machine> Supervisor<M> {
             (view, base) = other;
             tracing::warn!(zone = %self.location.name(), reason = why, "continuing the catalog copy from another zone");
         }
+        self.apply_batches(copying, first, base.position.index).await?;
+        Ok(base)
+    }
+
+    /// Records the source's corruption, and moves client reads away from its rows too.
+    fn report_unreadable(&self, source: &Weak<dyn KeyValue>, error: &KeyValueError) {
+        let Some(source) = source.upgrade() else { return };
+        if matches!(error, KeyValueError::Corrupt { .. }) {
+            self.shared.copies.found_corruption(&source);
+        }
+        let _ = self.events.send(Event::ReadElsewhere(source));
+    }
+
+    /// Applies the batches after the first snapshot's, up to the last snapshot's.
+    async fn apply_batches(&mut self, copying: &mut Copying<'_>, first: u64, last: u64) -> Result<(), Failure> {
         let mut next = first + 1;
         let mut copy_bytes = self.settings.copy_bytes;
-        while next <= base.position.index {
+        while next <= last {
             let batches = self.batches_from(copying, next, &mut copy_bytes).await?;
-            for batch in batches.iter().take_while(|batch| batch.position.index <= base.position.index) {
+            for batch in batches.iter().take_while(|batch| batch.position.index <= last) {
                 let writes = writes::decode(batch.payload()).map_err(|error| Failure::Retry(error.to_string()))?;
                 self.write(copying, &writes).await?;
                 next += 1;
             }
         }
-        Ok(base)
+        Ok(())
     }
 
     /// Copies rows from the current position onwards.

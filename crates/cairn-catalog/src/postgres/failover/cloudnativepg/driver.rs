@@ -44,6 +44,18 @@ struct Election {
     stalled: Option<(String, Instant)>,
 }
 
+impl Election {
+    /// Records that nothing can be decided about this candidate, and returns for how long that has been so.
+    fn note_stall(&mut self, candidate: &str) -> Duration {
+        let since = match self.stalled.take() {
+            Some((earlier, since)) if earlier == candidate => since,
+            _ => Instant::now(),
+        };
+        self.stalled = Some((candidate.to_owned(), since));
+        since.elapsed()
+    }
+}
+
 impl GateDriver {
     /// Returns an error message if a setting or a credential is invalid.
     pub fn new(settings: &CloudNativePgSettings) -> Result<Self, String> {
@@ -109,12 +121,7 @@ impl GateDriver {
             Decision::Refuse(Refusal::Behind(server) | Refusal::WrongTimeline(server)) => server,
             // A standing permit causes no restart and no withdrawal.
             Decision::Keep | Decision::Restart(_) | Decision::Withdraw(_) | Decision::Refuse(_) => {
-                let since = match election.stalled.take() {
-                    Some((earlier, since)) if earlier == *candidate => since,
-                    _ => Instant::now(),
-                };
-                election.stalled = Some((candidate.clone(), since));
-                if since.elapsed() < PATIENCE {
+                if election.note_stall(candidate) < PATIENCE {
                     return Ok(INTERVAL);
                 }
                 fallback(record, &status, &survey).clone()

@@ -168,6 +168,7 @@ impl EarlyFailover for CloudNativePg {
             } else if !std::mem::replace(&mut self.evidence.lock().is_vote_logged, true) {
                 tracing::warn!(address = ?primary.endpoint.address, "voted to replace the unreachable PostgreSQL primary");
             }
+            // Only Cairn's operator acts on the votes, so this call never releases a lock.
             has_voted.map(|_| false)
         })
     }

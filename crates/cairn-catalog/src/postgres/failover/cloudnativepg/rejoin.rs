@@ -35,6 +35,15 @@ impl Rejoin {
         Self { servers: Servers::new(database), stalls: Mutex::default(), repairs: Mutex::default() }
     }
 
+    /// Extends the pod's earlier stall by `elapsed`, if the `observed` one continues it.
+    fn continue_stall(&self, pod: &str, observed: Stall, elapsed: Duration) -> Stall {
+        let earlier = self.stalls.lock().get(pod).copied();
+        match earlier {
+            Some(earlier) if earlier.is_continued_by(&observed) => Stall { length: earlier.length + elapsed, ..earlier },
+            _ => observed,
+        }
+    }
+
     /// `None` if the server does not respond.
     pub(super) async fn locate(&self, address: IpAddr) -> Option<Position> {
         if let Ok(standby) = self.servers.standby(address).await {
@@ -219,7 +228,7 @@ impl CloudNativePg {
             if self.rejoin.servers.renew_slot(primary, &instance.pod).await? {
                 tracing::info!(pod = instance.pod, "replaced the invalidated replication slot of a PostgreSQL standby");
             }
-            let mut stall = Stall {
+            let observed = Stall {
                 primary: primary.instance,
                 address,
                 replayed,
@@ -229,12 +238,7 @@ impl CloudNativePg {
                 last_remedy: Remedy::Wait,
                 repeat_at: Duration::ZERO,
             };
-            let earlier = self.rejoin.stalls.lock().get(&instance.pod).copied();
-            if let Some(earlier) = earlier
-                && earlier.is_continued_by(&stall)
-            {
-                stall = Stall { length: earlier.length + elapsed, ..earlier };
-            }
+            let mut stall = self.rejoin.continue_stall(&instance.pod, observed, elapsed);
             let stuck_s = stall.length.as_secs();
             let remedy = decisions::remedy(Case {
                 fault,

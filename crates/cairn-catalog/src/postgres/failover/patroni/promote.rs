@@ -59,6 +59,34 @@ impl Keys {
         entries.iter().filter_map(|entry| serde_json::from_slice(&entry.value).ok()).collect()
     }
 
+    /// Describes a server by the gate's `newest` view, or else by Patroni's record. `listed` has the servers' URLs.
+    fn server(&self, name: &str, listed: &BTreeMap<String, String>, views: &[GateView], newest: &GateView) -> Server {
+        let member = self.json(&format!("members/{name}"));
+        let report = newest.reports.iter().find(|report| report.server == name);
+        let reported = report.map(|report| Position {
+            is_primary: report.is_primary,
+            timeline: Some(report.timeline),
+            wal_end: Some(report.replayed.max(report.received.unwrap_or(0))),
+        });
+        // Patroni's record of a lost member stays unchanged until it expires.
+        let is_record_current = member["state"] == "running" && !newest.silent.contains_key(name);
+        let published = is_record_current.then(|| Position {
+            is_primary: member["role"] == "primary",
+            timeline: member["timeline"].as_i64(),
+            wal_end: member["xlog_location"].as_i64(),
+        });
+        let url = member["conn_url"].as_str().or_else(|| listed.get(name).map(String::as_str));
+        let position = reported.or(published);
+        let responded_ms = views.iter().filter_map(|view| view.silent_since_ms.get(name)).max();
+        Server {
+            name: name.to_owned(),
+            address: url.and_then(|url| url.parse::<Config>().ok()).as_ref().map(address),
+            is_running: !member.is_null(),
+            position,
+            silent_since: if position.is_none() { responded_ms.map(|time| time / 1000) } else { None },
+        }
+    }
+
     fn situation(&self) -> Result<Situation, String> {
         let record: Option<Record<String>> = self.parse(RECORD_KEY)?;
         let listed: BTreeMap<String, String> = self.parse(SERVERS_KEY)?.unwrap_or_default();
@@ -70,34 +98,8 @@ impl Keys {
             let voters = ["leader", "sync_standby"].into_iter().filter_map(|field| sync[field].as_str());
             names.extend(voters.flat_map(|names| names.split(',')).filter(|name| !["", "*"].contains(name)));
         }
-        let server = |name: &str| {
-            let member = self.json(&format!("members/{name}"));
-            let report = newest.reports.iter().find(|report| report.server == name);
-            let reported = report.map(|report| Position {
-                is_primary: report.is_primary,
-                timeline: Some(report.timeline),
-                wal_end: Some(report.replayed.max(report.received.unwrap_or(0))),
-            });
-            // Patroni's record of a lost member stays unchanged until it expires.
-            let is_record_current = member["state"] == "running" && !newest.silent.contains_key(name);
-            let published = is_record_current.then(|| Position {
-                is_primary: member["role"] == "primary",
-                timeline: member["timeline"].as_i64(),
-                wal_end: member["xlog_location"].as_i64(),
-            });
-            let url = member["conn_url"].as_str().or_else(|| listed.get(name).map(String::as_str));
-            let position = reported.or(published);
-            let responded_ms = views.iter().filter_map(|view| view.silent_since_ms.get(name)).max();
-            Server {
-                name: name.to_owned(),
-                address: url.and_then(|url| url.parse::<Config>().ok()).as_ref().map(address),
-                is_running: !member.is_null(),
-                position,
-                silent_since: if position.is_none() { responded_ms.map(|time| time / 1000) } else { None },
-            }
-        };
         Ok(Situation {
-            servers: names.into_iter().map(server).collect(),
+            servers: names.into_iter().map(|name| self.server(name, &listed, &views, &newest)).collect(),
             waits_for: newest.waits_for.clone(),
             reports: newest.reports.clone(),
             leader: self.leader(),

@@ -24,11 +24,28 @@ const DENIAL: &str = "the promotion gate has not approved this instance";
 #[derive(Default)]
 struct Upkeep {
     tested: Option<Instant>,
-    /// The last two results: whether the policy was in force.
-    has_policy: [Option<bool>; 2],
+    /// Whether the policy was in force at the last test.
+    has_policy: Option<bool>,
+    /// The same for the test before it.
+    had_policy: Option<bool>,
     /// The version of the Lease, and when the approved instance was last seen to renew it.
     renewed: Option<(String, Instant)>,
     quiescence: Quiescence,
+}
+
+impl Upkeep {
+    /// Returns the time since a primary was last seen to renew the Lease.
+    fn observe_renewal(&mut self, lease: &PrimaryLease, status: &ClusterStatus) -> Duration {
+        let has_primary = lease.holder().is_some() && status.settled_primary().is_some();
+        if let Some((version, renewed_at)) = &self.renewed {
+            let is_renewed = has_primary && version != lease.version();
+            if !is_renewed {
+                return renewed_at.elapsed();
+            }
+        }
+        self.renewed = Some((lease.version().to_owned(), Instant::now()));
+        Duration::ZERO
+    }
 }
 
 fn first_record(system: i64, server: &str, timeline: i64) -> Record<String> {
@@ -54,17 +71,18 @@ impl GateDriver {
         }
         if upkeep.tested.is_none_or(|tested| tested.elapsed() >= POLICY_INTERVAL) {
             let Some(has_policy) = self.has_policy(&lease).await? else { return Ok(()) };
-            upkeep.has_policy = [upkeep.has_policy[1], Some(has_policy)];
+            upkeep.had_policy = upkeep.has_policy;
+            upkeep.has_policy = Some(has_policy);
             upkeep.tested = Some(Instant::now());
         }
-        if upkeep.has_policy[1] == Some(false) {
+        if upkeep.has_policy == Some(false) {
             self.delete_record(&lease, "the admission policy is not in force").await?;
             return self.publish(None).await;
         }
         let status = self.api.status_within_lease().await?;
         let view = match lease.record() {
             None if lease.has_record() => return self.delete_record(&lease, "it has missed a promotion").await,
-            None if upkeep.has_policy[0] != Some(true) => {
+            None if upkeep.had_policy != Some(true) => {
                 Some(problem("the admission policy has just been installed".to_owned()))
             }
             None => self.create_record(&lease, &status).await.err().map(problem),
@@ -79,13 +97,7 @@ impl GateDriver {
             Some(record) => {
                 self.execute_override(&lease, record, &status, &mut upkeep.quiescence).await?;
                 self.readmit(&lease, record).await?;
-                let is_renewed = lease.holder().is_some() && status.settled_primary().is_some();
-                let (version, renewed_at) = match upkeep.renewed.take() {
-                    Some((version, renewed_at)) if !is_renewed || version == lease.version() => (version, renewed_at),
-                    _ => (lease.version().to_owned(), Instant::now()),
-                };
-                upkeep.renewed = Some((version, renewed_at));
-                if renewed_at.elapsed() < PATIENCE {
+                if upkeep.observe_renewal(&lease, &status) < PATIENCE {
                     None
                 } else {
                     match self.survey(&status, None).await {
