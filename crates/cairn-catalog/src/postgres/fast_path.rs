@@ -138,13 +138,13 @@ impl FunctionCall {
             new_attributes,
             is_encrypted
         ]);
-        let checked = all.len();
+        let last_check_parameter = all.len();
         all.extend(parameters);
-        let check = placeholders(4, checked);
-        let rest = placeholders(checked + 1, all.len());
+        let check_arguments = placeholders(4, last_check_parameter);
+        let arguments = placeholders(last_check_parameter + 1, all.len());
         // As an argument, the check runs first. It takes the locks and returns an empty list of them.
-        let check = format!("check_fast_path({check})");
-        let mut text = format!("SELECT r.* FROM {function}($1, $2, $3, {check}, '{{}}', {rest}) r");
+        let check = format!("check_fast_path({check_arguments})");
+        let mut text = format!("SELECT r.* FROM {function}($1, $2, $3, {check}, '{{}}', {arguments}) r");
         if let Some((key, version)) = change {
             all.extend(parameters![signed(key.as_bytes().len() as u64)]);
             // $9 to $11 are the keys of the bucket and the target, and $15 has the new attributes.
@@ -160,17 +160,17 @@ impl FunctionCall {
             };
             text = format!(
                 "SELECT r.*{replaced} FROM replaced_text({check}, $9, $10, $11, ${key_bytes}) t, \
-                 LATERAL {function}($1, $2, $3, t.locks, '{{}}', {rest}) r, \
+                 LATERAL {function}($1, $2, $3, t.locks, '{{}}', {arguments}) r, \
                  LATERAL count_text(r.status, r.kept, $3, $9, ${key_bytes}, $15, t.bytes)"
             );
             let (event, etag) = version.map(|(event, etag)| (event as i32, etag)).unzip();
             all.extend(parameters![bucket_key, key.as_bytes().to_vec(), event, [encode(&key), encode(&etag)].concat()]);
-            let mut rest = placeholders(all.len() - 3, all.len());
+            let mut logged = placeholders(all.len() - 3, all.len());
             if let Some(requester) = requester {
                 all.extend(parameters![requester]);
-                rest = format!("{rest} || coalesce((SELECT ${}::bytea FROM meta WHERE {HAS_FORMAT_4}), '')", all.len());
+                logged = format!("{logged} || coalesce((SELECT ${}::bytea FROM meta WHERE {HAS_FORMAT_4}), '')", all.len());
             }
-            text = format!("{text}, LATERAL log_change(r.status, r.sequence, r.wall_ms, r.kept, r.length, {rest})");
+            text = format!("{text}, LATERAL log_change(r.status, r.sequence, r.wall_ms, r.kept, r.length, {logged})");
         }
         text
     }
@@ -336,7 +336,7 @@ impl FastPath<'_> {
             return None;
         }
         let content = self.content(*session, content)?;
-        // The values of the column `body`: empty, inline, or extents.
+        // The values of the column `body`: 0 for an empty body, 1 for an inline one, and 2 for extents.
         let kind = if content.extents.is_empty() { i16::from(!content.inline.is_empty()) } else { 2 };
         let known_config: Vec<_> =
             allow_list::BUCKET_KINDS.iter().map(|kind| bucket_config_key(*bucket, *kind).to_vec()).collect();
@@ -415,29 +415,31 @@ impl FastPath<'_> {
             NewContent::Inline(bytes) if bytes.len() <= self.limits.inline_length_max => {
                 Some(Content { length: bytes.len() as u64, inline: bytes.to_vec(), ..Content::default() })
             }
-            NewContent::Blobs(blobs) if (1..=self.limits.extents_max).contains(&blobs.len()) => {
-                if blobs.iter().map(|blob| blob.content.chunks.len()).sum::<usize>() > self.limits.content_chunks_max {
-                    return None;
-                }
-                let incarnations = self.pool.monitor().incarnations()?;
-                let mut new =
-                    Content { incarnations: incarnations.map(|number| signed(number.0)).to_vec(), ..Content::default() };
-                for blob @ NewBlob { id, content } in blobs {
-                    let record = new_record(self.limits, session, blob.clone(), &incarnations).ok()?;
-                    if !allow_list::allows_blob(content) {
-                        return None;
-                    }
-                    let columns = blob_columns(record);
-                    new.blobs.keys.push(blob_key(*id).to_vec());
-                    new.blobs.missing.push(columns.missing);
-                    new.blobs.contents.push(columns.content);
-                    new.extents.push(Extent::Blob { id: *id, offset: 0, length: content.length() });
-                    new.length = new.length.saturating_add(content.length());
-                }
-                Some(new)
-            }
+            NewContent::Blobs(blobs) if (1..=self.limits.extents_max).contains(&blobs.len()) => self.blob_content(session, blobs),
             _ => None,
         }
+    }
+
+    fn blob_content(&self, session: SessionId, blobs: &[NewBlob]) -> Option<Content> {
+        let chunk_count: usize = blobs.iter().map(|blob| blob.content.chunks.len()).sum();
+        if chunk_count > self.limits.content_chunks_max {
+            return None;
+        }
+        let incarnations = self.pool.monitor().incarnations()?;
+        let mut new = Content { incarnations: incarnations.map(|number| signed(number.0)).to_vec(), ..Content::default() };
+        for blob @ NewBlob { id, content } in blobs {
+            let record = new_record(self.limits, session, blob.clone(), &incarnations).ok()?;
+            if !allow_list::allows_blob(content) {
+                return None;
+            }
+            let columns = blob_columns(record);
+            new.blobs.keys.push(blob_key(*id).to_vec());
+            new.blobs.missing.push(columns.missing);
+            new.blobs.contents.push(columns.content);
+            new.extents.push(Extent::Blob { id: *id, offset: 0, length: content.length() });
+            new.length = new.length.saturating_add(content.length());
+        }
+        Some(new)
     }
 }
 

@@ -84,7 +84,11 @@ impl PostgresMachine {
 
     /// Records why the backend is still closed.
     pub fn keep_closed(&self, cause: String) {
-        self.inner.pool.monitor().closed.send_modify(|closed| *closed = closed.take().map(|_| cause));
+        self.inner.pool.monitor().closed.send_modify(|closed| {
+            if closed.is_some() {
+                *closed = Some(cause);
+            }
+        });
     }
 
     /// The jobs that verify the primary and watch the standbys. They stop when this backend is dropped.
@@ -365,7 +369,7 @@ impl MachineInner {
         {
             return Ok(outcome);
         }
-        let mut last = String::new();
+        let mut last_reason = String::new();
         let mut attempts = 0;
         while Instant::now() < until && attempts < ATTEMPTS_MAX {
             let mut locks = Locks::of(&command, self.lock_seed);
@@ -379,7 +383,7 @@ impl MachineInner {
                 Err(CatalogError::Busy(reason))
                     if locks.are_zones_exclusive() && Instant::now() + EXCLUSIVE_RETRY_DELAY < until =>
                 {
-                    last = reason;
+                    last_reason = reason;
                     tokio::time::sleep(EXCLUSIVE_RETRY_DELAY).await;
                     continue;
                 }
@@ -389,7 +393,7 @@ impl MachineInner {
                 Attempt::Finished(result) => return result,
                 Attempt::Retry(reason) => {
                     attempts += 1;
-                    last = reason;
+                    last_reason = reason;
                 }
                 Attempt::Unresolved { lane, number, outcome, reason } => {
                     tracing::warn!(lane, number, reason, "the outcome of a commit is unknown");
@@ -398,13 +402,13 @@ impl MachineInner {
                             self.sessions.lock().note(&outcome, lane);
                             return Ok(outcome);
                         }
-                        Resolution::NotCommitted => last = reason,
+                        Resolution::NotCommitted => last_reason = reason,
                         Resolution::Unknown => return Err(CatalogError::OutcomeUnknown(reason)),
                     }
                 }
             }
         }
-        Err(CatalogError::Busy(last))
+        Err(CatalogError::Busy(last_reason))
     }
 
     /// Runs one transaction. The connection returns to the pool only if the transaction is known to have ended.
@@ -434,12 +438,13 @@ impl MachineInner {
             Err(failure) => {
                 let lane = connection.lane;
                 self.pool.release_after_failure(connection, &failure).await;
-                match (failure, committing) {
-                    (Failure::Unknown(reason), Some(outcome)) => Ok(Attempt::Unresolved { lane, number, outcome, reason }),
-                    (Failure::Unknown(reason) | Failure::Retry(reason) | Failure::Unreachable(reason), _) => {
-                        Ok(Attempt::Retry(reason))
-                    }
-                    (Failure::Rejected(error), _) => Err(error),
+                match failure {
+                    Failure::Unknown(reason) => match committing {
+                        Some(outcome) => Ok(Attempt::Unresolved { lane, number, outcome, reason }),
+                        None => Ok(Attempt::Retry(reason)),
+                    },
+                    Failure::Retry(reason) | Failure::Unreachable(reason) => Ok(Attempt::Retry(reason)),
+                    Failure::Rejected(error) => Err(error),
                 }
             }
         }
@@ -458,8 +463,7 @@ impl MachineInner {
         let mut cache = RowCache::default();
         let mut prefetched = prefetch::of_command(command);
         pause_gc_if_unfenced(self.pool.settings(), &mut cache, &mut prefetched);
-        let session = super::sessions::of(command)
-            .and_then(|session| Some((tables::session_key(session).to_vec(), self.sessions.lock().lane(session)?)));
+        let session = self.own_session(command);
         let (now, steady) = begin(connection, locks, number, session, prefetched, &mut cache).await?;
         self.judged.update(command, &cache);
         let now = self.pool.limit_wall_time(now);
@@ -500,6 +504,13 @@ impl MachineInner {
             return Ok(Attempt::Finished(Ok(outcome)));
         }
         Err(CatalogError::Corrupt("a command needs too many rounds of reads".to_owned()).into())
+    }
+
+    /// The key of the command's session and the lane that opened it, if this gateway did.
+    fn own_session(&self, command: &Command) -> Option<(Vec<u8>, i64)> {
+        let session = super::sessions::of(command)?;
+        let lane = self.sessions.lock().lane(session)?;
+        Some((tables::session_key(session).to_vec(), lane))
     }
 
     async fn silent_sessions(self: &Arc<Self>, request: CloseSilentSessions) -> CatalogResult<Vec<SessionId>> {

@@ -195,15 +195,17 @@ impl Pool {
                 (Arc::new(reader), Some(standbys))
             };
             let connection = match self.idle.take(&server, for_writing) {
-                Some(connection) => Ok(Ok(connection)),
-                None => tokio::time::timeout_at(until, Box::pin(self.reuse_or_connect(&server, for_writing))).await,
+                Some(connection) => Ok(connection),
+                None => tokio::time::timeout_at(until, Box::pin(self.reuse_or_connect(&server, for_writing)))
+                    .await
+                    .map_err(|_| CatalogError::Unavailable("the catalog database does not respond".to_owned()))?,
             };
             match connection {
-                Ok(Ok(connection)) => {
+                Ok(connection) => {
                     return Ok(PooledConnection { connection, for_writing, standbys, since: Instant::now(), _permit: permit });
                 }
-                Ok(Err(Failure::Rejected(error))) => return Err(error),
-                Ok(Err(Failure::Retry(reason) | Failure::Unreachable(reason) | Failure::Unknown(reason))) => {
+                Err(Failure::Rejected(error)) => return Err(error),
+                Err(Failure::Retry(reason) | Failure::Unreachable(reason) | Failure::Unknown(reason)) => {
                     drop(permit);
                     if Instant::now() + RECONNECT_DELAY >= until {
                         let host = &server.endpoint.host;
@@ -213,7 +215,6 @@ impl Pool {
                     }
                     tokio::time::sleep(RECONNECT_DELAY).await;
                 }
-                Err(_) => return Err(CatalogError::Unavailable("the catalog database does not respond".to_owned())),
             }
         }
     }

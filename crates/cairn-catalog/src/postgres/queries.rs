@@ -141,9 +141,10 @@ impl Queries {
     async fn state_machine(&self, connection: &Connection, query: &Query) -> Result<CatalogResult<QueryResult>, Failure> {
         let mut wanted = prefetch::of_query(query, &self.limits);
         if wanted.is_empty() {
-            let mut nothing = RowCache::of_snapshot();
-            drop(self.on_rows(connection, &nothing, query));
-            wanted.add(query, &self.limits, nothing.take_missing());
+            // Without a prediction, an evaluation on an empty cache shows which rows the query reads first.
+            let mut empty = RowCache::of_snapshot();
+            drop(self.on_rows(connection, &empty, query));
+            wanted.add(query, &self.limits, empty.take_missing());
         }
         for _ in 0..SNAPSHOTS_MAX {
             let mut cache = self.fetch(connection, query, wanted.clone(), Some("COMMIT")).await?;

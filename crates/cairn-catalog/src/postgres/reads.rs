@@ -33,23 +33,21 @@ pub(super) async fn fast_path(
     query: &Query,
     limits: &Limits,
 ) -> Result<Option<CatalogResult<QueryResult>>, Failure> {
-    let result = match query {
+    match query {
         Query::GetVersion(request @ GetVersion { part_number: None, .. }) => {
-            let found = get_versions(connection, std::slice::from_ref(request)).await?.pop();
-            return Ok(match found {
-                Some(Ok(Some(version))) => Some(Ok(QueryResult::GetVersion(version))),
-                Some(Err(error)) => Some(Err(error)),
-                Some(Ok(None)) | None => None,
-            });
+            match get_versions(connection, std::slice::from_ref(request)).await?.pop() {
+                Some(Ok(Some(version))) => Ok(Some(Ok(QueryResult::GetVersion(version)))),
+                Some(Err(error)) => Ok(Some(Err(error))),
+                Some(Ok(None)) | None => Ok(None),
+            }
         }
-        Query::ListObjects(request) => {
-            list_objects(connection, request, limits.page_length_max).await.map(|page| Some(QueryResult::ListObjects(page)))
-        }
+        Query::ListObjects(request) => match list_objects(connection, request, limits.page_length_max).await {
+            Ok(page) => Ok(Some(Ok(QueryResult::ListObjects(page)))),
+            // A rejection, such as `NoSuchBucket`, is the query's result. Any other failure is the connection's.
+            Err(Failure::Rejected(error)) => Ok(Some(Err(error))),
+            Err(failure) => Err(failure),
+        },
         _ => Ok(None),
-    };
-    match result {
-        Err(Failure::Rejected(error)) => Ok(Some(Err(error))),
-        result => result.map(|found| found.map(Ok)),
     }
 }
 

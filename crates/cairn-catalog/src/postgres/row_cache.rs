@@ -222,6 +222,14 @@ impl RowCache {
         fetched.rows.extend(rows);
     }
 
+    /// The end of a range's cached rows. The miss is recorded only if the evaluation reads that far.
+    fn miss_when_reached(&self, missing: MissingRange) -> impl Iterator<Item = CatalogResult<(Bytes, Bytes)>> {
+        std::iter::once_with(move || {
+            self.missing_ranges.borrow_mut().push(missing);
+            Self::miss()
+        })
+    }
+
     fn miss<T>() -> CatalogResult<T> {
         Err(CatalogError::Unavailable("a row has not been fetched yet".to_owned()))
     }
@@ -254,26 +262,21 @@ impl StateReader for RowCache {
             Bound::Unbounded => None,
         };
         let span = Span { table, from, to };
-        let (covering, fetched) = self.covering(&span).unzip();
-        let rows = fetched.map(|fetched| fetched.rows.as_slice()).unwrap_or_default();
-        let skipped = if covering == Some(&span) { 0 } else { rows.partition_point(|(key, _)| *key < span.from) };
-        let known = rows[skipped..].iter().cloned().map(Ok);
-        let span = covering.cloned().unwrap_or(span);
-        if fetched.is_some_and(|fetched| fetched.is_complete) {
-            return Box::new(known);
-        }
-        let (next, limit) = match fetched {
-            None => (span.from.clone(), RANGE_ROWS_FIRST),
-            Some(fetched) => {
-                let next = fetched.rows.last().map_or_else(|| span.from.clone(), |(key, _)| successor(key));
-                (next, (fetched.fetched_last * 4).min(RANGE_ROWS_MAX))
-            }
+        let Some((covering, fetched)) = self.covering(&span) else {
+            let missing = MissingRange { from: span.from.clone(), span, limit: RANGE_ROWS_FIRST };
+            return Box::new(self.miss_when_reached(missing));
         };
-        let missing = MissingRange { span, from: next, limit };
-        let rest = std::iter::once_with(move || {
-            self.missing_ranges.borrow_mut().push(missing.clone());
-            Self::miss()
-        });
-        Box::new(known.chain(rest))
+        let skipped = if *covering == span { 0 } else { fetched.rows.partition_point(|(key, _)| *key < span.from) };
+        let cached = fetched.rows[skipped..].iter().cloned().map(Ok);
+        if fetched.is_complete {
+            return Box::new(cached);
+        }
+        let resume_at = match fetched.rows.last() {
+            Some((last_key, _)) => successor(last_key),
+            None => covering.from.clone(),
+        };
+        let limit = (fetched.fetched_last * 4).min(RANGE_ROWS_MAX);
+        let missing = MissingRange { span: covering.clone(), from: resume_at, limit };
+        Box::new(cached.chain(self.miss_when_reached(missing)))
     }
 }

@@ -285,14 +285,14 @@ pub(super) async fn send(
     };
     let mut sent = vec![run(begin)];
     sent.extend(first.as_ref().map(|(text, parameters)| fetching(connection, text, parameters)));
-    let before = sent.len();
+    let first_fetch = sent.len();
     sent.extend(fetches.sending(connection));
     sent.extend(end.map(run));
     // The first error is the cause; later statements fail only because of it.
     let mut responses = in_order(sent).await.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let fetched = responses.split_off(before);
+    let fetched = responses.split_off(first_fetch);
     fetches.store(fetched, cache)?;
-    Ok(if before > 1 { responses.pop().unwrap_or_default() } else { Vec::new() })
+    Ok(if first.is_some() { responses.pop().unwrap_or_default() } else { Vec::new() })
 }
 
 /// Fetches all misses in one round trip.
@@ -326,6 +326,7 @@ pub(super) async fn all_rows(connection: &Connection, table: Table) -> Result<Ve
     if table == tables::META {
         let names = [tables::META_SEQUENCE, tables::META_TIME, tables::META_EPOCH, tables::META_SESSION, tables::META_FORMAT]
             .map(Bytes::from_static);
+        // Each read records a miss, which is then fetched.
         for name in &names {
             let _ = cache.get(table, name);
         }
@@ -364,50 +365,48 @@ fn several_ranges(name: &'static str, ranges: Vec<MissingRange>) -> Fetch {
 /// A statement that fetches rows of a range.
 fn range(missing: MissingRange, purpose: Purpose) -> CatalogResult<Fetch> {
     let layout = layout(missing.span.table)?;
-    let (columns, name) = source(layout);
-    let from = &missing.from;
-    let to = &missing.span.to;
-    let limit = missing.limit;
-    let (text, parameters): (String, Parameters) = match layout {
-        SqlShape::Incomplete | SqlShape::PendingDeletion => {
-            let (zones, rest) = index_position(from);
-            // The range covers one zone set or all of them. With a row comparison as the upper bound, PostgreSQL would also scan
-            // the whole next set.
-            let is_one_set = match to.as_deref() {
-                Some([successor]) if i16::from(*successor) == zones + 1 => true,
-                None => false,
-                Some(_) => return Err(CatalogError::Refused("a range must cover one zone set or all".to_owned())),
-            };
-            if matches!(layout, SqlShape::Incomplete) {
-                let bounds = if is_one_set { "missing = $1 AND key >= $2" } else { "(missing, key) >= ($1, $2)" };
-                let text = format!("SELECT {columns} FROM {name} WHERE missing <> 0 AND {bounds} ORDER BY missing, key LIMIT $3");
-                (text, parameters![zones, rest, limit])
-            } else {
-                let bounds = if is_one_set {
-                    "remaining = $1 AND (due_ms, key) >= ($2, $3)"
-                } else {
-                    "(remaining, due_ms, key) >= ($1, $2, $3)"
-                };
-                let text = format!(
-                    "SELECT {columns} FROM {name} WHERE remaining IS NOT NULL AND {bounds} ORDER BY remaining, due_ms, key LIMIT $4"
-                );
-                let (due, key) = due_position(&rest);
-                (text, parameters![zones, due, key, limit])
-            }
-        }
-        _ => {
-            let (group, locking) =
-                if matches!(layout, SqlShape::Usage) { (" GROUP BY key", "") } else { ("", locking(layout, purpose)) };
-            let until = if to.is_some() { " AND key < $3" } else { "" };
-            let text = format!("SELECT {columns} FROM {name} WHERE key >= $1{until}{group} ORDER BY key LIMIT $2{locking}");
-            let mut parameters = parameters![from.clone(), limit];
-            if let Some(to) = to {
-                parameters.push(Box::new(to.clone()));
-            }
-            (text, parameters)
-        }
+    let (text, parameters) = match layout {
+        SqlShape::Incomplete | SqlShape::PendingDeletion => blob_index_range(layout, &missing)?,
+        _ => table_range(layout, &missing, purpose),
     };
     Ok(Fetch { wanted: FetchTarget::Range(missing), layout, text, parameters })
+}
+
+fn table_range(layout: SqlShape, missing: &MissingRange, purpose: Purpose) -> (String, Parameters) {
+    let (columns, name) = source(layout);
+    let group = if matches!(layout, SqlShape::Usage) { " GROUP BY key" } else { "" };
+    let locking = locking(layout, purpose);
+    let until = if missing.span.to.is_some() { " AND key < $3" } else { "" };
+    let text = format!("SELECT {columns} FROM {name} WHERE key >= $1{until}{group} ORDER BY key LIMIT $2{locking}");
+    let mut parameters = parameters![missing.from.clone(), missing.limit];
+    if let Some(to) = &missing.span.to {
+        parameters.push(Box::new(to.clone()));
+    }
+    (text, parameters)
+}
+
+/// The under-replicated blobs and those pending deletion are not SQL tables, but indexes on `blobs`.
+fn blob_index_range(layout: SqlShape, missing: &MissingRange) -> CatalogResult<(String, Parameters)> {
+    let (columns, name) = source(layout);
+    let (zones, rest) = index_position(&missing.from);
+    // The range covers one zone set or all of them. With a row comparison as the upper bound, PostgreSQL would also scan the
+    // whole next set.
+    let is_one_set = match missing.span.to.as_deref() {
+        Some([successor]) if i16::from(*successor) == zones + 1 => true,
+        None => false,
+        Some(_) => return Err(CatalogError::Refused("a range must cover one zone set or all".to_owned())),
+    };
+    if matches!(layout, SqlShape::Incomplete) {
+        let bounds = if is_one_set { "missing = $1 AND key >= $2" } else { "(missing, key) >= ($1, $2)" };
+        let text = format!("SELECT {columns} FROM {name} WHERE missing <> 0 AND {bounds} ORDER BY missing, key LIMIT $3");
+        return Ok((text, parameters![zones, rest, missing.limit]));
+    }
+    let bounds =
+        if is_one_set { "remaining = $1 AND (due_ms, key) >= ($2, $3)" } else { "(remaining, due_ms, key) >= ($1, $2, $3)" };
+    let text =
+        format!("SELECT {columns} FROM {name} WHERE remaining IS NOT NULL AND {bounds} ORDER BY remaining, due_ms, key LIMIT $4");
+    let (due, key) = due_position(&rest);
+    Ok((text, parameters![zones, due, key, missing.limit]))
 }
 
 /// Splits an index key, or a prefix of one, into its zone set and the rest.

@@ -437,6 +437,7 @@ fn without_locators(
     for (ordinal, copy) in &clearance.replicas {
         let is_cleared = after.content.slot_mut(*ordinal, clearance.zone)?.take_if(|held| held == copy).is_some();
         if is_cleared && holds(Rule::B11) {
+            // A chunk with too few locators has no margin.
             after.content.margin(Layout::of_stored(*ordinal).1, incarnations)?;
         }
     }

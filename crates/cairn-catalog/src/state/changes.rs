@@ -118,12 +118,16 @@ fn after(reader: &(impl StateReader + ?Sized), queue: u64, sequence: u64) -> imp
 pub(super) fn has_delivered(reader: &impl StateReader, queue: u64, key: &[u8], sequence: u64) -> CatalogResult<bool> {
     // The row comes first, because the commit that drops it also requests the comparison.
     let is_queued = reader.get(CHANGES, &change_key(queue, sequence))?.is_some();
-    let found: Option<QueueRecord> = record(reader, QUEUES, &number_value(queue))?;
+    let stored: Option<QueueRecord> = record(reader, QUEUES, &number_value(queue))?;
     if is_queued {
         return Ok(false);
     }
-    let Some(QueueRecord { state, .. }) = found else { return Ok(true) };
-    Ok(!state.needs_comparison() && (state.checks.set_aside == 0 || !set_aside::contains(reader, queue, key, sequence)?))
+    let Some(QueueRecord { state, .. }) = stored else { return Ok(true) };
+    if state.needs_comparison() {
+        return Ok(false);
+    }
+    let is_set_aside = state.checks.set_aside > 0 && set_aside::contains(reader, queue, key, sequence)?;
+    Ok(!is_set_aside)
 }
 
 /// See [`crate::Catalog::changes`].

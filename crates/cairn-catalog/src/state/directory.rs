@@ -328,13 +328,7 @@ pub(super) fn update_access_key(transaction: &mut Transaction<'_>, request: Upda
         found.record.grants = grants;
     }
     if let Some(enabled) = request.enabled {
-        let is_disabled_by_owner = &mut found.record.details.origin.is_disabled_by_owner;
-        let is_owners_choice = found.record.enabled || *is_disabled_by_owner;
-        if enabled && request.is_by_owner && !is_owners_choice {
-            return Err(CatalogError::PreconditionFailed);
-        }
-        *is_disabled_by_owner = !enabled && request.is_by_owner && is_owners_choice;
-        found.record.enabled = enabled;
+        set_enabled(&mut found.record, enabled, request.is_by_owner)?;
     }
     if let Some(expires) = request.expires {
         found.record.expires = expires;
@@ -347,6 +341,17 @@ pub(super) fn update_access_key(transaction: &mut Transaction<'_>, request: Upda
         transaction.settings_changed()?;
     }
     Ok(found)
+}
+
+/// Enables or disables a key. Its owner cannot undo, or take over, an administrator's decision to disable it.
+fn set_enabled(key: &mut AccessKeyRecord, enabled: bool, is_by_owner: bool) -> CatalogResult<()> {
+    let is_disabled_by_administrator = !key.enabled && !key.details.origin.is_disabled_by_owner;
+    if enabled && is_by_owner && is_disabled_by_administrator {
+        return Err(CatalogError::PreconditionFailed);
+    }
+    key.details.origin.is_disabled_by_owner = !enabled && is_by_owner && !is_disabled_by_administrator;
+    key.enabled = enabled;
+    Ok(())
 }
 
 pub(super) fn delete_access_key(transaction: &mut Transaction<'_>, name: &AccessKeyName) -> CatalogResult<()> {
@@ -425,8 +430,11 @@ pub(super) fn create_bucket(transaction: &mut Transaction<'_>, request: CreateBu
         return Err(CatalogError::BucketState(LOCK_NEEDS_VERSIONS));
     }
     let name_row = bucket_name_key(scope, name.as_str().as_bytes());
+    // A bucket in an additional database has its body there, and its name in the first database.
+    let stores_name = !matches!(part, BucketPart::Body(_));
+    let stores_body = matches!(part, BucketPart::Whole | BucketPart::Body(_));
     let mut owner_name = String::new();
-    if !matches!(part, BucketPart::Body(_)) {
+    if stores_name {
         let tenant = tenant(transaction, scope)?.ok_or(CatalogError::NotFound("tenant"))?;
         owner_name = account(transaction, owner)?.ok_or(CatalogError::NotFound("account"))?.record.name;
         if let Some(existing) = bucket_by_name(transaction, scope, &name)? {
@@ -462,13 +470,13 @@ pub(super) fn create_bucket(transaction: &mut Transaction<'_>, request: CreateBu
         revision: 1,
     };
     transaction.put_record(BUCKETS, bucket_key(id), &record);
-    if !matches!(part, BucketPart::Body(_)) {
+    if stores_name {
         transaction.put(BUCKET_NAMES, name_row, number_value(id.0));
         transaction.put(ACCOUNT_BUCKETS, account_bucket_key(owner, id), Bytes::new());
     }
     let mut config = BucketConfig::default();
-    if matches!(part, BucketPart::Whole | BucketPart::Body(_)) {
-        let tags = (!tags.is_empty()).then(|| BucketConfigChange::put(&BucketTagsRecord { tags }));
+    if stores_body {
+        let tags = if tags.is_empty() { None } else { Some(BucketConfigChange::put(&BucketTagsRecord { tags })) };
         for change in changes.into_iter().chain(tags) {
             config.apply(change.clone());
             bucket_config::write(transaction, id, change)?;

@@ -86,13 +86,23 @@ pub(super) fn import_key(transaction: &mut Transaction<'_>, request: ImportKey) 
 
     versions::remove_several(transaction, bucket, key.as_bytes(), &remove)?;
     // The loop continues after an error, so that PostgreSQL fetches all missing rows in one round trip.
-    let updated: Vec<_> = update.into_iter().map(|(id, source)| update_version(transaction, bucket, &key, id, source)).collect();
-    updated.into_iter().collect::<CatalogResult<()>>()?;
+    let results: Vec<_> = update.into_iter().map(|(id, source)| update_version(transaction, bucket, &key, id, source)).collect();
+    results.into_iter().collect::<CatalogResult<()>>()?;
     if let Some(version) = append {
         append_version(transaction, session, bucket, &settings, &key, version)?;
     }
 
-    if old.is_some_and(|old| old.is_reported()) {
+    replace_key_record(transaction, row, old.as_ref(), new)
+}
+
+/// Writes or deletes a key's record, and its copy in the table of reports. Returns the record with its new revision.
+fn replace_key_record(
+    transaction: &mut Transaction<'_>,
+    row: Bytes,
+    old: Option<&ImportedKeyRecord>,
+    new: Option<ImportedKeyRecord>,
+) -> CatalogResult<Option<ImportedKeyRecord>> {
+    if old.is_some_and(ImportedKeyRecord::is_reported) {
         transaction.delete(IMPORT_REPORTS, row.clone());
     }
     let Some(new) = new else {

@@ -95,11 +95,11 @@ pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) 
     if has_unreviewed_loss(transaction)? {
         return Err(CatalogError::Unavailable("lifecycle rules are paused because the catalog may have lost commits".to_owned()));
     }
-    let rules = match &once {
-        Some(_) if super::imports::phase(transaction, bucket)?.is_active() => None,
-        Some(rules) => Some(LifecycleRecord::clone(rules)),
-        None if record::<LifecycleProgress>(transaction, LIFECYCLE, &bucket_key(bucket))?.as_ref() != Some(&expected) => None,
-        None => record(transaction, BUCKET_CONFIG, &bucket_config_key(bucket, KIND))?,
+    let rules = if let Some(given) = &once {
+        let is_importing = super::imports::phase(transaction, bucket)?.is_active();
+        if is_importing { None } else { Some(LifecycleRecord::clone(given)) }
+    } else {
+        stored_rules(transaction, bucket, &expected)?
     };
     let rules = rules.ok_or(CatalogError::PreconditionFailed)?;
     let now = transaction.now();
@@ -135,8 +135,10 @@ pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) 
     }
     outcome?;
 
-    let first = LifecyclePass { started: now, updated: now, counts: LifecycleCounts::default() };
-    let mut pass = LifecyclePass { updated: now, ..expected.running.as_ref().map_or(first, |(pass, _)| *pass) };
+    let mut pass = match &expected.running {
+        Some((running, _)) => LifecyclePass { updated: now, ..*running },
+        None => LifecyclePass { started: now, updated: now, counts: LifecycleCounts::default() },
+    };
     pass.counts += batch.counts;
     let progress = match next {
         Some(cursor) => LifecycleProgress { running: Some((pass, cursor)), ..expected },
@@ -146,6 +148,19 @@ pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) 
         transaction.put_record(LIFECYCLE, bucket_key(bucket), &progress);
     }
     Ok(LifecycleApplied { counts: batch.counts, progress, expired: batch.expired })
+}
+
+/// The bucket's rules, unless they or their progress have changed since the scan (E1).
+fn stored_rules(
+    transaction: &Transaction<'_>,
+    bucket: BucketId,
+    expected: &LifecycleProgress,
+) -> CatalogResult<Option<LifecycleRecord>> {
+    let progress: Option<LifecycleProgress> = record(transaction, LIFECYCLE, &bucket_key(bucket))?;
+    if progress.as_ref() != Some(expected) {
+        return Ok(None);
+    }
+    record(transaction, BUCKET_CONFIG, &bucket_config_key(bucket, KIND))
 }
 
 /// Whether expiring this current version deletes its data. Otherwise it stays behind a delete marker.
@@ -176,7 +191,15 @@ fn count(counts: &mut LifecycleCounts, row: &VersionRow, action: Action, version
     }
 }
 
-/// What the targets of one commit share. Its methods return whether they applied the action.
+/// An action that the commit has confirmed, and its version or delete marker.
+struct DueAction {
+    action: Action,
+    row: VersionRow,
+    standing: Standing,
+    sequence: u64,
+}
+
+/// What the targets of one commit share. `abort` and `apply_to_version` return whether they applied the action.
 struct Batch {
     bucket: BucketId,
     versioning: Versioning,
@@ -228,9 +251,24 @@ impl Batch {
             return Ok(false);
         }
         count(&mut self.counts, &row, action, self.versioning);
+        self.carry_out(transaction, name, DueAction { action, row, standing, sequence }, current)?;
+        Ok(true)
+    }
+
+    /// Changes the key's rows, and logs the change for the bucket's subscribers.
+    fn carry_out(
+        &mut self,
+        transaction: &mut Transaction<'_>,
+        name: &ObjectKey,
+        due: DueAction,
+        current: Option<Stored>,
+    ) -> CatalogResult<()> {
+        let DueAction { action, row, standing, sequence } = due;
+        let bucket = self.bucket;
+        let key = name.as_bytes();
         if action == Action::Remove || (action == Action::Expire && self.versioning == Versioning::Unversioned) {
             changes::log(transaction, bucket, key, Event::Expire, Subject::Removed(row_id(&row)))?;
-            let version_id = (self.versioning != Versioning::Unversioned).then(|| row_id(&row));
+            let version_id = if self.versioning == Versioning::Unversioned { None } else { Some(row_id(&row)) };
             let deleted = Deleted::new(version_id, matches!(row, VersionRow::Marker(_)));
             self.expired.push(Expired { key: name.clone(), is_removal: true, deleted });
         }
@@ -260,7 +298,7 @@ impl Batch {
             }
             (_, VersionRow::Marker(_)) => return Err(CatalogError::Refused("a delete marker can only be removed".to_owned())),
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Whether the destination of the bucket's replication may still lack this version or delete marker (N4).

@@ -99,21 +99,9 @@ pub(super) fn add_sizes(transaction: &mut Transaction<'_>, samples: &[(MeteredBu
 }
 
 /// The previous sample of the hour was counted until the hour's end. This one replaces it for the time that remains.
-///
-/// After a clock was wrong, an hour can have a count whose sample is no longer known. The count is then the hour's mean size.
 fn add_size(hours: &mut MeterRecord, day: &mut MeterRecord, sample: &SizeSample, now: Now) {
     let hour = Hour::of(sample.time);
-    let counted = hours.periods.iter().find(|(own, _)| *own == hour.of_day()).map(|(_, meter)| *meter).unwrap_or_default();
-    let mean = SizeSample { bytes: counted.byte_hours, other: counted.other_byte_hours, ..SizeSample::default() };
-    // A clock that is behind catalog time may be the wrong one, so it replaces no count.
-    let may_count = mean == SizeSample::default() || hour >= Hour::of(WallTime(now.catalog.0));
-    let is_corrected = |previous: SizeSample| hour == Hour::of(now.wall) && Hour::of(previous.time) > hour && may_count;
-    let previous = match hours.sample {
-        Some(previous) if previous.time > sample.time && !is_corrected(previous) => return,
-        Some(previous) if Hour::of(previous.time) == hour => previous,
-        _ if may_count => mean,
-        _ => return,
-    };
+    let Some(previous) = replaced_size(hours, sample, now) else { return };
     hours.sample = Some(*sample);
     let remaining = Hour::MILLISECONDS - (sample.time.0 - hour.start().0);
     let until_the_end = |bytes: u64| (u128::from(bytes) * u128::from(remaining) / u128::from(Hour::MILLISECONDS)) as u64;
@@ -124,6 +112,29 @@ fn add_size(hours: &mut MeterRecord, day: &mut MeterRecord, sample: &SizeSample,
         *of_hour = before.saturating_sub(until_the_end(old)).saturating_add(until_the_end(new));
         *of_day = of_day.saturating_sub(before).saturating_add(*of_hour);
     }
+}
+
+/// The size at which the sample's hour has been counted so far. Returns `None` if the sample must be ignored.
+///
+/// After a clock was wrong, an hour can have a count whose sample is no longer known. The count is then the hour's mean size.
+fn replaced_size(hours: &MeterRecord, sample: &SizeSample, now: Now) -> Option<SizeSample> {
+    let hour = Hour::of(sample.time);
+    let counted = hours.periods.iter().find(|(own, _)| *own == hour.of_day()).map(|(_, meter)| *meter).unwrap_or_default();
+    let mean = SizeSample { bytes: counted.byte_hours, other: counted.other_byte_hours, ..SizeSample::default() };
+    if let Some(previous) = hours.sample {
+        if previous.time > sample.time {
+            // An older sample counts only if the previous one came from a clock that was ahead.
+            let was_clock_ahead = hour == Hour::of(now.wall) && Hour::of(previous.time) > hour;
+            if !was_clock_ahead {
+                return None;
+            }
+        } else if Hour::of(previous.time) == hour {
+            return Some(previous);
+        }
+    }
+    // A clock that is behind catalog time may be the wrong one, so it replaces no count.
+    let may_count = mean == SizeSample::default() || hour >= Hour::of(WallTime(now.catalog.0));
+    if may_count { Some(mean) } else { None }
 }
 
 fn byte_hours(meter: &mut Meter) -> impl Iterator<Item = &mut u64> {

@@ -3,6 +3,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use cairn_types::BucketId;
 use cairn_types::records::{BlobRecord, UsageRecord};
 
 use super::blobs::write_blob;
@@ -55,20 +56,7 @@ pub(super) fn import(transaction: &mut Transaction<'_>, request: ImportRows) -> 
             }
             ImportedRow::Usage { bucket, wanted: None, .. } => transaction.delete(USAGE, bucket_key(bucket)),
             ImportedRow::Usage { bucket, found, wanted: Some(wanted) } => {
-                let found = found.unwrap_or_default();
-                let mut is_possible = true;
-                change_usage(transaction, bucket, |usage| {
-                    let pairs = fields(usage).into_iter().zip(values(found)).zip(values(wanted));
-                    for ((present, found), wanted) in pairs {
-                        match present.checked_add(wanted).and_then(|sum| sum.checked_sub(found)) {
-                            Some(now) => *present = now,
-                            None => is_possible = false,
-                        }
-                    }
-                })?;
-                if !is_possible {
-                    return Err(CatalogError::Refused("a bucket's usage would become negative".to_owned()));
-                }
+                import_usage(transaction, bucket, found.unwrap_or_default(), wanted)?;
             }
             ImportedRow::Numbers(AssignedNumbers { sequence, session }) => {
                 let newest = transaction.meta(META_SESSION)?.max(session);
@@ -79,6 +67,25 @@ pub(super) fn import(transaction: &mut Transaction<'_>, request: ImportRows) -> 
         }
     }
     Ok(())
+}
+
+/// Adds the difference between `wanted` and `found`, because PostgreSQL stores a bucket's usage as deltas.
+fn import_usage(
+    transaction: &mut Transaction<'_>,
+    bucket: BucketId,
+    found: UsageRecord,
+    wanted: UsageRecord,
+) -> CatalogResult<()> {
+    let mut is_possible = true;
+    change_usage(transaction, bucket, |usage| {
+        for ((counter, subtracted), added) in fields(usage).into_iter().zip(values(found)).zip(values(wanted)) {
+            match counter.checked_add(added).and_then(|sum| sum.checked_sub(subtracted)) {
+                Some(result) => *counter = result,
+                None => is_possible = false,
+            }
+        }
+    })?;
+    if is_possible { Ok(()) } else { Err(CatalogError::Refused("a bucket's usage would become negative".to_owned())) }
 }
 
 fn fields(usage: &mut UsageRecord) -> [&mut u64; 9] {

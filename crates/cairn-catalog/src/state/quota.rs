@@ -51,7 +51,11 @@ impl QuotaCheck {
             return Ok(None);
         }
         let before = usage(reader, bucket)?;
-        Ok((before.objects < USAGE_BASE).then_some(Self { bucket, quota, before }))
+        if before.objects >= USAGE_BASE {
+            // The backend checks the quota itself.
+            return Ok(None);
+        }
+        Ok(Some(Self { bucket, quota, before }))
     }
 
     /// Checks the usage after the command.

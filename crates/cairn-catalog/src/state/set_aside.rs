@@ -127,6 +127,18 @@ pub(super) fn hold(transaction: &mut Transaction<'_>, id: u64, queue: &mut Queue
     Ok(())
 }
 
+/// A key's rejection, starting at its first remaining change. Returns `None` if no change remains.
+fn remaining_rejection(transaction: &Transaction<'_>, queue: u64, key: &ObjectKey) -> CatalogResult<Option<RejectionRecord>> {
+    let from = row_key(queue, key.as_bytes(), 1);
+    let to = prefix_end(&rows_of(queue, key.as_bytes()).bytes());
+    // Both reads are attempted before an error is returned, so that PostgreSQL fetches their rows in one round trip.
+    let next = transaction.skip_to(SET_ASIDE, &from, to.as_deref().map_or(Bound::Unbounded, Bound::Excluded)).next();
+    let rejection = rejection(transaction, queue, key);
+    let first = next.map(|row| sequence_of(&row?.0)).transpose()?;
+    let Some(rejection) = rejection? else { return Ok(None) };
+    Ok(first.map(|first| RejectionRecord { first, ..rejection }))
+}
+
 /// Removes changes that are set aside. Returns the sequence number and the encoded record of each that was there.
 pub(super) fn take(
     transaction: &mut Transaction<'_>,
@@ -148,16 +160,7 @@ pub(super) fn take(
             taken.push((sequence, row));
         }
     }
-    // The rejection of each key now starts at its first remaining change, if it has one.
-    let rests = all(keys.iter().map(|key| {
-        let from = row_key(id, key.as_bytes(), 1);
-        let to = prefix_end(&rows_of(id, key.as_bytes()).bytes());
-        let next = transaction.skip_to(SET_ASIDE, &from, to.as_deref().map_or(Bound::Unbounded, Bound::Excluded)).next();
-        let rejection = rejection(transaction, id, key);
-        let first = next.map(|row| sequence_of(&row?.0)).transpose()?;
-        let Some(rejection) = rejection? else { return Ok(None) };
-        Ok(first.map(|first| RejectionRecord { first, ..rejection }))
-    }))?;
+    let rests = all(keys.iter().map(|key| remaining_rejection(transaction, id, key)))?;
     for (key, rest) in keys.into_iter().zip(rests) {
         match rest {
             Some(rest) => transaction.put_record(SET_ASIDE, row_key(id, key.as_bytes(), 0), &rest),

@@ -123,54 +123,70 @@ pub(super) fn replication_changes(
     let mut unused = subscribers.take(|purpose| *purpose == Purpose::Replication);
     let mut new = value.map(ReplicationRecord::decode).transpose()?;
     if let Some(new) = &mut new {
-        if bucket_record(transaction, bucket)?.versioning != Versioning::Enabled {
-            return Err(CatalogError::BucketState(
-                "Versioning must be 'Enabled' on the bucket to apply a replication configuration",
-            ));
-        }
-        // The commits of an import add no changes.
-        if imports::phase(transaction, bucket)?.is_active() {
-            return Err(CatalogError::BucketState(
-                "The bucket is being imported. Configure replication when the import is complete",
-            ));
-        }
+        check_replicable(transaction, bucket)?;
+        // Another destination gets a new queue, and inherits only the schedule of verifications.
         let old = replication(transaction, bucket)?.filter(|old| old.remote == new.remote && old.bucket == new.bucket);
         let verify_every = unused.values().find_map(|queue| queue.state.checks.verify_every);
         let (id, mut queue) = match old.as_ref().and_then(|old| unused.remove_entry(&old.queue)) {
-            Some(found) => found,
+            Some(existing) => existing,
             None => subscribers.new_queue(transaction, &new.remote)?,
         };
-        let restarts = old.is_some() && new.restarted == ReplicationRecord::RESTART;
         new.queue = id;
-        new.restarted = old.as_ref().and_then(|old| old.restarted);
         queue.state.checks.verify_every = verify_every;
-        // In an older format, the comparison alone finds what the destination lacks.
-        if restarts && super::upgrade::format(transaction)? >= StoreFormat::V4 {
-            new.restarted = Some(transaction.next_sequence()?);
-            queue.state.checks.sample = None;
-            queue.state.checks.verified = None;
-        }
-        let sends_received = old.is_some() && new.received_through == ReplicationRecord::THROUGH_NOW;
-        new.received_through = old.as_ref().and_then(|old| old.received_through);
-        if sends_received {
-            if super::upgrade::format(transaction)? < SENDING_RECEIVED.since {
-                return Err(CatalogError::UpgradeRequired(SENDING_RECEIVED));
-            }
-            new.received_through = Some(transaction.next_sequence()?);
-        }
-        // The new rules may cover versions that have no change in the queue.
-        let may_cover_more = match &old {
-            Some(old) => old.rules != new.rules,
-            None => new.rules.iter().any(|rule| rule.existing_objects == Some(true)),
-        };
-        if restarts || sends_received || may_cover_more {
-            queue.state.request_comparison(transaction.now().wall);
-        }
+        apply_requests(transaction, old.as_ref(), new, &mut queue.state)?;
         subscribers.subscriptions.extend(new.subscriptions());
         changes::save(transaction, id, &queue);
     }
     subscribers.save(transaction, unused);
     Ok(new.map(|record| record.encode()))
+}
+
+fn check_replicable(transaction: &Transaction<'_>, bucket: BucketId) -> CatalogResult<()> {
+    if bucket_record(transaction, bucket)?.versioning != Versioning::Enabled {
+        return Err(CatalogError::BucketState("Versioning must be 'Enabled' on the bucket to apply a replication configuration"));
+    }
+    // The commits of an import add no changes.
+    if imports::phase(transaction, bucket)?.is_active() {
+        return Err(CatalogError::BucketState("The bucket is being imported. Configure replication when the import is complete"));
+    }
+    Ok(())
+}
+
+/// A new configuration uses marker values to request a restart, or the replication of received versions. This replaces them with
+/// sequence numbers, and requests a comparison if the destination may now lack versions.
+fn apply_requests(
+    transaction: &mut Transaction<'_>,
+    old: Option<&ReplicationRecord>,
+    new: &mut ReplicationRecord,
+    state: &mut QueueState,
+) -> CatalogResult<()> {
+    let restarts = old.is_some() && new.restarted == ReplicationRecord::RESTART;
+    new.restarted = old.and_then(|old| old.restarted);
+    // In an older format, the comparison alone finds what the destination lacks.
+    if restarts && super::upgrade::format(transaction)? >= StoreFormat::V4 {
+        new.restarted = Some(transaction.next_sequence()?);
+        state.checks.sample = None;
+        state.checks.verified = None;
+    }
+
+    let sends_received = old.is_some() && new.received_through == ReplicationRecord::THROUGH_NOW;
+    new.received_through = old.and_then(|old| old.received_through);
+    if sends_received {
+        if super::upgrade::format(transaction)? < SENDING_RECEIVED.since {
+            return Err(CatalogError::UpgradeRequired(SENDING_RECEIVED));
+        }
+        new.received_through = Some(transaction.next_sequence()?);
+    }
+
+    // The new rules may cover versions that have no change in the queue.
+    let may_cover_more = match old {
+        Some(old) => old.rules != new.rules,
+        None => new.rules.iter().any(|rule| rule.existing_objects == Some(true)),
+    };
+    if restarts || sends_received || may_cover_more {
+        state.request_comparison(transaction.now().wall);
+    }
+    Ok(())
 }
 
 /// See [`crate::QueueUpdate::Resubscribe`]. It does not wait for running commits, because it closes no queue.

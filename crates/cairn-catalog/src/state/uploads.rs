@@ -428,7 +428,7 @@ pub(super) fn reap(transaction: &mut Transaction<'_>, request: Reap) -> CatalogR
     let now = transaction.now().catalog;
     let rows = due_rows(transaction, ABANDONED, left)?;
     reaped.more = rows.len() > left as usize;
-    for (key, value) in rows {
+    'queue: for (key, value) in rows {
         let (due, owner) = read_due_key(&key)?;
         if due > now {
             // The rows are sorted by due time.
@@ -441,30 +441,24 @@ pub(super) fn reap(transaction: &mut Transaction<'_>, request: Reap) -> CatalogR
         }
         let AbandonedRecord { bucket } = AbandonedRecord::decode(&value)?;
         let owned: Vec<_> = parts(transaction, owner).take(left as usize + 1).collect::<CatalogResult<_>>()?;
-        let mut finished = true;
         for (number, part) in owned {
             if left == 0 || transaction.own_bytes() > WRITES_SOFT_MAX {
-                finished = false;
-                break;
+                reaped.more = true;
+                break 'queue;
             }
             left -= 1;
-            if release_part(transaction, bucket, owner, number, part)? {
-                reaped.parts += 1;
-            } else {
-                finished = false;
-                break;
+            let is_removed = release_part(transaction, bucket, owner, number, part)?;
+            if !is_removed {
+                reaped.more = true;
+                break 'queue;
             }
+            reaped.parts += 1;
         }
-        if finished {
-            transaction.delete(ABANDONED, key);
-            if record::<ManifestRecord>(transaction, MANIFESTS, &owner_key(owner))?.is_some() {
-                transaction.delete(MANIFESTS, owner_key(owner));
-            }
-            left = left.saturating_sub(1);
-        } else {
-            reaped.more = true;
-            break;
+        transaction.delete(ABANDONED, key);
+        if record::<ManifestRecord>(transaction, MANIFESTS, &owner_key(owner))?.is_some() {
+            transaction.delete(MANIFESTS, owner_key(owner));
         }
+        left = left.saturating_sub(1);
     }
     expire_completions(transaction, left, &mut reaped)?;
     Ok(reaped)

@@ -374,7 +374,8 @@ fn replace_null(
 ) -> CatalogResult<NullVersion> {
     match current {
         Some(stored) if stored.version.summary.id == VersionId::Null => {
-            return remove_current(transaction, bucket, key, stored.version, false).map(|()| NullVersion::Replaced);
+            remove_current(transaction, bucket, key, stored.version, false)?;
+            return Ok(NullVersion::Replaced);
         }
         Some(stored) => demote(transaction, bucket, key, &stored)?,
         None => {}
@@ -386,7 +387,8 @@ fn replace_null(
         let row = record(transaction, NONCURRENT, &noncurrent_key(bucket, key, sequence))?
             .ok_or_else(|| CatalogError::Corrupt("a null version is referenced but missing".to_owned()))?;
         let effect = if matches!(row, VersionRow::Version(_)) { NullVersion::Replaced } else { NullVersion::Unaffected };
-        return remove_noncurrent(transaction, bucket, key, row, false).map(|()| effect);
+        remove_noncurrent(transaction, bucket, key, row, false)?;
+        return Ok(effect);
     }
     Ok(NullVersion::Unaffected)
 }
@@ -515,19 +517,7 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeVersion) 
     let ChangeVersion { bucket, key, version_id, change, expected } = request;
     let settings = bucket_record(transaction, bucket)?;
     let key = key.as_bytes();
-    let current = current(transaction, bucket, key)?;
-    let (mut version, is_current) = match (version_id, current) {
-        (None, Some(stored)) => (stored.version, true),
-        (None, None) => match newest_noncurrent(transaction, bucket, key)? {
-            Some((_, row)) => (not_a_marker(VersionRow::decode(&row)?)?, false),
-            None => return Err(CatalogError::NoSuchKey),
-        },
-        (Some(id), current) => match locate(transaction, bucket, key, current, id)? {
-            Some(Located::Current(stored)) => (stored.version, true),
-            Some(Located::Noncurrent(row)) => (not_a_marker(row)?, false),
-            None => return Err(CatalogError::NoSuchVersion),
-        },
-    };
+    let (mut version, is_current) = version_to_change(transaction, bucket, key, version_id)?;
     if expected.is_some_and(|state| !state.matches(version.summary.sequence, &version.details.tags, &version.details.metadata)) {
         return Err(CatalogError::SourceChanged);
     }
@@ -552,6 +542,28 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeVersion) 
     let id = version.summary.id;
     rewrite(transaction, bucket, key, version, is_current, replaced)?;
     Ok(Changed { version_id: id, versioning: settings.versioning })
+}
+
+/// The version with this id, or else the key's newest. Also returns whether it is current.
+fn version_to_change(
+    transaction: &Transaction<'_>,
+    bucket: BucketId,
+    key: &[u8],
+    id: Option<VersionId>,
+) -> CatalogResult<(VersionRecord, bool)> {
+    let current = current(transaction, bucket, key)?;
+    let located = if let Some(id) = id {
+        locate(transaction, bucket, key, current, id)?.ok_or(CatalogError::NoSuchVersion)?
+    } else if let Some(stored) = current {
+        Located::Current(stored)
+    } else {
+        let (_, row) = newest_noncurrent(transaction, bucket, key)?.ok_or(CatalogError::NoSuchKey)?;
+        Located::Noncurrent(VersionRow::decode(&row)?)
+    };
+    match located {
+        Located::Current(stored) => Ok((stored.version, true)),
+        Located::Noncurrent(row) => Ok((not_a_marker(row)?, false)),
+    }
 }
 
 /// Unwraps a version, or fails with `IsDeleteMarker`.
