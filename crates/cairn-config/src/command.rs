@@ -49,37 +49,74 @@ impl Target {
 
     /// Adds the options that each command in a message lacks. A second call changes nothing.
     pub fn complete(&self, message: &str) -> String {
-        const ELSEWHERE: &str = "` on the gateway's host";
         let mut text = String::with_capacity(message.len());
-        for mut rest in message.split_inclusive('\n') {
-            while let Some(Found { words, end }) = find(rest) {
-                if let Some(string) = first_string(rest).filter(|string| find(&rest[..string.start]).is_none()) {
-                    text += &rest[..string.end];
-                    rest = &rest[string.end..];
-                    continue;
-                }
-                text += &rest[..end];
-                text += &self.options(&words);
-                rest = &rest[end..];
-                if self.remote.is_some()
-                    && matches!(words[1], "backup" | "doctor")
-                    && !rest.starts_with(ELSEWHERE)
-                    && let Some(after) = rest.strip_prefix('`')
-                {
-                    text += ELSEWHERE;
-                    rest = after;
-                }
-            }
-            text += rest;
+        for line in message.split_inclusive('\n') {
+            self.append_completed(&mut text, line);
         }
         text
     }
 
+    fn append_completed(&self, text: &mut String, line: &str) {
+        const ELSEWHERE: &str = "` on the gateway's host";
+        let mut rest = line;
+        while let Some(Found { words, end }) = find(rest) {
+            // A string that comes before any command is a user's text, and is copied unchanged.
+            if let Some(string) = first_string(rest)
+                && find(&rest[..string.start]).is_none()
+            {
+                text.push_str(&rest[..string.end]);
+                rest = &rest[string.end..];
+                continue;
+            }
+            text.push_str(&rest[..end]);
+            text.push_str(&self.options(&words));
+            rest = &rest[end..];
+            let needs_gateway_host = self.remote.is_some() && matches!(words[1], "backup" | "doctor");
+            if needs_gateway_host
+                && !rest.starts_with(ELSEWHERE)
+                && let Some(after) = rest.strip_prefix('`')
+            {
+                text.push_str(ELSEWHERE);
+                rest = after;
+            }
+        }
+        text.push_str(rest);
+    }
+
+    /// The options that the command with these words lacks.
     fn options(&self, words: &[&str]) -> String {
-        let has = |name: &str| words.iter().any(|word| word.split('=').next() == Some(name));
+        if has_option(words, "--help") {
+            return String::new();
+        }
+        let store = self.store_options(words);
+        match &self.tenant {
+            Some(tenant) if !has_option(words, "--tenant") && self.takes_tenant.is_some_and(|takes| takes(words)) => {
+                option("--tenant", tenant) + &store
+            }
+            _ => store,
+        }
+    }
+
+    fn store_options(&self, words: &[&str]) -> String {
+        // A bare `cairn serve` is the name of the gateway.
+        if self.remote.is_none() && matches!(words[1..], ["serve", _, ..]) {
+            return self.local_options(words);
+        }
+        let selects_store = ["--data", "--config", "--admin-endpoint"].into_iter().any(|name| has_option(words, name));
+        if selects_store {
+            return String::new();
+        }
+        match (words[1], &self.remote) {
+            ("admin" | "status", Some(remote)) => remote.clone(),
+            ("admin" | "status" | "backup" | "doctor", None) => self.local_options(words),
+            _ => String::new(),
+        }
+    }
+
+    fn local_options(&self, words: &[&str]) -> String {
         let mut local = String::new();
         for (name, path) in [("--config", &self.config), ("--data", &self.data)] {
-            if !has(name)
+            if !has_option(words, name)
                 && let Some(path) = path
             {
                 local += &path_option(name, path);
@@ -87,25 +124,15 @@ impl Target {
         }
         let opens_zones =
             matches!(words[1..], ["serve" | "doctor", ..] | ["admin", "zone", "adopt-directory" | "choose-history", ..]);
-        if opens_zones && !has("--zone") {
+        if opens_zones && !has_option(words, "--zone") {
             local += &self.zones;
         }
-        let store = match (&words[1..], &self.remote) {
-            _ if has("--help") => return String::new(),
-            // A bare `cairn serve` is the name of the gateway.
-            (["serve", _, ..], None) => local,
-            _ if has("--data") || has("--config") || has("--admin-endpoint") => String::new(),
-            (["admin" | "status", ..], Some(remote)) => remote.clone(),
-            (["admin" | "status" | "backup" | "doctor", ..], None) => local,
-            _ => String::new(),
-        };
-        match &self.tenant {
-            Some(tenant) if !has("--tenant") && self.takes_tenant.is_some_and(|takes| takes(words)) => {
-                option("--tenant", tenant) + &store
-            }
-            _ => store,
-        }
+        local
     }
+}
+
+fn has_option(words: &[&str], name: &str) -> bool {
+    words.iter().any(|word| word.split('=').next() == Some(name))
 }
 
 /// The first string in double quotes, unless it starts or ends within a word.

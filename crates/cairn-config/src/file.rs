@@ -161,14 +161,16 @@ pub fn decode(bytes: &[u8]) -> Result<Zeroizing<String>, Cause> {
         _ => None,
     };
     let mut decoded = Zeroizing::new(String::with_capacity(2 * bytes.len()));
-    match (code_unit, bytes.as_chunks()) {
-        (None, _) => decoded.push_str(str::from_utf8(bytes).map_err(|_| Cause::Encoding)?),
-        (Some(code_unit), (pairs, [])) => {
-            for character in char::decode_utf16(pairs.iter().copied().map(code_unit)) {
-                decoded.push(character.ok().filter(|character| *character != '\0').ok_or(Cause::Encoding)?);
+    if let Some(code_unit) = code_unit {
+        let (pairs, []) = bytes.as_chunks::<2>() else { return Err(Cause::Encoding) };
+        for character in char::decode_utf16(pairs.iter().copied().map(code_unit)) {
+            match character {
+                Ok('\0') | Err(_) => return Err(Cause::Encoding),
+                Ok(character) => decoded.push(character),
             }
         }
-        (Some(_), _) => return Err(Cause::Encoding),
+    } else {
+        decoded.push_str(str::from_utf8(bytes).map_err(|_| Cause::Encoding)?);
     }
     let mut text = Zeroizing::new(String::with_capacity(decoded.len()));
     let mut characters = decoded.trim_start_matches(BYTE_ORDER_MARK).chars().peekable();

@@ -39,12 +39,19 @@ pub fn size_or(text: &str, bare_unit: u64) -> Result<u64, InvalidValue> {
     let text = text.trim();
     let text = text.strip_prefix('+').unwrap_or(text);
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
-    let factor = if unit.is_empty() { Some(bare_unit.into()) } else { size_factor(&unit.trim_start().to_ascii_uppercase()) };
+    let factor = if unit.is_empty() {
+        u128::from(bare_unit)
+    } else {
+        size_factor(&unit.trim_start().to_ascii_uppercase()).ok_or_else(invalid)?
+    };
+    // The number is `digits / scale`, which keeps the arithmetic exact.
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits: u128 = format!("{whole}{fraction}").parse().map_err(|_| invalid())?;
-    let scale = u32::try_from(fraction.len()).ok().and_then(|places| 10_u128.checked_pow(places)).ok_or_else(invalid)?;
-    let bytes = digits.checked_mul(factor.ok_or_else(invalid)?).and_then(|scaled| u64::try_from(scaled / scale).ok());
-    bytes.ok_or_else(|| expected("a size below 16EiB"))
+    let places = u32::try_from(fraction.len()).map_err(|_| invalid())?;
+    let scale = 10_u128.checked_pow(places).ok_or_else(invalid)?;
+    let too_large = || expected("a size below 16EiB");
+    let scaled = digits.checked_mul(factor).ok_or_else(too_large)?;
+    u64::try_from(scaled / scale).map_err(|_| too_large())
 }
 
 /// The bytes in one `unit`, which is in upper case.
@@ -277,17 +284,20 @@ pub fn check_not_bits(text: &str) -> Result<(), InvalidValue> {
     let text = text.trim();
     let unit = text.trim_start_matches(|c: char| c.is_ascii_digit() || ".+ ".contains(c));
     let has_number = unit != text;
-    let rest = unit.strip_prefix(|c: char| PREFIXES.contains(c.to_ascii_uppercase()));
-    let is_bits = has_number
-        && rest.is_some_and(|rest| match rest.strip_prefix('i').unwrap_or(rest) {
-            "b" => unit.starts_with(char::is_uppercase),
-            "b/s" | "bps" | "bit" | "bit/s" => true,
-            _ => false,
-        });
-    if is_bits {
+    if has_number && is_unit_of_bits(unit) {
         Err(expected("bytes per second with a capital B, such as 100MB/s; b means bits, of which a byte has 8"))
     } else {
         Ok(())
+    }
+}
+
+fn is_unit_of_bits(unit: &str) -> bool {
+    let Some(rest) = unit.strip_prefix(|c: char| PREFIXES.contains(c.to_ascii_uppercase())) else { return false };
+    match rest.strip_prefix('i').unwrap_or(rest) {
+        // `Mb` counts as bits, but `mb` is only `MB` in lower case.
+        "b" => unit.starts_with(char::is_uppercase),
+        "b/s" | "bps" | "bit" | "bit/s" => true,
+        _ => false,
     }
 }
 
