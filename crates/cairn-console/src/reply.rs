@@ -154,22 +154,31 @@ const REWORDED: [(&str, &str); 2] =
 pub fn without_options(message: &str) -> String {
     let mut text = REWORDED.iter().fold(message.to_owned(), |text, (advice, own)| text.replace(advice, own));
     while let Some(at) = first_option(&text) {
-        let (before, after) = text.split_at(at);
-        let sentence = before.rfind(". ");
-        let end = at + after.find(". ").unwrap_or(after.len());
-        let parenthesis = before.rfind(" (").filter(|open| !before[*open..].contains(')')).zip(after.find(')'));
-        let clause = [before.rfind("; "), before.rfind(", or "), sentence].into_iter().flatten().max();
-        let removed = match (parenthesis, clause) {
-            (Some((open, close)), _) => open..at + close + 1,
-            (None, Some(start)) => start..end,
-            // Without its option, the command would be another one.
-            (None, None) if before.contains("`cairn ") => break,
-            // The option is part of the cause, so its name stays as a word.
-            (None, None) => at..at + 2,
-        };
+        let Some(removed) = advice_around(&text, at) else { break };
         text.replace_range(removed, "");
     }
     text
+}
+
+/// The text to remove for the option at this offset: its parentheses, or else its clause. `None` if the option must stay.
+fn advice_around(text: &str, at: usize) -> Option<std::ops::Range<usize>> {
+    let (before, after) = text.split_at(at);
+    if let Some(open) = before.rfind(" (")
+        && !before[open..].contains(')')
+        && let Some(close) = after.find(')')
+    {
+        return Some(open..at + close + 1);
+    }
+    if let Some(clause_start) = ["; ", ", or ", ". "].into_iter().filter_map(|separator| before.rfind(separator)).max() {
+        let sentence_end = at + after.find(". ").unwrap_or(after.len());
+        return Some(clause_start..sentence_end);
+    }
+    // Without its option, the command would be another one.
+    if before.contains("`cairn ") {
+        return None;
+    }
+    // The option is part of the cause, so its name stays as a word.
+    Some(at..at + 2)
 }
 
 /// Text in double quotes is the user's own.
@@ -198,30 +207,39 @@ pub fn optional<T>(outcome: Outcome<T>) -> Outcome<Option<T>> {
 
 /// Builds the response. `shared` holds the values that every page of the session has.
 pub fn respond(outcome: Outcome, shared: &minijinja::Value, tenant: Option<&str>, is_page: bool) -> HttpResponse {
-    let html = |text: String| with_type("text/html; charset=utf-8", text);
-    let response = outcome.and_then(|reply| {
-        Ok(match reply {
-            Reply::Page(name, values) => html(templates::render(name, &values, shared)?),
-            Reply::Refusal(name, values) => {
-                let mut response = html(templates::render(name, &values, shared)?);
-                *response.status_mut() = StatusCode::FORBIDDEN;
-                response
-            }
-            Reply::Fragment(name, values) => {
-                connections::json(StatusCode::OK, &json!({ "html": templates::render(name, &values, shared)? }))
-            }
-            Reply::Json(value) => connections::json(StatusCode::OK, &value),
-            Reply::Raw(response) => response,
-        })
-    });
-    response.unwrap_or_else(|problem| {
-        let status = problem.status;
-        let values = problem.describe_to(&shared.get_attr("viewer").unwrap_or_default(), tenant);
-        let page = if is_page { templates::render("error.html", &values.erased(), shared).ok() } else { None };
-        let mut response = page.map_or_else(|| connections::json(status, &values), html);
-        *response.status_mut() = status;
-        response
+    let problem = match outcome.and_then(|reply| render(reply, shared)) {
+        Ok(response) => return response,
+        Err(problem) => problem,
+    };
+    let status = problem.status;
+    let values = problem.describe_to(&shared.get_attr("viewer").unwrap_or_default(), tenant);
+    let mut response = if is_page && let Ok(page) = templates::render("error.html", &values.erased(), shared) {
+        html(page)
+    } else {
+        connections::json(status, &values)
+    };
+    *response.status_mut() = status;
+    response
+}
+
+fn render(reply: Reply, shared: &minijinja::Value) -> Outcome<HttpResponse> {
+    Ok(match reply {
+        Reply::Page(name, values) => html(templates::render(name, &values, shared)?),
+        Reply::Refusal(name, values) => {
+            let mut response = html(templates::render(name, &values, shared)?);
+            *response.status_mut() = StatusCode::FORBIDDEN;
+            response
+        }
+        Reply::Fragment(name, values) => {
+            connections::json(StatusCode::OK, &json!({ "html": templates::render(name, &values, shared)? }))
+        }
+        Reply::Json(value) => connections::json(StatusCode::OK, &value),
+        Reply::Raw(response) => response,
     })
+}
+
+fn html(text: String) -> HttpResponse {
+    with_type("text/html; charset=utf-8", text)
 }
 
 pub fn with_type(content_type: &str, body: impl Into<Body>) -> HttpResponse {

@@ -163,13 +163,7 @@ async fn route(visit: &mut Visit, body: Incoming, session: &mut Session, turn: &
     let is_overview = realm == Realm::Admin && visit.is_get() && segments.is_empty();
     let Some(identity) = sign_in::identify(visit, realm, is_overview).await? else { return signed_out(visit, realm) };
     let verified = Instant::now();
-    // A person has another name in each tenant, so a tab acts only on the tenant that it shows. A download cannot set a header.
-    let shown = visit.header("x-cairn-identity").or_else(|| visit.fields.typed("page_identity"));
-    if shown.is_some_and(|shown| shown != identity.owner.name()) {
-        let message =
-            "This browser has since signed in with another key or account, or switched to another tenant. Reload the page.";
-        return Err(Problem::new(StatusCode::CONFLICT, message));
-    }
+    check_shown_identity(visit, &identity)?;
     let address = bucket::Address::parse(realm, segments);
     // Every page has the menu of both sessions, but only a bucket's page acts with both.
     if visit.is_get() || address.is_some() {
@@ -183,11 +177,7 @@ async fn route(visit: &mut Visit, body: Incoming, session: &mut Session, turn: &
     };
     let visit = &*visit;
     let identity = &*session.identity.insert(identity);
-    // S3 admits the requests about objects, which can take long. Taking access away waits behind no page (M2).
-    let is_urgent =
-        !visit.is_get() && matches!(segments, ["keys", "revoke" | "disable"] | ["people", "remove"] | ["buckets", "private"]);
-    let works_on_objects = address.as_ref().is_some_and(|address| address.works_on_objects(visit.is_get()));
-    if !is_urgent && !works_on_objects {
+    if needs_turn(visit, segments, address.as_ref()) {
         *turn = identity.page_turn(visit).await?;
     }
     // Either session may have ended while the request waited for its form or its turn (K4).
@@ -200,9 +190,9 @@ async fn route(visit: &mut Visit, body: Incoming, session: &mut Session, turn: &
         }
     }
     let sessions = [Some(identity), session.other.as_ref()];
+    // `identify` has verified that the URL's own session opens its realm, and that session comes first.
     let user = sessions.iter().flatten().find_map(|found| found.key.clone()).map(|key| user::User::new(visit, key));
     let administrator = sessions.iter().flatten().find_map(|found| admin::Administrator::of(visit, found));
-    // `identify` has verified that the URL's own session opens its realm, and that session comes first.
     match (address, realm, user, administrator) {
         (Some(address), _, user, administrator) => {
             turn.run(Box::pin(bucket::route(visit, address, user, administrator, data))).await
@@ -211,6 +201,26 @@ async fn route(visit: &mut Visit, body: Incoming, session: &mut Session, turn: &
         (None, Realm::Key, Some(user), _) => turn.run(Box::pin(user.route(segments))).await,
         _ => signed_out(visit, realm),
     }
+}
+
+/// A person has another name in each tenant, so a tab acts only on the tenant that it shows.
+fn check_shown_identity(visit: &Visit, identity: &Identity) -> Outcome<()> {
+    // A download cannot set a header.
+    let shown = visit.header("x-cairn-identity").or_else(|| visit.fields.typed("page_identity"));
+    if shown.is_some_and(|shown| shown != identity.owner.name()) {
+        let message =
+            "This browser has since signed in with another key or account, or switched to another tenant. Reload the page.";
+        return Err(Problem::new(StatusCode::CONFLICT, message));
+    }
+    Ok(())
+}
+
+/// S3 admits the requests about objects, which can take long. Taking access away waits behind no page (M2).
+fn needs_turn(visit: &Visit, segments: &[&str], address: Option<&bucket::Address<'_>>) -> bool {
+    let is_urgent =
+        !visit.is_get() && matches!(segments, ["keys", "revoke" | "disable"] | ["people", "remove"] | ["buckets", "private"]);
+    let works_on_objects = address.is_some_and(|address| address.works_on_objects(visit.is_get()));
+    !is_urgent && !works_on_objects
 }
 
 async fn sign_out(visit: &Visit, realm: Realm) -> Outcome {

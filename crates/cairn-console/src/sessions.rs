@@ -176,19 +176,23 @@ pub struct Sessions {
 impl Sessions {
     /// Stores a record and returns its ticket.
     pub async fn create(&self, database: &Database, new: NewRecord<'_>, now: u64) -> Outcome<String> {
-        let mut shard = new.owner.shard();
-        loop {
-            let ticket = format!("{shard}.{}", secret(&*database.random));
-            let record = Record::new(&ticket, &new, now);
-            let add = |records: &mut Vec<Record>| {
-                insert(records, record.clone(), now);
-                Some(())
-            };
-            match self.change(database, shard, add).await {
-                Err(_) if shard == ADMIN_SHARD => shard = LOCAL_SHARD,
-                outcome => return outcome.map(|_| ticket),
-            }
+        let shard = new.owner.shard();
+        match self.create_in(database, shard, &new, now).await {
+            // An administrator must be able to sign in while the catalog is unavailable.
+            Err(_) if shard == ADMIN_SHARD => self.create_in(database, LOCAL_SHARD, &new, now).await,
+            outcome => outcome,
         }
+    }
+
+    async fn create_in(&self, database: &Database, shard: u8, new: &NewRecord<'_>, now: u64) -> Outcome<String> {
+        let ticket = format!("{shard}.{}", secret(&*database.random));
+        let record = Record::new(&ticket, new, now);
+        let add = |records: &mut Vec<Record>| {
+            insert(records, record.clone(), now);
+            Some(())
+        };
+        self.change(database, shard, add).await?;
+        Ok(ticket)
     }
 
     /// Returns a ticket's unexpired record. With `allows_stale`, an administrator's is also found without the catalog.

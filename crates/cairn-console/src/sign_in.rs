@@ -225,24 +225,28 @@ async fn verify(visit: &Visit, realm: Realm, proof_header: &str, allows_stale: b
         return Ok(None);
     }
     let Some(identity) = visit.console.identity(record.owner.clone()).await? else { return Ok(None) };
-    if let Owner::Person(person) = &identity.owner {
-        let lookup = visit.database()?.directory.person(identity.key.as_ref().map(|key| key.tenant), &person.id);
-        let stored = if allows_stale {
-            match tokio::time::timeout(STALE_AFTER, lookup).await {
-                Ok(Ok(stored)) => stored,
-                _ => None,
-            }
-        } else {
-            lookup.await?
-        };
-        if stored.is_some_and(|stored| person.has_ended(&stored)) {
-            return Ok(None);
-        }
+    if has_person_ended(visit, &identity, allows_stale).await? {
+        return Ok(None);
     }
     if !identity.realms().contains(&realm) || !record.has_credential(ticket, &identity.credential) {
         return Ok(None);
     }
     Ok(Some(Identity { opened: record.opened, ..identity }))
+}
+
+/// Whether the session is a person's, and their stored record has ended it. With `allows_stale`, a failed lookup ends nothing.
+async fn has_person_ended(visit: &Visit, identity: &Identity, allows_stale: bool) -> Outcome<bool> {
+    let Owner::Person(person) = &identity.owner else { return Ok(false) };
+    let lookup = visit.database()?.directory.person(identity.key.as_ref().map(|key| key.tenant), &person.id);
+    let stored = if allows_stale {
+        match tokio::time::timeout(STALE_AFTER, lookup).await {
+            Ok(Ok(stored)) => stored,
+            _ => None,
+        }
+    } else {
+        lookup.await?
+    };
+    Ok(stored.is_some_and(|stored| person.has_ended(&stored)))
 }
 
 /// Gives an administrator's session the key that was just created for it.

@@ -19,22 +19,7 @@ impl Administrator<'_> {
         let name = || fields.required("name").map(str::to_owned);
         match segments {
             ["tenants"] => self.submit(api::CreateTenant(NewTenant { name: name()?, uid: None }), "Tenant created.").await,
-            ["tenants", "quota"] => {
-                let bytes = fields.parsed("bytes", size_with_unit)?;
-                let buckets = fields.count("buckets")?;
-                let current = self.call(api::GetTenantLimits(id.clone())).await?;
-                if fields.has("revision") {
-                    revision::check(fields, &limits::quota_values(&current))?;
-                }
-                // An unedited value is not sent, so it undoes no other change. Only the size can need a newer store format.
-                if bytes != current.bytes_max {
-                    self.call(api::SetTenantSizeQuota(id.clone(), SizeQuota { bytes })).await?;
-                }
-                if buckets != current.buckets_max {
-                    self.call(api::SetTenantQuota(id, TenantQuota { buckets })).await?;
-                }
-                Ok(Reply::done("Quota saved."))
-            }
+            ["tenants", "quota"] => self.set_tenant_quota(id).await,
             ["tenants", "limits"] => self.submit(api::SetTenantLimits(id, limits::rate(fields)?), "Limits saved.").await,
             ["buckets", "limits"] => self.submit(api::SetBucketLimits(id, tenant, limits::rate(fields)?), "Limits saved.").await,
             ["tenants", "delete"] => self.submit(api::DeleteTenant(id), "Tenant deleted.").await,
@@ -78,6 +63,24 @@ impl Administrator<'_> {
             ["queues", "compare"] => self.submit(api::CompareReplica(id, tenant), "Comparison requested.").await,
             _ => Err(Problem::no_page()),
         }
+    }
+
+    async fn set_tenant_quota(&self, id: String) -> Outcome {
+        let fields = &self.visit.fields;
+        let bytes = fields.parsed("bytes", size_with_unit)?;
+        let buckets = fields.count("buckets")?;
+        let current = self.call(api::GetTenantLimits(id.clone())).await?;
+        if fields.has("revision") {
+            revision::check(fields, &limits::quota_values(&current))?;
+        }
+        // An unedited value is not sent, so it undoes no other change. Only the size can need a newer store format.
+        if bytes != current.bytes_max {
+            self.call(api::SetTenantSizeQuota(id.clone(), SizeQuota { bytes })).await?;
+        }
+        if buckets != current.buckets_max {
+            self.call(api::SetTenantQuota(id, TenantQuota { buckets })).await?;
+        }
+        Ok(Reply::done("Quota saved."))
     }
 
     /// A form that shows the values of a setting has their revision, and is refused if they have changed.

@@ -33,12 +33,14 @@ pub async fn step(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let fields = &administrator.visit.fields;
     let text = |name| fields.typed(name).map(str::to_owned);
     let show = fields.exact("show");
-    let path = fields.typed("bucket").map(|path| path.trim_start_matches("s3://").trim_start_matches('/'));
-    let (bucket, prefix) = path.map(|path| path.split_once('/').unwrap_or((path, ""))).unzip();
+    let path = fields.typed("bucket").map(split_path);
     let query = TraceQuery {
         tenant: text("tenant"),
-        bucket: bucket.map(str::to_owned),
-        prefix: prefix.map(|prefix| prefix.trim_end_matches('*').to_owned()).filter(|prefix| !prefix.is_empty()),
+        bucket: path.map(|(bucket, _)| bucket.to_owned()),
+        prefix: match path {
+            Some((_, "")) | None => None,
+            Some((_, prefix)) => Some(prefix.to_owned()),
+        },
         access_key_id: text("key"),
         statuses: if fields.typed("show") == Some("errors") { vec!["errors".to_owned()] } else { Vec::new() },
         min_duration_ms: show.parse().ok(),
@@ -54,6 +56,13 @@ pub async fn step(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     };
     let rows: Vec<_> = page.requests.into_iter().rev().take(ROWS_MAX).map(row).collect();
     Ok(values! { rows, skipped, warnings: page.warnings, cursor: page.cursor })
+}
+
+/// Splits a path such as `s3://bucket/prefix*` into its bucket and its prefix.
+fn split_path(typed: &str) -> (&str, &str) {
+    let path = typed.trim_start_matches("s3://").trim_start_matches('/');
+    let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+    (bucket, prefix.trim_end_matches('*'))
 }
 
 fn time(milliseconds: f64) -> String {

@@ -115,12 +115,14 @@ pub async fn route(
         let found = if page.is_open_for_writing() { user.find_bucket(name).await } else { user.bucket(name).await };
         page.key = joined(found, realm == Realm::Key)?;
     }
-    match (visit.is_get(), segments, data) {
-        (_, _, Some(data)) => return upload::data(&page.writer().await?, data).await,
-        (true, ["content" | "zip"], _) | (false, ["search"] | ["bulk", "zip"], _) => return Box::pin(page.read(segments)).await,
+    if let Some(data) = data {
+        return upload::data(&page.writer().await?, data).await;
+    }
+    match (visit.is_get(), segments) {
+        (true, ["content" | "zip"]) | (false, ["search"] | ["bulk", "zip"]) => return Box::pin(page.read(segments)).await,
         // A share link would outlive the administrator's session.
-        (false, ["object", "share"], _) => return Box::pin(page.own_key()?.route(segments)).await,
-        (false, ["folder" | "bulk" | "upload" | "object", ..], _) => return Box::pin(page.writer().await?.route(segments)).await,
+        (false, ["object", "share"]) => return Box::pin(page.own_key()?.route(segments)).await,
+        (false, ["folder" | "bulk" | "upload" | "object", ..]) => return Box::pin(page.writer().await?.route(segments)).await,
         _ => {}
     }
     if let Some(administrator) = &administrator {

@@ -134,12 +134,12 @@ impl Rules {
         let Edited { document, minimum_size } = self.edit(page, &stored, action).await?;
         // The role of a replication configuration goes with its last rule.
         let is_empty = document.children.iter().all(|child| action == "remove" && child.name == "Role");
-        let change = match minimum_size {
-            _ if is_empty => Change::Delete,
-            Some(minimum_size) => {
-                Change::Export { rules: document, minimum_size, text: page.visit.fields.exact("document").to_owned() }
-            }
-            None => Change::Document(document),
+        let change = if is_empty {
+            Change::Delete
+        } else if let Some(minimum_size) = minimum_size {
+            Change::Export { rules: document, minimum_size, text: page.visit.fields.exact("document").to_owned() }
+        } else {
+            Change::Document(document)
         };
         stored.replace(change).await.map(|()| Reply::done("Saved."))
     }
@@ -203,6 +203,7 @@ fn shown(index: usize, rule: &Element, all: &mut Vec<LifecycleOverride>) -> Opti
 
 /// Refuses a prefix or an origin that a form would correct, because it would match nothing.
 async fn check_new_values(page: &BucketPage<'_>, old: &Element, new: &Element) -> Outcome<()> {
+    // A value that the stored document already has is accepted, and each new one is checked once.
     let mut checked: HashSet<_> = xml::descendants(old).into_iter().map(|old| old.text.as_str()).chain([""]).collect();
     for Element { name, text, .. } in xml::descendants(new) {
         let meant = match name.as_str() {
@@ -210,7 +211,8 @@ async fn check_new_values(page: &BucketPage<'_>, old: &Element, new: &Element) -
             "AllowedOrigin" if checked.insert(text) => rule_forms::origin(text.trim())?,
             _ => continue,
         };
-        if meant != *text && (name != "AllowedOrigin" || meant != text.trim()) {
+        let is_as_meant = meant == *text || (name == "AllowedOrigin" && meant == text.trim());
+        if !is_as_meant {
             return Err(Problem::invalid(format!("The {name} “{text:.64}” would match nothing. Write “{meant}”.")));
         }
     }

@@ -199,28 +199,16 @@ impl SingleSignOn {
             return Err(sign_in::refuse(visit, "The provider's response is invalid. Sign in again."));
         }
         sign_in::check_attempts(visit)?;
-        // Both kinds of failure count against the source, which bounds the requests that it can cause at the provider.
-        let unconfirmed = |error: String| {
-            tracing::warn!(from = %visit.address(), error, "console: single sign-on failed");
-            sign_in::refuse(
-                visit,
-                "The identity provider did not confirm the sign-in. Try again. The gateway's log has the cause.",
-            )
-        };
-        let misconfigured = |error: String| match unconfirmed(error) {
-            Problem { status: StatusCode::FORBIDDEN, message, .. } => Problem::unavailable(message),
-            problem => problem,
-        };
         let token = self.provider.exchange(format!("{}{CALLBACK}", visit.console.settings.url), &attempt, code).await;
         let token = token.map_err(|error| match error {
-            ExchangeError::CodeRejected(cause) => unconfirmed(cause),
-            ExchangeError::Failed(cause) => misconfigured(cause),
+            ExchangeError::CodeRejected(cause) => unconfirmed(visit, &cause),
+            ExchangeError::Failed(cause) => misconfigured(visit, &cause),
         })?;
         let claims = self.verifier.verify(&token, &*visit.console.settings.s3.shared().clock).await;
-        let claims = claims.map_err(|error| misconfigured(format!("the ID token is invalid: {}", error.message())))?;
+        let claims = claims.map_err(|error| misconfigured(visit, &format!("the ID token is invalid: {}", error.message())))?;
         let is_for_this_client = claims.text("azp").is_none_or(|party| party == self.provider.client_id());
         if claims.text("nonce") != Some(&attempt.nonce()) || !is_for_this_client || claims.subject.is_empty() {
-            return Err(unconfirmed("the ID token was not issued for this sign-in".to_owned()));
+            return Err(unconfirmed(visit, "the ID token was not issued for this sign-in"));
         }
         Ok(claims)
     }
@@ -238,6 +226,20 @@ impl SingleSignOn {
             }
         }
         Ok(granted)
+    }
+}
+
+/// Logs a failure and counts it against the source, which bounds the requests that the source can cause at the provider.
+fn unconfirmed(visit: &Visit, error: &str) -> Problem {
+    tracing::warn!(from = %visit.address(), error, "console: single sign-on failed");
+    sign_in::refuse(visit, "The identity provider did not confirm the sign-in. Try again. The gateway's log has the cause.")
+}
+
+/// The same for a failure of the provider or the settings, which gets the status 503 instead of 403.
+fn misconfigured(visit: &Visit, error: &str) -> Problem {
+    match unconfirmed(visit, error) {
+        Problem { status: StatusCode::FORBIDDEN, message, .. } => Problem::unavailable(message),
+        problem => problem,
     }
 }
 

@@ -18,13 +18,16 @@ pub async fn list(user: &User<'_>) -> Outcome {
     let search = fields.typed("search").map(str::to_lowercase);
     let request = S3Request::new(user, Request::new(Method::GET, "/".to_owned())).query("max-buckets", PAGE_SIZE);
     let request = request.query("prefix", search.as_deref()).query("continuation-token", fields.typed("after"));
-    let listing = match (request.parse("ListAllMyBucketsResult").await, &search) {
+    let listing = match request.parse("ListAllMyBucketsResult").await {
+        Ok(listing) => Some(listing),
         // A key policy can forbid the list and still allow a bucket, which the user then opens by its name.
-        (Err(problem), None) if problem.status == StatusCode::FORBIDDEN => None,
-        (Err(problem), Some(name)) if problem.status == StatusCode::FORBIDDEN => {
-            return Ok(Reply::redirect(&format!("/buckets/{}", cairn_admin_api::encode(name))));
+        Err(problem) if problem.status == StatusCode::FORBIDDEN => {
+            if let Some(name) = &search {
+                return Ok(Reply::redirect(&format!("/buckets/{}", cairn_admin_api::encode(name))));
+            }
+            None
         }
-        (listing, _) => Some(listing?),
+        Err(problem) => return Err(problem),
     };
     Ok(Reply::page("user/buckets.html", &listed(user, listing.as_ref(), search).await?))
 }

@@ -45,17 +45,20 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let (folder, search) = split(prefix);
     let query = Query { kind: if fields.has("versions") { Kind::Versions } else { Kind::Objects }, prefix, has_folders: true };
     let sort = fields.typed("sort").filter(|sort| ["-name", "size", "-size", "modified", "-modified"].contains(sort));
-    let listing = match (part, sort) {
-        (Some(_), _) => query.page(bucket, None, 1).await.map(|_| (Listing::default(), false)),
-        (None, Some(sort)) => sorted(bucket, query, sort).await,
-        (None, None) => query.page(bucket, Position::of(fields).as_ref(), PAGE_SIZE).await.map(|listing| (listing, false)),
+    let listing = if part.is_some() {
+        // This listing only checks that the key may list the folder.
+        query.page(bucket, None, 1).await.map(|_| (Listing::default(), false))
+    } else if let Some(sort) = sort {
+        sorted(bucket, query, sort).await
+    } else {
+        query.page(bucket, Position::of(fields).as_ref(), PAGE_SIZE).await.map(|listing| (listing, false))
     };
     let may_upload = bucket.offers(Action::PutObject, prefix);
     // A key that may upload but not list gets the page without entries.
     let is_unlisted = may_upload && listing.as_ref().is_err_and(|problem| problem.status == StatusCode::FORBIDDEN);
     let (Listing { mut entries, next }, is_partly_sorted) = if is_unlisted { (Listing::default(), false) } else { listing? };
-    // The empty object that stands for the folder itself.
-    entries.retain(|entry| entry.key != folder || entry.size != Some(0) || entry.version.is_some());
+    let is_folder_itself = |entry: &Entry| entry.key == folder && entry.size == Some(0) && entry.version.is_none();
+    entries.retain(|entry| !is_folder_itself(entry));
     entries.sort_by_key(|entry| !entry.is_folder());
     Ok(values! {
         folder: folder.to_owned(), search: part.unwrap_or(search).to_owned(), finds: part.is_some() && !is_unlisted,

@@ -121,6 +121,7 @@ impl Selection {
         }
         let Some(last) = histories.last_mut() else { return Ok(histories) };
         let item = cursor.item;
+        // The last key may have older rows on later pages. The next call then starts after that key.
         while last.wanted.is_none() && cursor.position.as_ref().is_some_and(|position| position.after == last.newest.key) {
             for row in self.page(bucket, cursor, limit).await? {
                 if row.key == last.newest.key {

@@ -95,21 +95,24 @@ pub async fn apply(bucket: &InBucket<'_>, destination: &InBucket<'_>, tasks: &[T
 
 /// Repeats the moves that a quota has refused, one at a time, because each needs its room only until its original is deleted.
 async fn repeat_refused_moves(bucket: &InBucket<'_>, destination: &InBucket<'_>, tasks: &[Task], outcomes: &mut [Outcome<()>]) {
+    // The smallest size that the quota has refused again. Larger moves are not repeated.
     let mut too_large = u64::MAX;
-    let mut has_waited = false;
+    // Only a move that succeeds frees space, so waiting is useless after a refusal.
+    let mut was_last_refused = false;
     for (task, outcome) in tasks.iter().zip(outcomes) {
         let size = task.entry.size.unwrap_or(0);
-        if !matches!(task.change, Change::Move(_)) || !exceeds_quota(outcome) || size >= too_large {
+        let is_refused_move = matches!(task.change, Change::Move(_)) && exceeds_quota(outcome);
+        if !is_refused_move || size >= too_large {
             continue;
         }
         *outcome = apply_one(bucket, destination, task).await;
-        if exceeds_quota(outcome) && !has_waited {
+        if exceeds_quota(outcome) && !was_last_refused {
             // The gateway does not know yet that the last original is gone.
             tokio::time::sleep(REFUSAL_AGE_MAX).await;
             *outcome = apply_one(bucket, destination, task).await;
         }
-        has_waited = exceeds_quota(outcome);
-        if has_waited {
+        was_last_refused = exceeds_quota(outcome);
+        if was_last_refused {
             too_large = size;
         }
     }

@@ -84,11 +84,11 @@ impl Task {
     }
 
     fn remove(entry: Entry) -> Self {
-        let (effect, change) = match &entry {
-            upload if upload.is_upload() => (Effect::Aborted, Change::Abort),
-            marker if marker.is_marker() => (Effect::Marker, Change::DeleteVersion(entry.version.clone())),
-            _ => (Effect::Changed, Change::DeleteVersion(entry.version.clone())),
-        };
+        if entry.is_upload() {
+            return Self { entry, effect: Effect::Aborted, change: Change::Abort };
+        }
+        let effect = if entry.is_marker() { Effect::Marker } else { Effect::Changed };
+        let change = Change::DeleteVersion(entry.version.clone());
         Self { entry, effect, change }
     }
 }
@@ -210,14 +210,20 @@ pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome<impl Values
     let mut step = Step { bucket, selection, progress, applies, limit };
 
     let destination = transfer::Destination::of(bucket, operation, &step.selection).await?;
-    let tasks = match (operation, &destination) {
-        (Operation::Rewind, _) => Box::pin(undo::rewind(&mut step, only_prepares)).await?,
-        _ if only_prepares => Vec::new(),
-        (_, Some(destination)) => Box::pin(destination.plan(&mut step)).await?,
-        (Operation::Restore, _) => undo::restore(&mut step).await?,
-        (Operation::Empty, _) if applies => step.empty().await?,
-        (Operation::Zip, _) => archived(bucket, step.entries().await?).await,
-        _ => step.entries().await?.into_iter().map(Task::remove).collect(),
+    let tasks = if operation == Operation::Rewind {
+        // A rewind fixes its starting point even in a step that only prepares.
+        Box::pin(undo::rewind(&mut step, only_prepares)).await?
+    } else if only_prepares {
+        Vec::new()
+    } else if let Some(destination) = &destination {
+        Box::pin(destination.plan(&mut step)).await?
+    } else {
+        match operation {
+            Operation::Restore => undo::restore(&mut step).await?,
+            Operation::Empty if applies => step.empty().await?,
+            Operation::Zip => archived(bucket, step.entries().await?).await,
+            _ => step.entries().await?.into_iter().map(Task::remove).collect(),
+        }
     };
     let outcomes = if applies {
         let target = destination.as_ref().map_or(bucket, |destination| &destination.bucket);

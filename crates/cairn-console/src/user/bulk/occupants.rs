@@ -40,22 +40,36 @@ pub async fn find(source: &InBucket<'_>, destination: &InBucket<'_>, moves: &[(E
     let keys = moves.iter().map(|(_, key)| key.as_str());
     let (Some(first), Some(last)) = (keys.clone().min(), keys.max()) else { return Vec::new() };
     let listing = list(destination, first, last).await.ok();
-    let occupant = async |(entry, key): &(Entry, String)| {
-        let covers = |page: &&ListingPage| !page.is_truncated || page.entries.last().is_some_and(|last| last.key >= *key);
-        let Some(page) = listing.as_ref().filter(covers) else {
-            return compare(source, &entry.key, destination, key).await;
-        };
-        match page.entries.binary_search_by(|listed| listed.key.cmp(key)).map(|at| &page.entries[at]) {
-            Err(_) => Occupant::None,
-            Ok(listed) if entry.etag.is_some() && listed.etag != entry.etag => Occupant::Other,
-            Ok(_) => match compare(source, &entry.key, destination, key).await {
-                Occupant::Unknown => Occupant::Other,
-                occupant => occupant,
-            },
-        }
-    };
+    let occupant = async |(entry, key): &(Entry, String)| occupant_of(source, entry, destination, key, listing.as_ref()).await;
     let occupants: Vec<_> = moves.iter().map(occupant).collect();
     stream::iter(occupants).buffered(REQUESTS_AT_ONCE).collect().await
+}
+
+/// Finds the occupant of one new key. It sends requests only if the listing of the destination does not decide.
+async fn occupant_of(
+    source: &InBucket<'_>,
+    entry: &Entry,
+    destination: &InBucket<'_>,
+    new_key: &str,
+    listing: Option<&ListingPage>,
+) -> Occupant {
+    let Some(page) = listing.filter(|page| covers(page, new_key)) else {
+        return compare(source, &entry.key, destination, new_key).await;
+    };
+    let Ok(index) = page.entries.binary_search_by(|listed| listed.key.as_str().cmp(new_key)) else { return Occupant::None };
+    if entry.etag.is_some() && page.entries[index].etag != entry.etag {
+        return Occupant::Other;
+    }
+    match compare(source, &entry.key, destination, new_key).await {
+        // The listing shows that the name is taken.
+        Occupant::Unknown => Occupant::Other,
+        occupant => occupant,
+    }
+}
+
+/// Whether the page would list this key if it existed.
+fn covers(page: &ListingPage, key: &str) -> bool {
+    !page.is_truncated || page.entries.last().is_some_and(|last| last.key.as_str() >= key)
 }
 
 /// Lists one page that starts just before `first`, under the prefix that it shares with `last`.
@@ -87,14 +101,11 @@ pub async fn compare(source: &InBucket<'_>, key: &str, destination: &InBucket<'_
     }
     // S3 shows only whole seconds, and hides tags from some keys. The strict order keeps two opposite moves from each deleting
     // the other's copy.
-    match (stored(source, key).await, stored(destination, new_key).await) {
-        (Some(own), Some(theirs))
-            if own.etag == theirs.etag && own.tags == theirs.tags && own.last_modified < theirs.last_modified =>
-        {
-            Occupant::Copy(etag.to_owned())
-        }
-        _ => Occupant::Other,
-    }
+    let (Some(original), Some(copy)) = (stored(source, key).await, stored(destination, new_key).await) else {
+        return Occupant::Other;
+    };
+    let is_later_copy = original.etag == copy.etag && original.tags == copy.tags && original.last_modified < copy.last_modified;
+    if is_later_copy { Occupant::Copy(etag.to_owned()) } else { Occupant::Other }
 }
 
 fn has_same_headers(own: &HeaderMap, theirs: &HeaderMap) -> bool {

@@ -52,8 +52,10 @@ impl Space {
         let is_within_bucket = source.is_some_and(|source| source.id == bucket.id);
         // With versions, a deleted original keeps its room.
         let is_temporary = source.is_some_and(|source| source.versioning == Versioning::Unversioned);
+        // `bytes` and `metadata` count against the tenant. A move that frees its originals needs room for one copy at a time.
         let (bytes, metadata) = if is_temporary { (self.peak, self.names / self.objects) } else { (self.bytes, self.names) };
         let bucket_bytes = if is_within_bucket { bytes } else { self.bytes };
+        // A move within the bucket needs one spare object, unless finishing an earlier move frees one.
         let bucket_objects = if is_within_bucket { u64::from(self.freed_objects == 0) } else { self.objects };
 
         let database = destination.user.visit.database()?;
