@@ -383,7 +383,8 @@ impl<A: Algorithm> Digesting<A> {
         let mut inner = self.body.lock();
         let is_crowded = self.queue.waiting_bytes.load(Ordering::Relaxed) > ALL_WAITING_BYTES_MAX;
         // Below the lower limit no thread holds the body, so none would wake this task.
-        if inner.waiting_bytes < if is_crowded { HANDOVER_BYTES_MIN } else { WAITING_BYTES_MAX } {
+        let limit = if is_crowded { HANDOVER_BYTES_MIN } else { WAITING_BYTES_MAX };
+        if inner.waiting_bytes < limit {
             return Poll::Ready(());
         }
         inner.waker = Some(context.waker().clone());
