@@ -114,8 +114,9 @@ pub struct IdentityFile {
 
 impl IdentityFile {
     fn found_in(self, file: &Metadata) -> Self {
-        let is_as_old = self.created.zip(file.created).is_none_or(|(recorded, found)| recorded == found);
-        Self { copies: self.copies + u64::from(self.inode != file.inode || !is_as_old), ..self }
+        let has_other_creation_time = matches!((self.created, file.created), (Some(recorded), Some(found)) if recorded != found);
+        let is_copy = self.inode != file.inode || has_other_creation_time;
+        Self { copies: self.copies + u64::from(is_copy), ..self }
     }
 }
 
@@ -289,7 +290,8 @@ pub async fn inspect(disk: &dyn Disk, path: &Path) -> io::Result<Inspection> {
 
 /// Inspects a directory that has no readable identity. Foreign files beside Cairn's do not prevent a rebuild, which leaves them.
 async fn inspect_contents(disk: &dyn Disk, path: &Path, names: &[String], problem: String) -> io::Result<Inspection> {
-    let mut found = Inspection::Empty { exists: true };
+    let mut first_foreign = None;
+    let mut has_empty_directories = false;
     for name in names.iter().filter(|name| !matches!(name.as_str(), "lost+found" | "lock")) {
         if aside::is_diverged(name) {
             return Ok(Inspection::NoIdentity(problem));
@@ -299,12 +301,15 @@ async fn inspect_contents(disk: &dyn Disk, path: &Path, names: &[String], proble
             // An initialization was interrupted.
             Holding::Own | Holding::Nothing if name == "identity.new" => {}
             Holding::Own => return Ok(Inspection::NoIdentity(problem)),
-            _ if matches!(found, Inspection::Foreign(_)) => {}
-            Holding::Foreign => found = Inspection::Foreign(format!("it holds {name:?}, which does not belong in a zone")),
-            Holding::Nothing => found = Inspection::NoIdentity(problem.clone()),
+            Holding::Foreign => first_foreign = first_foreign.or(Some(name)),
+            Holding::Nothing => has_empty_directories = true,
         }
     }
-    Ok(found)
+    Ok(match first_foreign {
+        Some(name) => Inspection::Foreign(format!("it holds {name:?}, which does not belong in a zone")),
+        None if has_empty_directories => Inspection::NoIdentity(problem),
+        None => Inspection::Empty { exists: true },
+    })
 }
 
 async fn write_identity(

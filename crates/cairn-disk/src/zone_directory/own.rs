@@ -153,15 +153,21 @@ async fn holding_of_directory(disk: &dyn Disk, path: &Path, layout: Layout) -> i
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(Holding::Foreign),
         names => names?,
     };
-    let mut found = Ok(Holding::Nothing);
+    let mut without_own = Holding::Nothing;
+    // An error matters only if none of the other entries is Cairn's.
+    let mut first_error = None;
     for name in names {
         match holding(disk, &path.join(&name), layout.role(&name)).await {
             Ok(Holding::Own) => return Ok(Holding::Own),
+            Ok(Holding::Foreign) => without_own = Holding::Foreign,
             Ok(Holding::Nothing) => {}
-            other => found = found.and(other),
+            Err(error) => first_error = first_error.or(Some(error)),
         }
     }
-    found
+    match first_error {
+        Some(error) => Err(error),
+        None => Ok(without_own),
+    }
 }
 
 /// Deletes Cairn's files at and below `path`, and the directories that are then empty. Returns whether the name is free.
