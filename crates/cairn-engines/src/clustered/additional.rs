@@ -107,9 +107,11 @@ struct IdentityCheck {
 impl IdentityCheck {
     async fn check(&self) -> Checked {
         let database = &self.site.settings.additional[self.member.number - 1];
-        // A schema in an empty database would be in the way of its restore.
-        let hangs = |_| Err(CatalogError::Unavailable(format!("it did not respond within {} s", RESPONSE_TIMEOUT.as_secs())));
-        let checked = match timeout(RESPONSE_TIMEOUT, has_schema(&database.postgres)).await.unwrap_or_else(hangs) {
+        // `Site::check` creates the schema, which in an empty database would be in the way of its restore.
+        let Ok(has_tables) = timeout(RESPONSE_TIMEOUT, has_schema(&database.postgres)).await else {
+            return Checked::Unavailable(format!("it did not respond within {} s", RESPONSE_TIMEOUT.as_secs()));
+        };
+        let checked = match has_tables {
             Ok(true) => self.site.check(database, Some(&self.member)).await,
             Ok(false) => Err(self.member.empty_error()),
             Err(CatalogError::Unavailable(cause)) => return Checked::Unavailable(cause),

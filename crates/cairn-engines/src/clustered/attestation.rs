@@ -82,7 +82,8 @@ impl Job for Attestation {
                 return Ok(false);
             }
             // The note keeps the start of the outage for as long as a timeline depends on it.
-            if primary != self.settled && !self.attest().await? {
+            let is_settled = primary == self.settled || self.attest().await?;
+            if !is_settled {
                 return Ok(false);
             }
             self.settled = primary;

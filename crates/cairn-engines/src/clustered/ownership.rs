@@ -107,23 +107,39 @@ impl Ownership {
 
     /// Records a probe of a verified cluster. `others` are the results of the other zones.
     pub fn decide(&mut self, probe: &ProbeResult, others: &[Seals]) -> Decision {
-        let now = probe.began;
         let before = self.mismatch.take();
-        let another_differs = others.contains(&Seals::Differ);
         // A volume that cannot be checked now has not regained its seal.
         let unchecked = before.iter().flat_map(|before| &before.volumes).filter(|volume| probe.unknown.contains_key(volume));
         let volumes: BTreeSet<u32> =
             unchecked.chain(&probe.unsealed).filter(|volume| !probe.quarantined_volumes.contains(volume)).copied().collect();
         if volumes.is_empty() {
-            self.seals = Seals::Match;
-            // Another zone, or a volume that is not checked yet, may be the first to show that this catalog is a copy.
-            let is_undisputed = !another_differs && probe.unchecked == 0;
-            let matches_since = *self.matches_since.get_or_insert(now);
-            if is_undisputed && now - matches_since >= OBSERVATION_PERIOD {
-                self.is_confirmed = true;
-            }
-            return if self.is_confirmed && is_undisputed { Decision::Own } else { Decision::Observe };
+            self.record_match(probe, others)
+        } else {
+            self.record_mismatch(probe, others, before, volumes)
         }
+    }
+
+    fn record_match(&mut self, probe: &ProbeResult, others: &[Seals]) -> Decision {
+        self.seals = Seals::Match;
+        // Another zone, or a volume that is not checked yet, may be the first to show that this catalog is a copy.
+        let is_undisputed = !others.contains(&Seals::Differ) && probe.unchecked == 0;
+        let matches_since = *self.matches_since.get_or_insert(probe.began);
+        if is_undisputed && probe.began - matches_since >= OBSERVATION_PERIOD {
+            self.is_confirmed = true;
+        }
+        if self.is_confirmed && is_undisputed { Decision::Own } else { Decision::Observe }
+    }
+
+    /// `volumes` lack their recorded seal. `before` is the mismatch that the previous probe found.
+    fn record_mismatch(
+        &mut self,
+        probe: &ProbeResult,
+        others: &[Seals],
+        before: Option<Mismatch>,
+        volumes: BTreeSet<u32>,
+    ) -> Decision {
+        let now = probe.began;
+        let another_differs = others.contains(&Seals::Differ);
         let is_ahead = !probe.ahead.is_disjoint(&volumes) || before.as_ref().is_some_and(|before| before.is_ahead);
         let is_ahead_unrefuted = is_ahead && others.iter().any(|other| *other != Seals::Match);
         // One missed seal can be transient, for example while a volume loads. A gateway that has just started does not wait for a

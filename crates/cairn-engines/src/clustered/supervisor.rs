@@ -341,14 +341,11 @@ impl ClusterSupervisor {
             let had_full_access = zone.has_full_access();
             let can_renew = had_full_access && self.state.observation.read().ownership.seals() == Seals::Match;
             let renews = self.renews_seals(can_renew).await || zone.is_new();
-            let mut probe = if renews { zone.probe_and_renew().await } else { zone.probe(false).await };
+            let probe = if renews { zone.probe_and_renew().await } else { zone.probe(false).await };
             // A catalog failure says nothing about the cluster, so the previous state stays.
-            if probe.is_ok() || !memory.has_failed() {
-                match &mut probe {
-                    Ok(probe) if probe.unverified.is_none() => probe.unverified = self.limit_access(zone, probe).await,
-                    _ => self.state.observation.write().ownership.probe_failed(),
-                }
-                self.state.record_probe(&self.name, probe);
+            let has_catalog_failed = probe.is_err() && memory.has_failed();
+            if !has_catalog_failed {
+                self.apply_probe(zone, probe).await;
             }
             self.follow_drains(zone, is_in_use, is_new).await;
             self.slot.fill(Arc::new(zone.clone()));
@@ -370,6 +367,18 @@ impl ClusterSupervisor {
                 () = self.state.probe_request.notified() => {}
             }
         }
+    }
+
+    /// Sets the zone's access from a probe, and publishes the result.
+    async fn apply_probe(&self, zone: &SeaweedZone, mut result: Result<ProbeResult, ZoneError>) {
+        if let Ok(probe) = &mut result
+            && probe.unverified.is_none()
+        {
+            probe.unverified = self.limit_access(zone, probe).await;
+        } else {
+            self.state.observation.write().ownership.probe_failed();
+        }
+        self.state.record_probe(&self.name, result);
     }
 
     /// An additional database follows the drains before it first writes to the zone, and after each later probe (B19).

@@ -74,22 +74,7 @@ impl Diverged {
             return Err(ServeError(format!("{} belongs to another store. Export it separately.", other.path.display())));
         }
         let (log, unreadable_logs) = newest_log(&*environment.disk, &examined, store).await?;
-        let mut rows = None;
-        let mut problems = unreadable_logs.clone();
-        let mut checkpoints = Vec::new();
-        for contents in &examined {
-            checkpoints.extend(contents.catalogs.iter().map(|number| contents.path.join(format!("checkpoint-{number}"))));
-        }
-        for (number, checkpoint) in checkpoints.into_iter().enumerate() {
-            match replay(&checkpoint, log.as_ref(), &scratch.join(number.to_string())).await {
-                Ok(found) => {
-                    rows = Some(found);
-                    break;
-                }
-                Err(error) => problems.push(format!("{}: {error}", checkpoint.display())),
-            }
-        }
-        let rows = rows.ok_or_else(|| no_catalog(&problems))?;
+        let rows = load_rows(&examined, log.as_ref(), scratch, &unreadable_logs).await?;
 
         let chunks = ZoneIndex::ALL.map(|zone| Arc::new(Retired::new(environment.clone(), store, zone)));
         for (zone, chunks) in ZoneIndex::ALL.into_iter().zip(&chunks) {
@@ -201,6 +186,27 @@ async fn newest_log(
         ))),
         None => Ok((Some(newest), unreadable)),
     }
+}
+
+/// Returns the rows of the first checkpoint that can be replayed. If none can, the error also lists the unreadable logs.
+async fn load_rows(
+    examined: &[Contents<'_>],
+    log: Option<&LogFound>,
+    scratch: &Path,
+    unreadable_logs: &[String],
+) -> Result<Arc<dyn KeyValue>, ServeError> {
+    let mut checkpoints = Vec::new();
+    for contents in examined {
+        checkpoints.extend(contents.catalogs.iter().map(|number| contents.path.join(format!("checkpoint-{number}"))));
+    }
+    let mut problems = unreadable_logs.to_vec();
+    for (number, checkpoint) in checkpoints.into_iter().enumerate() {
+        match replay(&checkpoint, log, &scratch.join(number.to_string())).await {
+            Ok(rows) => return Ok(rows),
+            Err(error) => problems.push(format!("{}: {error}", checkpoint.display())),
+        }
+    }
+    Err(no_catalog(&problems))
 }
 
 /// Opens a view of a checkpoint, and applies the rest of the log to it in memory.
