@@ -93,6 +93,16 @@ pub(crate) fn require(unavailable: &[usize]) -> RemoteResult<()> {
     cairn_admin_api::describe_outage(unavailable).map_or(Ok(()), |outage| Err(StoreError::Unavailable(outage).into()))
 }
 
+fn check_name(name: &str) -> RemoteResult<()> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let has_valid_start = name.starts_with(|first: char| first.is_ascii_alphanumeric());
+    if has_valid_start && name.len() <= NAME_LENGTH_MAX && name.bytes().all(is_allowed) {
+        return Ok(());
+    }
+    let rule = "letters, digits, '-', '_' and '.', and start with a letter or a digit";
+    Err(RemoteError::Invalid(format!("a remote's name must have at most {NAME_LENGTH_MAX} {rule}")))
+}
+
 /// Binds a secret to its remote and its address, so that a changed row cannot send it elsewhere.
 fn context(name: &str, service: &RemoteService) -> String {
     format!("remote\0{name}\0{}", service.address())
@@ -179,14 +189,7 @@ impl Remotes {
         replaces: bool,
         connects: bool,
     ) -> RemoteResult<Option<Added>> {
-        let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-        if !name.starts_with(|first: char| first.is_ascii_alphanumeric())
-            || name.len() > NAME_LENGTH_MAX
-            || !name.bytes().all(is_valid)
-        {
-            let rule = "letters, digits, '-', '_' and '.', and start with a letter or a digit";
-            return Err(RemoteError::Invalid(format!("a remote's name must have at most {NAME_LENGTH_MAX} {rule}")));
-        }
+        check_name(name)?;
         let exists =
             || RemoteError::Conflict(format!("the remote {name} exists; see `cairn admin remote set --help`, or pass --replace"));
         let Definition { service, ca, secret, grants, backlog_max, omits_tags } = definition;
@@ -216,8 +219,10 @@ impl Remotes {
         if unless_conflict(self.objects.change_store_setting(author, request).await)?.is_none() {
             return Ok(None);
         }
-        if old.as_ref().is_some_and(|old| old.service.address() != record.service.address() || (old.omits_tags && !omits_tags)) {
-            // The new address may be another server, which lacks the replicas (N8).
+        // The new address may be another server, which lacks the replicas (N8).
+        let has_moved = old.as_ref().is_some_and(|old| old.service.address() != record.service.address());
+        let starts_sending_tags = !omits_tags && old.as_ref().is_some_and(|old| old.omits_tags);
+        if has_moved || starts_sending_tags {
             self.objects.wait_for_cache_expiry().await;
             self.restart_all(author, name).await?;
         }

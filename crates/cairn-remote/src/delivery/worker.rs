@@ -231,7 +231,8 @@ impl<'a> Dispatcher<'a> {
             }
             return Ok(false);
         }
-        let next_round = (2..PAGE as usize).contains(&changes.len()).then(|| Instant::now() + ROUND_MIN);
+        let is_keeping_up = (2..PAGE as usize).contains(&changes.len());
+        let next_round = if is_keeping_up { Some(Instant::now() + ROUND_MIN) } else { None };
         if !held.is_empty() {
             let held = changes.extract_if(.., |change| held.contains(&change.sequence)).collect();
             worker.update(bucket, Vec::new(), Some(QueueUpdate::Hold(held))).await;
@@ -327,10 +328,10 @@ impl<'a> Dispatcher<'a> {
         let bucket = queue.bucket;
         for pages in 1..WINDOW_PAGES {
             let is_busy = |key: &ObjectKey| self.running.contains(key) || self.attempts.is_failing(key);
-            let is_enough = changes.iter().filter(|change| !is_busy(&change.record.key)).count() >= PAGE as usize / 2
-                || self.running.len().saturating_sub(sender.large_uploads()).max(self.attempts.count()) >= WINDOW_KEYS
-                    && pages * PAGE as usize >= WINDOW_KEYS;
-            if is_enough {
+            let idle_changes = changes.iter().filter(|change| !is_busy(&change.record.key)).count();
+            let busy_keys = self.running.len().saturating_sub(sender.large_uploads()).max(self.attempts.count());
+            let is_window_full = busy_keys >= WINDOW_KEYS && pages * PAGE as usize >= WINDOW_KEYS;
+            if idle_changes >= PAGE as usize / 2 || is_window_full {
                 break;
             }
             let Some(last) = changes.get(pages * PAGE as usize - 1) else { break };
@@ -372,8 +373,9 @@ impl<'a> Dispatcher<'a> {
                         if is_accepted {
                             self.attempts.accepted(started);
                         }
-                        if let Some(comparison) =
-                            self.comparison.as_mut().filter(|one| Some(one.request) == request && stalled.is_none())
+                        if stalled.is_none()
+                            && let Some(comparison) = &mut self.comparison
+                            && request == Some(comparison.request)
                         {
                             comparison.repaired(&key);
                         }

@@ -84,7 +84,7 @@ impl SourceBucket {
         let software = Software::of(&headers);
         let lock = self.subresource("object-lock").await?.filter(|text| text.contains(">Enabled<"));
         let lock = lock.map(|text| parse_lock_configuration(text.as_bytes())).transpose();
-        let mut all = Configuration {
+        let mut config = Configuration {
             versioning: match versioning.child_text("Status") {
                 Some("Enabled") => Versioning::Enabled,
                 Some("Suspended") => Versioning::Suspended,
@@ -100,15 +100,15 @@ impl SourceBucket {
             now: response_date(&headers),
         };
         if versioning.child("ExcludedPrefixes").is_some() || versioning.child_text("ExcludeFolders") == Some("true") {
-            all.notes.push("Versioning will also apply to the prefixes and folders that the source excludes".to_owned());
+            config.notes.push("Versioning will also apply to the prefixes and folders that the source excludes".to_owned());
         }
-        self.read_access(&mut all, name, owner, block, software).await?;
-        self.read_documents(&mut all).await?;
-        all.differences = differences(software, !is_absent(&all.settings, "cors"));
+        self.read_access(&mut config, name, owner, block, software).await?;
+        self.read_documents(&mut config).await?;
+        config.differences = differences(software, !is_absent(&config.settings, "cors"));
         if block != PublicAccessBlock::NONE {
             let note = "Block Public Access is set for the tenant or the service, so public policies and ACLs are refused or have \
                         no effect; see `cairn admin public-access show`";
-            all.differences.push(note.to_owned());
+            config.differences.push(note.to_owned());
         }
         for (name, what) in
             [("notification", "Event notifications"), ("replication", "Replication rules"), ("logging", "Server access logs")]
@@ -116,15 +116,15 @@ impl SourceBucket {
             // These are only reported, so the key need not be allowed to read them.
             let text = self.subresource(name).await.unwrap_or_default().unwrap_or_default();
             if ["<Event>", "<Rule>", "<TargetBucket>"].iter().any(|element| text.contains(element)) {
-                all.notes.push(format!("{what} are left out"));
+                config.notes.push(format!("{what} are left out"));
             }
         }
-        Ok(all)
+        Ok(config)
     }
 
     async fn read_access(
         &self,
-        all: &mut Configuration,
+        config: &mut Configuration,
         name: &str,
         owner: AccountId,
         inherited: PublicAccessBlock,
@@ -139,50 +139,59 @@ impl SourceBucket {
         let own = self.subresource("publicAccessBlock").await?;
         let own = own.map_or(PublicAccessBlock::NONE, |text| parse_public_access_block(text.as_bytes()).unwrap_or(everything));
         let digest = xxh3_128(format!("{own:?}").as_bytes()).to_be_bytes();
-        all.settings.push(Setting { name: "public-access-block", digest, change: BucketSetting::PublicAccessBlock(Some(own)) });
+        config.settings.push(Setting { name: "public-access-block", digest, change: BucketSetting::PublicAccessBlock(Some(own)) });
 
         let blocks_policy = own.restrict_public_buckets || inherited.block_public_policy;
         let text = self.subresource("policy").await?;
-        let change = text.and_then(|text| policy::translate(&text, name, software, blocks_policy, &mut all.notes));
-        all.add("policy", change.unwrap_or_else(BucketConfigChange::delete::<PolicyRecord>));
+        let change = text.and_then(|text| policy::translate(&text, name, software, blocks_policy, &mut config.notes));
+        config.add("policy", change.unwrap_or_else(BucketConfigChange::delete::<PolicyRecord>));
 
+        let blocks_acls = own.ignore_public_acls || inherited.block_public_acls;
+        self.read_acl(config, owner, blocks_acls, software).await
+    }
+
+    /// Reads the bucket's Object Ownership and its ACL. With `blocks_acls`, Block Public Access leaves a public ACL no effect.
+    async fn read_acl(&self, config: &mut Configuration, owner: AccountId, blocks_acls: bool, software: Software) -> RemoteResult<()> {
         let ownership =
             self.subresource("ownershipControls").await?.and_then(|text| parse_ownership_controls(text.as_bytes()).ok());
         // MinIO has no ACLs. SeaweedFS stores those of objects, but enforces only a bucket's public READ.
         let has_acls = software != Software::Minio
             && ownership != Some(ObjectOwnership::BucketOwnerEnforced)
-            && !(own.ignore_public_acls || inherited.block_public_acls);
-        all.reads_acls = has_acls && software != Software::Seaweedfs;
-        let document = if has_acls { self.subresource("acl").await? } else { None };
-        let document = document.map(|text| parse(text.as_bytes(), "AccessControlPolicy")).transpose()?;
-        let (mut acl, is_narrowed) = document.map_or((None, false), |document| public_grants(&document, owner));
+            && !blocks_acls;
+        config.reads_acls = has_acls && software != Software::Seaweedfs;
+        let text = if has_acls { self.subresource("acl").await? } else { None };
+        let (mut acl, is_narrowed) = match text {
+            Some(text) => public_grants(&parse(text.as_bytes(), "AccessControlPolicy")?, owner),
+            None => (None, false),
+        };
         if is_narrowed {
-            all.notes.push("ACL grants to other accounts of the source are left out, also those of objects".to_owned());
+            config.notes.push("ACL grants to other accounts of the source are left out, also those of objects".to_owned());
         }
         if software == Software::Seaweedfs
             && let Some(acl) = &mut acl
         {
             acl.grants.retain(|grant| !grant.grantee.is_public() || grant.permission == Permission::Read);
-            all.notes.push(
+            config.notes.push(
                 "The public ACL allows only listings here; use `cairn admin bucket publish BUCKET --all` for the objects"
                     .to_owned(),
             );
         }
-        let enabled = (all.reads_acls || acl.is_some()).then_some(ObjectOwnership::BucketOwnerPreferred);
-        let ownership = ownership.or(enabled).map(|ownership| BucketConfigChange::put(&OwnershipRecord { ownership }));
-        all.add("ownership", ownership.unwrap_or_else(BucketConfigChange::delete::<OwnershipRecord>));
-        all.add("acl", acl.as_ref().map_or_else(BucketConfigChange::delete::<AclRecord>, BucketConfigChange::put));
+        let needs_acls = config.reads_acls || acl.is_some();
+        let default_ownership = if needs_acls { Some(ObjectOwnership::BucketOwnerPreferred) } else { None };
+        let ownership = ownership.or(default_ownership).map(|ownership| BucketConfigChange::put(&OwnershipRecord { ownership }));
+        config.add("ownership", ownership.unwrap_or_else(BucketConfigChange::delete::<OwnershipRecord>));
+        config.add("acl", acl.as_ref().map_or_else(BucketConfigChange::delete::<AclRecord>, BucketConfigChange::put));
         Ok(())
     }
 
-    async fn read_documents(&self, all: &mut Configuration) -> RemoteResult<()> {
+    async fn read_documents(&self, config: &mut Configuration) -> RemoteResult<()> {
         let tags = self.subresource("tagging").await?.map(|text| parse_tagging(text.as_bytes(), TagTarget::Bucket)).transpose();
         let tags = tags.unwrap_or_else(|error| {
-            all.notes.push(format!("The bucket's tags are left out: {}", error.message()));
+            config.notes.push(format!("The bucket's tags are left out: {}", error.message()));
             None
         });
         let tags = tags.filter(|tags| !tags.is_empty()).map(|tags| BucketConfigChange::put(&BucketTagsRecord { tags }));
-        all.add("tagging", tags.unwrap_or_else(BucketConfigChange::delete::<BucketTagsRecord>));
+        config.add("tagging", tags.unwrap_or_else(BucketConfigChange::delete::<BucketTagsRecord>));
 
         for kind in ConfigDocument::ALL {
             if ["ownership", "notification", "replication", "logging"].contains(&kind.name) {
@@ -190,7 +199,7 @@ impl SourceBucket {
             }
             let parse = |text: &str| Imported::read(&kind.schema, text).and_then(|imported| (kind.parse)(&imported));
             let text = match (kind.name, self.subresource(kind.name).await?) {
-                ("lifecycle", Some(text)) => usable_rules(&text, |text| parse(text).err(), &mut all.notes),
+                ("lifecycle", Some(text)) => usable_rules(&text, |text| parse(text).err(), &mut config.notes),
                 // MinIO's ARN of a key has no region and no account.
                 ("encryption", Some(text)) if !text.contains(":key/") && !text.contains(":alias/") => {
                     Some(text.replace("arn:aws:kms:", ""))
@@ -200,24 +209,24 @@ impl SourceBucket {
             let change = match text.as_deref().map(parse) {
                 Some(Ok(change)) => change,
                 Some(Err(error)) if kind.name == "encryption" => {
-                    all.notes.push(format!("The default encryption becomes SSE-S3: {}", error.message()));
+                    config.notes.push(format!("The default encryption becomes SSE-S3: {}", error.message()));
                     let default = Some(DefaultEncryption::Store);
                     BucketConfigChange::put(&EncryptionRecord { default, bucket_key: false, blocks_customer_keys: None })
                 }
                 Some(Err(error)) => {
-                    all.notes.push(format!("The {} configuration is left out: {}", kind.name, error.message()));
+                    config.notes.push(format!("The {} configuration is left out: {}", kind.name, error.message()));
                     (kind.delete)()
                 }
                 None => (kind.delete)(),
             };
             if kind.name == "encryption" {
-                all.default_encryption =
+                config.default_encryption =
                     change.value.as_ref().map(EncryptionRecord::decode).transpose()?.and_then(|record| record.default);
             }
             for warning in kind.warnings_of(change.clone()).iter().take(WARNINGS_MAX) {
-                all.notes.push(format!("{:.600}", warning.trim_end_matches('.')));
+                config.notes.push(format!("{:.600}", warning.trim_end_matches('.')));
             }
-            all.add(kind.name, change);
+            config.add(kind.name, change);
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Copies the data of one version, and verifies it against the source's checksum or ETag before its commit (I4).
 
+use std::ops::Range;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -86,6 +87,18 @@ fn changed() -> RemoteError {
     RemoteError::Unavailable("the object changed while it was copied".to_owned())
 }
 
+/// Whether the ranges follow each other from the start of an object of this length to its end.
+fn is_gapless<'a>(ranges: impl IntoIterator<Item = &'a Range<u64>>, length: u64) -> bool {
+    let mut end = 0;
+    for range in ranges {
+        if range.start != end {
+            return false;
+        }
+        end = range.end;
+    }
+    end == length
+}
+
 impl Import {
     /// Streams a response's body at the job's pace.
     pub(crate) fn pieces(&self, body: cairn_http::Body) -> BoxStream<'static, RemoteResult<Bytes>> {
@@ -162,8 +175,9 @@ impl Import {
     /// Returns whether a digest of the source confirms the data, and fails if one contradicts it.
     fn verify(&self, described: &Described, computed: &Digests) -> RemoteResult<bool> {
         let VersionAttributes { etag, checksum, .. } = &described.attributes;
-        if let Some((own, theirs)) =
-            computed.checksum.zip(*checksum).filter(|(own, theirs)| own.part_count() == theirs.part_count())
+        if let Some(own) = computed.checksum
+            && let Some(theirs) = *checksum
+            && own.part_count() == theirs.part_count()
         {
             let mismatch = || RemoteError::Invalid(format!("its data does not match its {} checksum", theirs.algorithm().name()));
             return if own.value() == theirs.value() { Ok(true) } else { Err(mismatch()) };
@@ -202,6 +216,7 @@ impl Import {
         copied
     }
 
+    /// Copies all parts into the upload. `first` is the response for part 1. Returns `None` if the source serves wrong parts.
     async fn fill(
         &self,
         upload: &UploadName,
@@ -237,14 +252,7 @@ impl Import {
             Err(RemoteError::Invalid(_)) => return Ok(None),
             parts => parts?,
         };
-        let mut end = 0;
-        for (range, ..) in &parts {
-            if range.start != end {
-                return Ok(None);
-            }
-            end = range.end;
-        }
-        if end != described.length {
+        if !is_gapless(parts.iter().map(|(range, ..)| range), described.length) {
             return Ok(None);
         }
         let checksums: Vec<_> = parts.iter().map(|(_, stored, computed)| (computed.checksum, stored.length)).collect();

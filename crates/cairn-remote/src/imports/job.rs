@@ -301,14 +301,7 @@ impl Importer {
         }
         import.check_identity(Duration::ZERO).await?;
         if pass.position.is_none() {
-            if pass.phase != ImportPhase::Complete {
-                import.check_before_pass().await?;
-            }
-            let now = imports.remotes.environment.clock.wall().as_millis() as u64;
-            imports.change_note(id, |note| note.begin_pass(now)).await?;
-            if pass.phase == ImportPhase::Copying {
-                copy::abort_uploads(&import.store, id).await?;
-            }
+            begin_pass(imports, &import, &pass).await?;
         }
         let survey = async {
             if !before.survey.is_finished {
@@ -317,21 +310,8 @@ impl Importer {
             }
             RemoteResult::Ok(())
         };
-        let page = async {
-            let token = if let Some(token) = pass.position.clone().as_deref().and_then(|position| position.strip_prefix(CHECKING))
-            {
-                self.context.advance(counters::KEYS, 1);
-                import.check_page(token, &mut pass.counts).await?
-            } else {
-                self.page(&import, &mut pass).await?;
-                pass.position.is_none().then(String::new)
-            };
-            let unchecked = pass.position.take().filter(|position| !position.starts_with(CHECKING));
-            pass.position = token.map(|token| format!("{CHECKING}{token}")).or(unchecked);
-            RemoteResult::Ok(())
-        };
         // The survey is only an estimate, so the pass does not depend on it.
-        let (paged, _) = tokio::join!(Box::pin(page), survey);
+        let (paged, _) = tokio::join!(Box::pin(self.copy_or_check(&import, &mut pass)), survey);
         paged?;
         if pass.phase == ImportPhase::Copying && before.finished.is_none() {
             import.raise_baseline(pass.counts.versions).await?;
@@ -340,35 +320,16 @@ impl Importer {
         if !changing.is_empty() {
             imports.change_note(id, |note| note.add_changing(&changing)).await?;
         }
-        if pass.position.is_none() {
-            let source_count = match import.record.switched {
-                Some(switched) => import.source.own_count(switched).await?,
-                None => None,
-            };
-            import.check_identity(Duration::ZERO).await?;
-            if pass.phase != ImportPhase::Complete {
-                import.check_after_pass(pass.counts.versions).await?;
-            }
-            let kept = kept_copies(&imports.remotes, &import.bucket, &import.record).await?;
-            imports.change_note(id, |note| note.end_pass(pass.request, source_count, &kept)).await?;
-        }
         let is_finished = pass.position.is_none();
+        if is_finished {
+            end_pass(imports, &import, &pass).await?;
+        }
         let ImportCounts { failed, imported, versions, bytes, .. } = pass.counts;
         let is_second =
             before.finished.as_ref().is_some_and(|last| last.phase == ImportPhase::Switched && last.counts.failed == 0);
         let completes = is_finished && pass.phase == ImportPhase::Switched && is_second && failed + imported == 0;
         if completes {
-            // Until the next commit, the status must not take the previous pass for the answer.
-            let forget_request = |progress: &mut ImportProgress| {
-                if let Some(last) = &mut progress.finished {
-                    last.request = 0;
-                }
-            };
-            import.store.change_import(id, forget_request).await?;
-            copy::abort_uploads(&import.store, id).await?;
-            imports
-                .change_record(Author::IMPORT, id, ImportPhase::Switched, |record| record.phase = ImportPhase::Complete)
-                .await?;
+            complete_import(imports, &import).await?;
         }
         // This lets copies expire without a check of the source, so it follows the commit. After a crash, the next pass does it.
         if (completes || (is_finished && pass.phase == ImportPhase::Complete))
@@ -389,6 +350,24 @@ impl Importer {
             self.delay(id, pass.request);
         }
         Ok(true)
+    }
+
+    /// Moves a pass on by one page. A pass first copies all keys, and then checks them. At its end it has no position.
+    async fn copy_or_check(&self, import: &Arc<Import>, pass: &mut ImportPass) -> RemoteResult<()> {
+        if let Some(token) = pass.position.as_deref().and_then(|position| position.strip_prefix(CHECKING)) {
+            self.context.advance(counters::KEYS, 1);
+            let next = import.check_page(token, &mut pass.counts).await?;
+            pass.position = next.map(|next| format!("{CHECKING}{next}"));
+            return Ok(());
+        }
+        self.page(import, pass).await?;
+        match &pass.position {
+            None => pass.position = Some(CHECKING.to_owned()),
+            // The next round would mistake this key for a position of the check.
+            Some(key) if key.starts_with(CHECKING) => pass.position = None,
+            Some(_) => {}
+        }
+        Ok(())
     }
 
     /// Merges a page of the source's listing with the key records, and imports the keys that differ.
@@ -462,6 +441,49 @@ impl Importer {
         pass.counts = counts;
         Ok(())
     }
+}
+
+/// Checks the source before the first page of a pass, and records the start.
+async fn begin_pass(imports: &Imports, import: &Import, pass: &ImportPass) -> RemoteResult<()> {
+    let id = import.bucket.id;
+    if pass.phase != ImportPhase::Complete {
+        import.check_before_pass().await?;
+    }
+    let now = imports.remotes.environment.clock.wall().as_millis() as u64;
+    imports.change_note(id, |note| note.begin_pass(now)).await?;
+    if pass.phase == ImportPhase::Copying {
+        copy::abort_uploads(&import.store, id).await?;
+    }
+    Ok(())
+}
+
+/// Checks the source after the last page of a pass, and records the result.
+async fn end_pass(imports: &Imports, import: &Import, pass: &ImportPass) -> RemoteResult<()> {
+    let source_count = match import.record.switched {
+        Some(switched) => import.source.own_count(switched).await?,
+        None => None,
+    };
+    import.check_identity(Duration::ZERO).await?;
+    if pass.phase != ImportPhase::Complete {
+        import.check_after_pass(pass.counts.versions).await?;
+    }
+    let kept = kept_copies(&imports.remotes, &import.bucket, &import.record).await?;
+    imports.change_note(import.bucket.id, |note| note.end_pass(pass.request, source_count, &kept)).await?;
+    Ok(())
+}
+
+/// Commits that a switched import is complete.
+async fn complete_import(imports: &Imports, import: &Import) -> RemoteResult<()> {
+    let id = import.bucket.id;
+    // Until the next commit, the status must not take the previous pass for the answer.
+    let forget_request = |progress: &mut ImportProgress| {
+        if let Some(last) = &mut progress.finished {
+            last.request = 0;
+        }
+    };
+    import.store.change_import(id, forget_request).await?;
+    copy::abort_uploads(&import.store, id).await?;
+    imports.change_record(Author::IMPORT, id, ImportPhase::Switched, |record| record.phase = ImportPhase::Complete).await
 }
 
 /// The pass to continue or to start, if there is one.

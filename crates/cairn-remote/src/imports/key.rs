@@ -222,6 +222,7 @@ impl Import {
         Steps { import: self, key, stored, record, remove: Vec::new(), update: Vec::new() }.commit(None).await
     }
 
+    /// Settles a key without copying, and records whether the source has changed it.
     async fn compare(&self, steps: &mut Steps<'_>, versions: &[SourceVersion]) -> RemoteResult<()> {
         let record = &mut steps.record;
         let settled = self.digest(if is_accepted(record) { versions } else { &[] });
@@ -231,7 +232,9 @@ impl Import {
             last_modified: WallTime(version.last_modified.0 / 1000 * 1000),
             ..version.clone()
         };
-        if settled != self.digest(versions) && !matches!(versions, [only] if settled == self.digest(&[in_seconds(only)])) {
+        let is_unchanged =
+            settled == self.digest(versions) || matches!(versions, [only] if settled == self.digest(&[in_seconds(only)]));
+        if !is_unchanged {
             if is_unlisted(versions) {
                 return Err(unlisted());
             }
@@ -242,6 +245,7 @@ impl Import {
         if steps.stored.as_ref() == Some(&steps.record) { Ok(()) } else { steps.commit(None).await }
     }
 
+    /// Removes the outdated local versions of a key, and appends those that it lacks. The last commit finishes its record.
     async fn mirror(&self, steps: &mut Steps<'_>, newest_first: &[SourceVersion]) -> RemoteResult<()> {
         let key = steps.key;
         let settles = self.record.phase == ImportPhase::Switched;
@@ -328,6 +332,7 @@ impl Import {
         let mut keeper = None;
         for row in local.iter().rev() {
             let id = row.version_id();
+            // Only the last arm can keep the row. Every other row is removed below.
             match positions.get(&id) {
                 None => self.source.confirm_gone(key, id).await?,
                 // SeaweedFS changes a version's date and headers with its lock.
@@ -336,17 +341,8 @@ impl Import {
                 }
                 Some((_, null)) if id == VersionId::Null && !self.is_copy_of(&steps.record, null) => {}
                 Some(&(index, version)) => {
-                    while is_in_order
-                        && next < index
-                        && let Some(missing) = source.get(next)
-                    {
-                        match self.source.unreadable(key, missing).await? {
-                            Some(why) => {
-                                steps.record.unreadable = Some(format!("the version {} was left out, because {why}", missing.id));
-                            }
-                            None => break,
-                        }
-                        next += 1;
+                    if is_in_order {
+                        next = self.skip_unreadable(steps, source, next, index).await?;
                     }
                     is_in_order &= next == index;
                     if is_in_order {
@@ -370,6 +366,26 @@ impl Import {
             steps.commit_if_full().await?;
         }
         Ok((kept, next))
+    }
+
+    /// Skips the versions from `start` on that the source cannot serve, and reports them. Returns the index of the first other
+    /// version, or `end`.
+    async fn skip_unreadable(
+        &self,
+        steps: &mut Steps<'_>,
+        source: &[&SourceVersion],
+        start: usize,
+        end: usize,
+    ) -> RemoteResult<usize> {
+        let key = steps.key.as_str();
+        let mut next = start;
+        while next < end {
+            let missing = source[next];
+            let Some(why) = self.source.unreadable(key, missing).await? else { break };
+            steps.record.unreadable = Some(format!("the version {} was left out, because {why}", missing.id));
+            next += 1;
+        }
+        Ok(next)
     }
 
     /// Whether the local `null` version is known to be this one. Without its ETag, a date in whole seconds does not prove that.

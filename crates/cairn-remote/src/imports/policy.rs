@@ -50,14 +50,7 @@ pub fn translate(
     let deny_all = json!({ "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": [arn, format!("{arn}/*")] });
     let mut kept = Vec::new();
     if software != Software::Conformant {
-        let translated = from_minio_bucket_policy(&statements, bucket, software != Software::Minio, notes);
-        if software != Software::Minio && translated != statements {
-            let readings = "a Deny applies to every client as on AWS, and to versions as on MinIO";
-            notes
-                .push(format!("Cairn does not know how the source reads its policy, and takes the narrower reading: {readings}"));
-        } else if translated != statements {
-            notes.push("The policy is rewritten to apply only to anonymous clients, as it does on MinIO".to_owned());
-        }
+        let translated = read_as_minio(&statements, bucket, software, notes);
         match parse(&translated) {
             _ if translated.is_empty() => {}
             Ok(policy) if policy.is_public() && blocks_public => {
@@ -87,27 +80,14 @@ pub fn translate(
             continue;
         }
         notes.push(format!("Statement {number} of the policy now denies more, so correct it: {problem}"));
-        let mut broader = deny_all.clone();
-        for (field, opposite) in [("Action", "NotAction"), ("Resource", "NotResource"), ("Condition", "Condition")] {
-            let mut candidate = broader.clone();
-            if let Some((fields, name)) =
-                candidate.as_object_mut().zip([field, opposite].into_iter().find(|name| statement.get(name).is_some()))
-            {
-                fields.remove(field);
-                fields.insert(name.to_owned(), statement[name].clone());
-            }
-            let names_accounts = field == "Condition" && names_accounts(&candidate);
-            if !names_accounts && parse(std::slice::from_ref(&candidate)).is_ok() {
-                broader = candidate;
-            }
-        }
-        kept.push(broader);
+        kept.push(broader_deny(statement, &deny_all, |candidate| parse(std::slice::from_ref(candidate)).is_ok()));
     }
     if kept.is_empty() {
         return None;
     }
     let text = if kept == statements { text.to_owned() } else { document(&kept) };
     let fallback = document(&[deny_all]);
+    // The first of these that fits is stored.
     [text, document(&kept), fallback.clone()].into_iter().find_map(|text| {
         let policy = Policy::parse_bucket_policy(&text, bucket).ok()?;
         if text == fallback && kept.len() > 1 {
@@ -115,6 +95,41 @@ pub fn translate(
         }
         Some(policy.bucket_change(&text))
     })
+}
+
+/// Rewrites the statements so that they mean here what they mean on MinIO, and notes a change.
+fn read_as_minio(statements: &[Value], bucket: &str, software: Software, notes: &mut Vec<String>) -> Vec<Value> {
+    let is_minio = software == Software::Minio;
+    let translated = from_minio_bucket_policy(statements, bucket, !is_minio, notes);
+    if translated == statements {
+        return translated;
+    }
+    if is_minio {
+        notes.push("The policy is rewritten to apply only to anonymous clients, as it does on MinIO".to_owned());
+    } else {
+        let readings = "a Deny applies to every client as on AWS, and to versions as on MinIO";
+        notes.push(format!("Cairn does not know how the source reads its policy, and takes the narrower reading: {readings}"));
+    }
+    translated
+}
+
+/// Replaces a Deny that has no translation. It starts from `deny_all`, and takes each field of the statement that is valid here.
+fn broader_deny(statement: &Value, deny_all: &Value, is_valid: impl Fn(&Value) -> bool) -> Value {
+    let mut broader = deny_all.clone();
+    for (field, opposite) in [("Action", "NotAction"), ("Resource", "NotResource"), ("Condition", "Condition")] {
+        let mut candidate = broader.clone();
+        if let Some(name) = [field, opposite].into_iter().find(|name| statement.get(name).is_some())
+            && let Some(fields) = candidate.as_object_mut()
+        {
+            fields.remove(field);
+            fields.insert(name.to_owned(), statement[name].clone());
+        }
+        let depends_on_accounts = field == "Condition" && names_accounts(&candidate);
+        if !depends_on_accounts && is_valid(&candidate) {
+            broader = candidate;
+        }
+    }
+    broader
 }
 
 /// Whether a statement means the same for the accounts of any service.

@@ -181,17 +181,7 @@ impl Imports {
                 "findings can be accepted only after `cairn admin import switch REMOTE`".to_owned(),
             ));
         }
-        let Some(key) = key else {
-            let last_pass = import.store.import_progress(id).await?.finished;
-            let note = self.note(id).await?;
-            let is_in_doubt = last_pass.is_some_and(|pass| note.problem(&pass).is_some());
-            if !is_in_doubt || self.status(id).await?.problem.is_none() {
-                let advice = "name a reported key with --key, or all of them with --all-keys";
-                return Err(RemoteError::Invalid(format!("the bucket is imported, and its count is not in doubt; {advice}")));
-            }
-            self.change_note(id, |note| note.accepted_count = note.source_count).await?;
-            return self.status(id).await;
-        };
+        let Some(key) = key else { return self.accept_count(id, &import).await };
         let unknown = || RemoteError::NotFound(format!("the import reports no problem with the key {key:?}"));
         let mut known = import.known(key.parse().map_err(|_| unknown())?).await?;
         let record = known.record.as_ref().filter(|record| has_finding(record)).ok_or_else(unknown)?;
@@ -201,6 +191,19 @@ impl Imports {
         Box::pin(import.accept(&mut known)).await?;
         self.change_note(id, |note| note.accepted_keys += u64::from(is_new)).await?;
         self.wake(id).await
+    }
+
+    /// Accepts that the source counts more objects than it lists.
+    async fn accept_count(&self, id: BucketId, import: &Import) -> RemoteResult<api::Import> {
+        let last_pass = import.store.import_progress(id).await?.finished;
+        let note = self.note(id).await?;
+        let is_in_doubt = last_pass.is_some_and(|pass| note.problem(&pass).is_some());
+        if !is_in_doubt || self.status(id).await?.problem.is_none() {
+            let advice = "name a reported key with --key, or all of them with --all-keys";
+            return Err(RemoteError::Invalid(format!("the bucket is imported, and its count is not in doubt; {advice}")));
+        }
+        self.change_note(id, |note| note.accepted_count = note.source_count).await?;
+        self.status(id).await
     }
 
     /// Lists the keys that an import reports.
@@ -262,7 +265,9 @@ impl Imports {
         };
         let tenant = tenant_by_id(self.store(0)?, bucket.tenant).await.map_err(unavailable)?;
         let is_switched = record.switched.is_some();
+        // After the switch, a pass from before it says nothing.
         let finished = progress.finished.filter(|pass| (pass.phase != ImportPhase::Copying) == is_switched);
+        // A switched import runs passes until it is complete, so only a failure answers a request earlier.
         let is_answered = finished.as_ref().is_some_and(|pass| {
             pass.request == progress.requested && (record.phase != ImportPhase::Switched || pass.counts.failed > 0)
         });

@@ -7,7 +7,7 @@ use cairn_types::ETag;
 
 use super::compare::Stored;
 use super::destination::NULL;
-use super::history::{Kind, Row};
+use super::history::{Kind, Row, Version};
 
 /// The IDs of the replicas that the rows have.
 pub fn claimed(rows: &[Row]) -> HashSet<String> {
@@ -17,6 +17,17 @@ pub fn claimed(rows: &[Row]) -> HashSet<String> {
 /// A replica with other data can have the right ETag, so its version adopts nothing.
 fn is_wanted(row: &Row, retries: bool) -> bool {
     row.version().is_some_and(|version| version.replica.is_none() && !version.has_other_data) && (retries || row.is_unsent())
+}
+
+/// Whether the object with the ID of a version's earlier replica is that replica. Another server can have issued the same ID, and
+/// a write can replace a `null` version.
+fn is_earlier_replica(found: &Stored, version: &Version) -> bool {
+    if found.has_data_of(version) {
+        return true;
+    }
+    let has_plain_receipt = version.sealing.is_none() && version.receipt.is_some();
+    let has_plausible_etag = if has_plain_receipt { found.receipt == version.receipt } else { !version.has_md5 };
+    found.id != NULL && has_plausible_etag && found.length == version.length
 }
 
 /// Proposes a replica for each version that has none, oldest first. The caller adopts it if the metadata is the same too.
@@ -42,12 +53,7 @@ impl<'a> Adoption<'a> {
             let Kind::Covered(version) = &mut row.kind else { continue };
             let original = by_id.get(&*own).filter(|found| is_imported && found.has_data_of(version));
             let earlier = version.earlier_replica.as_deref().and_then(|id| by_id.get(id));
-            // Another server can have issued the same ID, and a write can replace a `null` version.
-            let earlier = earlier.filter(|found| {
-                let plain = if version.sealing.is_none() { version.receipt } else { None };
-                let has_etag = if plain.is_some() { found.receipt == plain } else { !version.has_md5 };
-                found.has_data_of(version) || (found.id != NULL && has_etag && found.length == version.length)
-            });
+            let earlier = earlier.filter(|found| is_earlier_replica(found, version));
             if let Some(found) = earlier.or(original)
                 && claimed.insert(found.id.clone())
             {

@@ -94,14 +94,17 @@ pub enum Check {
 impl Check {
     /// `receipt` is that of `found`, as the version would store it.
     pub fn of(version: &Version, found: &Stored, receipt: Option<u64>) -> Self {
-        let has_other_md5 = version.has_md5 && found.etag.is_some_and(|etag| etag.part_count == 0);
-        match version.receipt.zip(receipt) {
-            _ if found.length != version.length => Self::OtherSize(found.length),
-            _ if found.has_data_of(version) => Self::SameEtag,
-            Some((given, listed)) if given == listed => Self::SameEtag,
-            None if !has_other_md5 => Self::SameSize,
-            _ => Self::OtherEtag,
+        if found.length != version.length {
+            return Self::OtherSize(found.length);
         }
+        if found.has_data_of(version) {
+            return Self::SameEtag;
+        }
+        if version.receipt.is_some() && receipt.is_some() {
+            return if version.receipt == receipt { Self::SameEtag } else { Self::OtherEtag };
+        }
+        let has_other_md5 = version.has_md5 && found.etag.is_some_and(|etag| etag.part_count == 0);
+        if has_other_md5 { Self::OtherEtag } else { Self::SameSize }
     }
 
     pub fn is_loss(self) -> bool {
@@ -192,18 +195,24 @@ impl Destination {
 fn difference(version: &Version, check: Option<Check>) -> Option<(DifferenceKind, String)> {
     use DifferenceKind::{Different, Failed, Missing, Pending};
     let id = version.replica.as_deref();
-    Some(match (version.status, check) {
-        _ if version.has_other_data => (Different, version.failure.clone().unwrap_or_else(|| OTHER_DATA.to_owned())),
-        (ReplicationStatus::Failed, _) => (Failed, version.failure.clone().unwrap_or_default()),
-        (_, Some(Check::Missing)) => (Missing, format!("the destination does not list its replica {}", id.unwrap_or_default())),
-        (_, Some(Check::OtherSize(length))) => {
-            (Different, format!("its replica has {length} bytes instead of {}", version.length))
+    if version.has_other_data {
+        return Some((Different, version.failure.clone().unwrap_or_else(|| OTHER_DATA.to_owned())));
+    }
+    if version.status == ReplicationStatus::Failed {
+        return Some((Failed, version.failure.clone().unwrap_or_default()));
+    }
+    match check {
+        Some(Check::Missing) => Some((Missing, format!("the destination does not list its replica {}", id.unwrap_or_default()))),
+        Some(Check::OtherSize(length)) => {
+            Some((Different, format!("its replica has {length} bytes instead of {}", version.length)))
         }
-        (_, Some(Check::OtherEtag)) => (Different, "its replica has another ETag".to_owned()),
-        (ReplicationStatus::Pending, _) if id.is_some() => (Pending, "its tags or its lock were not sent yet".to_owned()),
-        (ReplicationStatus::Pending, _) => (Pending, "it was not sent yet".to_owned()),
-        _ => return None,
-    })
+        Some(Check::OtherEtag) => Some((Different, "its replica has another ETag".to_owned())),
+        _ if version.status == ReplicationStatus::Pending => {
+            let detail = if id.is_some() { "its tags or its lock were not sent yet" } else { "it was not sent yet" };
+            Some((Pending, detail.to_owned()))
+        }
+        _ => None,
+    }
 }
 
 /// What the destination lacks of a key, whose rows have these `checks`.

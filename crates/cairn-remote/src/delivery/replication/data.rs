@@ -63,6 +63,20 @@ fn length(replica: &Replica<'_>) -> u64 {
     replica.row.and_then(Row::version).map_or(0, |version| version.length)
 }
 
+/// How many of the first replicas are read at once: at least one, and at most `most`. The list must not be empty.
+fn batch_size(replicas: &[Replica<'_>], most: usize) -> usize {
+    let mut count = 1;
+    let mut bytes = length(&replicas[0]);
+    for next in replicas.iter().take(most).skip(1) {
+        bytes += length(next);
+        if bytes > BATCH_BYTES_MAX {
+            break;
+        }
+        count += 1;
+    }
+    count
+}
+
 impl<'a> Reader<'a> {
     pub fn new(remotes: &'a Remotes, replication: &'a Replication, destination: &'a Destination, is_listed: bool) -> Self {
         Self { remotes, replication, destination, is_listed, deadline: Instant::now() + STEP_TIME }
@@ -82,13 +96,7 @@ impl<'a> Reader<'a> {
             if Instant::now() >= self.deadline {
                 return Ok(Read { stopped: Some(first.resume(offset(first))), ..read });
             }
-            let mut count = 1;
-            let mut bytes = length(first);
-            while let Some(next) = replicas.get(count).filter(|next| count < most && bytes + length(next) <= BATCH_BYTES_MAX) {
-                count += 1;
-                bytes += length(next);
-            }
-            let (batch, rest) = replicas.split_at(count);
+            let (batch, rest) = replicas.split_at(batch_size(replicas, most));
             let comparisons: Vec<_> = batch.iter().map(|replica| Box::pin(self.compare(*replica, offset(replica)))).collect();
             for (replica, outcome) in batch.iter().zip(join_all(comparisons).await) {
                 match outcome? {
@@ -203,17 +211,16 @@ impl<'a> Reader<'a> {
     /// Adds a cause or a receipt to a version's record. Returns `false` if the version no longer has this replica.
     async fn amend(&self, replica: Replica<'_>, row: &Row, cause: Option<&str>, found: Option<u64>) -> RemoteResult<bool> {
         let Some(head) = self.replication.head(replica.key, row.id).await? else { return Ok(false) };
-        let mut record = candidate(replica.key, &head).replica().cloned();
+        let Some(mut record) = candidate(replica.key, &head).replica().cloned() else { return Ok(false) };
         match &mut record {
-            Some(ReplicaRecord::Sent { version_id: Some(id), failure, receipt, .. }) if id == replica.id => {
+            ReplicaRecord::Sent { version_id: Some(id), failure, receipt, .. } if id == replica.id => {
                 if let Some(cause) = cause {
                     *failure = Some(cause.to_owned());
                 }
                 *receipt = receipt.or(found);
             }
-            _ => record = None,
+            _ => return Ok(false),
         }
-        let Some(record) = record else { return Ok(false) };
         // A receipt must not undo a later attempt. A failure may, because it only makes the version wait.
         let sequence = head.sequence;
         let tags = head.tags;

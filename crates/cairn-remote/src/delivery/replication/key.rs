@@ -109,8 +109,12 @@ impl<'a> Attempt<'a> {
             match step {
                 Step::Hide => self.hide(row).await?,
                 Step::Upload => self.upload(row).await?,
-                Step::Update if self.update(row).await? => {}
-                Step::Update => return Ok(false),
+                Step::Update => {
+                    let is_updated = self.update(row).await?;
+                    if !is_updated {
+                        return Ok(false);
+                    }
+                }
             }
         }
         Ok(true)
@@ -135,14 +139,14 @@ impl<'a> Attempt<'a> {
         }
         let mut steps = Steps::reconciling(&rows, self.work.retries());
         let sent = Box::pin(self.send_rows(&mut rows, &mut steps)).await;
-        // An older version must not stay current while the next attempt waits.
-        if sent.is_ok() || steps.has_hidden_newer(self.written) {
-            let at = self.at;
-            let restored = Box::pin(self.restore_current(&mut rows)).await;
-            if sent.is_err() {
-                self.at = at;
-            }
-            return sent.and(restored);
+        if sent.is_ok() {
+            return Box::pin(self.restore_current(&mut rows)).await;
+        }
+        // An older version must not stay current while the next attempt waits. The attempt still reports its first failure.
+        if steps.has_hidden_newer(self.written) {
+            let failed_at = self.at;
+            let _ = Box::pin(self.restore_current(&mut rows)).await;
+            self.at = failed_at;
         }
         sent
     }
@@ -169,10 +173,11 @@ impl<'a> Attempt<'a> {
     /// Makes the newest row that the destination should have its current one.
     async fn restore_current(&mut self, rows: &mut [Row]) -> RemoteResult<()> {
         let claimed = claimed(rows);
-        let Some(row) = expected_current(rows).map(|index| &mut rows[index]).filter(|row| Some(row.sequence) != self.written)
-        else {
+        let Some(index) = expected_current(rows) else { return Ok(()) };
+        let row = &mut rows[index];
+        if self.written == Some(row.sequence) {
             return Ok(());
-        };
+        }
         let Some(version) = row.version() else { return self.hide(row).await };
         self.at = row.sequence;
         let current = match self.destination().await?.head(self.work.key.as_str(), None).await {
@@ -307,7 +312,7 @@ impl<'a> Attempt<'a> {
         } else {
             destination.pace(length).await?;
         }
-        // That can take hours.
+        // That wait can take hours, so the rules and the remote may have changed.
         if permit.is_some() || began.elapsed() > FRESH {
             let current: &Arc<Replication> = fresh.insert(sender.current(replication.bucket.id, Instant::now()).await?);
             destination = sender.destination(current).await?;

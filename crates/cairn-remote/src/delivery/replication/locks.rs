@@ -92,10 +92,13 @@ impl Required {
     /// What a replica with this lock lacks: the subresource, and a description.
     pub fn shortfall(self, found: ObjectLock) -> Option<(&'static str, String)> {
         let describe = |one: Retention| format!("{} until {}", one.mode.name(), date::iso8601_string(one.until.0));
-        let by_default =
-            self.by_default.filter(|default| found.retention.is_none_or(|found| found.until <= default.until.after(ROUNDING)));
-        let lacks_retention = self.own.is_some_and(|own| is_weaker(found.retention, own, ROUNDING))
-            || by_default.is_some_and(|default| is_weaker(found.retention, default, UPLOAD_TIME_MAX));
+        let lacks_own = self.own.is_some_and(|own| is_weaker(found.retention, own, ROUNDING));
+        let lacks_default = self.by_default.is_some_and(|default| {
+            // A retention that outlasts the default may have any mode. See `combined`.
+            let outlasts_default = found.retention.is_some_and(|found| found.until > default.until.after(ROUNDING));
+            !outlasts_default && is_weaker(found.retention, default, UPLOAD_TIME_MAX)
+        });
+        let lacks_retention = lacks_own || lacks_default;
         if lacks_retention && let Some(wanted) = self.lock().retention {
             let has = found.retention.map_or_else(|| "no retention".to_owned(), describe);
             return Some(("retention", format!("its replica has {has} instead of {}", describe(wanted))));

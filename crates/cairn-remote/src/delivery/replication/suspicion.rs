@@ -64,14 +64,23 @@ impl Queued {
         Self { last, changes, may_have_earlier, is_truncated: end.is_some(), filters_by_tags }
     }
 
-    fn has(&self, key: &ObjectKey, is_earlier: bool, attributes_of: Option<VersionId>) -> bool {
-        let changes = self.changes.get(key).map(Vec::as_slice).unwrap_or_default();
-        changes.iter().any(|change| (change.is_earlier, change.attributes_of) == (is_earlier, attributes_of))
+    /// Whether a change from before the verification waits. See [`Waiting::attributes_of`].
+    fn has_earlier(&self, key: &ObjectKey, attributes_of: Option<VersionId>) -> bool {
+        self.changes_of(key).iter().any(|change| change.is_earlier && change.attributes_of == attributes_of)
+    }
+
+    /// Like [`Self::has_earlier`], for a change since the start of the verification.
+    fn has_later(&self, key: &ObjectKey, attributes_of: Option<VersionId>) -> bool {
+        self.changes_of(key).iter().any(|change| !change.is_earlier && change.attributes_of == attributes_of)
+    }
+
+    fn changes_of(&self, key: &ObjectKey) -> &[Waiting] {
+        self.changes.get(key).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// Whether a finding can be about a change from before the verification.
     pub fn concerns(&self, key: &ObjectKey, finding: &Finding<'_>) -> bool {
-        finding.row.sequence <= self.last || (finding.kind == DifferenceKind::Current && self.has(key, true, None))
+        finding.row.sequence <= self.last || (finding.kind == DifferenceKind::Current && self.has_earlier(key, None))
     }
 
     /// The kind under which a finding in the second rows is reported, if at all.
@@ -97,9 +106,9 @@ impl Queued {
         let is_same = |one: &Row, other: &Row| (one.sequence, one.replica()) == (other.sequence, other.replica());
         let has_changed = first.len() != second.len() || !first.iter().zip(second).all(|(one, other)| is_same(one, other));
         let is_sending = second.iter().any(|row| row.sequence > self.last && row.is_unsent());
-        if self.has(key, true, None) {
+        if self.has_earlier(key, None) {
             Some(DifferenceKind::Pending)
-        } else if has_changed || is_sending || self.has(key, false, None) {
+        } else if has_changed || is_sending || self.has_later(key, None) {
             // That change decides what is current.
             None
         } else {
@@ -109,9 +118,10 @@ impl Queued {
 
     /// A version without a replica. A later change of its key does not excuse that.
     fn unsent(&self, key: &ObjectKey, before: &Row, row: &Row, version: &Version) -> Option<DifferenceKind> {
-        let has_earlier = self.may_have_earlier || self.has(key, true, None) || self.has(key, true, Some(row.id));
-        let may_be_tagged = self.has(key, false, Some(row.id)) || self.is_truncated;
-        if before.version().is_none() || (self.filters_by_tags && may_be_tagged && !has_earlier && !version.was_attempted) {
+        let has_earlier = self.may_have_earlier || self.has_earlier(key, None) || self.has_earlier(key, Some(row.id));
+        let may_be_tagged = self.has_later(key, Some(row.id)) || self.is_truncated;
+        let may_be_newly_covered = self.filters_by_tags && may_be_tagged && !has_earlier && !version.was_attempted;
+        if before.version().is_none() || may_be_newly_covered {
             return None;
         }
         let has_work = has_earlier || self.is_truncated || self.changes.contains_key(key) || before != row;
@@ -120,9 +130,9 @@ impl Queued {
 
     /// A version whose replica lacks its tags or its lock.
     fn outdated(&self, key: &ObjectKey, before: &Row, row: &Row) -> Option<DifferenceKind> {
-        if self.has(key, true, Some(row.id)) {
+        if self.has_earlier(key, Some(row.id)) {
             Some(DifferenceKind::Pending)
-        } else if self.has(key, false, Some(row.id)) || before != row {
+        } else if self.has_later(key, Some(row.id)) || before != row {
             None
         } else if self.may_have_earlier {
             Some(DifferenceKind::Pending)

@@ -275,16 +275,17 @@ impl Verifier<'_> {
             found.checked.by_etag += u64::from(matches!(check, Some(Check::SameEtag | Check::OtherEtag)));
             found.checked.by_size += u64::from(matches!(check, Some(Check::SameSize | Check::OtherSize(_))));
             let is_intact = !version.has_other_data && !check.is_some_and(Check::is_loss);
-            if let Some(replica) =
-                row.replica().and_then(|id| by_id.get(id)).filter(|one| is_intact && one.length == version.length)
-            {
-                // The version's own lock may still be on its way.
-                let lock = if version.status == ReplicationStatus::Completed { version.lock } else { ObjectLock::default() };
-                let default = self.destination.default_retention(key.as_str(), version.length).await?;
-                if !Required::new(lock, default, replica.modified.unwrap_or(self.now), self.now).is_none() {
-                    found.checked.locks_required += 1;
-                    found.lockable.push((key.clone(), Row { kind: Kind::Covered(Version { lock, ..version.clone() }), ..*row }));
-                }
+            let Some(replica) = row.replica().and_then(|id| by_id.get(id)) else { continue };
+            if !is_intact || replica.length != version.length {
+                continue;
+            }
+            // The version's own lock may still be on its way.
+            let lock = if version.status == ReplicationStatus::Completed { version.lock } else { ObjectLock::default() };
+            let default = self.destination.default_retention(key.as_str(), version.length).await?;
+            let required = Required::new(lock, default, replica.modified.unwrap_or(self.now), self.now);
+            if !required.is_none() {
+                found.checked.locks_required += 1;
+                found.lockable.push((key.clone(), Row { kind: Kind::Covered(Version { lock, ..version.clone() }), ..*row }));
             }
         }
         Ok(found)

@@ -145,14 +145,15 @@ impl Import {
         let mut children = Listing { scope, is_current: listing.is_current };
         let mut after = None;
         loop {
-            match self.window(&children, after).await? {
-                (found, _) if !found.is_empty() => return Ok(Some(entry)),
-                (_, None) => return Ok(None),
-                (_, next) => {
-                    after = next;
-                    children.scope.limit = PAGE_MAX;
-                }
+            let (entries, next) = self.window(&children, after).await?;
+            if !entries.is_empty() {
+                return Ok(Some(entry));
             }
+            if next.is_none() {
+                return Ok(None);
+            }
+            after = next;
+            children.scope.limit = PAGE_MAX;
         }
     }
 
@@ -242,11 +243,16 @@ impl Import {
         let is_within = |name: &str| end.as_deref().is_none_or(|end| name <= end);
         let mut next = end.clone().map(|end| VersionPosition::Name(ListPosition::Key(end)));
         let settled = |name: &str| is_settled.get(name).copied();
-        if let Some(last) = second.entries.last().filter(|last| second.is_truncated && end.as_deref() == Some(name(last)))
+        // A settled key at the end of the local page may have more versions, so the next window continues inside it.
+        if second.is_truncated
+            && let Some(last) = second.entries.last()
+            && end.as_deref() == Some(name(last))
             && settled(name(last)) == Some(true)
         {
             next = Some(position(last));
         }
+
+        // The source must confirm the deletion of each unsettled key that only the copy lists.
         let mut absent = Vec::new();
         for entry in first.entries.iter().filter(|entry| is_within(name(entry)) && !names.contains_key(name(entry))) {
             if let ListEntry::Item(ListedVersion { key, is_latest: true, row: ListedRow::Version(_) }) = entry
@@ -259,6 +265,8 @@ impl Import {
             self.check_before_loss().await?;
         }
         stream::iter(absent).buffer_unordered(CHECKS_AT_ONCE).try_collect::<()>().await?;
+
+        // The catalog replaces the source for settled keys, and adds its common prefixes.
         for (name, entries) in &mut names {
             entries.retain(|entry| matches!(entry, ListEntry::Prefix(_)) || settled(name) != Some(true));
         }

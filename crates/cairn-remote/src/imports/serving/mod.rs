@@ -156,9 +156,10 @@ impl ImportingStore {
             let Some(mut known) = known else { return Ok(phase) };
             let import = self.switched(bucket).await?;
             let settling = {
-                let mut all = self.settling.lock();
+                let mut running = self.settling.lock();
                 let name = (bucket, key.clone());
-                if (all.len() >= SETTLING_MAX && !all.contains_key(&name)) || Instant::now() >= until {
+                let is_full = running.len() >= SETTLING_MAX && !running.contains_key(&name);
+                if is_full || Instant::now() >= until {
                     return Err(slow());
                 }
                 let registry = self.settling.clone();
@@ -176,7 +177,7 @@ impl ImportingStore {
                     };
                     task.map(ended).boxed().shared()
                 };
-                all.entry(name.clone()).or_insert_with(start).clone()
+                running.entry(name.clone()).or_insert_with(start).clone()
             };
             match timeout_at(until, settling).await.map_err(|_| slow())? {
                 // The phase has advanced.

@@ -149,9 +149,9 @@ impl SourceBucket {
             // In directory order, other keys may come before some of this key's versions.
             let is_complete = !page.is_truncated || (!page.entries.is_empty() && (!page.may_skip || limit == PAGE_MAX));
             if is_complete || page.entries.is_empty() {
-                if found.last().is_some_and(|last| versions.iter().any(|known| known.id == last.id))
-                    || (!is_complete && found.is_empty())
-                {
+                let repeats_versions = found.last().is_some_and(|last| versions.iter().any(|known| known.id == last.id));
+                let is_stuck = !is_complete && found.is_empty();
+                if repeats_versions || is_stuck {
                     return Err(RemoteError::Invalid("the source's listing does not advance".to_owned()));
                 }
                 versions.extend(found);
@@ -214,6 +214,7 @@ impl SourceBucket {
                 let removed = entries.split_off(&end).remove(&end);
                 through = entries.iter().next_back().map(|(name, versions)| marker_after(name, versions));
                 if through.is_none() {
+                    // No entry is complete. Advance by the skipped keys, by one common prefix, or by one key.
                     return match skipped {
                         Some(Skipped { shared, narrower }) if shared != narrower => {
                             let after = after.filter(|after| after.starts_with(&narrower));
@@ -255,12 +256,13 @@ impl SourceBucket {
                 }
             }
             // A common prefix that contains the marker is not listed, so it is found from the marker.
-            let in_prefix = after.filter(|after| after.starts_with(shared) && *after < bound && after.len() > index);
-            let in_prefix = in_prefix.filter(|after| after[index..].contains('/') && !after[index + 1..].starts_with(char::MAX));
-            let first = in_prefix
-                .or(siblings.entries.keys().map(String::as_str).find(|name| name.starts_with(shared)))
-                .filter(|first| *first < bound);
-            if let Some(first) = first {
+            let marker_in_range = after.filter(|after| after.starts_with(shared) && *after < bound && after.len() > index);
+            let marker_in_prefix =
+                marker_in_range.filter(|after| after[index..].contains('/') && !after[index + 1..].starts_with(char::MAX));
+            let first_listed = siblings.entries.keys().map(String::as_str).find(|name| name.starts_with(shared));
+            if let Some(first) = marker_in_prefix.or(first_listed)
+                && first < bound
+            {
                 let narrower = first[..first.len().min(index + 1)].to_owned();
                 return Ok(Some(Skipped { shared: shared.to_owned(), narrower }));
             }

@@ -169,9 +169,7 @@ impl SourceBucket {
             Err(refusal) => Err(refusal.into()),
         };
         let mut tags = Tags::new();
-        let count = header(headers, "x-amz-tagging-count");
-        // AWS also omits the count if the key may not read the tags.
-        if count.map_or(!matches!(Software::of(headers), Software::Minio | Software::Seaweedfs), |count| count != "0") {
+        if may_have_tags(headers) {
             tags = subresource("tagging", "Tagging").await?.as_ref().map(read_tags).unwrap_or_default();
         }
         if reads_acl
@@ -223,6 +221,14 @@ pub fn is_plain(key: &str) -> bool {
 fn is_compressed_in_transit(headers: &HeaderMap) -> bool {
     header(headers, "content-encoding") == Some("gzip")
         && (!headers.contains_key("content-length") || header(headers, "etag").is_some_and(|etag| etag.starts_with("W/")))
+}
+
+fn may_have_tags(headers: &HeaderMap) -> bool {
+    match header(headers, "x-amz-tagging-count") {
+        Some(count) => count != "0",
+        // AWS also omits the count if the key may not read the tags.
+        None => !matches!(Software::of(headers), Software::Minio | Software::Seaweedfs),
+    }
 }
 
 /// Reads tags without the limits of the S3 API, which the source has already applied in its own way.
