@@ -76,6 +76,7 @@ impl Replicator {
             |(key, value): (Bytes, Bytes)| Some((ChunkId::decode(key.as_ref().try_into().ok()?), KnownLoss::decode(&value)));
         let mut losses: Losses = found.page.entries.into_iter().filter_map(decode).collect();
         let mut end = if found.page.is_truncated { losses.keys().next_back().copied() } else { None };
+        // Merge the losses in memory that fall into this page, and then cut it to the limit.
         let local = self.local_losses.lock();
         let own = local.range(from..).take_while(|(id, _)| end.is_none_or(|end| **id <= end)).take(limit + 1);
         losses.extend(own.map(|(id, loss)| (*id, *loss)));
@@ -119,10 +120,14 @@ impl Replicator {
         let mut local = self.local_losses.lock();
         for (id, loss) in changes {
             let fits = local.len() < IN_MEMORY_MAX || local.contains_key(&id);
-            match loss {
-                Some(loss) if stored != Ok(true) && fits => local.insert(id, loss),
-                _ => local.remove(&id),
-            };
+            if let Some(loss) = loss
+                && stored != Ok(true)
+                && fits
+            {
+                local.insert(id, loss);
+            } else {
+                local.remove(&id);
+            }
         }
         stored.map(drop)
     }

@@ -192,8 +192,11 @@ impl Replicator {
         if self.condition(blob, chunk, losses) != Condition::Lost {
             return Ok(false);
         }
-        let needs_read = !is_dry_run && !self.condition(blob, chunk, &Losses::new()).is_unreadable();
-        Ok(!(needs_read && Box::pin(self.forget_if_settled(blob.chunk_id(chunk))).await?))
+        if is_dry_run || self.condition(blob, chunk, &Losses::new()).is_unreadable() {
+            return Ok(true);
+        }
+        let is_settled = Box::pin(self.forget_if_settled(blob.chunk_id(chunk))).await?;
+        Ok(!is_settled)
     }
 
     /// [`Replicator::find_losses`], and then [`Replicator::accept_found`].

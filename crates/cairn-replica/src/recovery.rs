@@ -130,7 +130,8 @@ impl Replicator {
         let length = blob.content.chunks.get(chunk as usize)?.data_length;
         let length = if layout == Layout::ErasureCoded { cairn_erasure::shard_length(length) } else { length };
         let shape = blob.shape_of(length.into()).ok()?;
-        Some(copy::read_span(&self.zones, zone, replica, blob.chunk_id(ordinal), shape, &shape.whole()).await.ok()?.1.concat())
+        let (_, data) = copy::read_span(&self.zones, zone, replica, blob.chunk_id(ordinal), shape, &shape.whole()).await.ok()?;
+        Some(data.concat())
     }
 
     /// The blob without those locators of a chunk that cannot be read now.
@@ -138,8 +139,9 @@ impl Replicator {
         let mut intact = blob.clone();
         for (ordinal, zone) in blob.content.layout.slots(chunk) {
             let Some(replica) = blob.content.replica(ordinal, zone) else { continue };
-            if self.read_slot(blob, ordinal, zone, replica).await.is_none() {
-                intact.content.slot_mut(ordinal, zone).map(Option::take);
+            let is_readable = self.read_slot(blob, ordinal, zone, replica).await.is_some();
+            if !is_readable && let Some(slot) = intact.content.slot_mut(ordinal, zone) {
+                *slot = None;
             }
         }
         intact

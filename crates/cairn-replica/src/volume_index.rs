@@ -89,7 +89,10 @@ impl Coverage {
 
     /// Advances a scan's position to just before the next blob that is not indexed.
     pub fn skip(&self, after: Option<BlobId>) -> Option<BlobId> {
-        self.next_span(after).filter(|span| span.after <= after).map(|span| span.last).or(after)
+        match self.next_span(after) {
+            Some(span) if span.after <= after => Some(span.last),
+            _ => after,
+        }
     }
 }
 
@@ -136,10 +139,10 @@ pub(crate) struct Candidates {
 impl Candidates {
     /// Advances a scan's position to just before the next candidate.
     pub fn skip(&self, after: Option<BlobId>) -> Option<BlobId> {
-        let next = after.map_or(BlobId { session: SessionId(0), counter: 0 }, |after| BlobId {
-            counter: after.counter.saturating_add(1),
-            ..after
-        });
+        let next = match after {
+            Some(after) => BlobId { counter: after.counter.saturating_add(1), ..after },
+            None => BlobId { session: SessionId(0), counter: 0 },
+        };
         let before_gap = self.indexed.skip(after);
         let before_group = self.groups.range(group_of(next)..).next().map_or(before_gap, |group| predecessor(*group));
         after.max(before_group.min(before_gap))

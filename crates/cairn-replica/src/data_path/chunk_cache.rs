@@ -109,13 +109,14 @@ impl ChunkCache {
     /// because the read that is to fill the cache may fail.
     fn count_miss(&self, name: FrameKey, needed: u32) -> bool {
         let hash = Hashes::default().hash_one(name);
-        // 0 marks an empty slot.
         let slot = &self.missed[hash as usize % MISSED];
-        let mark = ((hash >> 32) as u32 | 1 << 31) & !COUNT_BITS;
-        let before = slot.load(Ordering::Relaxed);
-        let earlier = if before & !COUNT_BITS == mark { ((before & COUNT_BITS) + 1).min(COUNT_BITS) } else { 0 };
-        let is_reached = earlier + 1 >= needed;
-        slot.store(if is_reached { 0 } else { mark | earlier }, Ordering::Relaxed);
+        // The top bit is set, because 0 marks an empty slot.
+        let fingerprint = ((hash >> 32) as u32 | 1 << 31) & !COUNT_BITS;
+        let stored = slot.load(Ordering::Relaxed);
+        let is_same_frame = stored & !COUNT_BITS == fingerprint;
+        let earlier_misses = if is_same_frame { ((stored & COUNT_BITS) + 1).min(COUNT_BITS) } else { 0 };
+        let is_reached = earlier_misses + 1 >= needed;
+        slot.store(if is_reached { 0 } else { fingerprint | earlier_misses }, Ordering::Relaxed);
         is_reached
     }
 }

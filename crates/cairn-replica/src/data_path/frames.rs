@@ -82,10 +82,13 @@ impl Replicator {
         if stored_length == 0 || range.is_empty() || !holds(Rule::B11Frames) {
             return Err(error);
         }
-        // Otherwise every part would wait for a hung zone.
+        // Drop the current copies in unavailable zones. Otherwise every part would wait for a hung zone.
         for (ordinal, zone) in slots {
-            if error == ReadError::Unavailable && !self.zones.serves_reads(zone) {
-                blob.content.slot_mut(ordinal, zone).and_then(|slot| slot.take_if(|replica| !self.is_retired(zone, replica)));
+            if error == ReadError::Unavailable
+                && !self.zones.serves_reads(zone)
+                && let Some(slot) = blob.content.slot_mut(ordinal, zone)
+            {
+                slot.take_if(|replica| !self.is_retired(zone, replica));
             }
         }
         let Some(first) = halves(&range, stored_length) else { return Err(error) };

@@ -140,7 +140,7 @@ impl Placement {
 
     /// Returns the next actions. The zones in [`Step::send`] are marked as pending.
     pub fn step(&mut self, now: Duration) -> Step {
-        let first = self.slots.iter().all(|slot| matches!(slot, Slot::Skipped | Slot::Waiting { attempt: 0, .. }));
+        let is_first_step = self.slots.iter().all(|slot| matches!(slot, Slot::Skipped | Slot::Waiting { attempt: 0, .. }));
         let placed = self.count(|slot| matches!(slot, Slot::Placed(_)));
         if placed >= self.quorum {
             return Step { send: Vec::new(), verdict: Verdict::Safe, wake_at: None };
@@ -152,21 +152,22 @@ impl Placement {
         if now >= deadline {
             return Step { send: Vec::new(), verdict: Verdict::TimedOut, wake_at: None };
         }
+        // These zones can form the quorum without a retry.
         let viable = self.count(|slot| match slot {
             Slot::Placed(_) | Slot::InFlight { .. } => true,
-            Slot::Waiting { .. } => first,
+            Slot::Waiting { .. } => is_first_step,
             Slot::Skipped | Slot::Full | Slot::Refused => false,
         });
-        let without_space = self.started + self.config.deadline_without_space;
-        let is_short = self.count(|slot| matches!(slot, Slot::Full)) > 0 && viable < self.quorum;
-        if is_short && now >= without_space {
+        let early_deadline = self.started + self.config.deadline_without_space;
+        let lacks_space = self.count(|slot| matches!(slot, Slot::Full)) > 0 && viable < self.quorum;
+        if lacks_space && now >= early_deadline {
             return Step { send: Vec::new(), verdict: Verdict::TimedOut, wake_at: None };
         }
         let fallback_at = self.started + self.config.fallback_after;
         let send_to_skipped = viable < self.quorum || now >= fallback_at;
         let mut wake_at = if send_to_skipped { deadline } else { deadline.min(fallback_at) };
-        if is_short {
-            wake_at = wake_at.min(without_space);
+        if lacks_space {
+            wake_at = wake_at.min(early_deadline);
         }
         let mut send = Vec::new();
         for (zone, slot) in ZoneIndex::ALL.into_iter().zip(&mut self.slots) {

@@ -205,10 +205,10 @@ impl BlobReader {
                 let prefetched = (&mut ahead.task.0).await.unwrap_or(Err(ReadError::Unavailable));
                 self.permit = ahead.permit.take();
                 self.ahead = None;
-                prefetched.map(|Prefetched { fetched, ready_at }| {
+                if let Ok(Prefetched { fetched, ready_at }) = &prefetched {
                     self.meter.took(fetched.length(), ready_at.elapsed());
-                    fetched
-                })
+                }
+                prefetched.map(|prefetched| prefetched.fetched)
             } else if let Some((piece, permit)) = self.plan_piece() {
                 if piece.length() > FRAME_DATA_LENGTH {
                     self.read_ahead(piece, permit);
@@ -220,17 +220,7 @@ impl BlobReader {
                 return None;
             };
             match fetched {
-                Ok(fetched) => {
-                    if self.request.blob.content.layout == Layout::ThreeCopies
-                        && let Some(permit) = &mut self.permit
-                    {
-                        permit.shrink_to(fetched.length() as usize);
-                    }
-                    self.advance(fetched.length());
-                    self.ready.extend(fetched.slices);
-                    // If copies were moved, read the next pieces from their new locators.
-                    self.request.blob = fetched.changed.unwrap_or_else(|| Arc::clone(&self.request.blob));
-                }
+                Ok(fetched) => self.accept(fetched),
                 Err(error) => {
                     self.ended = true;
                     return Some(Err(error));
@@ -242,6 +232,22 @@ impl BlobReader {
             if let Some((piece, permit)) = self.plan_piece() {
                 self.read_ahead(piece, permit);
             }
+        }
+    }
+
+    /// Queues a fetched piece for the client, and moves past it.
+    fn accept(&mut self, fetched: Fetched) {
+        // The memory for a hedged read is no longer needed.
+        if self.request.blob.content.layout == Layout::ThreeCopies
+            && let Some(permit) = &mut self.permit
+        {
+            permit.shrink_to(fetched.length() as usize);
+        }
+        self.advance(fetched.length());
+        self.ready.extend(fetched.slices);
+        // If copies were moved, read the next pieces from their new locators.
+        if let Some(changed) = fetched.changed {
+            self.request.blob = changed;
         }
     }
 
@@ -369,12 +375,13 @@ async fn fetch(
     }
     let blob = &request.blob;
     let id = request.blob.chunk_id(piece.ordinal);
-    let admitted = replicator
-        .chunk_cache
-        .as_ref()
-        .zip(blob.content.chunks.get(piece.ordinal as usize))
-        .map(|(cache, chunk)| cache.record_misses(id, chunk.data_length.into(), &piece.data));
-    let mut admitted = admitted.unwrap_or_default();
+    let mut admitted = Vec::new();
+    if let Some(cache) = &replicator.chunk_cache
+        && let Some(chunk) = blob.content.chunks.get(piece.ordinal as usize)
+    {
+        admitted = cache.record_misses(id, chunk.data_length.into(), &piece.data);
+    }
+    // The cache takes only whole frames, so the read grows to cover them.
     let cover = |data: Range<u64>, frame: &Range<u64>| data.start.min(frame.start)..data.end.max(frame.end);
     let mut read = Piece { ordinal: piece.ordinal, data: admitted.iter().fold(piece.data.clone(), cover) };
     let began = Instant::now();
@@ -384,7 +391,8 @@ async fn fetch(
             Err(ReadError::Lost(_) | ReadError::Unavailable)
                 if read.data != piece.data && blob.content.layout == Layout::ErasureCoded =>
             {
-                (read, admitted) = (piece.clone(), Vec::new());
+                read = piece.clone();
+                admitted = Vec::new();
             }
             fetched => break fetched,
         }
@@ -622,11 +630,7 @@ async fn fetch_round(
                 let is_corrupt = match result {
                     Ok(stored) => match shape.verify_pieces(id, &span, &stored) {
                         Ok(slices) => {
-                            for slower in attempt.sent_before(zone).iter().filter(|zone| !failed.contains(zone)) {
-                                if let Some(replica) = &chunk.replicas[slower.get()] {
-                                    zones.copy_overtaken(*slower, replica);
-                                }
-                            }
+                            record_overtaken(replicator, chunk, attempt.sent_before(zone), &failed);
                             return Ok(slices);
                         }
                         #[cfg(test)]
@@ -647,6 +651,15 @@ async fn fetch_round(
                     damage.has_bad_frame = true;
                 }
             }
+        }
+    }
+}
+
+/// Records that a later read has responded before those in the `earlier` zones, unless they had failed.
+fn record_overtaken(replicator: &Replicator, chunk: &ChunkRecord, earlier: &[ZoneIndex], failed: &[ZoneIndex]) {
+    for slower in earlier.iter().filter(|zone| !failed.contains(zone)) {
+        if let Some(replica) = &chunk.replicas[slower.get()] {
+            replicator.zones.copy_overtaken(*slower, replica);
         }
     }
 }

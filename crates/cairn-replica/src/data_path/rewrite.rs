@@ -40,11 +40,18 @@ pub(crate) fn frame(id: ChunkId, shape: ChunkShape, data: Vec<Bytes>) -> Vec<Byt
 fn encode(data: &[Bytes], shard_length: usize) -> Option<Vec<Vec<Bytes>>> {
     let shards = complete(cairn_erasure::split(data, shard_length), &(0..SHARDS).collect::<Vec<_>>(), shard_length)?;
     let lost: Vec<usize> = (0..SHARDS - DATA_SHARDS).collect();
-    let rest = std::array::from_fn(|index| (!lost.contains(&index)).then(|| shards[index].clone()));
-    let is_equal = |(decoded, pieces): (&Bytes, &Vec<Bytes>)| {
-        pieces.iter().try_fold(&decoded[..], |rest, piece| rest.strip_prefix(&piece[..])).is_some()
-    };
-    cairn_erasure::compute(&rest, &lost, shard_length)?.iter().zip(&shards).all(is_equal).then_some(shards)
+    let survivors = std::array::from_fn(|index| if lost.contains(&index) { None } else { Some(shards[index].clone()) });
+    let decoded = cairn_erasure::compute(&survivors, &lost, shard_length)?;
+    let is_proved = decoded.iter().zip(&shards).all(|(shard, pieces)| starts_with_pieces(shard, pieces));
+    is_proved.then_some(shards)
+}
+
+fn starts_with_pieces(mut data: &[u8], pieces: &[Bytes]) -> bool {
+    for piece in pieces {
+        let Some(rest) = data.strip_prefix(&piece[..]) else { return false };
+        data = rest;
+    }
+    true
 }
 
 /// The data of each of a chunk's slots in a layout. `None` if the parity does not give the data back.

@@ -125,7 +125,8 @@ impl<'a> ShardRead<'a> {
         let copies = copies.map(|source| (source.zone, source.replica, self.blob.chunk_id(source.ordinal)));
         let config = &self.replicator.config;
         let zones = rank(self.replicator, config.preference, copies, probe);
-        let own = zones.first().filter(|zone| config.has_own_zone && wanted.len() > 1 && **zone == config.preference[0]);
+        let prefers_own_zone = config.has_own_zone && wanted.len() > 1;
+        let own = zones.first().filter(|zone| prefers_own_zone && **zone == config.preference[0]);
         sources.sort_by_cached_key(|source| {
             let position = zones.iter().position(|zone| *zone == source.zone);
             (!self.is_healthy(source), Some(&source.zone) != own, !wanted.contains(&source.index), position)
@@ -157,13 +158,15 @@ impl<'a> ShardRead<'a> {
         let shape = self.blob.shape_of(self.lengths()?.1).map_err(unreadable)?;
         let span = &shape.span(range.clone()).map_err(unreadable)?;
         let order = self.order(wanted, &shape.span(0..1).map_err(unreadable)?);
+        // A single shard is first read on its own. Any delay or failure raises the target to enough shards for decoding.
         let is_direct = matches!((wanted, order.first()), ([only], Some(first)) if first.index == *only);
         let mut target = if is_direct { 1 } else { DATA_SHARDS };
         let mut known: [Option<Vec<Bytes>>; SHARDS] = Default::default();
         let mut unsent = order;
         let mut reads = FuturesUnordered::new();
+        let mut pending: Vec<StoredShard<'_>> = Vec::new();
         // A read is overdue once other shards have been requested in its place.
-        let (mut pending, mut overdue): (Vec<StoredShard<'_>>, Vec<StoredShard<'_>>) = Default::default();
+        let mut overdue: Vec<StoredShard<'_>> = Vec::new();
         let mut unavailable = 0;
         let mut last_sent = zones.now();
         let mut may_hedge = self.is_urgent;
@@ -177,7 +180,8 @@ impl<'a> ShardRead<'a> {
             }
             // A zone that is slow with one shard is probably slow with the others.
             unsent.sort_by_cached_key(|source| (!self.is_healthy(source), overdue.iter().any(|late| late.zone == source.zone)));
-            for source in unsent.drain(..target.saturating_sub(count + pending.len()).min(unsent.len())) {
+            let to_send = target.saturating_sub(count + pending.len()).min(unsent.len());
+            for source in unsent.drain(..to_send) {
                 let id = self.blob.chunk_id(source.ordinal);
                 reads.push(async move { (source, read_span(zones, source.zone, source.replica, id, shape, span).await) });
                 pending.push(source);
@@ -190,8 +194,10 @@ impl<'a> ShardRead<'a> {
             };
             let (source, result) = match response {
                 Ok(Some(response)) => response,
+                // No read is left.
                 Ok(None) if count + unavailable < DATA_SHARDS => return Err(ReadError::Lost(self.chunk)),
                 Ok(None) => return Err(ReadError::Unavailable),
+                // The delay has passed.
                 Err(_) if may_hedge && !self.replicator.spend_hedge() => {
                     may_hedge = false;
                     continue;

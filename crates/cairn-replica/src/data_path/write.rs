@@ -471,14 +471,14 @@ async fn await_stragglers(
     mut writes: PendingWrites<'_>,
 ) {
     let mut shares = Vec::new();
-    let mut over_limit = Vec::new();
+    let mut is_over_limit = false;
     for zone in placement.pending() {
         match replicator.zones.straggle(zone, bytes) {
             Some(share) => shares.push(share),
-            None => over_limit.push(zone),
+            None => is_over_limit = true,
         }
     }
-    if !over_limit.is_empty() {
+    if is_over_limit {
         // The pending futures cannot be dropped individually. With three copies, at most one is pending anyway.
         for zone in placement.pending() {
             blob.change(|progress| progress.end_write(ordinal, zone));

@@ -406,12 +406,13 @@ impl Audit {
         let mut comparison = Comparison::new(layout);
         let first = first.filter(|first| first.layout == layout && !first.expected.is_empty());
         for (index, (ordinal, zone)) in layout.slots(chunk).into_iter().enumerate() {
-            let Some(chunk) = blob.chunk(ordinal) else { continue };
+            let Some(record) = blob.chunk(ordinal) else { continue };
             let replica = blob.content.replica(ordinal, zone).filter(|replica| self.replicator.is_source(zone, replica));
             let Some(replica) = replica else { continue };
             let is_retired = self.replicator.is_retired(zone, replica);
-            let bytes = blob.shape(chunk).map_or(0, cairn_types::frame::ChunkShape::stored_length);
-            if !is_retired && first.is_some_and(|first| first.verified.iter().any(|(at, good)| (*at, good) == (index, replica))) {
+            let bytes = blob.shape(record).map_or(0, cairn_types::frame::ChunkShape::stored_length);
+            let was_verified = first.is_some_and(|first| first.verified.iter().any(|(at, good)| *at == index && good == replica));
+            if was_verified && !is_retired {
                 slots[index] = CheckedSlot { zone, state: CopyCheck::Good, stored_bytes: bytes };
                 continue;
             }

@@ -332,11 +332,8 @@ impl Collector {
             return Ok(PageGarbage::OfAnotherGeneration);
         }
         let are_all_garbage = candidates.len() == count;
-        Ok(if self.delete(zone, incarnation, candidates).await && are_all_garbage {
-            PageGarbage::AllGone
-        } else {
-            PageGarbage::SomeStay
-        })
+        let are_all_deleted = self.delete(zone, incarnation, candidates).await;
+        Ok(if are_all_garbage && are_all_deleted { PageGarbage::AllGone } else { PageGarbage::SomeStay })
     }
 
     fn covers(&self, scope: &Scope, found: &Found) -> bool {
@@ -346,6 +343,7 @@ impl Collector {
             || self.replicator.disables(DisabledRule::ClosingFirst)
     }
 
+    /// Returns whether every copy was deleted.
     async fn delete(&self, zone: ZoneIndex, incarnation: Incarnation, garbage: Vec<Found>) -> bool {
         if garbage.is_empty() {
             return true;
@@ -355,7 +353,7 @@ impl Collector {
         }
         let targets: Vec<(Locator, ChunkId)> = garbage.into_iter().map(|found| (found.locator, found.id)).collect();
         let responses = self.replicator.zones.delete(zone, &targets).await;
-        let mut all = true;
+        let mut are_all_deleted = true;
         for ((locator, id), response) in targets.iter().zip(responses) {
             match response {
                 Ok(()) => {
@@ -365,10 +363,10 @@ impl Collector {
                 Err(error) => {
                     tracing::debug!(chunk = ?id, %zone, ?locator, %error, "cannot delete an orphaned copy");
                     self.context.add(ORPHAN_DELETES_FAILED, 1);
-                    all = false;
+                    are_all_deleted = false;
                 }
             }
         }
-        all
+        are_all_deleted
     }
 }

@@ -217,7 +217,10 @@ impl Compaction {
         match self.move_all(&session, incarnation, page.found).await {
             Ok(unreadable) => {
                 self.from = page.next;
-                unreadable.map_or(Ok(self.from.is_some()), Err)
+                match unreadable {
+                    Some(error) => Err(error),
+                    None => Ok(self.from.is_some()),
+                }
             }
             Err(error) => {
                 // Restart the unfinished page.
@@ -421,20 +424,20 @@ impl Compaction {
         let now = zones.now();
         let count = self.waiting.iter().take(DELETES_MAX).take_while(|old| old.due <= now).count();
         // Copies of an earlier incarnation were lost with it.
-        let some: Vec<OldCopy> = self.waiting.drain(..count).filter(|old| old.from.incarnation == incarnation).collect();
+        let batch: Vec<OldCopy> = self.waiting.drain(..count).filter(|old| old.from.incarnation == incarnation).collect();
         let mut ready = Vec::new();
         let mut later = Vec::new();
-        let released = match self.released(zone, &some).await {
+        let released = match self.released(zone, &batch).await {
             Ok(released) => released,
             Err(error) => {
                 tracing::debug!(%error, %zone, "cannot check whether moved chunks are still referenced");
                 let due = zones.now() + self.config.linger;
-                self.waiting.extend(some.into_iter().map(|old| OldCopy { due, ..old }));
+                self.waiting.extend(batch.into_iter().map(|old| OldCopy { due, ..old }));
                 return false;
             }
         };
         // The other copies are referenced again, or their state is unknown. A sweep finds them if they are garbage.
-        for (mut old, _) in some.into_iter().zip(released).filter(|(_, is_released)| *is_released) {
+        for (mut old, _) in batch.into_iter().zip(released).filter(|(_, is_released)| *is_released) {
             if self.is_replaced(zone, &mut old).await { ready.push(old) } else { later.push(old) }
         }
         let targets: Vec<(Locator, ChunkId)> = ready.iter().map(|old| (old.from.locator.clone(), old.id)).collect();
@@ -446,8 +449,9 @@ impl Compaction {
                 continue;
             }
             // Retry an offline or full zone indefinitely. A zone that cannot determine what it holds may never recover.
-            old.refused +=
-                u32::from(!matches!(response, Err(ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_) | ZoneError::Full(_))));
+            if !matches!(response, Err(ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_) | ZoneError::Full(_))) {
+                old.refused += 1;
+            }
             if old.refused < REFUSED_MAX {
                 later.push(old);
             }
@@ -460,11 +464,11 @@ impl Compaction {
     }
 
     /// Returns, for each old copy, whether its record no longer references it and the generation is unchanged.
-    async fn released(&self, zone: ZoneIndex, some: &[OldCopy]) -> PortResult<Vec<bool>> {
-        if some.is_empty() {
+    async fn released(&self, zone: ZoneIndex, batch: &[OldCopy]) -> PortResult<Vec<bool>> {
+        if batch.is_empty() {
             return Ok(Vec::new());
         }
-        let (records, _) = self.records(some.iter().map(|old| old.id.blob).collect()).await?;
+        let (records, _) = self.records(batch.iter().map(|old| old.id.blob).collect()).await?;
         // Generations only increase. If this one matches after the read, it also matched during the read.
         let generation = self.replicator.catalog.generation().await?;
         let is_released = |old: &OldCopy| {
@@ -474,7 +478,7 @@ impl Compaction {
                 .is_some_and(|referenced| referenced.as_ref() != Some(&old.from));
             old.generation == generation && references_another
         };
-        Ok(some.iter().map(is_released).collect())
+        Ok(batch.iter().map(is_released).collect())
     }
 
     /// Whether the replacement has just been read and verified in full (B1), or is no longer referenced. Until then the old copy

@@ -126,6 +126,16 @@ struct QueuedTask {
     task: Option<Task>,
 }
 
+/// What becomes of an entry of the queue.
+enum TaskOutcome {
+    /// The entry with this key is removed. Its task has succeeded, has failed or was cancelled.
+    Done(Bytes),
+    /// It stays until there is space.
+    Waiting(Wait),
+    /// It stays, because the job was stopped.
+    Stopped,
+}
+
 /// The bytes of the copies or shards that have no locator yet.
 fn unwritten_bytes(content: &BlobContent) -> u64 {
     let copies = if content.layout == Layout::ThreeCopies { ZONE_COUNT } else { 1 };
@@ -175,32 +185,40 @@ impl Conversion {
             }
         }
         let job = &*self;
-        let run = |QueuedTask { key, blob, task }| async move {
-            let Some(task) = task else { return Ok(Some((key, None))) };
-            match job.convert(blob, task).await {
-                Ok(None) => {}
-                Ok(Some(wait)) => return Err(wait),
-                Err(error) => {
-                    job.context.add(CONVERSIONS_FAILED, 1);
-                    job.context.record_error(format_args!("cannot convert blob {blob:?}: {error}"));
-                }
-            }
-            Ok(if job.context.should_stop() { None } else { Some((key, None)) })
-        };
-        let done: Vec<_> = stream::iter(own).map(run).buffer_unordered(self.config.blobs_at_once.max(1)).collect().await;
-        let wait = if done.is_empty() {
+        let run = |queued| job.run_task(queued);
+        let outcomes: Vec<_> = stream::iter(own).map(run).buffer_unordered(self.config.blobs_at_once.max(1)).collect().await;
+        let mut wait = None;
+        if outcomes.is_empty() {
             // Administrators see the lease holder's status, even if the tasks belong to other gateways.
-            self.space.reserve(&self.replicator.zones, 0).await.err()
-        } else {
-            done.iter().find_map(|result| result.as_ref().err().cloned())
-        };
-        let done: Vec<_> = done.into_iter().flatten().flatten().collect();
+            wait = self.space.reserve(&self.replicator.zones, 0).await.err();
+        }
+        let mut done = Vec::new();
+        for outcome in outcomes {
+            match outcome {
+                TaskOutcome::Done(key) => done.push((key, None)),
+                TaskOutcome::Waiting(reason) => wait = wait.or(Some(reason)),
+                TaskOutcome::Stopped => {}
+            }
+        }
         let has_more = (next.is_some() && wait.is_none()) || !done.is_empty();
         if !done.is_empty() {
             CONVERSIONS.update_entries(self.replicator.catalog.notes(), Some(done), |settings| settings).await?;
         }
         self.from = next.unwrap_or_default();
         Ok((has_more, wait))
+    }
+
+    async fn run_task(&self, QueuedTask { key, blob, task }: QueuedTask) -> TaskOutcome {
+        let Some(task) = task else { return TaskOutcome::Done(key) };
+        match self.convert(blob, task).await {
+            Ok(None) => {}
+            Ok(Some(wait)) => return TaskOutcome::Waiting(wait),
+            Err(error) => {
+                self.context.add(CONVERSIONS_FAILED, 1);
+                self.context.record_error(format_args!("cannot convert blob {blob:?}: {error}"));
+            }
+        }
+        if self.context.should_stop() { TaskOutcome::Stopped } else { TaskOutcome::Done(key) }
     }
 
     /// Runs a task, or returns what it waits for.

@@ -106,6 +106,25 @@ pub fn is_gone(response: &Result<(), ZoneError>) -> bool {
     matches!(response, Ok(()) | Err(ZoneError::NotFound | ZoneError::Mismatch(_)))
 }
 
+/// Divides blobs among commits. A confirmation rewrites the blob's record, and a commit has a size limit.
+fn into_commits(blobs: &[&Blob]) -> Vec<Vec<BlobId>> {
+    let mut commits = Vec::new();
+    let mut ids = Vec::new();
+    let mut locators = 0;
+    for blob in blobs {
+        ids.push(blob.id);
+        locators += blob.content.replicas().count();
+        if locators >= CONFIRMED_LOCATORS_MAX {
+            commits.push(std::mem::take(&mut ids));
+            locators = 0;
+        }
+    }
+    if !ids.is_empty() {
+        commits.push(ids);
+    }
+    commits
+}
+
 impl Job for Deletion {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
@@ -142,20 +161,8 @@ impl Deletion {
         let gone = self.delete(incarnation, &blobs, listed).await;
         let confirmed: Vec<&Blob> = blobs.iter().zip(gone).filter_map(|(blob, gone)| gone.then_some(*blob)).collect();
         let count = confirmed.len() as u64;
-        let mut size = 0;
-        // A confirmation rewrites the blob's record, and a commit has a size limit.
-        let ends_commit = |blob: &&Blob| {
-            size += blob.content.replicas().count();
-            let is_full = size >= CONFIRMED_LOCATORS_MAX;
-            if is_full {
-                size = 0;
-            }
-            is_full
-        };
-        let commits: Vec<Vec<BlobId>> =
-            confirmed.split_inclusive(ends_commit).map(|some| some.iter().map(|blob| blob.id).collect()).collect();
-        for some in commits {
-            catalog.confirm_deleted(self.zone, some).await?;
+        for ids in into_commits(&confirmed) {
+            catalog.confirm_deleted(self.zone, ids).await?;
         }
         self.context.advance(BLOBS_DELETED, count);
         // Other zones' confirmations move blobs behind the cursor, so an empty later page does not mean that the queue is empty.

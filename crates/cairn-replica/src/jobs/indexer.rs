@@ -88,6 +88,7 @@ impl Job for Indexer {
 fn next_gap(progress: &IndexProgress, view: &SessionView) -> Option<Span> {
     let indexed = progress.coverage();
     let mut after = None;
+    // A gap ends before an open session, or before the session that will be opened next.
     for session in view.open_ids().filter(|open| *open <= view.newest).chain([SessionId(view.newest.0 + 1)]) {
         after = indexed.skip(after);
         if let Some(last) = predecessor(BlobId { session, counter: 0 }).filter(|last| Some(*last) > after) {
@@ -136,7 +137,11 @@ impl Indexer {
             reached = Some(blob.id);
             count += 1;
         }
-        if page.blobs.get(count).map_or(page.next.is_none(), |next| next.id > last) {
+        let is_gap_finished = match page.blobs.get(count) {
+            Some(first_unindexed) => first_unindexed.id > last,
+            None => page.next.is_none(),
+        };
+        if is_gap_finished {
             reached = Some(last);
         }
         if let Some(last) = reached {

@@ -218,12 +218,14 @@ impl Repair {
         let Some(session) = self.replicator.session().filter(|session| session.is_open()) else {
             return Ok(false);
         };
-        let more_reports = self.handle_reports(&session).await? | self.recheck_losses().await?;
+        let has_more_reports = self.handle_reports(&session).await?;
+        let has_more_losses = self.recheck_losses().await?;
         let page_length = self.concurrency().page;
         let rebuilding = self.context.has_lease().await? && self.replicator.catalog.advance_rebuilds(page_length).await?;
+        let has_other_work = has_more_reports || has_more_losses || rebuilding;
         let available = self.available(&incarnations);
         if available.is_empty() {
-            return Ok(more_reports || rebuilding);
+            return Ok(has_other_work);
         }
         // A long pass over one zone's missing copies must not delay a blob that lacks another zone too.
         if let Some(IncompletePosition { missing, .. }) = self.from.filter(|from| from.missing.len() == 1) {
@@ -246,7 +248,7 @@ impl Repair {
             self.context.sleep(OTHERS_PAUSE).await;
         }
         self.from = page.next;
-        Ok(more_reports || rebuilding || more_pages || made > 0)
+        Ok(has_other_work || more_pages || made > 0)
     }
 
     /// Repairs this gateway's share of the blobs, those with the fewest copies first. Returns the number of new copies.
@@ -547,7 +549,8 @@ impl Repair {
         };
         let now = zones.now();
         let states = ZoneIndex::ALL.map(state);
-        if self.recheck.next.is_none() && (now >= self.recheck.began + self.config.lost_pause || states != self.recheck.zones) {
+        let is_due = now >= self.recheck.began + self.config.lost_pause || states != self.recheck.zones;
+        if self.recheck.next.is_none() && is_due {
             // They are still checked if this fails.
             let _ = replicator.flush_losses().await;
             let is_mine = self.context.has_lease().await? || !replicator.local_losses.lock().is_empty();
@@ -609,7 +612,10 @@ impl Repair {
             if let Some(copy) = self.write_copy(session, report.id, zone, pieces, used).await {
                 self.register_copies(session, vec![copy]).await;
             }
-        } else if blob.content.margin(id.ordinal, &self.replicator.incarnations()).is_none_or(|margin| margin == 0)
+            return Ok(());
+        }
+        let has_no_margin = blob.content.margin(id.ordinal, &self.replicator.incarnations()).is_none_or(|margin| margin == 0);
+        if has_no_margin
             && !self.replicator.catalog.awaits_review().await?
             && let Some(NewCopy { replica: to, .. }) = self.write_copy(session, report.id, zone, pieces, used).await
         {

@@ -68,11 +68,11 @@ impl Salvage {
             }
             needed.insert(id);
             let of_chunk = orphans.iter().filter(|found| chunk_of(found) == id);
-            let found = of_chunk.map(|found| ((found.id.ordinal, zone), Replica { incarnation, locator: found.locator.clone() }));
-            let found = self.remember(id, found);
+            let listed = of_chunk.map(|found| ((found.id.ordinal, zone), Replica { incarnation, locator: found.locator.clone() }));
+            let latest = self.remember(id, listed);
             let Some(good) = good else { continue };
             let is_proved = id.blob.is_unique() || !holds(Rule::B13);
-            let usable = if is_proved { found } else { Orphans::new() };
+            let usable = if is_proved { latest } else { Orphans::new() };
             if recover(replicator, &blob, good, id.ordinal, &usable).await? {
                 self.0.lock().remove(&id);
                 recovered += 1;
@@ -176,7 +176,9 @@ pub(crate) async fn read_with(replicator: &Arc<Replicator>, good: &Blob, chunk: 
     for layout in [Layout::ThreeCopies, Layout::ErasureCoded] {
         let mut content = if layout == good.content.layout { good.content.clone() } else { good.content.unplaced(layout) };
         for ((ordinal, zone), replica) in found {
-            content.slot_mut(*ordinal, *zone).map(|slot| slot.get_or_insert_with(|| replica.clone()));
+            if let Some(slot) = content.slot_mut(*ordinal, *zone) {
+                slot.get_or_insert_with(|| replica.clone());
+            }
         }
         if let Ok(data) = replicator.read_chunk(&Blob { content, ..*good }, chunk, &mut Vec::new()).await {
             return Some(data);
@@ -207,7 +209,8 @@ pub(crate) async fn write_again(
     let was_readable = is_readable(&good);
     let is_filled = replicator.fill(session.id(), &mut good, (chunk, data), Spread::Preferred).await.is_ok();
     let new = good.content.without(&blob.content);
-    if !is_filled && (was_readable || !is_readable(&good)) {
+    let has_become_readable = !was_readable && is_readable(&good);
+    if !is_filled && !has_become_readable {
         replicator.discard(blob.id, &new);
         return Ok(false);
     }

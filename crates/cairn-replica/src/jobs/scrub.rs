@@ -242,7 +242,9 @@ impl Scrub {
         }
         let Some(scan) = &mut plan.scan else { return Ok(false) };
         // Another gateway may have taken the claim meanwhile, because this one has rotated its session.
-        scan.claims.retain(|claim| self.done.is_none_or(|done| (done.zones(), done.range) != (claim.zones(), claim.range)));
+        if let Some(done) = self.done {
+            scan.claims.retain(|claim| claim.zones() != done.zones() || claim.range != done.range);
+        }
         let members = self.context.members().await?;
         self.total_rate = self.current_config().rate(stored_bytes);
         let share = |zone| self.total_rate / members.count_in(zone);
@@ -270,7 +272,10 @@ impl Scrub {
         let zones = &self.replicator.zones;
         if self.stored_bytes.is_none_or(|(_, at)| zones.now() >= at + SIZE_AGE_MAX) {
             let counted = zones.largest_size().await.map(|bytes| bytes.saturating_mul(ZONE_COUNT as u64));
-            self.stored_bytes = counted.or(self.stored_bytes.map(|(bytes, _)| bytes)).map(|bytes| (bytes, zones.now()));
+            let last_known = self.stored_bytes.map(|(bytes, _)| bytes);
+            if let Some(bytes) = counted.or(last_known) {
+                self.stored_bytes = Some((bytes, zones.now()));
+            }
         }
         self.stored_bytes.map_or(0, |(bytes, _)| bytes)
     }
@@ -288,10 +293,8 @@ impl Scrub {
         } else {
             Vec::new()
         };
-        let is_left = |claim: &&mut Claim| {
-            (claim.session == session || !others.contains(&claim.session)) && claim.zones().intersects(zones)
-        };
-        if let Some(claim) = scan.claims.iter_mut().find(is_left) {
+        let is_abandoned = |claim: &Claim| claim.session == session || !others.contains(&claim.session);
+        if let Some(claim) = scan.claims.iter_mut().find(|claim| is_abandoned(claim) && claim.zones().intersects(zones)) {
             claim.session = session;
             let (blobs, _) = self.blobs_while(claim.range.after, |blob| blob.id <= claim.range.last).await?;
             return Ok(Some((*claim, blobs)));

@@ -136,7 +136,7 @@ impl SessionSupervisor {
             let state = self.state.lock();
             state.current.iter().chain(&state.replaced).map(|kept| Arc::clone(&kept.session)).collect()
         };
-        let mut failed = Ok(());
+        let mut heartbeats = Ok(());
         for session in kept {
             // The response proves only that the session was open when the request was sent.
             let sent = Instant::now();
@@ -145,13 +145,13 @@ impl SessionSupervisor {
             match response.await.unwrap_or_else(|_| Err(PortError("the heartbeat timed out".into()))) {
                 Ok(true) => self.last_heartbeat(&session, sent),
                 Ok(false) => self.lost(&session),
-                Err(error) => failed = Err(error),
+                Err(error) => heartbeats = Err(error),
             }
         }
         self.offer();
         self.open_if_due().await?;
         self.close_idle().await?;
-        failed
+        heartbeats
     }
 
     /// Closes all sessions at shutdown, so that the garbage collector does not have to wait for them to expire.
@@ -233,11 +233,10 @@ impl SessionSupervisor {
             }
             let linger_max = self.config.linger_max + self.config.replace_after;
             // No write can acquire a replaced session, so a reference count of one is final.
-            let (idle, held) = std::mem::take(&mut state.replaced)
+            let (idle, held): (Vec<_>, Vec<_>) = std::mem::take(&mut state.replaced)
                 .into_iter()
                 .partition(|kept| Arc::strong_count(&kept.session) == 1 || kept.opened.elapsed() > linger_max);
             state.replaced = held;
-            let idle: Vec<HeldSession> = idle;
             idle.into_iter().map(|kept| kept.session).collect()
         };
         for session in idle {

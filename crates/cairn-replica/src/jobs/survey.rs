@@ -115,10 +115,7 @@ impl Surveyor {
         let Some(mut scan) = running else { return Ok(false) };
         let replicator = &*self.replicator;
         let worst = scan.survey.figures().worst();
-        let unfinished = || scan.survey.passes().filter(|(_, pass)| pass.next.is_some()).map(|(id, _)| id);
-        let Some(id) = unfinished().find(|id| Some(*id) > scan.last_pass).or_else(|| unfinished().next()) else {
-            return Ok(false);
-        };
+        let Some(id) = scan.next_pass() else { return Ok(false) };
         let reader = match scan.readers.entry(id) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(PassReader::new(replicator, &scan.evidence, &scan.survey, id).await?),
@@ -141,7 +138,9 @@ impl Surveyor {
         scan.last_page = now;
         scan.unsaved_pages += 1;
         if scan.survey.is_finished() {
-            return Ok(!scan.save(replicator).await?);
+            // If the note has changed meanwhile, the next round continues from that.
+            let is_saved = scan.save(replicator).await?;
+            return Ok(!is_saved);
         }
         let has_news = scan.survey.figures().worst() > worst;
         let is_due = has_news || scan.unsaved_pages >= PAGES_PER_SAVE || scan.checkpoint.is_due();
@@ -210,6 +209,12 @@ impl Surveyor {
 }
 
 impl RunningSurvey {
+    /// The first unfinished pass after the last one, or else the first of all.
+    fn next_pass(&self) -> Option<PassId> {
+        let unfinished = || self.survey.passes().filter(|(_, pass)| pass.next.is_some()).map(|(id, _)| id);
+        unfinished().find(|id| Some(*id) > self.last_pass).or_else(|| unfinished().next())
+    }
+
     /// Returns `false` if the note has changed since it was loaded.
     async fn save(&mut self, replicator: &Replicator) -> PortResult<bool> {
         let evidence = &mut self.evidence;

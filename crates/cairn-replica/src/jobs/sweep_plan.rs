@@ -102,12 +102,9 @@ impl SweepHistory {
     #[must_use]
     pub fn incremental(&self, aged: &Arc<SessionView>) -> Option<Scope> {
         let settled = self.settled.as_ref()?;
-        let reopened = settled.open.iter().copied().find(|session| aged.is_closed(*session));
-        let mut new = SessionId(settled.newest.0.saturating_add(1));
-        while new <= aged.newest && !aged.is_closed(new) {
-            new.0 += 1;
-        }
-        let since = reopened.or_else(|| aged.is_closed(new).then_some(new))?;
+        let closed_since = settled.open.iter().copied().find(|session| aged.is_closed(*session));
+        let mut newer = (settled.newest.0.saturating_add(1)..=aged.newest.0).map(SessionId);
+        let since = closed_since.or_else(|| newer.find(|session| aged.is_closed(*session)))?;
         Some(Scope { since, view: Arc::clone(aged), settled: settled.clone() })
     }
 

@@ -247,10 +247,13 @@ impl Replicator {
     pub(super) fn is_starting_normally(&self) -> bool {
         let now = self.zones.now();
         let openings = self.fault_watch.lock().openings;
-        let all = || openings.iter().flatten();
+        let running = || openings.iter().flatten();
+        if running().all(|opening| now < opening.began + OPENING_GRACE) {
+            return true;
+        }
         let is_offline = |zone: ZoneIndex| openings[zone.get()].is_none() && self.zones.incarnation(zone).is_none();
-        let has_failure = ZoneIndex::ALL.into_iter().any(is_offline) || all().any(|zone| now >= zone.advanced + OPENING_STALL);
-        all().all(|zone| now < zone.began + OPENING_GRACE) || (all().count() > 1 && !has_failure)
+        let is_stalled = running().any(|opening| now >= opening.advanced + OPENING_STALL);
+        running().count() > 1 && !is_stalled && !ZoneIndex::ALL.into_iter().any(is_offline)
     }
 }
 

@@ -29,18 +29,19 @@ impl Condition {
     /// `copies` has one state for each slot of the layout, of which a read takes `needed`. `loss` is the chunk's known loss.
     #[must_use]
     pub fn of(copies: &[(ZoneIndex, CopyState)], needed: usize, loss: Option<KnownLoss>) -> Self {
-        let count = |counts: &dyn Fn(ZoneIndex, CopyState) -> bool| copies.iter().filter(|copy| counts(copy.0, copy.1)).count();
-        let survives = |lost| count(&|zone, state| zone != lost && matches!(state, CopyState::Present | CopyState::Retired));
+        let count = |states: &[CopyState]| copies.iter().filter(|(_, state)| states.contains(state)).count();
+        let left_without = |lost: ZoneIndex| {
+            let others = copies.iter().filter(|(zone, _)| *zone != lost);
+            others.filter(|(_, state)| matches!(state, CopyState::Present | CopyState::Retired)).count()
+        };
         match loss {
             Some(KnownLoss::Accepted) => Self::Accepted,
             Some(KnownLoss::Lost) => Self::Lost,
             Some(KnownLoss::Unneeded) => Self::Unneeded,
-            None if count(&|_, state| state == CopyState::Present) == copies.len() => Self::Healthy,
-            None if count(&|_, state| state != CopyState::Missing) < needed => Self::Lost,
-            None if count(&|_, state| !matches!(state, CopyState::Missing | CopyState::Unavailable)) < needed => {
-                Self::Unavailable
-            }
-            None if ZoneIndex::ALL.into_iter().any(|zone| survives(zone) < needed) => Self::AtRisk,
+            None if count(&[CopyState::Present]) == copies.len() => Self::Healthy,
+            None if copies.len() - count(&[CopyState::Missing]) < needed => Self::Lost,
+            None if copies.len() - count(&[CopyState::Missing, CopyState::Unavailable]) < needed => Self::Unavailable,
+            None if ZoneIndex::ALL.into_iter().any(|zone| left_without(zone) < needed) => Self::AtRisk,
             None => Self::Degraded,
         }
     }

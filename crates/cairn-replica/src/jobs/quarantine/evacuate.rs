@@ -12,7 +12,7 @@ use futures::{StreamExt as _, stream};
 
 use super::tracker::{ScanResult, Tracker};
 use super::{BYTES_DRAINED, FoundCopy, LOST_COPIES_CLEARED, QUARANTINED_COPIES_UNREAD, Quarantine};
-use crate::catalog_port::{Blob, ClearLocators, Layout, MoveLocator, PortError, PortResult, Replica};
+use crate::catalog_port::{ClearLocators, Layout, MoveLocator, PortError, PortResult, Replica};
 use crate::data_path::copy::{self, CopyError};
 use crate::data_path::rewrite::{DISKS_NEEDED, Spread};
 use crate::jobs::corruption_queue::CorruptionReport;
@@ -38,20 +38,10 @@ impl Quarantine {
             self.move_copies(tracker, some).await?;
         }
         let closed = ZoneIndex::ALL.map(|zone| self.replicator.zones.quarantined_volumes(zone));
-        let is_sound = |blob: &Blob, (ordinal, zone): (u32, ZoneIndex)| {
-            let present =
-                blob.content.replica(ordinal, zone).filter(|other| self.replicator.copy_state(zone, other) == CopyState::Present);
-            present
-                .and_then(|other| self.replicator.catalog.volume_of(other))
-                .is_some_and(|volume| !closed[zone.get()].contains(&volume))
-        };
         // Unless the others survive one more loss, repair must read them before the record forgets where this one was.
-        let (lost, mut rest): (Vec<_>, Vec<_>) = others.into_iter().partition(|copy| {
-            let (layout, chunk) = Layout::of_stored(copy.ordinal);
-            let others = layout.slots(chunk).into_iter().filter(|slot| *slot != (copy.ordinal, self.zone));
-            tracker.task(copy.volume) == Some(VolumeTask::Replace)
-                && others.filter(|slot| is_sound(&copy.blob, *slot)).count() > layout.needed()
-        });
+        let may_clear =
+            |copy: &FoundCopy| tracker.task(copy.volume) == Some(VolumeTask::Replace) && self.others_survive_a_loss(copy, &closed);
+        let (lost, mut rest): (Vec<_>, Vec<_>) = others.into_iter().partition(may_clear);
         for some in lost.chunks(CHANGES_MAX) {
             let clearance = |copy: &FoundCopy| {
                 let replicas = copy.replica(self.zone).map(|replica| (copy.ordinal, replica.clone())).into_iter().collect();
@@ -70,6 +60,22 @@ impl Quarantine {
         }
         rest.sort_by_key(|copy| (copy.blob.id, copy.ordinal));
         Ok(rest)
+    }
+
+    /// Whether the chunk has more other copies or shards than it needs. Those in the `closed` volumes of each zone do not count.
+    fn others_survive_a_loss(&self, copy: &FoundCopy, closed: &[BTreeSet<u32>]) -> bool {
+        let (layout, chunk) = Layout::of_stored(copy.ordinal);
+        let mut sound = 0;
+        for (ordinal, zone) in layout.slots(chunk).into_iter().filter(|slot| *slot != (copy.ordinal, self.zone)) {
+            if let Some(other) = copy.blob.content.replica(ordinal, zone)
+                && self.replicator.copy_state(zone, other) == CopyState::Present
+                && let Some(volume) = self.replicator.catalog.volume_of(other)
+                && !closed[zone.get()].contains(&volume)
+            {
+                sound += 1;
+            }
+        }
+        sound > layout.needed()
     }
 
     /// Moves copies in one commit. A copy that cannot be moved keeps its volume in use until another scan.

@@ -81,15 +81,18 @@ impl Class {
         let operations = std::mem::take(&mut self.operations);
         let owed = std::mem::take(&mut self.slow) * SLOW_ONE_IN;
         let paid = if operations == 0 { IDLE_CREDIT.max(self.debt / 2) } else { operations };
-        self.debt = (self.debt + owed).saturating_sub(paid).min((paid * DEBT_INTERVALS_MAX).max(SLOW_ONE_IN));
+        let debt_max = (paid * DEBT_INTERVALS_MAX).max(SLOW_ONE_IN);
+        self.debt = (self.debt + owed).saturating_sub(paid).min(debt_max);
         if self.slow_from == Some(Duration::ZERO) {
             // These operations were not known to be slow, so repair waits only until they have a baseline.
             self.debt = self.debt.min(SLOW_ONE_IN.max(5 * operations));
         }
-        match self.debt {
-            _ if owed > operations => Pressure::Slowed,
-            0 => Pressure::None,
-            _ => Pressure::Recovering,
+        if owed > operations {
+            Pressure::Slowed
+        } else if self.debt == 0 {
+            Pressure::None
+        } else {
+            Pressure::Recovering
         }
     }
 

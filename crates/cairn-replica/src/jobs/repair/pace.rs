@@ -118,11 +118,12 @@ impl Pace {
         if self.replicator.catalog.is_shared() {
             let mut latest = Signals::default();
             let seen = self.seen;
-            let send = |found: Option<Signals<u64>>| {
-                let found = found.unwrap_or_default();
-                others = found.zip(seen.unwrap_or(found), |found, seen| found != seen);
-                latest = found.zip(own.zip(others, |own, other| u64::from(own && !other)), u64::wrapping_add);
-                (latest != found).then_some(latest)
+            let send = |stored: Option<Signals<u64>>| {
+                let stored = stored.unwrap_or_default();
+                others = stored.zip(seen.unwrap_or(stored), |counter, last_seen| counter != last_seen);
+                let increments = own.zip(others, |own, other| u64::from(own && !other));
+                latest = stored.zip(increments, u64::wrapping_add);
+                if latest == stored { None } else { Some(latest) }
             };
             SIGNALS.update(self.replicator.catalog.notes(), send).await?;
             self.seen = Some(latest);

@@ -105,6 +105,14 @@ impl ScrubScan {
         Some(claim)
     }
 
+    /// How long the whole scan takes at its pace so far.
+    fn projected_seconds(&self, now: CatalogTime) -> u64 {
+        let (total, claimed) = self.bytes;
+        let claimed = u128::from(claimed).max(1);
+        let total = u128::from(total).max(claimed);
+        u64::try_from(u128::from(self.elapsed(now).as_secs()) * total / claimed).unwrap_or(u64::MAX)
+    }
+
     fn elapsed(&self, now: CatalogTime) -> Duration {
         now.since(CatalogTime(self.started_ms))
     }
@@ -129,11 +137,10 @@ impl ScrubPlan {
     pub fn estimate(&self, now: CatalogTime, config: &ScrubConfig, stored_bytes: u64) -> Duration {
         // The first minutes of a scan say little about its pace.
         let running = self.scan.as_ref().filter(|scan| scan.elapsed(now) >= config.period / 20);
-        let observed = running.map_or(self.duration.as_secs(), |scan| {
-            let total = u128::from(scan.bytes.0);
-            let done = u128::from(scan.bytes.1).max(1);
-            u64::try_from(u128::from(scan.elapsed(now).as_secs()) * total.max(done) / done).unwrap_or(u64::MAX)
-        });
+        let observed = match running {
+            Some(scan) => scan.projected_seconds(now),
+            None => self.duration.as_secs(),
+        };
         Duration::from_secs(observed.max(stored_bytes / config.rate(stored_bytes))).saturating_add(config.pause)
     }
 }

@@ -79,10 +79,8 @@ impl PassReader {
                 pass.has_unusable_copy |= !self.check_copies(replicator, blob, losses).await;
             }
         }
-        pass.next = match (page.next, end) {
-            (Some(BlobCursor::All(Some(after))), Some(end)) if after >= end => None,
-            (next, _) => next,
-        };
+        let has_reached_end = matches!(page.next, Some(BlobCursor::All(Some(after))) if end.is_some_and(|end| after >= end));
+        pass.next = if has_reached_end { None } else { page.next };
         if is_in_order && pass.next.is_none() {
             let has_blobs = self.id == PassId::Recent || (self.id == PassId::Base && !self.indexed.is_empty());
             if pass.origin.is_some() && !pass.has_wrapped {
@@ -96,20 +94,31 @@ impl PassReader {
     }
 
     async fn read(&self, replicator: &Replicator, from: BlobCursor, losses: &Losses) -> PortResult<BlobPage<BlobCursor>> {
-        let is_recent = self.id == PassId::Recent;
-        let from = match (from, &self.scope) {
-            (BlobCursor::All(_), Scope::Nothing) => None,
-            (BlobCursor::All(after), Scope::Volumes(candidates)) => return read_groups(replicator, candidates, after).await,
-            (BlobCursor::All(after), _) if is_recent => Some(BlobCursor::All(self.indexed.skip(after))),
-            (BlobCursor::All(after), _) => self.indexed.next_span(after).map(|span| BlobCursor::All(after.max(span.after))),
-            (BlobCursor::Incomplete(Some(from)), _) if is_recent => {
-                let blob = self.indexed.next_span(Some(from.blob)).filter(|span| span.after < Some(from.blob));
-                Some(BlobCursor::Incomplete(Some(IncompletePosition { blob: blob.map_or(from.blob, |span| span.last), ..from })))
+        let start = match from {
+            BlobCursor::All(after) => match &self.scope {
+                Scope::Nothing => None,
+                Scope::Volumes(candidates) => return read_groups(replicator, candidates, after).await,
+                Scope::Everything => self.skip_to_own_blobs(after),
+            },
+            BlobCursor::Incomplete(Some(position)) if self.id == PassId::Recent => {
+                // The other passes read the indexed blobs.
+                let span = self.indexed.next_span(Some(position.blob)).filter(|span| span.after < Some(position.blob));
+                let blob = span.map_or(position.blob, |span| span.last);
+                Some(BlobCursor::Incomplete(Some(IncompletePosition { blob, ..position })))
             }
             _ => Some(from),
         };
-        let Some(from) = from else { return Ok(BlobPage { blobs: Vec::new(), next: None }) };
-        replicator.scan_page(from, losses).await
+        let Some(start) = start else { return Ok(BlobPage { blobs: Vec::new(), next: None }) };
+        replicator.scan_page(start, losses).await
+    }
+
+    /// The recent pass skips the indexed blobs, and the others skip the rest. `None` if no indexed blob is left for them.
+    fn skip_to_own_blobs(&self, after: Option<BlobId>) -> Option<BlobCursor> {
+        if self.id == PassId::Recent {
+            return Some(BlobCursor::All(self.indexed.skip(after)));
+        }
+        let span = self.indexed.next_span(after)?;
+        Some(BlobCursor::All(after.max(span.after)))
     }
 
     fn classify(&self, replicator: &Replicator, pass: &mut Pass, blob: &Blob, losses: &Losses) {
