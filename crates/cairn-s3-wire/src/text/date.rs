@@ -123,18 +123,7 @@ pub fn parse_compact(text: &[u8]) -> Option<u64> {
 /// Parses an RFC 3339 timestamp into Unix milliseconds. The fraction is optional, and the zone is `Z` or an offset.
 #[must_use]
 pub fn parse_iso8601(text: &str) -> Option<u64> {
-    let (local, offset_minutes) = if let Some(local) = text.strip_suffix('Z') {
-        (local, 0)
-    } else {
-        let (local, offset) = text.split_at_checked(text.len().checked_sub(6)?)?;
-        let [sign, hours @ .., b':', _, _] = offset.as_bytes() else { return None };
-        let minutes = i64::try_from(number(hours)? * 60 + number(&offset.as_bytes()[4..])?).ok()?;
-        match sign {
-            b'+' => (local, minutes),
-            b'-' => (local, -minutes),
-            _ => return None,
-        }
-    };
+    let (local, offset_minutes) = split_offset(text)?;
     let (whole, fraction) = local.split_once('.').unwrap_or((local, "0"));
     let bytes = whole.as_bytes();
     let has_marks =
@@ -147,6 +136,21 @@ pub fn parse_iso8601(text: &str) -> Option<u64> {
     let thousandths = fraction.bytes().chain(*b"00").take(3).fold(0, |value, digit| value * 10 + u64::from(digit - b'0'));
     // An offset can push the time past the year 9999, which could not be formatted again.
     (seconds <= SECONDS_MAX).then_some(seconds * 1000 + thousandths)
+}
+
+/// Splits a timestamp into its local time and its offset from UTC in minutes, which is written as `Z`, `+HH:MM` or `-HH:MM`.
+fn split_offset(text: &str) -> Option<(&str, i64)> {
+    if let Some(local) = text.strip_suffix('Z') {
+        return Some((local, 0));
+    }
+    let (local, offset) = text.split_at_checked(text.len().checked_sub(6)?)?;
+    let [sign, hours @ .., b':', _, _] = offset.as_bytes() else { return None };
+    let minutes = i64::try_from(number(hours)? * 60 + number(&offset.as_bytes()[4..])?).ok()?;
+    match sign {
+        b'+' => Some((local, minutes)),
+        b'-' => Some((local, -minutes)),
+        _ => None,
+    }
 }
 
 /// Parses any of the three HTTP date formats into Unix seconds. Returns `None` for dates before 1970.
