@@ -39,38 +39,38 @@ impl CredentialLocation {
             return Ok(CredentialScope { access_key_id, date, region, service, terminal });
         }
         let reason = "the Credential is mal-formed; expecting \"<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request\".";
-        Err(self.error(reason, reason))
+        Err(self.error(reason))
     }
 
     /// Validates the terminator, the service and the date format.
     pub fn check_scope(self, scope: &CredentialScope<'_>) -> S3Result<()> {
         if scope.terminal != "aws4_request" {
             let reason = format!("incorrect terminal \"{}\". This endpoint uses \"aws4_request\".", scope.terminal);
-            return Err(self.error(&reason, &reason));
+            return Err(self.error(&reason));
         }
         if scope.service != "s3" {
             let reason = format!("incorrect service \"{}\". This endpoint belongs to \"s3\".", scope.service);
-            return Err(self.error(&reason, &reason));
+            return Err(self.error(&reason));
         }
         if !scope.has_date() {
             let reason = format!(
                 "incorrect date format \"{}\". This date in the credential must be in the format \"yyyyMMdd\".",
                 scope.date
             );
-            return Err(self.error(&reason, &reason));
+            return Err(self.error(&reason));
         }
         Ok(())
     }
 
-    fn error(self, header_reason: &str, query_reason: &str) -> S3Error {
+    fn error(self, reason: &str) -> S3Error {
         match self {
-            Self::Header => malformed(header_reason),
+            Self::Header => malformed(reason),
             Self::Query => S3Error::with_message(
                 &code::AUTHORIZATION_QUERY_PARAMETERS_ERROR,
-                format!("Error parsing the X-Amz-Credential parameter; {query_reason}"),
+                format!("Error parsing the X-Amz-Credential parameter; {reason}"),
             ),
             Self::Form => {
-                S3Error::with_message(&code::INVALID_ARGUMENT, query_reason.to_owned()).field("ArgumentName", "x-amz-credential")
+                S3Error::with_message(&code::INVALID_ARGUMENT, reason.to_owned()).field("ArgumentName", "x-amz-credential")
             }
         }
     }
