@@ -50,6 +50,22 @@ impl JobReport {
     fn is_about(&self, job: &JobStatus) -> bool {
         (&self.status.name, self.status.zone) == (&job.name, job.zone)
     }
+
+    /// The holder's status, with what this gateway's own status of the job adds to it.
+    fn updated_by(&self, own: JobStatus) -> JobStatus {
+        let reported = &self.status;
+        // This gateway knows of a pause or its end before the holder's next report.
+        let is_either_paused = own.state == JobState::Paused || reported.state == JobState::Paused;
+        let state = if is_either_paused { own.state } else { reported.state };
+        // Gateways that share a job have different work, so any of them may be the one that waits.
+        let wait = if state == JobState::Paused { None } else { own.wait.or_else(|| reported.wait.clone()) };
+        let assigned = own.rate.and_then(|rate| rate.assigned);
+        let rate = match reported.rate {
+            Some(rate) => Some(JobRate { assigned, ..rate }),
+            None => own.rate,
+        };
+        JobStatus { state, wait, rate, ..reported.clone() }
+    }
 }
 
 /// A job as administrators see it.
@@ -173,15 +189,7 @@ impl Jobs {
                 return ListedJob { status: own, holder, is_standby: false };
             }
             match reports.iter().find(|report| report.is_about(&own) && Some(&report.gateway) == holder.as_ref()) {
-                Some(JobReport { status, .. }) => {
-                    // This gateway knows of a pause or its end before the holder's next report.
-                    let state = if [own.state, status.state].contains(&JobState::Paused) { own.state } else { status.state };
-                    // Gateways that share a job have different work, so any of them may be the one that waits.
-                    let wait = if state == JobState::Paused { None } else { own.wait.or_else(|| status.wait.clone()) };
-                    let assigned = own.rate.and_then(|rate| rate.assigned);
-                    let rate = status.rate.map(|rate| JobRate { assigned, ..rate }).or(own.rate);
-                    ListedJob { status: JobStatus { state, wait, rate, ..status.clone() }, holder, is_standby: false }
-                }
+                Some(report) => ListedJob { status: report.updated_by(own), holder, is_standby: false },
                 None => ListedJob { is_standby: own.state != JobState::Paused, status: own, holder },
             }
         };

@@ -131,6 +131,16 @@ fn unavailable(error: PortError) -> StoreError {
     StoreError::Unavailable(error.to_string())
 }
 
+/// Reads an inline body. While it is unreachable, this retries until the deadline.
+async fn read_inline_body(core: &Core, id: InlineId, deadline: Instant) -> CatalogResult<InlineBody> {
+    loop {
+        match with_timeout(core.config.catalog_deadline, core.catalog.inline_body(id)).await {
+            Ok(InlineBody::Unreachable) if Instant::now() < deadline => tokio::time::sleep(REJOIN_WAIT / 50).await,
+            read => return read,
+        }
+    }
+}
+
 /// The row of a version or an upload.
 struct Row {
     /// Its condition and its bodies are not set yet.
@@ -295,13 +305,7 @@ impl Store {
         let deadline = Instant::now() + REJOIN_WAIT;
         for (id, body) in replicator.lost_rows().await.map_err(unavailable)?.bodies {
             // The note may be out of date, and the deletion below is final.
-            let read = loop {
-                match with_timeout(core.config.catalog_deadline, core.catalog.inline_body(InlineId(id))).await {
-                    Ok(InlineBody::Unreachable) if Instant::now() < deadline => tokio::time::sleep(REJOIN_WAIT / 50).await,
-                    read => break read,
-                }
-            };
-            let is_corrupt = match read {
+            let is_corrupt = match read_inline_body(core, InlineId(id), deadline).await {
                 Ok(InlineBody::Intact(_) | InlineBody::Unreachable) => continue,
                 Ok(InlineBody::Absent) => false,
                 Err(CatalogError::Corrupt(_)) => true,

@@ -125,19 +125,25 @@ impl ShardedStore {
             Err(error @ StoreError::OutcomeUnknown(_)) => return Err(error),
             Err(error) => {
                 // After a restore, a reconciliation names every body that it finds.
-                let is_taken = matches!(error, StoreError::BucketExists { .. });
-                let name_entry = if is_taken { first.stored_bucket(body.id).await? } else { None };
-                let Some(name_entry) = name_entry else {
-                    let step = author.as_step();
-                    if let Err(error) = self.route(body.id, Write, |store| store.delete_bucket(&step, body.id)).await {
-                        tracing::debug!(%error, "cannot delete an empty bucket without a name; leaving it");
-                    }
+                if matches!(error, StoreError::BucketExists { .. })
+                    && let Some(name_entry) = first.stored_bucket(body.id).await?
+                {
+                    name_entry.owner_name.into()
+                } else {
+                    self.delete_nameless_body(author, body.id).await;
                     return Err(error);
-                };
-                name_entry.owner_name.into()
+                }
             }
         };
         Ok(Arc::new(Bucket { owner_name, ..Bucket::clone(&body) }))
+    }
+
+    /// Undoes the first commit of a creation whose second one has failed.
+    async fn delete_nameless_body(&self, author: &Author, id: BucketId) {
+        let step = author.as_step();
+        if let Err(error) = self.route(id, Write, |store| store.delete_bucket(&step, id)).await {
+            tracing::debug!(%error, "cannot delete an empty bucket without a name; leaving it");
+        }
     }
 
     async fn delete(&self, author: &Author, id: BucketId) -> StoreResult<()> {
@@ -154,6 +160,7 @@ impl ShardedStore {
         let store = self.of(name_entry.id)?;
         let body = store.core.request(Read, Box::pin(store.settings.bucket_body(&store.core, &name_entry))).await?;
         if body.is_none() {
+            // This frees the name, or fails if the database may have lost the body.
             Box::pin(self.databases.owner_of_name(name_entry.tenant, &name_entry.name)).await?;
         }
         Ok(body)
@@ -196,11 +203,10 @@ impl Databases {
             |why: &str| StoreError::OutcomeUnknown(format!("the bucket was deleted, but its name may still be taken: {why}"));
         // Runs in its own task, so that it finishes even if the caller stops waiting.
         let task = cairn_jobs::spawn_bounded(async move { databases.remove_name(&author, id).await });
-        match self.get(id.database())?.core.request(Read, async { Ok::<_, StoreError>(task.await) }).await {
-            Ok(Ok(Ok(()))) => Ok(()),
-            Ok(Ok(Err(error))) | Err(error) => Err(unknown(&error.to_string())),
-            Ok(Err(_)) => Err(unknown("the task was aborted")),
-        }
+        let waited = self.get(id.database())?.core.request(Read, async { Ok::<_, StoreError>(task.await) }).await;
+        let joined = waited.map_err(|error| unknown(&error.to_string()))?;
+        let removed = joined.map_err(|_| unknown("the task was aborted"))?;
+        removed.map_err(|error| unknown(&error.to_string()))
     }
 }
 

@@ -178,6 +178,7 @@ impl Entities<'_> {
             check_limits(new)?;
         }
         self.check_new_documents(old, new).await?;
+        // The console sessions of a disabled user must not return when the user is enabled.
         if let Some(user) = old
             && !user.record.enabled
             && new.is_some_and(|new| new.enabled)
@@ -188,23 +189,11 @@ impl Entities<'_> {
         }
         let request = ChangeEntity { tenant: self.tenant, old: old.map(|old| (old.id, old.record.clone())), new: new.cloned() };
         let _changing = self.store.settings.changing(Subject::Tenant(self.tenant));
-        Err(match self.store.core.with_retries(|catalog| author.commits(catalog).change_entity(request.clone())).await {
-            Ok(id) => return Ok(Some(id)),
-            Err(CatalogError::PreconditionFailed) => return Ok(None),
-            Err(CatalogError::Exists("access key")) => {
-                Refusal::Exists.because(format!("{name} is the ID of an access key, so policies would take the user for it."))
-            }
-            Err(CatalogError::Exists(_)) => Refusal::Exists.because(format!("A {kind} with name {name} already exists.")),
-            Err(CatalogError::InUse(_)) => Refusal::InUse.because(match kind {
-                EntityKind::User => format!("The user {name} has access keys. Delete them first."),
-                EntityKind::Group => format!("The group {name} has users. Remove them first."),
-                EntityKind::Policy => format!("The policy {name} is attached to users or groups. Detach it first."),
-            }),
-            Err(CatalogError::QuotaExceeded) => {
-                Refusal::Limit.because(format!("The tenant has {} of this kind ({kind}), which is the limit.", kind.count_max()))
-            }
-            Err(error) => error.into(),
-        })
+        match self.store.core.with_retries(|catalog| author.commits(catalog).change_entity(request.clone())).await {
+            Ok(id) => Ok(Some(id)),
+            Err(CatalogError::PreconditionFailed) => Ok(None),
+            Err(error) => Err(commit_error(error, *kind, name)),
+        }
     }
 
     /// Returns all keys of a user, by ID.
@@ -285,6 +274,25 @@ impl Entities<'_> {
 #[must_use]
 pub fn missing_key(id: &str) -> AdministrationError {
     Refusal::Missing.because(format!("The access key with ID {id:.128} cannot be found."))
+}
+
+/// Explains why the catalog has refused the change of an entity.
+fn commit_error(error: CatalogError, kind: EntityKind, name: &str) -> AdministrationError {
+    match error {
+        CatalogError::Exists("access key") => {
+            Refusal::Exists.because(format!("{name} is the ID of an access key, so policies would take the user for it."))
+        }
+        CatalogError::Exists(_) => Refusal::Exists.because(format!("A {kind} with name {name} already exists.")),
+        CatalogError::InUse(_) => Refusal::InUse.because(match kind {
+            EntityKind::User => format!("The user {name} has access keys. Delete them first."),
+            EntityKind::Group => format!("The group {name} has users. Remove them first."),
+            EntityKind::Policy => format!("The policy {name} is attached to users or groups. Detach it first."),
+        }),
+        CatalogError::QuotaExceeded => {
+            Refusal::Limit.because(format!("The tenant has {} of this kind ({kind}), which is the limit.", kind.count_max()))
+        }
+        error => error.into(),
+    }
 }
 
 fn changing(kind: EntityKind, name: &str) -> AdministrationError {

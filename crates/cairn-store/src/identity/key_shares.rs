@@ -154,19 +154,13 @@ pub fn recover(shares: &[KeyShare]) -> Result<Recovered, ShareError> {
     }
     let mut mismatch = None;
     for ((generation, _), shares) in groups.iter().rev() {
-        let pairs = shares.iter().flat_map(|one| shares.iter().map(move |other| (*one, *other)));
-        let mut pairs = pairs.filter(|(one, other)| one.point < other.point).peekable();
-        if pairs.peek().is_none() {
-            continue;
+        if let Some((key, zones)) = recover_generation(shares) {
+            return Ok(Recovered { key, generation: *generation, zones });
         }
-        mismatch.get_or_insert(ShareError::Mismatch(*generation));
-        let Some((one, key)) = pairs.map(|(one, other)| (one, join(one, other))).find(|(one, key)| key.id() == one.key_id) else {
-            continue;
-        };
-        // Counts only the shares on the same line, so an altered share counts as missing.
-        let fits = |share: &&&KeyShare| share.point == one.point || join(one, share).id() == key.id();
-        let zones = shares.iter().filter(fits).map(|share| share.zone).collect();
-        return Ok(Recovered { key, generation: *generation, zones });
+        let has_two_points = shares.iter().any(|share| share.point != shares[0].point);
+        if has_two_points && mismatch.is_none() {
+            mismatch = Some(ShareError::Mismatch(*generation));
+        }
     }
     if let Some(mismatch) = mismatch {
         return Err(mismatch);
@@ -174,6 +168,21 @@ pub fn recover(shares: &[KeyShare]) -> Result<Recovered, ShareError> {
     let found: Vec<String> =
         shares.iter().map(|share| format!("generation {} in zone {}", share.generation, share.zone)).collect();
     Err(ShareError::TooFew(if found.is_empty() { "none".to_owned() } else { found.join(", ") }))
+}
+
+/// Tries each pair of one generation's shares. Returns the key, and the zones whose shares are intact.
+fn recover_generation(shares: &[&KeyShare]) -> Option<(MasterKey, ZoneSet)> {
+    for one in shares {
+        for other in shares.iter().filter(|other| one.point < other.point) {
+            let key = join(one, other);
+            if key.id() == one.key_id {
+                // Counts only the shares on the same line, so an altered share counts as missing.
+                let intact = shares.iter().filter(|share| share.point == one.point || join(one, share).id() == one.key_id);
+                return Some((key, intact.map(|share| share.zone).collect()));
+            }
+        }
+    }
+    None
 }
 
 /// The generations that are no longer needed: all below the newest that has shares of `key` in two zones. That includes shares of
@@ -267,19 +276,22 @@ pub async fn read_shares(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<(u
     let mut shares = Vec::new();
     for name in disk.read_directory(directory).await? {
         let Some(generation) = name.strip_prefix(FILE_PREFIX).and_then(|rest| rest.parse().ok()) else { continue };
-        let read = async { disk.open(&directory.join(&name), OpenMode::Read).await?.read_at(0, FILE_LENGTH + 1).await };
-        let bytes = read.await.map_err(|error| ShareError::Unreadable(error.to_string()));
-        let share = bytes.and_then(|bytes| KeyShare::decode(&Zeroizing::new(bytes.to_vec()))).and_then(|share| {
-            if share.generation == generation {
-                Ok(share)
-            } else {
-                Err(ShareError::File("the generation does not match the file name"))
-            }
-        });
-        shares.push((generation, share));
+        shares.push((generation, read_share(disk, &directory.join(&name), generation).await));
     }
     shares.sort_by_key(|(generation, _)| *generation);
     Ok(shares)
+}
+
+async fn read_share(disk: &dyn Disk, path: &Path, generation: u64) -> Result<KeyShare, ShareError> {
+    let unreadable = |error: io::Error| ShareError::Unreadable(error.to_string());
+    let file = disk.open(path, OpenMode::Read).await.map_err(unreadable)?;
+    // The extra byte reveals a file that is too long.
+    let bytes = file.read_at(0, FILE_LENGTH + 1).await.map_err(unreadable)?;
+    let share = KeyShare::decode(&Zeroizing::new(bytes.to_vec()))?;
+    if share.generation != generation {
+        return Err(ShareError::File("the generation does not match the file name"));
+    }
+    Ok(share)
 }
 
 /// Removes a generation's share from a zone directory, if it exists.

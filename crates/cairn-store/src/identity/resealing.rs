@@ -1,7 +1,5 @@
 //! Switches the secrets of access keys to another master key (K1).
 
-use std::ops::ControlFlow;
-
 use cairn_catalog::{self as catalog, Pages};
 
 use super::administration::{AccessKeyInfo, AdministrationError, AdministrationResult, KeysOf, Resealed};
@@ -9,6 +7,13 @@ use crate::api::{Author, StoreError, retry_on_conflict};
 use crate::entities::Refusal;
 use crate::secrets::{KeyRing, MasterKeyId};
 use crate::store::Store;
+
+/// What has happened to the secret of one key.
+enum ResealOutcome {
+    Resealed,
+    /// It already uses the current master key, or its key is gone.
+    Current,
+}
 
 impl Store {
     /// The id of the master key that encrypts new secrets.
@@ -32,28 +37,29 @@ impl Store {
         while let Some(keys) = pages.next_page().await? {
             for key in keys {
                 match retry_on_conflict(|| self.reseal(&key.access_key_id)).await? {
-                    ControlFlow::Continue(()) => done.resealed += 1,
-                    ControlFlow::Break(()) => done.current += 1,
+                    ResealOutcome::Resealed => done.resealed += 1,
+                    ResealOutcome::Current => done.current += 1,
                 }
             }
         }
         Ok(done)
     }
 
-    async fn reseal(&self, access_key_id: &str) -> AdministrationResult<Option<ControlFlow<()>>> {
+    /// Returns `None` if the key has changed meanwhile, so that the caller retries.
+    async fn reseal(&self, access_key_id: &str) -> AdministrationResult<Option<ResealOutcome>> {
         let _guard = self.changing_secrets.lock().await;
         let keys = self.settings.key_ring();
         // Read again, because the secret may have changed since the listing.
         let found = self.stored_key(access_key_id).await?;
         let Some(found) = found.filter(|found| keys.is_outdated(&found.record.sealed_secret)) else {
-            return Ok(Some(ControlFlow::Break(())));
+            return Ok(Some(ResealOutcome::Current));
         };
         let secret = keys.open(&found.record.sealed_secret, access_key_id)?;
         let sealed_secret = Some(keys.seal(&secret, access_key_id, &*self.core.random)?);
         let request = catalog::UpdateAccessKey { sealed_secret, ..catalog::UpdateAccessKey::derived_from(&found) };
         match self.change_key(Author::SETUP, &request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await {
             // Revoked meanwhile.
-            Ok(_) | Err(AdministrationError::Refused(Refusal::Missing, _)) => Ok(Some(ControlFlow::Continue(()))),
+            Ok(_) | Err(AdministrationError::Refused(Refusal::Missing, _)) => Ok(Some(ResealOutcome::Resealed)),
             Err(AdministrationError::Store(StoreError::PreconditionFailed)) => Ok(None),
             Err(error) => Err(error),
         }

@@ -132,19 +132,25 @@ impl Store {
 
 /// Makes the names in a new policy mean the same users as in the old one (A7), because the comparison sees only the names.
 fn keep_principals(config: &BucketConfig, change: &mut BucketConfigChange, tenant_name: &str) {
-    if is_of::<PolicyRecord>(change)
-        && let (Ok(Some(old)), Some(Ok(new))) = (config.get::<PolicyRecord>(), change.value.as_ref().map(PolicyRecord::decode))
-        && let Some(policy) = Policy::of_record(old).ok().filter(Policy::needs_binding)
-    {
-        let mut binding = old.binding.clone();
-        // A new Deny can be the first statement that names the whole tenant.
-        if let (Some(kept), Some(fresh)) = (&mut binding, &new.binding)
-            && !policy.named().any(|named| named == Named::Account(Some(tenant_name)))
-        {
-            kept.names_whole_tenant = fresh.names_whole_tenant;
-        }
-        change.value = Some(PolicyRecord { binding, ..new }.encode());
+    if !is_of::<PolicyRecord>(change) {
+        return;
     }
+    let Ok(Some(old)) = config.get::<PolicyRecord>() else { return };
+    let Some(Ok(new)) = change.value.as_ref().map(PolicyRecord::decode) else { return };
+    let Ok(old_policy) = Policy::of_record(old) else { return };
+    if !old_policy.needs_binding() {
+        return;
+    }
+    let mut binding = old.binding.clone();
+    // A new Deny can be the first statement that names the whole tenant.
+    let was_tenant_named = old_policy.named().any(|named| named == Named::Account(Some(tenant_name)));
+    if !was_tenant_named
+        && let Some(kept) = &mut binding
+        && let Some(fresh) = &new.binding
+    {
+        kept.names_whole_tenant = fresh.names_whole_tenant;
+    }
+    change.value = Some(PolicyRecord { binding, ..new }.encode());
 }
 
 fn is_of<T: Registered<OfBucket>>(change: &BucketConfigChange) -> bool {
@@ -155,25 +161,39 @@ fn config_reduces(old: &BucketConfig, change: &BucketConfigChange, block: Public
     let mut new = old.clone();
     new.apply(change.clone());
     if is_of::<PolicyRecord>(change) {
-        // An unreadable policy denies requests (A1).
-        let policy = |config: &BucketConfig| match config.get::<PolicyRecord>().ok()? {
-            Some(record) => Some(vec![Policy::parse(&record.text, PolicyKind::Bucket).ok()?]),
-            None => Some(Vec::new()),
-        };
-        let (Some(old), Some(new)) = (policy(old), policy(&new)) else { return false };
-        // One public statement makes the block disable the other ones too.
-        let ends_restriction =
-            block.restrict_public_buckets && old.iter().any(Policy::is_public) && !new.iter().any(Policy::is_public);
-        only_reduces(&old, &new) && (!ends_restriction || only_reduces(&[], &new))
+        policy_reduces(old, &new, block)
     } else if is_of::<AclRecord>(change) {
         new.get().is_ok_and(|new| acl_reduces(old.get().ok().flatten(), new))
     } else if is_of::<PublicPrefixesRecord>(change) {
-        let old = old.get::<PublicPrefixesRecord>().ok().flatten().map_or(&[][..], |record| &record.prefixes);
-        let is_inside = |prefix: &String| old.iter().any(|old| prefix.starts_with(old));
-        new.get::<PublicPrefixesRecord>().is_ok_and(|new| new.is_none_or(|new| new.prefixes.iter().all(is_inside)))
+        public_prefixes_reduce(old, &new)
     } else {
         change.value.is_none() && (is_of::<WebsiteRecord>(change) || is_of::<CorsRecord>(change))
     }
+}
+
+fn policy_reduces(old: &BucketConfig, new: &BucketConfig, block: PublicAccessBlock) -> bool {
+    // An unreadable policy denies requests (A1).
+    let Some(old) = bucket_policies(old) else { return false };
+    let Some(new) = bucket_policies(new) else { return false };
+    // One public statement makes the block disable the other ones too.
+    let ends_restriction =
+        block.restrict_public_buckets && old.iter().any(Policy::is_public) && !new.iter().any(Policy::is_public);
+    only_reduces(&old, &new) && (!ends_restriction || only_reduces(&[], &new))
+}
+
+/// A list with the bucket's policy, if it has one. `None` if the policy is unreadable.
+fn bucket_policies(config: &BucketConfig) -> Option<Vec<Policy>> {
+    let Some(record) = config.get::<PolicyRecord>().ok()? else { return Some(Vec::new()) };
+    let policy = Policy::parse(&record.text, PolicyKind::Bucket).ok()?;
+    Some(vec![policy])
+}
+
+/// Whether each new public prefix is inside an old one.
+fn public_prefixes_reduce(old: &BucketConfig, new: &BucketConfig) -> bool {
+    let Ok(new) = new.get::<PublicPrefixesRecord>() else { return false };
+    let Some(new) = new else { return true };
+    let Ok(Some(old)) = old.get::<PublicPrefixesRecord>() else { return new.prefixes.is_empty() };
+    new.prefixes.iter().all(|prefix| old.prefixes.iter().any(|old| prefix.starts_with(old)))
 }
 
 /// `None` stands for the private ACL.

@@ -88,17 +88,20 @@ impl Census {
         let began = Instant::now();
         let is_suspect = rows.suspicions > 0 || rows.has_others || replicator.has_only_corrupt_catalogs();
         let checks_all = is_suspect && began >= self.next_check;
-        if (!checks_all && began < self.next) || !self.reader.context.has_lease().await? {
+        let is_due = checks_all || began >= self.next;
+        if !is_due || !self.reader.context.has_lease().await? {
             return Ok(false);
         }
         let known = KnownLosses { rows, losses: self.reader.losses().await? };
         if checks_all || !known.losses.is_empty() || !known.rows.bodies.is_empty() {
-            if self.work(&known, checks_all).await? {
+            let is_unfinished = self.work(&known, checks_all).await?;
+            if is_unfinished {
                 self.busy += began.elapsed();
                 self.next = began;
                 return Ok(true);
             }
         } else if !self.checkpoint.is_loaded() || self.progress != CensusProgress::default() {
+            // Nothing is lost, so any saved progress is obsolete.
             let stored = self.load().await?;
             self.progress = CensusProgress::default();
             self.save(&stored).await;
@@ -141,23 +144,13 @@ impl Census {
     async fn work(&mut self, known: &KnownLosses, checks_all: bool) -> Result<bool, JobError> {
         let stored = self.load().await?;
         let generation = self.reader.generation().await?;
+        // A census cannot continue in a restored catalog, or with another scope.
         self.progress.running.take_if(|running| running.generation != generation || running.suspicions.is_some() != checks_all);
         let running = if let Some(running) = &mut self.progress.running {
             running
         } else {
-            let new = RunningCensus {
-                generation,
-                suspicions: if checks_all { Some(known.rows.suspicions) } else { None },
-                blobs: known.losses.keys().map(|chunk| chunk.blob).collect(),
-                bodies: known.rows.bodies.keys().copied().collect(),
-                ..RunningCensus::default()
-            };
-            let outcome = if checks_all { Ok(None) } else { self.reader.check_owners(new.clone(), &self.progress, known).await };
-            self.progress.running.insert(match outcome {
-                Ok(Some(outcome)) => RunningCensus { phase: Phase::Others, outcome, ..new },
-                Ok(None) | Err(CatalogError::Corrupt(_)) => new,
-                Err(error) => return Err(error.into()),
-            })
+            let new = self.reader.begin(&self.progress, known, generation, checks_all).await?;
+            self.progress.running.insert(new)
         };
         self.checkpoint.restart_interval();
         match self.reader.scan(running, known, &self.checkpoint).await {
@@ -175,17 +168,24 @@ impl Census {
             }
             Err(error) => return Err(error.into()),
         }
+        self.finish(generation, &stored, known).await?;
+        Ok(false)
+    }
+
+    /// Ends the running census and applies its outcome, unless the catalog was restored since it had this `generation`.
+    async fn finish(&mut self, generation: u64, stored: &CensusProgress, known: &KnownLosses) -> Result<(), JobError> {
         let is_restored = self.reader.generation().await? != generation;
-        let Some(mut finished) = self.progress.running.take() else { return Ok(false) };
+        let Some(mut finished) = self.progress.running.take() else { return Ok(()) };
         if is_restored {
-            return Ok(false);
+            return Ok(());
         }
         self.progress.owners = std::mem::take(&mut finished.outcome.owners);
+        let is_saved = self.save(stored).await;
         // A census that stays in the note would settle its suspicions a second time.
-        if self.save(&stored).await || stored.running.is_none() {
+        if is_saved || stored.running.is_none() {
             self.apply(finished, &known.rows).await?;
         }
-        Ok(false)
+        Ok(())
     }
 
     async fn apply(&self, RunningCensus { suspicions, outcome, .. }: RunningCensus, before: &LostRows) -> Result<(), JobError> {
@@ -255,6 +255,31 @@ impl CensusReader {
             losses.retain(|_, loss| *loss != KnownLoss::Accepted);
         }
         Ok(losses)
+    }
+
+    /// Returns a new census. It skips both scans if the remembered rows still need every loss, unless it must check all rows.
+    async fn begin(
+        &self,
+        progress: &CensusProgress,
+        known: &KnownLosses,
+        generation: u64,
+        checks_all: bool,
+    ) -> CatalogResult<RunningCensus> {
+        let new = RunningCensus {
+            generation,
+            suspicions: if checks_all { Some(known.rows.suspicions) } else { None },
+            blobs: known.losses.keys().map(|chunk| chunk.blob).collect(),
+            bodies: known.rows.bodies.keys().copied().collect(),
+            ..RunningCensus::default()
+        };
+        if checks_all {
+            return Ok(new);
+        }
+        match self.check_owners(new.clone(), progress, known).await {
+            Ok(Some(outcome)) => Ok(RunningCensus { phase: Phase::Others, outcome, ..new }),
+            Ok(None) | Err(CatalogError::Corrupt(_)) => Ok(new),
+            Err(error) => Err(error),
+        }
     }
 
     /// The outcome of a census, if the remembered rows still need every loss.

@@ -29,6 +29,17 @@ pub fn row_bytes(key: &ObjectKey, metadata: &ObjectMetadata, tags: &Tags) -> u64
     Size::ROW_BYTES + key.as_bytes().len() as u64 + Size::attributes(metadata, tags)
 }
 
+/// The bytes that a change adds to a version with this metadata and these tags.
+fn growth(change: &VersionChange, mut metadata: ObjectMetadata, mut tags: Tags) -> u64 {
+    let before = Size::attributes(&metadata, &tags);
+    match change {
+        VersionChange::Tags(new) => tags.clone_from(new),
+        VersionChange::Attribute(change) => metadata.attributes.apply(change.clone()),
+        VersionChange::Retention { .. } | VersionChange::LegalHold(_) => {}
+    }
+    Size::attributes(&metadata, &tags).saturating_sub(before)
+}
+
 /// The arguments of [`row_bytes`], which a write without limits never computes.
 #[derive(Clone, Copy)]
 pub(crate) struct NewRow<'a> {
@@ -135,24 +146,13 @@ impl Store {
         if let VersionChange::Retention { retention: Some(retention), .. } = request.change {
             limits.check_retention(retention)?;
         }
-        let growth = |mut metadata: ObjectMetadata, mut tags: Tags| {
-            let before = Size::attributes(&metadata, &tags);
-            match &request.change {
-                VersionChange::Tags(new) => tags.clone_from(new),
-                VersionChange::Attribute(change) => metadata.attributes.apply(change.clone()),
-                VersionChange::Retention { .. } | VersionChange::LegalHold(_) => {}
-            }
-            Size::attributes(&metadata, &tags).saturating_sub(before)
-        };
-        let room = async |metadata| match metadata {
-            0 => Ok(Room::default()),
-            metadata => limits.room(Addition { data: None, metadata }).await.map(Room::written),
-        };
-        match room(growth(ObjectMetadata::default(), Tags::new())).await {
+        // A change adds the most to a version without attributes. Only if that does not fit is the version read.
+        let growth_max = growth(&request.change, ObjectMetadata::default(), Tags::new());
+        match limits.room_for_metadata(growth_max).await {
             Err(StoreError::QuotaExceeded) => {
                 let ChangeVersion { bucket, key, version_id, .. } = request.clone();
                 let head = self.head_object(GetObject { bucket, key, version_id, part_number: None }).await?;
-                room(growth(head.metadata, head.tags)).await
+                limits.room_for_metadata(growth(&request.change, head.metadata, head.tags)).await
             }
             admitted => admitted,
         }
@@ -192,6 +192,13 @@ impl Store {
 impl Limits {
     async fn room(&self, added: Addition) -> StoreResult<Room> {
         Box::pin(self.metering.room(&self.bucket, &self.tenant, added)).await
+    }
+
+    async fn room_for_metadata(&self, metadata: u64) -> StoreResult<Room> {
+        if metadata == 0 {
+            return Ok(Room::default());
+        }
+        self.room(Addition { data: None, metadata }).await.map(Room::written)
     }
 
     /// Checks the retention that a new version with this lock gets.

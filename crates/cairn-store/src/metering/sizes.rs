@@ -173,23 +173,7 @@ impl Sampler {
         if !has_lease? {
             return Ok(false);
         }
-        // The buckets of an offline database keep their last size.
-        let mut sizes = Vec::new();
-        let mut offline = Vec::new();
-        for (database, store) in metering.databases.all().iter().enumerate() {
-            match store.if_available(read_sizes(store)).await {
-                Ok(found) => sizes.extend(found),
-                Err(error) => {
-                    self.context.record_error(error);
-                    offline.push(database);
-                }
-            }
-        }
-        let earlier = metering.bucket_sizes();
-        let kept = earlier.iter().filter(|size| offline.contains(&size.bucket.id.database()));
-        let live = sizes.iter().filter(|(_, is_in_trash)| !is_in_trash).map(|(size, _)| size);
-        *metering.sizes.lock() = live.chain(kept).cloned().collect();
-        let mut sizes: Vec<_> = sizes.into_iter().map(|(size, _)| size).collect();
+        let (mut sizes, offline) = self.refresh_sizes(&metering).await;
         let now = metering.now();
         if !metering.is_supported().await? {
             return Ok(false);
@@ -211,6 +195,27 @@ impl Sampler {
         self.context.advance(SAMPLES, 1);
         while core.change(|catalog| catalog.prune_meters()).await? {}
         Ok(false)
+    }
+
+    /// Reads all sizes, and publishes those outside the trash. Also returns the numbers of the offline databases, whose buckets
+    /// keep their last published size.
+    async fn refresh_sizes(&self, metering: &Metering) -> (Vec<BucketSize>, Vec<usize>) {
+        let mut sizes = Vec::new();
+        let mut offline = Vec::new();
+        for (database, store) in metering.databases.all().iter().enumerate() {
+            match store.if_available(read_sizes(store)).await {
+                Ok(found) => sizes.extend(found),
+                Err(error) => {
+                    self.context.record_error(error);
+                    offline.push(database);
+                }
+            }
+        }
+        let earlier = metering.bucket_sizes();
+        let kept = earlier.iter().filter(|size| offline.contains(&size.bucket.id.database()));
+        let live = sizes.iter().filter(|(_, is_in_trash)| !is_in_trash).map(|(size, _)| size);
+        *metering.sizes.lock() = live.chain(kept).cloned().collect();
+        (sizes.into_iter().map(|(size, _)| size).collect(), offline)
     }
 }
 
@@ -240,13 +245,27 @@ async fn load(first: &Store, hour: Hour, tenant: Option<TenantId>) -> StoreResul
 
 /// Returns the samples that the catalog lacks, and adds them to `saved`.
 fn changes(saved: &mut Saved, sizes: &[BucketSize], offline: &[usize], now: WallTime) -> Vec<(MeteredBucket, SizeSample)> {
-    let mut samples = Vec::new();
     saved.retain(|_, (_, sample)| (sample.bytes, sample.other) != Default::default());
+    let mut samples = carry_into_hour(saved, now);
+    samples.extend(changed_sizes(saved, sizes, offline, now));
+    samples
+}
+
+/// Repeats the samples of another hour in the current one.
+fn carry_into_hour(saved: &mut Saved, now: WallTime) -> Vec<(MeteredBucket, SizeSample)> {
+    let mut samples = Vec::new();
     for (bucket, sample) in saved.values_mut().filter(|(_, sample)| Hour::of(sample.time) != Hour::of(now)) {
         // If the clock has gone back, the start of the hour has its count already.
         sample.time = if sample.time > now { now } else { Hour::of(now).start() };
         samples.push((bucket.clone(), *sample));
     }
+    samples
+}
+
+/// Takes a new sample of each bucket whose size has changed.
+fn changed_sizes(saved: &mut Saved, sizes: &[BucketSize], offline: &[usize], now: WallTime) -> Vec<(MeteredBucket, SizeSample)> {
+    let mut samples = Vec::new();
+    // A saved bucket that `sizes` lacks is gone and gets the size zero, unless its database is offline.
     let known = saved.iter().filter(|(id, _)| !offline.contains(&id.database()));
     let mut current: BTreeMap<_, _> = known.map(|(id, (bucket, _))| (*id, (bucket.clone(), Default::default()))).collect();
     current.extend(sizes.iter().map(|size| (size.bucket.id, (size.bucket.clone(), (size.bytes, size.other)))));

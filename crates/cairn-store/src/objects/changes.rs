@@ -85,12 +85,13 @@ impl Store {
                     fold(state, key, row);
                 }
             }
-            if !page.is_truncated || entries.len() > 1 {
+            if !page.is_truncated {
+                return Ok(Page { entries, is_truncated: false });
+            }
+            if entries.len() > 1 {
                 // The last key may continue on the next page.
-                if page.is_truncated {
-                    entries.pop();
-                }
-                return Ok(Page { entries, is_truncated: page.is_truncated });
+                entries.pop();
+                return Ok(Page { entries, is_truncated: true });
             }
         }
     }

@@ -200,6 +200,7 @@ impl Store {
                 })
             })
         };
+        // A source in another database cannot be shared either, so it takes the same path as a scattered one.
         let copied = if std::ptr::eq(self, from) { by_reference().await } else { Err(CatalogError::SourceTooScattered) };
         let written = match copied {
             Err(CatalogError::SourceTooScattered) => {
@@ -275,6 +276,7 @@ impl Store {
                 })
             })
         };
+        // A source in another database cannot be shared either, so it takes the same path as a scattered one.
         let copied = if std::ptr::eq(self, from) { by_reference().await } else { Err(CatalogError::SourceTooScattered) };
         let part = match copied {
             Err(CatalogError::SourceTooScattered) => {

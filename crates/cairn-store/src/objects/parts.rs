@@ -186,6 +186,12 @@ impl<Open: Fn(Arc<Part>, Range<u64>, Option<Delivered>) -> BoxFuture<'static, St
             let part = self.page.pop_front().ok_or_else(mismatch)?;
             self.open(part, None)?.await?
         };
+        self.read_ahead()?;
+        Ok(Some(pieces))
+    }
+
+    /// Starts to read the first piece of the following part, if that part is known without a query.
+    fn read_ahead(&mut self) -> StoreResult<()> {
         let earlier = self.begin_part();
         let following = self.page.pop_front().or_else(|| self.core.parts.get(self.parts.name, self.range.start));
         if !self.range.is_empty()
@@ -197,7 +203,7 @@ impl<Open: Fn(Arc<Part>, Range<u64>, Option<Delivered>) -> BoxFuture<'static, St
                 Ok(stream::iter(first).chain(rest).boxed())
             })));
         }
-        Ok(Some(pieces))
+        Ok(())
     }
 
     /// Records that the client has reached the latest part, and returns what it has received just before.

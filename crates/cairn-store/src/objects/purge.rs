@@ -94,21 +94,13 @@ impl Purge<'_> {
             if self.core.awaits_review().await? {
                 break;
             }
-            let target = |entry: ListEntry<cairn_catalog::ListedVersion>| match entry {
-                ListEntry::Item(version) => Some(DeleteTarget {
-                    version_id: Some(version.row.version_id()),
-                    key: version.key,
-                    condition: WriteCondition::None,
-                    bypasses_governance: self.lifts_locks,
-                }),
-                ListEntry::Prefix(_) => None,
-            };
-            let targets: Vec<DeleteTarget> = page.entries.into_iter().filter_map(target).collect();
+            let targets: Vec<DeleteTarget> = page.entries.into_iter().filter_map(|entry| self.target_of(entry)).collect();
             after = targets.last().and_then(|last| Some(VersionPosition::Version(last.key.clone(), last.version_id?)));
             let count = targets.len();
             let mut locked = self.delete(bucket, targets).await?;
             if self.lifts_locks {
-                locked = self.delete(bucket, self.lift_holds(bucket, locked).await?).await?;
+                let without_holds = self.lift_holds(bucket, locked).await?;
+                locked = self.delete(bucket, without_holds).await?;
             }
             has_retained |= !locked.is_empty();
             // Pages of locked versions do not count, or their buckets could keep the job busy for ever.
@@ -127,6 +119,16 @@ impl Purge<'_> {
             }
         }
         Ok(Purged::Retained)
+    }
+
+    fn target_of(&self, entry: ListEntry<cairn_catalog::ListedVersion>) -> Option<DeleteTarget> {
+        let ListEntry::Item(version) = entry else { return None };
+        Some(DeleteTarget {
+            version_id: Some(version.row.version_id()),
+            key: version.key,
+            condition: WriteCondition::None,
+            bypasses_governance: self.lifts_locks,
+        })
     }
 
     async fn abort_uploads(&self, bucket: BucketId) -> CatalogResult<()> {

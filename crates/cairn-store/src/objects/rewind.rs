@@ -96,6 +96,24 @@ struct KeyHistory {
     successor: Option<(VersionId, WallTime)>,
 }
 
+impl KeyHistory {
+    /// Adds the next older row of the key, for a rewind to this time.
+    fn add(&mut self, row: VersionRow, to: WallTime) {
+        self.newest.get_or_insert_with(|| row.clone());
+        if self.wanted.is_some() {
+            return;
+        }
+        if row.created().wall <= to {
+            self.wanted = Some(row);
+            return;
+        }
+        self.successor = Some(match &row {
+            VersionRow::Version(version) => (version.summary.id, row.created().wall),
+            VersionRow::Marker(marker) => (marker.id, marker.last_modified),
+        });
+    }
+}
+
 enum KeyOutcome {
     Unchanged,
     Restored,
@@ -138,18 +156,36 @@ pub fn restoring_copy(bucket: BucketId, key: ObjectKey, version: ObjectHead, con
     }
 }
 
+/// The prefix and the period of each enabled rule that can expire noncurrent versions under `prefix`.
+fn expiry_periods<'a>(bucket: &'a Bucket, prefix: &[u8], day: Duration) -> StoreResult<Vec<(&'a [u8], Duration)>> {
+    let Some(lifecycle) = bucket.config.get::<LifecycleRecord>()? else { return Ok(Vec::new()) };
+    let mut periods = Vec::new();
+    for rule in lifecycle.rules.iter().filter(|rule| rule.is_enabled) {
+        let Some(schedule) = rule.noncurrent_expiration else { continue };
+        let rule_prefix = rule.filter.key_prefix();
+        if rule_prefix.starts_with(prefix) || prefix.starts_with(rule_prefix) {
+            periods.push((rule_prefix, day * schedule.days));
+        }
+    }
+    Ok(periods)
+}
+
 fn plan_key(key: ObjectKey, history: KeyHistory, started: u64) -> Option<RewindStep> {
     let newest = history.newest?;
     let wanted = if let Some(VersionRow::Version(version)) = history.wanted { Some(version) } else { None };
-    let action = match (wanted, &newest) {
-        (None, VersionRow::Marker(_)) => RewindAction::Keep,
-        (Some(wanted), VersionRow::Version(current)) if is_same(&wanted, current) => RewindAction::Keep,
-        _ if newest.position() > started => RewindAction::Skip,
-        (None, _) => RewindAction::Hide,
-        (Some(version), _) => {
-            let found = FoundVersion { version, versioning: Versioning::Enabled, part: None, content: None };
-            RewindAction::Restore(Box::new(found.into()))
-        }
+    let is_as_wanted = match &newest {
+        VersionRow::Marker(_) => wanted.is_none(),
+        VersionRow::Version(current) => wanted.as_ref().is_some_and(|wanted| is_same(wanted, current)),
+    };
+    let action = if is_as_wanted {
+        RewindAction::Keep
+    } else if newest.position() > started {
+        RewindAction::Skip
+    } else if let Some(version) = wanted {
+        let found = FoundVersion { version, versioning: Versioning::Enabled, part: None, content: None };
+        RewindAction::Restore(Box::new(found.into()))
+    } else {
+        RewindAction::Hide
     };
     Some(RewindStep { key, newest: newest.position(), action })
 }
@@ -219,20 +255,7 @@ impl Store {
         check_bucket(bucket)?;
         let to = WallTime(rewind.to);
         let started = rewind.sequence;
-        let fold = |history: &mut KeyHistory, _: &ObjectKey, row: VersionRow| {
-            history.newest.get_or_insert_with(|| row.clone());
-            if history.wanted.is_some() {
-                return;
-            }
-            if row.created().wall <= to {
-                history.wanted = Some(row);
-                return;
-            }
-            history.successor = Some(match &row {
-                VersionRow::Version(version) => (version.summary.id, row.created().wall),
-                VersionRow::Marker(marker) => (marker.id, marker.last_modified),
-            });
-        };
+        let fold = |history: &mut KeyHistory, _: &ObjectKey, row: VersionRow| history.add(row, to);
         let after = rewind.position.as_deref().and_then(|key| key.parse().ok());
         let page = self.fold_keys(bucket.id, &rewind.prefix, after, fold).await?;
 
@@ -242,13 +265,8 @@ impl Store {
         rewind.may_be_incomplete |= start.is_none() || rewind.complete_since.is_some();
 
         // A version of that time became noncurrent later, so it has expired only if a rule's period has passed since.
-        let rules = bucket.config.get::<LifecycleRecord>()?.into_iter().flat_map(|record| &record.rules);
         let day = self.core.config.lifecycle.day.length();
-        let periods: Vec<(&[u8], Duration)> = rules
-            .filter(|rule| rule.is_enabled)
-            .filter_map(|rule| Some((rule.filter.key_prefix(), day * rule.noncurrent_expiration?.days)))
-            .filter(|(prefix, _)| prefix.starts_with(rewind.prefix.as_bytes()) || rewind.prefix.as_bytes().starts_with(prefix))
-            .collect();
+        let periods = expiry_periods(bucket, rewind.prefix.as_bytes(), day)?;
         rewind.may_be_incomplete |= periods.iter().any(|(_, period)| now.since(to) >= *period);
         for (key, history) in &page.entries {
             let has_expired =

@@ -93,7 +93,8 @@ impl Trash {
                 let Some(trashed) = &bucket.record.trashed else { continue };
                 let period = stored_period(bucket);
                 let has_expired = now >= trashed.since.deadline(period.unwrap_or(self.keep_for)).catalog;
-                let done = if trashed.is_over || (has_expired && !delayed.includes_unless_recent(trashed.since.catalog)) {
+                let must_wait = delayed.includes_unless_recent(trashed.since.catalog);
+                let done = if trashed.is_over || (has_expired && !must_wait) {
                     self.remove(bucket, positions.remove(&bucket.id)).await
                 } else if period.is_none() && !has_expired {
                     self.store_period(bucket, TrashPeriodRecord::new(trashed.since, self.keep_for)).await

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::notes::{Note, RECONCILED_NAMES};
-use cairn_catalog::{BucketPart, FoundBucket, Generations};
+use cairn_catalog::{BucketPart, FoundBucket, Generations, UsedBucket};
 use cairn_types::records::{BucketRecord, UsageRecord};
 use cairn_types::{BucketId, TenantId};
 use parking_lot::Mutex;
@@ -135,6 +135,16 @@ pub(super) enum NameState {
     Freed,
     /// The body is missing from a database that may have lost it.
     AwaitsReview,
+}
+
+/// The names and the bodies of one additional database that do not agree.
+struct Mismatches {
+    /// The names without a live body.
+    bodiless: BTreeMap<BucketId, BucketRecord>,
+    /// The live bodies without a name.
+    nameless: Vec<UsedBucket>,
+    /// The bodies in the trash that can still be restored.
+    trashed: BTreeSet<BucketId>,
 }
 
 /// Whether a body may be the leftover of a creation that failed. No client has stored or configured anything in it.
@@ -299,20 +309,7 @@ impl Databases {
         let before = self.recorded().await?.remove(&number);
         let has_lost_names = first.has_unreviewed_loss() || !covers(before.as_ref(), first);
         let reported = before.map(|before| before.unreachable).unwrap_or_default();
-        // Names are read first, because a bucket that is created meanwhile gets its body first.
-        let names = self.first().all_usage().await?.into_iter().filter(|name| name.id.database() == number);
-        let mut names: BTreeMap<BucketId, BucketRecord> = names.map(|name| (name.id, name.record)).collect();
-        let mut nameless = Vec::new();
-        let mut trashed = BTreeSet::new();
-        for body in store.all_usage().await? {
-            if names.get(&body.id).is_some_and(|name| is_name_of(name, &body.record)) {
-                names.remove(&body.id);
-            } else if body.record.trashed.is_none() {
-                nameless.push(body);
-            } else if body.record.trashed.is_some_and(|stay| !stay.is_over) {
-                trashed.insert(body.id);
-            }
-        }
+        let Mismatches { mut bodiless, nameless, trashed } = self.mismatches(number, store).await?;
         let mut reconciled = Reconciled::default();
         let mut unreachable = Vec::new();
         let mut report = |id, record: &BucketRecord, cause: Unreachable| {
@@ -321,9 +318,9 @@ impl Databases {
         };
         // At a gateway's start, the database may be a restored one that no administrator has declared yet.
         if self.names(number).last.lock().is_none() && !has_lost_names && !own.has_unreviewed_loss() {
-            names.clear();
+            bodiless.clear();
         }
-        for (id, name) in &names {
+        for (id, name) in &bodiless {
             match self.free_name_if_deleted(*id, name).await? {
                 NameState::InUse => {}
                 NameState::Freed => reconciled.freed += 1,
@@ -366,6 +363,24 @@ impl Databases {
         self.record(number, first, Some(unreachable)).await?;
         *self.names(number).last.lock() = Some(ReconciliationPass { first, own, ended: Instant::now(), has_findings });
         Ok(reconciled)
+    }
+
+    async fn mismatches(&self, number: usize, store: &Store) -> StoreResult<Mismatches> {
+        // Names are read first, because a bucket that is created meanwhile gets its body first.
+        let names = self.first().all_usage().await?.into_iter().filter(|name| name.id.database() == number);
+        let mut bodiless: BTreeMap<BucketId, BucketRecord> = names.map(|name| (name.id, name.record)).collect();
+        let mut nameless = Vec::new();
+        let mut trashed = BTreeSet::new();
+        for body in store.all_usage().await? {
+            if bodiless.get(&body.id).is_some_and(|name| is_name_of(name, &body.record)) {
+                bodiless.remove(&body.id);
+            } else if body.record.trashed.is_none() {
+                nameless.push(body);
+            } else if body.record.trashed.is_some_and(|stay| !stay.is_over) {
+                trashed.insert(body.id);
+            }
+        }
+        Ok(Mismatches { bodiless, nameless, trashed })
     }
 
     /// The record of a bucket's body, unless the bucket is deleted or in the trash.

@@ -56,6 +56,21 @@ struct ClassProgress {
     is_all_replicated: bool,
 }
 
+impl ClassProgress {
+    /// Records the end of a scan. A store without layouts and without erasure-coded data keeps only its times.
+    fn finish(&mut self, report: ClassReport, has_layout: bool) {
+        self.running = None;
+        self.is_all_replicated = !has_layout && report.usage.iter().all(|class| class.erasure_coded_bytes == 0);
+        if self.is_all_replicated {
+            self.counted = Some((report.began, report.ended));
+            self.finished = None;
+        } else {
+            self.counted = None;
+            self.finished = Some(report);
+        }
+    }
+}
+
 /// A running scan. It reads the current versions first.
 #[derive(Default, Clone, Serialize, Deserialize)]
 struct ClassPosition {
@@ -133,7 +148,8 @@ impl ClassScan {
             return Ok(false);
         }
         // Saved before the first task is queued, because the layout may come from an option that the next start lacks.
-        if has_layout && std::mem::take(&mut progress.is_all_replicated) {
+        if has_layout && progress.is_all_replicated {
+            progress.is_all_replicated = false;
             return Ok(self.checkpoint.save(core.notes(), &progress).await?);
         }
         let mut running = match running {
@@ -150,16 +166,8 @@ impl ClassScan {
             let usage = running.tally.lock().usage;
             let began = running.position.began;
             if is_finished {
-                progress.running = None;
                 let ended = self.query(core.catalog.time()).await?.0;
-                progress.is_all_replicated = !has_layout && usage.iter().all(|class| class.erasure_coded_bytes == 0);
-                if progress.is_all_replicated {
-                    progress.counted = Some((began, ended));
-                    progress.finished = None;
-                } else {
-                    progress.counted = None;
-                    progress.finished = Some(ClassReport { layouts, began, ended, usage });
-                }
+                progress.finish(ClassReport { layouts, began, ended, usage }, has_layout);
             } else {
                 progress.running = Some(ClassPosition { usage, ..running.position.clone() });
             }
@@ -186,22 +194,8 @@ impl ClassScan {
             return Ok(Some(position.clone()));
         }
         let now = self.query(self.core.catalog.time()).await?;
-        let config = &self.core.config.classes;
-        let pause_min = if only_counts { config.count_pause_min } else { config.pause_min };
-        let last = match &progress.finished {
-            _ if only_counts => progress.counted,
-            Some(report) if report.layouts == layouts => Some((report.began, report.ended)),
-            _ => None,
-        };
-        let factor = match &progress.finished {
-            Some(report) if report.is_outdated(&self.core).await? => 0,
-            _ => PAUSE_FACTOR,
-        };
-        let is_recent = |(began, ended)| {
-            let pause = CatalogTime(ended).since(CatalogTime(began)) * factor;
-            now.since(CatalogTime(ended)) < pause.min(PAUSE_MAX).max(pause_min)
-        };
-        if progress.running.is_none() && last.is_some_and(is_recent) {
+        let is_last_recent = self.is_last_scan_recent(layouts, only_counts, progress, now).await?;
+        if progress.running.is_none() && is_last_recent {
             return Ok(None);
         }
         let is_finalized = self.query(self.core.catalog.format_status()).await?.format >= StoreFormat::V3;
@@ -217,6 +211,30 @@ impl ClassScan {
         // Cancels the tasks of other layouts at once.
         self.core.replicator.queue_conversions(&[layouts.erasure_coded, layouts.shared_disks], &[]).await?;
         Ok(Some(ClassPosition { layouts, began: now.0, ..ClassPosition::default() }))
+    }
+
+    /// Whether the pause after the last scan of this kind still lasts.
+    async fn is_last_scan_recent(
+        &self,
+        layouts: Layouts,
+        only_counts: bool,
+        progress: &ClassProgress,
+        now: CatalogTime,
+    ) -> PortResult<bool> {
+        let factor = match &progress.finished {
+            Some(report) if report.is_outdated(&self.core).await? => 0,
+            _ => PAUSE_FACTOR,
+        };
+        let last = if only_counts {
+            progress.counted
+        } else {
+            progress.finished.as_ref().filter(|report| report.layouts == layouts).map(|report| (report.began, report.ended))
+        };
+        let Some((began, ended)) = last else { return Ok(false) };
+        let config = &self.core.config.classes;
+        let pause_min = if only_counts { config.count_pause_min } else { config.pause_min };
+        let pause = CatalogTime(ended).since(CatalogTime(began)) * factor;
+        Ok(now.since(CatalogTime(ended)) < pause.min(PAUSE_MAX).max(pause_min))
     }
 
     /// Returns whether it was the last page.
@@ -244,12 +262,7 @@ impl ClassScan {
                 Body::Manifest { id, .. } => manifests.push((class, id)),
             }
         }
-        for some in extents.chunks(BATCH) {
-            let blob_of = |(_, extent): &(_, Extent)| if let Extent::Blob { id, .. } = extent { Some(*id) } else { None };
-            let ids: Vec<BlobId> = some.iter().filter_map(blob_of).collect::<BTreeSet<_>>().into_iter().collect();
-            let blobs = if ids.is_empty() { Vec::new() } else { self.query(self.core.catalog.blobs(ids)).await? };
-            self.count(tally, some, &blobs.into_iter().flatten().collect(), 1);
-        }
+        self.examine_extents(tally, &extents).await?;
         let examine = |(class, manifest)| self.examine_parts(tally, class, manifest);
         stream::iter(manifests).map(examine).buffer_unordered(QUERIES_AT_ONCE).try_collect::<()>().await?;
         let tasks: Vec<_> = std::mem::take(&mut tally.lock().tasks).into_iter().collect();
@@ -261,13 +274,25 @@ impl ClassScan {
         }
         self.context.advance(VERSIONS_EXAMINED, page.rows.len() as u64);
         position.after = page.next_after().map(|key| key.to_vec());
-        position.buckets.save(&self.core, position.is_noncurrent, position.after.as_deref().map(bucket_of).transpose()?).await?;
+        let open_bucket = position.after.as_deref().map(bucket_of).transpose()?;
+        position.buckets.save(&self.core, position.is_noncurrent, open_bucket).await?;
         if page.is_truncated {
             return Ok(false);
         }
         let is_finished = position.is_noncurrent;
         position.is_noncurrent = true;
         Ok(is_finished)
+    }
+
+    /// Counts the extents of versions without parts, and reads their blobs for that.
+    async fn examine_extents(&self, tally: &Mutex<Tally>, extents: &[(StorageClass, Extent)]) -> CatalogResult<()> {
+        for some in extents.chunks(BATCH) {
+            let blob_of = |(_, extent): &(_, Extent)| if let Extent::Blob { id, .. } = extent { Some(*id) } else { None };
+            let ids: Vec<BlobId> = some.iter().filter_map(blob_of).collect::<BTreeSet<_>>().into_iter().collect();
+            let blobs = if ids.is_empty() { Vec::new() } else { self.query(self.core.catalog.blobs(ids)).await? };
+            self.count(tally, some, &blobs.into_iter().flatten().collect(), 1);
+        }
+        Ok(())
     }
 
     async fn examine_parts(&self, tally: &Mutex<Tally>, class: StorageClass, manifest: ManifestId) -> CatalogResult<()> {

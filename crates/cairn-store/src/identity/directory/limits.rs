@@ -102,10 +102,15 @@ impl Directory {
         if suspension.is_some() {
             self.check_format_4("a tenant cannot be suspended").await?;
         }
-        let change = |limits: TenantLimitsRecord| match limits.termination {
-            Some(termination) if termination.has_begun && suspension.is_none() && holds(Rule::M7Resume) => Err(being_deleted()),
-            _ if suspension.is_none() => Ok(TenantLimitsRecord { suspension, termination: None, ..limits }),
-            _ => Ok(TenantLimitsRecord { suspension, ..limits }),
+        let change = |limits: TenantLimitsRecord| {
+            if suspension.is_some() {
+                return Ok(TenantLimitsRecord { suspension, ..limits });
+            }
+            let has_begun = limits.termination.is_some_and(|termination| termination.has_begun);
+            if has_begun && holds(Rule::M7Resume) {
+                return Err(being_deleted());
+            }
+            Ok(TenantLimitsRecord { suspension: None, termination: None, ..limits })
         };
         self.change_suspension(author, tenant, suspension, change).await
     }
@@ -119,8 +124,10 @@ impl Directory {
         let now = self.now().await?;
         let change = |limits: TenantLimitsRecord| {
             let has_begun = limits.termination.is_some_and(|earlier| earlier.has_begun);
+            // A deletion that has begun cannot be postponed, but an order without a grace period may repeat it.
+            let keeps_date = order.keeps_date || (has_begun && order.grace.is_zero());
             let due = match limits.termination {
-                Some(earlier) if order.keeps_date || (has_begun && order.grace.is_zero()) => earlier.due,
+                Some(earlier) if keeps_date => earlier.due,
                 _ if has_begun => return Err(being_deleted()),
                 _ => now.deadline(order.grace),
             };

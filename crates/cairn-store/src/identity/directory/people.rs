@@ -77,23 +77,27 @@ fn tenant_of(name: &str) -> Option<TenantId> {
 
 /// Returns all records of the one person who has this ID or name.
 async fn find(store: &Store, wanted: &str, only: Option<TenantId>) -> AdministrationResult<Vec<(String, PersonRecord)>> {
-    let mut all = records(store, only).await?;
-    let is_named =
+    let mut candidates = records(store, only).await?;
+    let is_wanted =
         |record: &PersonRecord| record.id == wanted || record.id.rsplit_once('~').is_some_and(|(name, _)| name == wanted);
-    let named: BTreeSet<_> = all.iter().filter(|(_, record)| is_named(record)).map(|(name, _)| name.clone()).collect();
-    // A record for the store joins those of one person.
-    let of_person = |(name, record): &(String, PersonRecord)| -> BTreeSet<String> {
-        record.tenants.iter().map(|(tenant, id)| PersonRecord::name(Some(*tenant), id)).chain([name.clone()]).collect()
-    };
-    let Some(own) = all.iter().map(of_person).filter(|own| !own.is_disjoint(&named)).max_by_key(BTreeSet::len) else {
+    let matching: BTreeSet<_> = candidates.iter().filter(|(_, record)| is_wanted(record)).map(|(name, _)| name.clone()).collect();
+    // The largest group that has a match is the whole person. A match outside it is another person.
+    let groups = candidates.iter().map(|(name, record)| linked_names(name, record));
+    let Some(own_names) = groups.filter(|group| !group.is_disjoint(&matching)).max_by_key(BTreeSet::len) else {
         return Err(Refusal::Missing.because(format!("there is no person {wanted:?}; see `cairn admin person list`")));
     };
-    if !named.is_subset(&own) {
+    if !matching.is_subset(&own_names) {
         let message = format!("several people are named {wanted:?}; give the whole ID from `cairn admin person list`");
         return Err(Refusal::Invalid.because(message));
     }
-    all.retain(|(name, _)| own.contains(name));
-    Ok(all)
+    candidates.retain(|(name, _)| own_names.contains(name));
+    Ok(candidates)
+}
+
+/// The name of a record and, if it is a record for the store, the names of the same person's records in tenants.
+fn linked_names(name: &str, record: &PersonRecord) -> BTreeSet<String> {
+    let in_tenants = record.tenants.iter().map(|(tenant, id)| PersonRecord::name(Some(*tenant), id));
+    in_tenants.chain([name.to_owned()]).collect()
 }
 
 impl Directory {
@@ -144,18 +148,31 @@ impl Directory {
                 |old| PersonRecord { access: None, is_store_administrator: false, removed: Some(now), last_sign_on: None, ..old };
             change(author, store, name, |old| old.map(cleared)).await?;
         }
+        let mut keys = self.all_keys(only).await?;
+        if is_confined {
+            keys.retain(|key| !is_root(key));
+        }
+        self.revoke_own_keys(author, &own, keys).await
+    }
+
+    /// Revokes those of `keys` that belong to the person with the records `own`, and reports the related keys that still work.
+    async fn revoke_own_keys(
+        &self,
+        author: &Author,
+        own: &[(String, PersonRecord)],
+        keys: Vec<AccessKeyInfo>,
+    ) -> AdministrationResult<RemovedPerson> {
         let is_theirs = |id: Option<&str>| own.iter().any(|(_, record)| Some(record.id.as_str()) == id);
         let id = own.first().map(|(_, record)| record.id.clone()).unwrap_or_default();
         let mut removed = RemovedPerson { id, ..RemovedPerson::default() };
-        let mut keys = self.all_keys(only).await?;
-        keys.retain(|key| !(is_confined && is_root(key)));
+        // A key that was created with another key has `key ID` as its creator.
         let made = keys.iter().filter(|key| is_theirs(key.details.origin.creator.as_deref()));
         let through_keys: BTreeSet<_> = made.map(|key| Some(format!("key {}", key.access_key_id))).collect();
         for key in keys {
             let origin = &key.details.origin;
             let is_session = key.access_key_id == key.account_name && is_theirs(Some(&key.account_name));
             if is_session && !key.enabled {
-                // It keeps the person from signing on.
+                // A disabled session key stays, because it keeps the person from signing on.
             } else if is_session || is_theirs(origin.person()) {
                 self.ensure_revoked(author, &key.access_key_id).await?;
                 removed.revoked.push(key.access_key_id);

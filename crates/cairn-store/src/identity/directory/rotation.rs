@@ -61,7 +61,10 @@ impl Directory {
         reachable.retain(|_, bucket| bucket.record.trashed.is_none());
 
         let mut grants = old.grants.clone();
-        grants.retain(|grant| !matches!(grant.scope, GrantScope::Bucket(id) if !reachable.contains_key(&id)));
+        grants.retain(|grant| match grant.scope {
+            GrantScope::Bucket(id) => reachable.contains_key(&id),
+            _ => true,
+        });
         if grants.is_empty() && !old.grants.is_empty() {
             return Err(refused("all buckets of the key were deleted"));
         }
@@ -95,15 +98,18 @@ impl Directory {
 
     /// The buckets that a key may use, with their settings. A bucket in the trash can return with its policy.
     async fn reachable_buckets(&self, key: &AccessKeyInfo) -> AdministrationResult<BTreeMap<BucketId, FoundBucket>> {
-        let named = key.grants.iter().map(|grant| if let GrantScope::Bucket(id) = grant.scope { Some(id) } else { None });
-        let mut ids = match named.collect::<Option<Vec<_>>>() {
-            Some(ids) if !ids.is_empty() => ids,
-            _ => {
-                let trashed = self.trash_of(key.tenant).await?;
-                let live = self.buckets(key.tenant).await?;
-                live.iter().map(|bucket| bucket.id).chain(trashed.iter().map(|bucket| bucket.id)).collect()
+        let mut ids = Vec::new();
+        for grant in &key.grants {
+            if let GrantScope::Bucket(id) = grant.scope {
+                ids.push(id);
             }
-        };
+        }
+        // A key with a wider grant, or without grants, may use any bucket of its tenant.
+        if ids.is_empty() || ids.len() < key.grants.len() {
+            let trashed = self.trash_of(key.tenant).await?;
+            let live = self.buckets(key.tenant).await?;
+            ids = live.iter().map(|bucket| bucket.id).chain(trashed.iter().map(|bucket| bucket.id)).collect();
+        }
         ids.sort_unstable();
         let mut found = BTreeMap::new();
         for of_database in ids.chunk_by(|first, second| first.database() == second.database()) {

@@ -95,32 +95,53 @@ impl Directory {
         .await?;
         for (tenant, id) in of_store.iter().flat_map(|record| &record.tenants) {
             let access = roles.iter().find(|(own, ..)| own == tenant).map(|(.., access)| *access);
-            let mut account = AccountId([0; 32]);
-            store.core.random.fill(&mut account.0);
-            let new = PersonRecord { id: id.clone(), account: Some(account), ..PersonRecord::default() };
-            let record = people::change(author, store, &PersonRecord::name(Some(*tenant), id), |old| {
-                if old.is_none() && access.is_none() {
-                    return None;
-                }
-                let record = old.unwrap_or_else(|| new.clone());
-                let last_sign_on = if access.is_some() { Some(now) } else { record.last_sign_on };
-                Some(PersonRecord {
-                    access,
-                    is_store_administrator: is_store_administrator && access.is_some(),
-                    last_sign_on,
-                    ..record
-                })
-            })
-            .await?;
-            // A session key from before format 4 has no cap. A disabled one must stay, or the next sign-on would replace it.
-            let Some(PersonRecord { id, .. }) = record else { continue };
-            let exceeds = |grant: &Grant| Some(grant.access) > access;
-            let session_key = store.access_key_info(&id).await?;
-            if session_key.is_some_and(|key| key.tenant == *tenant && key.enabled && key.grants.iter().any(exceeds)) {
-                self.ensure_revoked(author, &id).await?;
+            if let Some(record) = self.record_role(author, *tenant, id, access, is_store_administrator, now).await? {
+                self.revoke_session_key_above(author, *tenant, &record.id, access).await?;
             }
         }
         Ok(of_store)
+    }
+
+    /// Writes a person's role to their record for one tenant. Returns `None` if they have neither a role nor a record there.
+    async fn record_role(
+        &self,
+        author: &Author,
+        tenant: TenantId,
+        id: &str,
+        access: Option<Access>,
+        is_store_administrator: bool,
+        now: WallTime,
+    ) -> AdministrationResult<Option<PersonRecord>> {
+        let mut account = AccountId([0; 32]);
+        self.store.core.random.fill(&mut account.0);
+        let new = PersonRecord { id: id.to_owned(), account: Some(account), ..PersonRecord::default() };
+        let has_role = access.is_some();
+        people::change(author, &self.store, &PersonRecord::name(Some(tenant), id), |old| {
+            if old.is_none() && !has_role {
+                return None;
+            }
+            let record = old.unwrap_or_else(|| new.clone());
+            let last_sign_on = if has_role { Some(now) } else { record.last_sign_on };
+            Some(PersonRecord { access, is_store_administrator: is_store_administrator && has_role, last_sign_on, ..record })
+        })
+        .await
+    }
+
+    /// Revokes a person's session key if it allows more than `access`, because one from before format 4 has no cap. A disabled
+    /// key must stay, or the next sign-on would replace it.
+    async fn revoke_session_key_above(
+        &self,
+        author: &Author,
+        tenant: TenantId,
+        id: &str,
+        access: Option<Access>,
+    ) -> AdministrationResult<()> {
+        let exceeds = |grant: &Grant| Some(grant.access) > access;
+        let session_key = self.store.access_key_info(id).await?;
+        if session_key.is_some_and(|key| key.tenant == tenant && key.enabled && key.grants.iter().any(exceeds)) {
+            self.ensure_revoked(author, id).await?;
+        }
+        Ok(())
     }
 
     /// Creates a person's account and session key if they are missing. A key with other access is replaced, which ends its

@@ -112,15 +112,8 @@ impl Deletion {
         order: Termination,
     ) -> AdministrationResult<bool> {
         if !order.has_begun {
-            let termination = Some(Termination { has_begun: true, ..order });
-            let begun = TenantLimitsRecord { suspension: Some(Suspension::Full), termination, ..limits };
-            // Either this or a resumption succeeds.
-            let condition = if holds(Rule::M7Begin) { SettingCondition::Equals(limits.encode()) } else { SettingCondition::None };
-            return match directory.store.put_setting(Author::TERMINATION, &TenantLimitsRecord::name(id), &begun, condition).await
-            {
-                Ok(()) | Err(StoreError::PreconditionFailed) => Ok(true),
-                Err(error) => Err(error.into()),
-            };
+            begin_deletion(directory, id, limits, order).await?;
+            return Ok(true);
         }
         if let Some(tenant) = directory.store.tenant(id).await? {
             let new = || Attempt { ordered: order.ordered, began: Instant::now(), positions: BTreeMap::new(), repeat_at: None };
@@ -131,25 +124,37 @@ impl Deletion {
                 None => {}
             }
             let lifts_locks = order.lifts_locks || !holds(Rule::M7Locks);
-            if !delete_buckets(directory, &self.context, &tenant, lifts_locks, &mut attempt.positions).await? {
+            let are_buckets_gone = delete_buckets(directory, &self.context, &tenant, lifts_locks, &mut attempt.positions).await?;
+            if !are_buckets_gone {
                 let has_more = attempt.positions.values().any(Option::is_some);
                 let wait = (attempt.began.elapsed() * LOCKED_WAIT_FACTOR).min(LOCKED_WAIT_MAX);
                 attempt.repeat_at = if has_more { None } else { Some(Instant::now() + wait) };
                 return Ok(has_more);
             }
             if !holds(Rule::M7Last) {
-                directory
-                    .store
-                    .delete_setting::<TenantLimitsRecord>(
-                        Author::TERMINATION,
-                        &TenantLimitsRecord::name(id),
-                        SettingCondition::None,
-                    )
-                    .await?;
+                delete_limits(directory, id).await?;
             }
             delete_identities(directory, &tenant).await?;
         }
-        delete_settings(directory, id).await.map(|()| false)
+        delete_settings(directory, id).await?;
+        Ok(false)
+    }
+}
+
+/// Marks the deletion as begun and suspends the tenant, unless its limits have changed since they were read.
+async fn begin_deletion(
+    directory: &Directory,
+    id: TenantId,
+    limits: TenantLimitsRecord,
+    order: Termination,
+) -> AdministrationResult<()> {
+    let termination = Some(Termination { has_begun: true, ..order });
+    let begun = TenantLimitsRecord { suspension: Some(Suspension::Full), termination, ..limits };
+    // Either this or a resumption succeeds.
+    let condition = if holds(Rule::M7Begin) { SettingCondition::Equals(limits.encode()) } else { SettingCondition::None };
+    match directory.store.put_setting(Author::TERMINATION, &TenantLimitsRecord::name(id), &begun, condition).await {
+        Ok(()) | Err(StoreError::PreconditionFailed) => Ok(()),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -306,7 +311,11 @@ async fn delete_settings(directory: &Directory, tenant: TenantId) -> Administrat
     store
         .delete_setting::<PublicBlockRecord>(Author::TERMINATION, &PublicBlockRecord::name(Some(tenant)), SettingCondition::None)
         .await?;
-    Ok(store
-        .delete_setting::<TenantLimitsRecord>(Author::TERMINATION, &TenantLimitsRecord::name(tenant), SettingCondition::None)
-        .await?)
+    delete_limits(directory, tenant).await
+}
+
+/// Deletes a tenant's limits, and with them the termination.
+async fn delete_limits(directory: &Directory, tenant: TenantId) -> AdministrationResult<()> {
+    let name = TenantLimitsRecord::name(tenant);
+    Ok(directory.store.delete_setting::<TenantLimitsRecord>(Author::TERMINATION, &name, SettingCondition::None).await?)
 }

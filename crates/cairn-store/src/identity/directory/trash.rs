@@ -157,16 +157,7 @@ impl Directory {
     ) -> AdministrationResult<Bucket> {
         let mut trashed = self.find_in_trash(id).await?;
         let tenant = selected_tenant(&self.store, tenant).await?;
-        let has_tenant = trashed.id.database() == 0 || self.store.tenant(trashed.tenant).await?.is_some();
-        match &tenant {
-            Some(tenant) if !has_tenant && !actor.is_confined() => trashed.tenant = tenant.id,
-            Some(tenant) if tenant.id != trashed.tenant => return Err(unknown(id)),
-            None if !has_tenant => {
-                return Err(Refusal::Invalid.because("the bucket's tenant does not exist; choose one with --tenant"));
-            }
-            _ if trashed.is_nameless && actor.is_confined() => return Err(unknown(id)),
-            _ => {}
-        }
+        trashed.tenant = self.receiving_tenant(id, &trashed, tenant.as_ref(), actor).await?;
         let bucket = trashed.id;
         let terms = if actor.is_confined() { self.terms_after_restoring(&trashed).await? } else { TrashRecord::default() };
         self.check_not_being_deleted(trashed.tenant).await?;
@@ -174,15 +165,10 @@ impl Directory {
             self.check_bucket_quota(&tenant).await?;
             self.check_size_quota(&tenant, bucket).await?;
         }
-        if name.as_ref().is_some_and(|name| *name != trashed.name)
-            && let Ok(Some(record)) = self.objects.bucket_config(bucket).await?.get::<PolicyRecord>()
-            && Policy::parse(&record.text, PolicyKind::Bucket).is_ok_and(|policy| policy.depends_on_bucket_name())
-        {
-            return Err(Refusal::Invalid.because(
-                "the bucket's policy matches its name with a wildcard, so a Deny could stop applying under another name. \
-             Restore it under its old name.",
-            ));
+        if name.as_ref().is_some_and(|name| *name != trashed.name) {
+            self.check_renaming(bucket).await?;
         }
+        // Only the first database has the accounts, so the owner of a bucket in another one may be gone.
         if bucket.database() != 0
             && self.store.account(trashed.owner).await?.is_none_or(|owner| owner.tenant != trashed.tenant)
             && let Some(tenant) = self.store.tenant(trashed.tenant).await?
@@ -205,6 +191,45 @@ impl Directory {
             self.set_restored_terms(author, &restored, terms).await?;
         }
         Ok(restored)
+    }
+
+    /// Returns the tenant that gets a restored bucket: its own, or else the one that a store administrator has selected.
+    async fn receiving_tenant(
+        &self,
+        id: &str,
+        trashed: &TrashedBucket,
+        selected: Option<&Tenant>,
+        actor: &Actor,
+    ) -> AdministrationResult<TenantId> {
+        let has_tenant = trashed.id.database() == 0 || self.store.tenant(trashed.tenant).await?.is_some();
+        if !has_tenant {
+            let Some(selected) = selected else {
+                return Err(Refusal::Invalid.because("the bucket's tenant does not exist; choose one with --tenant"));
+            };
+            if !actor.is_confined() {
+                return Ok(selected.id);
+            }
+        }
+        let is_of_other_tenant = selected.is_some_and(|selected| selected.id != trashed.tenant);
+        let is_hidden = trashed.is_nameless && actor.is_confined();
+        if is_of_other_tenant || is_hidden {
+            return Err(unknown(id));
+        }
+        Ok(trashed.tenant)
+    }
+
+    /// Fails if the bucket's policy would mean something else under another name.
+    async fn check_renaming(&self, bucket: BucketId) -> AdministrationResult<()> {
+        let config = self.objects.bucket_config(bucket).await?;
+        if let Ok(Some(record)) = config.get::<PolicyRecord>()
+            && Policy::parse(&record.text, PolicyKind::Bucket).is_ok_and(|policy| policy.depends_on_bucket_name())
+        {
+            return Err(Refusal::Invalid.because(
+                "the bucket's policy matches its name with a wildcard, so a Deny could stop applying under another name. \
+                 Restore it under its old name.",
+            ));
+        }
+        Ok(())
     }
 
     /// The history is kept by name, so the entry under each of two names points to the other.
