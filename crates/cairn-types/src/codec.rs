@@ -130,7 +130,9 @@ pub(crate) fn read_added<T: Field + Default + PartialEq>(from: &mut Bytes) -> Re
     if from.is_empty() {
         return Ok(T::default());
     }
-    Some(T::read(from)?).filter(|value| !is_default(value)).ok_or(Problem::Long)
+    let value = T::read(from)?;
+    // A default value is never written, so it would be a non-canonical encoding.
+    if is_default(&value) { Err(Problem::Long) } else { Ok(value) }
 }
 
 /// Implements [`Record`] for a [`Field`] that has only format 1.

@@ -86,11 +86,14 @@ impl FailoverRecord {
     /// vote, or a fence.
     #[must_use]
     pub fn with_vote(&self, zone: &str, pod: &str, address: IpAddr, timeline: Timeline) -> Option<Self> {
+        if self.fence().is_some() {
+            return None;
+        }
         let primary = [(POD, pod.to_owned()), (ADDRESS, address.to_string()), (TIMELINE, timeline.text())];
         let is_same = primary.iter().all(|(key, value)| self.get(key) == Some(value));
         let mut data = if is_same { self.0.clone() } else { primary.map(|(key, value)| (key.to_owned(), value)).into() };
         let is_new = data.insert(format!("{VOTE}{zone}"), "true".to_owned()).is_none();
-        (is_new && self.fence().is_none()).then_some(Self(data))
+        if is_new { Some(Self(data)) } else { None }
     }
 
     /// Adds the standbys' highest WAL position to a zone's vote (P13).

@@ -178,10 +178,10 @@ impl LifecycleRecord {
                     furthest_due(&rule.noncurrent_transitions, is_due)
                 }
             };
-            if let (Some(target), Some(present)) = (target, furthest)
-                && rank(target) > rank(present)
-                && (length >= TRANSITION_BYTES_MIN || rule.filter.has_size() || (self.minimum_size_varies && target.is_archive()))
-            {
+            let Some(target) = target else { continue };
+            let is_further = furthest.is_some_and(|present| rank(target) > rank(present));
+            let allows_any_size = rule.filter.has_size() || (self.minimum_size_varies && target.is_archive());
+            if is_further && (length >= TRANSITION_BYTES_MIN || allows_any_size) {
                 furthest = Some(target);
             }
         }

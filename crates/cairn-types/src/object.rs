@@ -306,7 +306,10 @@ impl ETag {
             None => (text, 0),
             Some((digest, count)) => {
                 let canonical = !count.starts_with('0') && count.bytes().all(|byte| byte.is_ascii_digit());
-                (digest, if canonical { count.parse().ok()? } else { return None })
+                if !canonical {
+                    return None;
+                }
+                (digest, count.parse().ok()?)
             }
         };
         Some(Self { digest: parse_hexadecimal(digest)?, part_count })

@@ -14,22 +14,29 @@ impl CorsRecord {
     }
 }
 
+/// Splits a pattern after its scheme. `None` if it has no scheme, and no wildcard that can stand for the end of one.
+fn scheme_and_authority(pattern: &str) -> Option<(&str, &str)> {
+    if let Some(parts) = pattern.split_once("://") {
+        return Some(parts);
+    }
+    let (start, end) = pattern.split_once('*')?;
+    let is_start_of_scheme = start.chars().all(|c| c.is_ascii_lowercase() || c == '-') || start == "http:" || start == "https:";
+    if !is_start_of_scheme {
+        return None;
+    }
+    let authority = if end.is_empty() { "*" } else { end.strip_prefix("//").unwrap_or(end) };
+    Some(("*", authority))
+}
+
 fn advice(pattern: &str) -> Option<&'static str> {
     const NO_SCHEME: &str = "Start it with its scheme, such as https://";
     if pattern.contains([' ', ',', ';', '\t', '\n']) {
         return Some("Give each origin its own entry, without spaces");
     }
-    let (scheme, authority) = match pattern.split_once("://").or_else(|| pattern.split_once('*')) {
-        None if pattern == "null" => return None,
-        Some(parts) if pattern.contains("://") => parts,
-        // The wildcard must stand for the end of the scheme.
-        Some((start, end))
-            if start.chars().all(|c| c.is_ascii_lowercase() || c == '-') || start == "http:" || start == "https:" =>
-        {
-            ("*", if end.is_empty() { "*" } else { end.strip_prefix("//").unwrap_or(end) })
-        }
-        _ => return Some(NO_SCHEME),
-    };
+    if pattern == "null" {
+        return None;
+    }
+    let Some((scheme, authority)) = scheme_and_authority(pattern) else { return Some(NO_SCHEME) };
     let port = authority.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.contains([']', '*']));
     let is_web = matches!(scheme, "http" | "https") || scheme.contains('*');
     Some(if scheme.is_empty() {

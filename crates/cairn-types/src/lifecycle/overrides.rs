@@ -59,7 +59,7 @@ impl<'a> Filter<'a> {
         }
         let overlaps = self.sizes.start.max(other.sizes.start) < self.sizes.end.min(other.sizes.end)
             && (self.prefix.starts_with(other.prefix) || other.prefix.starts_with(self.prefix));
-        overlaps.then_some(shared)
+        if overlaps { Some(shared) } else { None }
     }
 
     /// `None` if the other rule has no version in common with this one, or is an exception to it.
@@ -71,8 +71,9 @@ impl<'a> Filter<'a> {
                 && wide.sizes.start <= narrow.sizes.start
                 && wide.sizes.end >= narrow.sizes.end
         };
-        let rival = Rival { rule: other.rule, covers: covers(other, self) };
-        (rival.covers || !covers(self, other)).then_some(rival)
+        let is_covered = covers(other, self);
+        let is_exception = !is_covered && covers(self, other);
+        if is_exception { None } else { Some(Rival { rule: other.rule, covers: is_covered }) }
     }
 }
 
@@ -190,6 +191,7 @@ impl LifecycleRecord {
     }
 }
 
+/// Warns of the rival whose deletion overrides an action. It prefers one that overrides it for all versions, then the earliest.
 fn overridden(rule: &LifecycleRule, due: Due, is_transition: bool, rivals: &[Rival<'_>]) -> Option<LifecycleOverride> {
     let is_total = |other: &Rival<'_>, deletion| other.covers && !due.can_precede(deletion);
     let deletions = rivals.iter().filter_map(|other| Some((other, due.deletion_in(other.rule)?)));
@@ -211,7 +213,7 @@ fn overridden(rule: &LifecycleRule, due: Due, is_transition: bool, rivals: &[Riv
     let is_futile_expiry = !is_transition && is_total(other, deletion);
     Some(LifecycleOverride {
         rule_id: Some(rule.id.clone()),
-        futile_expiry: is_futile_expiry.then_some(target),
+        futile_expiry: if is_futile_expiry { Some(target) } else { None },
         message: format!("The lifecycle rule {} is overridden by the rule {}: {effect}.", name(rule), name(other.rule)),
     })
 }

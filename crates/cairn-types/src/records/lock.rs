@@ -109,7 +109,8 @@ impl Retention {
     /// stored one has that form and is noticeably early.
     pub(super) fn corrected_date(self, written: Now) -> Option<WallTime> {
         let period = CatalogTime(self.until.0).since(written.catalog);
-        ((Now::TOLERANCE..=DOWNTIME_MAX).contains(&written.lag()) && is_whole_days(period)).then(|| written.wall.after(period))
+        let is_early = (Now::TOLERANCE..=DOWNTIME_MAX).contains(&written.lag());
+        if is_early && is_whole_days(period) { Some(written.wall.after(period)) } else { None }
     }
 }
 

@@ -112,8 +112,15 @@ impl Field for ByClass {
     fn read(from: &mut Bytes) -> Result<Self, Problem> {
         let bits = u8::read(from)?;
         let mut all = Self::default();
-        for (_, number) in all.0.iter_mut().enumerate().filter(|(class, _)| bits >> class & 1 == 1) {
-            *number = Some(u64::read(from)?).filter(|number| *number > 0).ok_or(Problem::Value("a storage class"))?;
+        for (class, number) in all.0.iter_mut().enumerate() {
+            if (bits >> class) & 1 == 0 {
+                continue;
+            }
+            *number = u64::read(from)?;
+            // A class with zero has no bit.
+            if *number == 0 {
+                return Err(Problem::Value("a storage class"));
+            }
         }
         Ok(all)
     }
@@ -176,8 +183,11 @@ impl MeterRecord {
     /// What store format 4 has added: to each period, unless all have nothing, and to the sample.
     fn added(&self) -> (Vec<(u64, OtherBytes)>, OtherBytes) {
         let periods = self.periods.iter().map(|(_, meter)| (meter.traffic.bytes_replicated, meter.other_byte_hours));
-        let periods = Some(periods.collect::<Vec<_>>()).filter(|all| !all.iter().all(is_default));
-        (periods.unwrap_or_default(), self.sample.unwrap_or_default().other)
+        let mut periods: Vec<_> = periods.collect();
+        if periods.iter().all(is_default) {
+            periods.clear();
+        }
+        (periods, self.sample.unwrap_or_default().other)
     }
 }
 

@@ -156,16 +156,14 @@ impl<'a> Candidate<'a> {
             return Some(ReplicationStatus::Replica);
         }
         let rules = rules?;
-        Some(match self.replica() {
-            Some(ReplicaRecord::Sent { epoch, digest, failure, .. }) if (*epoch, *digest) == (rules.epoch(), self.digest()) => {
-                if failure.is_some() {
-                    ReplicationStatus::Failed
-                } else {
-                    ReplicationStatus::Completed
-                }
-            }
-            _ => ReplicationStatus::Pending,
-        })
+        let Some(ReplicaRecord::Sent { epoch, digest, failure, .. }) = self.replica() else {
+            return Some(ReplicationStatus::Pending);
+        };
+        let is_attempt_current = *epoch == rules.epoch() && *digest == self.digest();
+        if !is_attempt_current {
+            return Some(ReplicationStatus::Pending);
+        }
+        Some(if failure.is_some() { ReplicationStatus::Failed } else { ReplicationStatus::Completed })
     }
 }
 
