@@ -111,6 +111,27 @@ impl Episode {
         }
     }
 
+    fn add_timely(&mut self, now: Instant) {
+        self.score -= 1;
+        self.sampled = now;
+        self.next_test = now + TEST_INTERVAL_MIN;
+    }
+
+    /// `timely` is the current [`DiskTimings::timely`].
+    fn add_late(&mut self, late: Late, is_overdue: bool, timely: u64, now: Instant) {
+        self.score = (self.score + 1 + u8::from(is_overdue)).min(SCORE_MAX);
+        // A timely request since the last late one shows that not all disks are delayed.
+        if self.timely != timely {
+            self.timely = timely;
+            self.confirmations = self.confirmations.saturating_add(1);
+        }
+        self.is_avoided |= self.score >= AVOIDED_FROM;
+        self.is_reported |= self.score == SCORE_MAX && self.confirmations >= CONFIRMATIONS && now - self.began >= REPORTED_AFTER;
+        self.last = late;
+        self.sampled = now;
+        self.next_test = now + if self.is_reported { TEST_INTERVAL_MAX } else { TEST_INTERVAL_MIN };
+    }
+
     fn is_current(&self) -> bool {
         self.score > 0 && self.sampled.elapsed() < KNOWN_FOR
     }
@@ -196,7 +217,10 @@ impl DiskHealth {
 
     /// Records that the disk has not responded to a request that had no [`Timer`].
     pub fn timed_out(self: &Arc<Self>, disk: &str, began: Instant) {
-        self.begin(disk, Operation::Write, 0).began = began;
+        let mut timer = self.begin(disk, Operation::Write, 0);
+        timer.began = began;
+        // This records it as a request that has not succeeded.
+        drop(timer);
     }
 
     fn floor(&self, operation: Operation) -> Duration {
@@ -234,24 +258,13 @@ impl DiskHealth {
         let Some(late) = late else {
             state.timely += 1;
             if let Some(episode) = &mut track.episode {
-                episode.score -= 1;
-                episode.sampled = now;
-                episode.next_test = now + TEST_INTERVAL_MIN;
+                episode.add_timely(now);
             }
             return;
         };
         let episode = track.episode.get_or_insert_with(|| Episode::new(late, state.timely, now));
         let is_overdue = time > (late.usual * SLOWER_TIMES).max(floor) * 2;
-        episode.score = (episode.score + 1 + u8::from(is_overdue)).min(SCORE_MAX);
-        if std::mem::replace(&mut episode.timely, state.timely) != state.timely {
-            episode.confirmations = episode.confirmations.saturating_add(1);
-        }
-        episode.is_avoided |= episode.score >= AVOIDED_FROM;
-        episode.is_reported |=
-            episode.score == SCORE_MAX && episode.confirmations >= CONFIRMATIONS && now - episode.began >= REPORTED_AFTER;
-        episode.last = late;
-        episode.sampled = now;
-        episode.next_test = now + if episode.is_reported { TEST_INTERVAL_MAX } else { TEST_INTERVAL_MIN };
+        episode.add_late(late, is_overdue, state.timely, now);
     }
 
     /// Whether reads and writes should prefer other disks.

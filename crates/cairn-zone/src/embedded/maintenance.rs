@@ -273,29 +273,15 @@ impl Maintenance {
         if self.shared.check_online().is_err() {
             return;
         }
-        let corrupt = std::mem::take(&mut *self.shared.corrupt_indexes.lock());
-        for segment in corrupt.into_iter().filter_map(|generation| self.shared.segment(generation)) {
-            if segment.check() != Check::Passed {
-                continue;
-            }
-            let rebuilt = async {
-                let file = self.shared.file(&segment).await?;
-                lookup::rebuild(&self.shared, &segment, &*file).await
-            };
-            match rebuilt.await {
-                Ok(()) => self.unsealed.push(segment),
-                Err(error) => tracing::warn!(%error, segment = segment.generation, "cannot rebuild a corrupt segment index"),
-            }
-        }
+        self.rebuild_corrupt_indexes().await;
         for segment in std::mem::take(&mut self.unsealed) {
-            if let Err(error) = self.seal(&segment).await {
-                if !is_full(&error) {
+            match self.seal(&segment).await {
+                Ok(()) => self.unlisted += 1,
+                Err(error) if is_full(&error) => self.unsealed.push(segment.clone()),
+                Err(error) => {
                     self.shared.go_offline(format!("sealing a segment failed: {error}"));
                     return;
                 }
-                self.unsealed.push(segment.clone());
-            } else {
-                self.unlisted += 1;
             }
             if segment.inner.lock().live.count == 0 {
                 self.all_dead.push(segment);
@@ -315,6 +301,24 @@ impl Maintenance {
         if summary::is_due(&self.shared, self.unlisted) {
             self.unlisted = 0;
             summary::save(&self.shared).await;
+        }
+    }
+
+    /// Rebuilds in memory the indexes that readers have found corrupt, and queues their segments for sealing.
+    async fn rebuild_corrupt_indexes(&mut self) {
+        let corrupt = std::mem::take(&mut *self.shared.corrupt_indexes.lock());
+        for segment in corrupt.into_iter().filter_map(|generation| self.shared.segment(generation)) {
+            if segment.check() != Check::Passed {
+                continue;
+            }
+            let rebuilt = async {
+                let file = self.shared.file(&segment).await?;
+                lookup::rebuild(&self.shared, &segment, &*file).await
+            };
+            match rebuilt.await {
+                Ok(()) => self.unsealed.push(segment),
+                Err(error) => tracing::warn!(%error, segment = segment.generation, "cannot rebuild a corrupt segment index"),
+            }
         }
     }
 
@@ -471,29 +475,34 @@ impl Maintenance {
         if let Err(error) = shared.sync_segment(&segment, &*file).await {
             return Err(shared.go_offline(format!("syncing a deletion failed: {error}")));
         }
-        let mut bytes = 0;
-        {
-            let mut inner = segment.inner.lock();
-            for payload_length in marks.counted.iter().filter_map(|offset| marks.marked.get(offset).copied()) {
-                bytes += u64::from(payload_length);
-                inner.live.subtract(payload_length);
-            }
-            if let Index::Memory(entries) = &mut inner.index {
-                for offset in marks.marked.keys() {
-                    if let Ok(at) = entries.binary_search_by_key(offset, |entry| entry.offset)
-                        && let Some(entry) = entries.get_mut(at)
-                    {
-                        entry.state = RecordState::Dead;
-                    }
-                }
-            }
-        }
-        shared.chunks.fetch_sub(marks.counted.len() as u64, Ordering::Relaxed);
-        shared.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        apply_marks(shared, &segment, &marks);
         // Readers that started earlier now recheck the header. Only after this may the payload be punched.
         segment.advance_epoch();
         Ok(Some(MarkedSegment { segment, file, marks }))
     }
+}
+
+/// Updates the counts and the index in memory, once the marks are durable.
+fn apply_marks(shared: &Shared, segment: &Segment, marks: &Marks) {
+    let mut bytes = 0;
+    {
+        let mut inner = segment.inner.lock();
+        for payload_length in marks.counted.iter().filter_map(|offset| marks.marked.get(offset).copied()) {
+            bytes += u64::from(payload_length);
+            inner.live.subtract(payload_length);
+        }
+        if let Index::Memory(entries) = &mut inner.index {
+            for offset in marks.marked.keys() {
+                if let Ok(at) = entries.binary_search_by_key(offset, |entry| entry.offset)
+                    && let Some(entry) = entries.get_mut(at)
+                {
+                    entry.state = RecordState::Dead;
+                }
+            }
+        }
+    }
+    shared.chunks.fetch_sub(marks.counted.len() as u64, Ordering::Relaxed);
+    shared.bytes.fetch_sub(bytes, Ordering::Relaxed);
 }
 
 /// Marks one record as deleted after verifying its identity (B7). A record that is already marked is marked again. After a crash

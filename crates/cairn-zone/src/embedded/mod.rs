@@ -290,6 +290,14 @@ impl EmbeddedZone {
         receiver.await.map_err(|_| closed())
     }
 
+    /// The check of the segment that has this locator's record. `None` if no segment has it.
+    fn check_of_holder(&self, locator: &Locator) -> Option<Check> {
+        let address = RecordAddress::decode(locator)?;
+        let segment = self.shared.segment(address.generation)?;
+        let has_record = self.shared.may_be_in(&segment, &address) && segment.inner.lock().has_record(address.offset);
+        if has_record { Some(segment.check()) } else { None }
+    }
+
     async fn read_range(&self, locator: &Locator, id: ChunkId, offset: u64, length: usize) -> Result<Bytes, ZoneError> {
         if !self.is_read_only() {
             self.senders()?;
@@ -364,12 +372,7 @@ impl Zone for EmbeddedZone {
 
     fn copy_state(&self, locator: &Locator) -> CopyState {
         let is_checked = self.shared.progress.is_complete();
-        let holder = RecordAddress::decode(locator).and_then(|address| {
-            let segment = self.shared.segment(address.generation)?;
-            let holds = self.shared.may_be_in(&segment, &address) && segment.inner.lock().has_record(address.offset);
-            holds.then(|| segment.check())
-        });
-        match holder {
+        match self.check_of_holder(locator) {
             Some(Check::Passed) if self.is_read_only() => CopyState::Retired,
             Some(Check::Passed) => CopyState::Present,
             None if self.is_read_only() => CopyState::Unavailable,

@@ -53,6 +53,25 @@ pub(super) struct Start {
     pub(super) unpunched: VecDeque<Arc<Segment>>,
 }
 
+impl Start {
+    /// Counts a segment's live chunks, and queues it for the maintenance that it needs.
+    fn add(&mut self, segment: &Arc<Segment>) {
+        let inner = segment.inner.lock();
+        self.shared.chunks.fetch_add(inner.live.count, Ordering::Relaxed);
+        self.shared.bytes.fetch_add(inner.live.bytes, Ordering::Relaxed);
+        if matches!(inner.index, Index::Memory(_)) && !inner.is_corrupt {
+            self.unsealed.push(segment.clone());
+        }
+        if inner.check == Check::Pending {
+            self.unchecked.push(segment.clone());
+        } else if inner.live.count == 0 && !inner.is_corrupt {
+            self.all_dead.push(segment.clone());
+        } else if inner.has_dead() {
+            self.unpunched.push_back(segment.clone());
+        }
+    }
+}
+
 /// The files by kind, and what to keep of them.
 struct Decision {
     /// Sorted by generation.
@@ -189,10 +208,7 @@ pub(super) async fn open(opening: Opening, progress: Arc<Progress>) -> Result<Re
         environment.disk.remove_file(&shared.path(slot)).await?;
     }
     for (slot, header) in retired {
-        // After a failed sync the header may exist only in the page cache. Deletions are acknowledged based on it, so rewrite it.
-        let file = shared.file_if(slot, |found| found.generation == header.generation).await?;
-        file.write_at(0, &[Bytes::from(header.encode_block())]).await?;
-        shared.sync(&*file).await?;
+        rewrite_retired_header(&shared, slot, header).await?;
     }
     let mut start = Start {
         corruption,
@@ -210,21 +226,7 @@ pub(super) async fn open(opening: Opening, progress: Arc<Progress>) -> Result<Re
     };
     for (candidate, kept) in candidates.into_iter().zip(kept) {
         let segment = Arc::new(adopt(&start.shared, &candidate, kept).await?);
-        {
-            let inner = segment.inner.lock();
-            start.shared.chunks.fetch_add(inner.live.count, Ordering::Relaxed);
-            start.shared.bytes.fetch_add(inner.live.bytes, Ordering::Relaxed);
-            if matches!(inner.index, Index::Memory(_)) && !inner.is_corrupt {
-                start.unsealed.push(segment.clone());
-            }
-            if inner.check == Check::Pending {
-                start.unchecked.push(segment.clone());
-            } else if inner.live.count == 0 && !inner.is_corrupt {
-                start.all_dead.push(segment.clone());
-            } else if inner.has_dead() {
-                start.unpunched.push_back(segment.clone());
-            }
-        }
+        start.add(&segment);
         table.segments.insert(segment.generation, segment);
     }
     *start.shared.table.write() = table;
@@ -252,6 +254,14 @@ async fn prepare_directory(environment: &Environment, directory: &Path) -> Resul
     if let Some(parent) = directory.parent() {
         environment.disk.sync_directory(parent).await?;
     }
+    Ok(())
+}
+
+/// After a failed sync the header may exist only in the page cache, and deletions are acknowledged based on it.
+async fn rewrite_retired_header(shared: &Shared, slot: u32, header: SegmentHeader) -> Result<(), OpenError> {
+    let file = shared.file_if(slot, |found| found.generation == header.generation).await?;
+    file.write_at(0, &[Bytes::from(header.encode_block())]).await?;
+    shared.sync(&*file).await?;
     Ok(())
 }
 

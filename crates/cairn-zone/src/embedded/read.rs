@@ -63,6 +63,28 @@ fn check(record: &Record, address: RecordAddress, id: ChunkId) -> Result<(), Zon
     if record.state == RecordState::Dead { Err(ZoneError::NotFound) } else { Ok(()) }
 }
 
+/// Reads the header of the record at `record_offset`. If the wanted range of its chunk ends near the start, it also returns the
+/// record's bytes up to that end.
+async fn read_header(
+    shared: &Shared,
+    segment: &Arc<Segment>,
+    file: &dyn File,
+    record_offset: u64,
+    offset: u64,
+    length: usize,
+) -> std::io::Result<(Option<Record>, Option<Bytes>)> {
+    let span = usize::try_from(offset).unwrap_or(usize::MAX).saturating_add(length).saturating_add(RECORD_HEADER_BYTES);
+    if span > ONE_READ_BYTES_MAX {
+        return Ok((lookup::record(shared, segment, file, record_offset).await?, None));
+    }
+    let bytes = file.read_at(record_offset, span).await?;
+    let record = match lookup::parse(segment, record_offset, &bytes) {
+        Some(record) if record.state != RecordState::Unknown => Some(record),
+        _ => lookup::record_by_index(shared, segment, file, record_offset).await?,
+    };
+    Ok((record, Some(bytes)))
+}
+
 #[allow(clippy::too_many_arguments, reason = "a step of `read`, separate because it has two kinds of errors")]
 async fn read_verified(
     shared: &Shared,
@@ -76,33 +98,16 @@ async fn read_verified(
 ) -> std::io::Result<Result<Bytes, ZoneError>> {
     let key = (address.generation, address.offset);
     let cached = shared.headers.lock().get(&key).copied().filter(|(verified_in, _)| *verified_in == epoch);
-    let mut both = None;
-    let record = if let Some((_, record)) = cached {
-        record
-    } else {
-        let span = usize::try_from(offset).ok().and_then(|start| start.checked_add(length)?.checked_add(RECORD_HEADER_BYTES));
-        let found = match span.filter(|span| *span <= ONE_READ_BYTES_MAX) {
-            Some(span) => {
-                let bytes = file.read_at(address.offset, span).await?;
-                let found = lookup::parse(segment, address.offset, &bytes).filter(|record| record.state != RecordState::Unknown);
-                both = Some(bytes);
-                match found {
-                    Some(record) => Some(record),
-                    None => lookup::record_by_index(shared, segment, file, address.offset).await?,
-                }
-            }
-            None => lookup::record(shared, segment, file, address.offset).await?,
-        };
-        let Some(record) = found else {
-            return Ok(Err(ZoneError::NotFound));
-        };
-        record
+    let (record, with_header) = match cached {
+        Some((_, record)) => (Some(record), None),
+        None => read_header(shared, segment, file, address.offset, offset, length).await?,
     };
+    let Some(record) = record else { return Ok(Err(ZoneError::NotFound)) };
     if let Err(error) = check(&record, address, id) {
         return Ok(Err(error));
     }
-    let end = offset.checked_add(length as u64).filter(|end| *end <= u64::from(record.payload_length));
-    if end.is_none() {
+    let is_within_chunk = offset.checked_add(length as u64).is_some_and(|end| end <= u64::from(record.payload_length));
+    if !is_within_chunk {
         return Ok(Err(ZoneError::Refused(format!(
             "{length} bytes at offset {offset} exceed the chunk's length of {}",
             record.payload_length
@@ -116,8 +121,8 @@ async fn read_verified(
         && record.payload_length >= DIRECT_CHUNK_BYTES_MIN
         && !shared.is_recent(address.generation)
         && shared.recent_reads.is_first(address, offset + length as u64);
-    let bytes = match both {
-        Some(both) => both.slice(both.len().min(start as usize)..),
+    let bytes = match with_header {
+        Some(bytes) => bytes.slice(bytes.len().min(start as usize)..),
         None if is_direct => file.read_direct_at(address.offset.saturating_add(start), length).await?,
         None => file.read_at(address.offset.saturating_add(start), length).await?,
     };

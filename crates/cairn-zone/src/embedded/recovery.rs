@@ -15,7 +15,7 @@ use std::ops::RangeInclusive;
 
 use super::format::{BLOCK_BYTES, Entry, RecordState, blocks_up};
 use super::inspect::{Candidate, Content};
-use super::scan::read_intact;
+use super::scan::{SegmentScan, read_intact};
 use super::shared::file_name;
 use super::{Corruption, OpenError};
 
@@ -53,7 +53,9 @@ pub(super) async fn recover(
     let known = candidates.iter().map(|candidate| candidate.known_durable()).max().unwrap_or(0).max(recorded);
     let mut corruption = Vec::new();
     let mut kept = Vec::new();
+    // The highest position that the files account for.
     let mut found = 0;
+    // The sequence that continues the last batch before a crash.
     let mut tail_next = known.saturating_add(1);
     for (at, candidate) in candidates.iter().enumerate() {
         let later = candidates.get(at + 1);
@@ -104,19 +106,7 @@ pub(super) async fn recover(
         let last = entries.last().map_or(base, |entry| entry.sequence);
         found = found.max(last);
         let data_end = entries.last().map_or(BLOCK_BYTES, Entry::record_end);
-        // The end of a generation is known only if the next generation directly follows it.
-        let follows = later.is_some_and(|later| later.header.generation == candidate.header.generation.saturating_add(1));
-        let lost_end = if follows {
-            (!scan.sealed && last < limit).then(|| last.saturating_add(1)..=limit)
-        } else if later.is_none() && last < recorded && scan.recognisable {
-            let missing = last.saturating_add(1)..=recorded;
-            // Each record takes at least a block. Records that do not fit in the file were never in it.
-            let fits = (recorded - last) <= blocks_up(candidate.length).saturating_sub(scan.end) / BLOCK_BYTES;
-            fits.then_some(missing)
-        } else {
-            None
-        };
-        if let Some(missing) = lost_end {
+        if let Some(missing) = candidate.missing_at_end(scan, later.map(Box::as_ref), last, recorded) {
             found = found.max(*missing.end());
             corruption.push(candidate.corruption(scan.end, "records at the end are unreadable", Some(missing)));
         }
@@ -139,7 +129,7 @@ pub(super) async fn recover(
 
 fn up_to(range: &RangeInclusive<u64>, most: u64) -> Option<RangeInclusive<u64>> {
     let cut = *range.start()..=(*range.end()).min(most);
-    (!cut.is_empty()).then_some(cut)
+    if cut.is_empty() { None } else { Some(cut) }
 }
 
 impl Candidate {
@@ -149,6 +139,23 @@ impl Candidate {
             Content::Scanned(scan, _) => scan.durable,
         };
         self.header.base_position.max(content)
+    }
+
+    /// The sequences of the unreadable records after `last`, this segment's last valid one. `later` is the next segment.
+    fn missing_at_end(&self, scan: &SegmentScan, later: Option<&Self>, last: u64, recorded: u64) -> Option<RangeInclusive<u64>> {
+        let first_missing = last.saturating_add(1);
+        if let Some(later) = later {
+            // The end of a generation is known only if the next generation directly follows it.
+            let follows = later.header.generation == self.header.generation.saturating_add(1);
+            let end = later.header.base_position;
+            return if follows && !scan.sealed && last < end { Some(first_missing..=end) } else { None };
+        }
+        if last >= recorded || !scan.recognisable {
+            return None;
+        }
+        // Each record takes at least a block. Records that do not fit in the file were never in it.
+        let blocks_left = blocks_up(self.length).saturating_sub(scan.end) / BLOCK_BYTES;
+        if recorded - last <= blocks_left { Some(first_missing..=recorded) } else { None }
     }
 
     fn corruption(&self, offset: u64, what: &str, missing: Option<RangeInclusive<u64>>) -> Corruption {

@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_disk::File;
 use cairn_disk::preallocation::extend;
 
 use super::format::{BLOCK_BYTES, SegmentHeader, SegmentState};
@@ -69,28 +70,28 @@ async fn step(shared: &Shared, zeros: &Bytes) -> io::Result<bool> {
         }
         (pool.retired.pop_front(), pays && has_grown && has_space && held < shared.settings.reserve_bytes)
     };
-    let slot = match (retired, wanted) {
-        (None, false) => return Ok(false),
-        (Some(slot), true) if shared.summary_guard.get().is_none() => slot,
-        (Some(slot), _) => {
+    if let Some(slot) = retired {
+        let is_reused = wanted && shared.summary_guard.get().is_none();
+        if !is_reused {
             shared.file_if(slot, is_unused).await?;
             shared.remove_file(slot).await?;
             return Ok(true);
         }
-        (None, true) => shared.slot_next.fetch_add(1, Ordering::Relaxed),
-    };
-    let mut begun = false;
-    match prepare(shared, slot, retired.is_some(), zeros, &mut begun).await {
+    } else if !wanted {
+        return Ok(false);
+    }
+    let slot = retired.unwrap_or_else(|| shared.slot_next.fetch_add(1, Ordering::Relaxed));
+    // If this fails, the file may not be ours, so it stays.
+    let file = if retired.is_some() { shared.file_if(slot, is_unused).await? } else { shared.create_file(slot).await? };
+    match prepare(shared, slot, file, zeros).await {
         Ok(true) => {
             shared.pool.lock().ready.push_back((slot, segment_bytes));
             Ok(true)
         }
         Ok(false) => Ok(false),
         Err(error) => {
-            // The file holds no data and must not be used after a failed sync. Leave it alone if it was never opened as ours.
-            if begun {
-                let _ = shared.remove_file(slot).await;
-            }
+            // The file holds no data and must not be used after a failed sync.
+            let _ = shared.remove_file(slot).await;
             Err(error)
         }
     }
@@ -102,10 +103,8 @@ fn is_unused(header: &SegmentHeader) -> bool {
 }
 
 /// Fills a file with zeros. Returns false if the zone closed in the meantime.
-async fn prepare(shared: &Shared, slot: u32, exists: bool, zeros: &Bytes, begun: &mut bool) -> io::Result<bool> {
+async fn prepare(shared: &Shared, slot: u32, file: Arc<dyn File>, zeros: &Bytes) -> io::Result<bool> {
     let segment_bytes = shared.settings.segment_bytes;
-    let file = if exists { shared.file_if(slot, is_unused).await? } else { shared.create_file(slot).await? };
-    *begun = true;
     file.set_length(segment_bytes).await?;
     extend(&*file, 0, segment_bytes).await?;
     let mut offset = BLOCK_BYTES;

@@ -148,7 +148,7 @@ impl Retired {
         Ok((entries, is_complete))
     }
 
-    /// The files that may hold this record.
+    /// The files that may hold this record. `None` until the contents are loaded.
     fn holders(&self, address: &RecordAddress) -> Option<Vec<Arc<Segment>>> {
         let loaded = self.loaded.read();
         let segments = loaded.as_ref()?.segments.get(&(address.generation, address.tag)).into_iter().flatten();
@@ -218,7 +218,7 @@ async fn load(
         }
     }
     loaded.index.get_mut().unlisted = loaded.segments.values().flatten().cloned().collect();
-    loaded.signature = (!loaded.files.is_empty()).then(|| hasher.finish());
+    loaded.signature = if loaded.files.is_empty() { None } else { Some(hasher.finish()) };
     Ok(if loaded.signature == before.signature { before } else { Arc::new(loaded) })
 }
 
@@ -255,27 +255,10 @@ async fn read(
     length: usize,
 ) -> Result<Bytes, ZoneError> {
     let mut result = Err(ZoneError::NotFound);
-    let start = address.offset + RECORD_HEADER_BYTES as u64;
     for segment in &holders {
-        let attempt = async {
-            let file = environment.disk.open(&segment.path, OpenMode::Read).await?;
-            let header = RecordHeader::parse(&file.read_at(address.offset, RECORD_HEADER_BYTES).await?).ok();
-            let is_other = |(record, state): (RecordHeader, RecordState)| {
-                state == RecordState::Dead || (record.nonce, record.sequence) != (segment.header.nonce, address.sequence)
-            };
-            if header.is_some_and(is_other) {
-                return Ok(None);
-            }
-            let is_best = match header {
-                Some((record, state)) if holders.len() > 1 => read_intact(&*file, &entry_of(&record, state)).await?.is_some(),
-                _ => false,
-            };
-            let bytes = file.read_at(start.saturating_add(offset), length).await?;
-            io::Result::Ok((bytes.len() == length).then_some((bytes, is_best)))
-        };
-        match attempt.await {
-            Ok(Some((bytes, true))) => return Ok(bytes),
-            Ok(Some((bytes, false))) => result = Ok(bytes),
+        match read_copy(&environment, segment, address, offset, length, holders.len() > 1).await {
+            Ok(Some(CopyRange { bytes, is_verified: true })) => return Ok(bytes),
+            Ok(Some(CopyRange { bytes, is_verified: false })) => result = Ok(bytes),
             Err(error) if result.is_err() => result = Err(ZoneError::Corrupt(format!("{}: {error}", segment.path.display()))),
             Ok(None) | Err(_) => {}
         }
@@ -283,13 +266,42 @@ async fn read(
     result
 }
 
+/// A range of a record in one file.
+struct CopyRange {
+    bytes: Bytes,
+    /// Whether the whole record was read and is intact.
+    is_verified: bool,
+}
+
+/// Returns `None` if the record in this file is deleted, is another one, or ends before the range does.
+async fn read_copy(
+    environment: &Environment,
+    segment: &Segment,
+    address: RecordAddress,
+    offset: u64,
+    length: usize,
+    verifies: bool,
+) -> io::Result<Option<CopyRange>> {
+    let file = environment.disk.open(&segment.path, OpenMode::Read).await?;
+    let header = RecordHeader::parse(&file.read_at(address.offset, RECORD_HEADER_BYTES).await?);
+    let mut is_verified = false;
+    if let Ok((record, state)) = header {
+        let is_other = record.nonce != segment.header.nonce || record.sequence != address.sequence;
+        if state == RecordState::Dead || is_other {
+            return Ok(None);
+        }
+        is_verified = verifies && read_intact(&*file, &entry_of(&record, state)).await?.is_some();
+    }
+    let payload_start = address.offset + RECORD_HEADER_BYTES as u64;
+    let bytes = file.read_at(payload_start.saturating_add(offset), length).await?;
+    Ok(if bytes.len() == length { Some(CopyRange { bytes, is_verified }) } else { None })
+}
+
 impl RetiredContents for Retired {
     fn copy_state(&self, locator: &Locator) -> CopyState {
-        match RecordAddress::decode(locator).map(|address| self.holders(&address)) {
-            Some(None) => CopyState::Unavailable,
-            Some(Some(holders)) if !holders.is_empty() => CopyState::Retired,
-            _ => CopyState::Missing,
-        }
+        let Some(address) = RecordAddress::decode(locator) else { return CopyState::Missing };
+        let Some(holders) = self.holders(&address) else { return CopyState::Unavailable };
+        if holders.is_empty() { CopyState::Missing } else { CopyState::Retired }
     }
 
     fn signature(&self) -> Option<u64> {

@@ -79,10 +79,16 @@ pub(crate) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
         let (byte, rest) = bytes.split_first()?;
         *bytes = rest;
         let bits = u64::from(byte & 0x7f);
-        number |= bits.checked_shl(at as u32 * 7).filter(|shifted| shifted >> (at * 7) == bits)?;
+        let shift = at * 7;
+        let shifted = bits << shift;
+        // The number does not fit in 64 bits.
+        if shifted >> shift != bits {
+            return None;
+        }
+        number |= shifted;
         if byte & 0x80 == 0 {
             // A trailing zero byte is a non-minimal encoding.
-            return (*byte != 0 || at == 0).then_some(number);
+            return if *byte == 0 && at > 0 { None } else { Some(number) };
         }
     }
     None
