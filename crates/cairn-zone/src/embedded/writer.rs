@@ -126,7 +126,6 @@ impl Writer {
         let Some(first) = waiting.front() else { return };
         let needed = first.record_bytes();
         let purpose = first.purpose;
-        let records_max = self.shared.settings.segment_records_max;
         if let Err(error) = self.make_room(needed, purpose).await {
             if let Some(request) = waiting.pop_front() {
                 let _ = request.response.send(Err(error));
@@ -134,17 +133,7 @@ impl Writer {
             return;
         }
         let Some(active) = &mut self.active else { return };
-        let mut end = active.offset;
-        let mut batch = Vec::new();
-        while let Some(request) = waiting.front() {
-            let next = end + request.record_bytes();
-            let bytes_full = !batch.is_empty() && next - active.offset > self.shared.settings.batch_bytes_max;
-            if next > active.capacity || bytes_full || active.records + batch.len() >= records_max {
-                break;
-            }
-            end = next;
-            batch.extend(waiting.pop_front());
-        }
+        let batch = take_batch(&self.shared, active, waiting);
         let response = append(&self.shared, active, &batch).await;
         match response {
             Ok(addresses) => {
@@ -262,6 +251,23 @@ impl Writer {
             }
         }
     }
+}
+
+/// Removes the first requests that fit in the active segment and in one group commit.
+fn take_batch(shared: &Shared, active: &Active, waiting: &mut VecDeque<Request>) -> Vec<Request> {
+    let settings = &shared.settings;
+    let mut end = active.offset;
+    let mut batch = Vec::new();
+    while let Some(request) = waiting.front() {
+        end += request.record_bytes();
+        let is_segment_full = end > active.capacity || active.records + batch.len() >= settings.segment_records_max;
+        let is_batch_full = !batch.is_empty() && end - active.offset > settings.batch_bytes_max;
+        if is_segment_full || is_batch_full {
+            break;
+        }
+        batch.extend(waiting.pop_front());
+    }
+    batch
 }
 
 /// Creates and allocates a file with a spare's header, and syncs the file and its name.

@@ -139,10 +139,11 @@ impl Connection for Stream {
 impl AsyncRead for Stream {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let stream = self.get_mut();
-        let before = (buffer.filled().len(), buffer.remaining());
+        let filled_before = buffer.filled().len();
+        let had_space = buffer.remaining() > 0;
         let polled = Pin::new(&mut stream.transport).poll_read(context, buffer);
         let ended = match &polled {
-            Poll::Ready(Ok(())) => buffer.filled().len() == before.0 && before.1 > 0,
+            Poll::Ready(Ok(())) => had_space && buffer.filled().len() == filled_before,
             Poll::Ready(Err(_)) => true,
             Poll::Pending => false,
         };

@@ -108,7 +108,10 @@ impl Core {
             let mut located = self.volumes.look_up_all(&lost).await.unwrap_or_default();
             // A volume that has returned needs no further check while the master lists it.
             located.retain(|volume, _| {
-                let has_returned = self.volume_state(*volume) == CopyState::Retired && absent.remove(volume);
+                let has_returned = self.volume_state(*volume) == CopyState::Retired && absent.contains(volume);
+                if has_returned {
+                    absent.remove(volume);
+                }
                 !has_returned
             });
             let check_seal = |(volume, servers): (u32, Vec<_>)| async move {

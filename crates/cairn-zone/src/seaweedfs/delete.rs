@@ -17,22 +17,25 @@ use crate::ZoneError;
 impl Core {
     /// Deletes chunks and returns one result for each, in order.
     pub async fn delete(&self, chunks: &[(Locator, ChunkId)]) -> Vec<Result<(), ZoneError>> {
+        // `None` stands for the result of the next needle in `wanted`.
         let mut responses: Vec<Option<Result<(), ZoneError>>> = Vec::with_capacity(chunks.len());
         let mut wanted: Vec<Fid> = Vec::new();
         let access = self.access().may_delete();
         for (locator, id) in chunks {
-            let (response, fid) = match NeedleAddress::try_from(locator) {
-                Err(error) => (Some(Err(error)), None),
+            match NeedleAddress::try_from(locator) {
+                Err(error) => responses.push(Some(Err(error))),
                 // Another incarnation's chunks are in another collection.
-                Ok(address) if address.incarnation != self.incarnation => (Some(Ok(())), None),
+                Ok(address) if address.incarnation != self.incarnation => responses.push(Some(Ok(()))),
                 Ok(address) if address.id != *id => {
-                    (Some(Err(ZoneError::Mismatch(format!("found {:?}, expected {id:?}", address.id)))), None)
+                    responses.push(Some(Err(ZoneError::Mismatch(format!("found {:?}, expected {id:?}", address.id)))));
                 }
-                Ok(address) if access.is_err() && !self.has_generated(address.fid) => (Some(access.clone()), None),
-                Ok(address) => (None, Some(address.fid)),
-            };
-            responses.push(response);
-            wanted.extend(fid);
+                // A process may always delete the chunks that it wrote itself.
+                Ok(address) if access.is_err() && !self.has_generated(address.fid) => responses.push(Some(access.clone())),
+                Ok(address) => {
+                    responses.push(None);
+                    wanted.push(address.fid);
+                }
+            }
         }
         let mut removed = self.remove(&wanted).await.into_iter();
         self.trust.deleted_from.lock().extend(wanted.iter().map(|fid| fid.volume));
@@ -78,29 +81,35 @@ impl Core {
         let mut results = vec![no_result(); fids.len()];
         for turn in 0..2 {
             let servers = if turn == 0 { self.volumes.locate(volume).await } else { self.volumes.look_up(volume).await };
-            if let Ok(servers) = &servers {
-                contacted.extend(servers.iter().cloned());
-            }
             results = match servers {
-                Err(error) => vec![Err(error); fids.len()],
-                // Each shard records deletions separately and never syncs them.
-                Ok(_) if self.volumes.is_erasure_coded(volume) => {
-                    let why = format!("volume {volume} is erasure-coded (ec.encode), so deletions in it cannot be made durable");
-                    vec![Err(ZoneError::Offline(why)); fids.len()]
-                }
-                Ok(servers) => match self.volumes.copies(volume).await {
-                    Err(error) => vec![Err(error); fids.len()],
-                    Ok(copies) if servers.len() < copies => {
-                        vec![Err(ZoneError::Offline(too_few_replicas(volume, &servers, copies))); fids.len()]
+                Ok(servers) => {
+                    contacted.extend(servers.iter().cloned());
+                    match self.check_deletable(volume, &servers).await {
+                        Ok(()) => self.remove_everywhere(volume, &servers, fids).await,
+                        Err(error) => vec![Err(error); fids.len()],
                     }
-                    Ok(_) => self.remove_everywhere(volume, &servers, fids).await,
-                },
+                }
+                Err(error) => vec![Err(error); fids.len()],
             };
             if results.iter().all(Result::is_ok) {
                 break;
             }
         }
         results.into_iter().map(|result| result.map_err(|error| self.narrow_to_volume(error, &contacted))).collect()
+    }
+
+    /// Fails unless a deletion on these servers would be durable in every replica of the volume.
+    async fn check_deletable(&self, volume: u32, servers: &[Server]) -> Result<(), ZoneError> {
+        // Each shard records deletions separately and never syncs them.
+        if self.volumes.is_erasure_coded(volume) {
+            let why = format!("volume {volume} is erasure-coded (ec.encode), so deletions in it cannot be made durable");
+            return Err(ZoneError::Offline(why));
+        }
+        let copies = self.volumes.copies(volume).await?;
+        if servers.len() < copies {
+            return Err(ZoneError::Offline(too_few_replicas(volume, servers, copies)));
+        }
+        Ok(())
     }
 
     async fn remove_everywhere(&self, volume: u32, servers: &[Server], fids: &[Fid]) -> Vec<Result<(), ZoneError>> {

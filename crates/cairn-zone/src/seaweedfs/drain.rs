@@ -146,13 +146,13 @@ impl SeaweedZone {
         let core = &self.core;
         let was_draining = core.record_cache.update(|record| record.draining.remove(address)).await?;
         if was_draining && let Ok(listing) = core.volumes.list_cluster().await {
-            for (volume, found) in
-                listing.volumes.iter().filter(|(_, found)| found.read_only && found.size < listing.volume_bytes_max)
-            {
-                let server =
-                    found.servers.iter().find(|server| server.http == address && !core.volumes.is_declared_lost(*volume));
-                // After a failure, the volume stays read-only until its server restarts.
-                if let Some(server) = server {
+            for (volume, found) in &listing.volumes {
+                let is_marked_read_only = found.read_only && found.size < listing.volume_bytes_max;
+                if is_marked_read_only
+                    && let Some(server) = found.servers.iter().find(|server| server.http == address)
+                    && !core.volumes.is_declared_lost(*volume)
+                {
+                    // After a failure, the volume stays read-only until its server restarts.
                     let _ = core.call(server, &VolumeMarkWritableRequest { volume_id: *volume }).await;
                 }
             }

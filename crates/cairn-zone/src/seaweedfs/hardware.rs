@@ -23,7 +23,8 @@ use super::record::MemoryRecordStore;
 use super::settings::{Cluster, Settings};
 use super::usage::{DiskStatus, VolumeStatus};
 use super::wire::{
-    DeleteCollectionRequest, ReadNeedleBlobRequest, ReadVolumeFileStatusRequest, VolumeGrowRequest, VolumeListRequest,
+    DataNodeInfo, DeleteCollectionRequest, ReadNeedleBlobRequest, ReadVolumeFileStatusRequest, VolumeGrowRequest,
+    VolumeListRequest,
 };
 use crate::ZoneError;
 
@@ -149,51 +150,52 @@ impl TestCluster {
         // A lookup passes a hung master after a short timeout. Its result is no verdict, because a new leader rejects it.
         let _ = self.masters.look_up(0).await;
         let response = self.masters.call(&VolumeListRequest::default(), MASTER_TIMEOUT).await?;
-        let Cluster { data_center, disk_type, .. } = &self.cluster;
-        let prefixes = [hardware_prefix(&self.cluster), check_prefix(&self.cluster)];
         let mut topology = Topology::default();
         for center in response.topology_info.iter().flat_map(|topology| &topology.data_center_infos) {
-            for (rack, node) in
-                center.rack_infos.iter().flat_map(|rack| rack.data_node_infos.iter().map(move |node| (rack, node)))
-            {
-                let Some(server) = server_of(node) else { continue };
-                for found in node.disk_infos.values().flat_map(|disk| &disk.volume_infos) {
-                    if prefixes.iter().any(|prefix| test_start(prefix, &found.collection).is_some()) {
-                        topology.volumes.push(TestVolume {
-                            server: server.clone(),
-                            collection: found.collection.clone(),
-                            id: found.id,
-                        });
-                    }
+            for rack in &center.rack_infos {
+                for node in &rack.data_node_infos {
+                    let Some(server) = server_of(node) else { continue };
+                    topology.volumes.extend(self.test_volumes(&server, node));
+                    topology.servers.extend(self.test_server(server, &center.id, &rack.id, node));
                 }
-                // The default type has two names.
-                let disk = node
-                    .disk_infos
-                    .iter()
-                    .find(|(name, _)| name.trim_start_matches("hdd") == disk_type.trim_start_matches("hdd"));
-                let Some((_, disk)) = disk else { continue };
-                if !data_center.is_empty() && center.id != *data_center {
-                    continue;
-                }
-                let growth = VolumeGrowRequest {
-                    writable_volume_count: 1,
-                    // A replica would add another server's time.
-                    replication: "000".to_owned(),
-                    collection: self.core.collection.clone(),
-                    data_center: center.id.clone(),
-                    rack: rack.id.clone(),
-                    data_node: node.id.clone(),
-                    disk_type: disk_type.clone(),
-                };
-                topology.servers.push(TestServer {
-                    server,
-                    growth,
-                    free_slots: u64::try_from(disk.free_volume_count).unwrap_or(0),
-                });
             }
         }
         topology.servers.sort_by(|one, other| one.server.cmp(&other.server));
         Ok(topology)
+    }
+
+    /// The volumes that any run of the doctor has on this server.
+    fn test_volumes(&self, server: &Server, node: &DataNodeInfo) -> Vec<TestVolume> {
+        let prefixes = [hardware_prefix(&self.cluster), check_prefix(&self.cluster)];
+        let mut volumes = Vec::new();
+        for found in node.disk_infos.values().flat_map(|disk| &disk.volume_infos) {
+            if prefixes.iter().any(|prefix| test_start(prefix, &found.collection).is_some()) {
+                volumes.push(TestVolume { server: server.clone(), collection: found.collection.clone(), id: found.id });
+            }
+        }
+        volumes
+    }
+
+    /// Returns `None` unless the server has the zone's data centre and disk type.
+    fn test_server(&self, server: Server, center: &str, rack: &str, node: &DataNodeInfo) -> Option<TestServer> {
+        let Cluster { data_center, disk_type, .. } = &self.cluster;
+        if !data_center.is_empty() && data_center != center {
+            return None;
+        }
+        // The default type has two names.
+        let wanted_type = disk_type.trim_start_matches("hdd");
+        let (_, disk) = node.disk_infos.iter().find(|(name, _)| name.trim_start_matches("hdd") == wanted_type)?;
+        let growth = VolumeGrowRequest {
+            writable_volume_count: 1,
+            // A replica would add another server's time.
+            replication: "000".to_owned(),
+            collection: self.core.collection.clone(),
+            data_center: center.to_owned(),
+            rack: rack.to_owned(),
+            data_node: node.id.clone(),
+            disk_type: disk_type.clone(),
+        };
+        Some(TestServer { server, growth, free_slots: u64::try_from(disk.free_volume_count).unwrap_or(0) })
     }
 
     /// Queries a server's volumes and free space.

@@ -72,21 +72,28 @@ impl Core {
         let holds = |address: &str, number: u32| held.get(address).is_some_and(|volumes| volumes.contains(&number));
         let mut volumes = Vec::new();
         // One volume that may be the recorded one keeps the caller from acting, so the others need no check.
-        let mut checks_seals = true;
+        let mut may_have_found_one = false;
         let expected: Vec<_> = recorded.record.expected().collect();
         for (number, known) in expected {
             let is_missing = missing.contains(&number);
             let mut servers = Vec::new();
             for address in &known.servers {
+                if !held.contains_key(address) {
+                    servers.push((address.clone(), Evidence::Silent));
+                    continue;
+                }
                 let evidence = match listing.servers.iter().find(|server| server.http == *address) {
-                    _ if !held.contains_key(address) => Evidence::Silent,
                     None => Evidence::Unregistered,
                     Some(_) if !holds(address, number) => Evidence::Lacks,
-                    Some(server) if is_missing && checks_seals => {
+                    Some(server) if is_missing && !may_have_found_one => {
                         // A master without its state can have given the number to a new volume (trap 13).
-                        checks_seals =
-                            self.sealed(number, std::slice::from_ref(server), &known.first_seal).await == Sealed::Nowhere;
-                        if checks_seals { Evidence::Lacks } else { Evidence::Holds }
+                        let first_seal = self.sealed(number, std::slice::from_ref(server), &known.first_seal).await;
+                        if first_seal == Sealed::Nowhere {
+                            Evidence::Lacks
+                        } else {
+                            may_have_found_one = true;
+                            Evidence::Holds
+                        }
                     }
                     Some(_) => Evidence::Holds,
                 };

@@ -59,17 +59,17 @@ impl Core {
             ZoneScan { number: cursor.scan, volumes: self.volumes_to_scan(since).await?, window: None }
         };
         let count_max = count_max.clamp(1, self.settings.enumerate_count_max);
-        let since_time = Instant::now();
+        let began = Instant::now();
         let mut page = Page::default();
         let volumes = scan.volumes.clone();
         let first = cursor.volume;
         let mut rest = volumes.iter().copied().filter(|volume| *volume >= first).peekable();
         while let Some(volume) = rest.next() {
             let after = if volume == cursor.volume { cursor.key } else { 0 };
-            let end = self.list_volume(&mut scan, volume, after, since, count_max, &mut page.found).await?;
-            cursor = Cursor { scan: scan.number, volume, key: end.unwrap_or(u64::MAX) };
-            let full = end.is_some() || page.found.len() >= count_max || since_time.elapsed() >= PAGE_TIME;
-            if full && (end.is_some() || rest.peek().is_some()) {
+            let stopped_at = self.list_volume(&mut scan, volume, after, since, count_max, &mut page.found).await?;
+            cursor = Cursor { scan: scan.number, volume, key: stopped_at.unwrap_or(u64::MAX) };
+            let is_page_done = page.found.len() >= count_max || began.elapsed() >= PAGE_TIME;
+            if stopped_at.is_some() || (is_page_done && rest.peek().is_some()) {
                 page.next = Some(cursor.encode());
                 self.scans.put(scan, self.settings.scans_max);
                 return Ok(page);
@@ -119,32 +119,21 @@ impl Core {
         // The revisions of the last index whose offsets were wrong.
         let mut stale_revisions: Option<Vec<u32>> = None;
         for _ in 0..ATTEMPTS {
-            let window = match &scan.window {
-                Some(window) if window.holds(volume, from) => window.clone(),
-                _ => {
-                    let announced = self.record_cache.announcement_if_idle(volume);
-                    let window = Arc::new(self.window(volume, from).await?);
-                    if let Some(announced) = announced {
-                        self.scans.idle_volumes.lock().insert(volume, IdleVolume { announced, highest_key: window.highest_key });
-                    }
-                    scan.window = Some(window.clone());
-                    window
-                }
-            };
+            let window = self.cached_window(scan, volume, from).await?;
             let start = window.needles.partition_point(|needle| needle.key < from);
             let wanted: Vec<Needle> = window.needles.iter().skip(start).take(count_max - found.len()).copied().collect();
             let last = wanted.last().map(|needle| needle.key);
-            let ended = start + wanted.len() == window.needles.len();
+            let is_window_done = start + wanted.len() == window.needles.len();
             // If a fresh index has the same revisions, no vacuum ran, so an unreadable needle is corrupt.
             let skip_unreadable = stale_revisions.as_ref() == Some(&window.revisions);
             match self.headers(&window, &wanted, skip_unreadable).await {
                 Ok(listed) => {
                     found.extend(listed.into_iter().filter(|listed| listed.session >= since));
-                    return Ok(match (ended, window.until) {
-                        (false, _) => last,
-                        (true, Some(until)) => Some(until - 1),
-                        (true, None) => None,
-                    });
+                    if !is_window_done {
+                        return Ok(last);
+                    }
+                    // The volume may have more keys than the window holds.
+                    return Ok(window.until.map(|until| until - 1));
                 }
                 // A vacuum or a move has changed all offsets.
                 Err(error) => {
@@ -162,6 +151,22 @@ impl Core {
             }
         }
         Err(failed)
+    }
+
+    /// Returns the scan's window if it covers the key `from`. Otherwise fetches the volume's index and caches a new window.
+    async fn cached_window(&self, scan: &mut ZoneScan, volume: u32, from: u64) -> Result<Arc<Window>, ZoneError> {
+        if let Some(window) = &scan.window
+            && window.holds(volume, from)
+        {
+            return Ok(window.clone());
+        }
+        let announced = self.record_cache.announcement_if_idle(volume);
+        let window = Arc::new(self.window(volume, from).await?);
+        if let Some(announced) = announced {
+            self.scans.idle_volumes.lock().insert(volume, IdleVolume { announced, highest_key: window.highest_key });
+        }
+        scan.window = Some(window.clone());
+        Ok(window)
     }
 
     /// Reads the headers of these needles, in order. Skips foreign needles, and unreadable ones if `skip_unreadable` is set.
@@ -217,34 +222,36 @@ impl Core {
     /// Loads a volume's live needles from the key `from`, merged over all replicas. A needle in only one replica was left by a
     /// failed write.
     pub async fn window(&self, volume: u32, from: u64) -> Result<Window, ZoneError> {
-        let servers = self.volumes.locate(volume).await?;
+        let mut servers = self.volumes.locate(volume).await?;
         let first_seal = self.record_cache.seen().record.volumes.get(&volume).map(|known| known.first_seal.key);
-        let mut replay = Replay::new(from, self.settings.scan_keys_max.max(1));
-        for turn in 0..ATTEMPTS {
-            let servers = if turn == 0 { servers.clone() } else { self.volumes.look_up(volume).await? };
+        let mut attempt = 1;
+        loop {
             if servers.is_empty() {
                 return Err(ZoneError::Offline(format!("no server has volume {volume}")));
             }
-            replay = Replay::new(from, self.settings.scan_keys_max.max(1));
+            let mut replay = Replay::new(from, self.settings.scan_keys_max.max(1));
             replay.awaited = first_seal;
-            let mut failed = None;
-            for (at, server) in servers.iter().enumerate() {
-                replay.begin(u8::try_from(at).unwrap_or(u8::MAX));
-                if let Err(error) = self.fetch_index(volume, server, &mut replay).await {
-                    failed = Some(error);
-                    break;
-                }
-            }
-            match failed {
-                None if replay.awaited.is_some() => {
+            let fetched = self.fetch_indexes(volume, &servers, &mut replay).await;
+            match fetched {
+                Ok(()) if replay.awaited.is_some() => {
                     return Err(ZoneError::Offline(format!("volume {volume} is not the recorded volume")));
                 }
-                None => return Ok(replay.window(volume, servers)),
-                Some(error) if turn + 1 == ATTEMPTS => return Err(error.into()),
-                Some(error) => tracing::debug!(%error, volume, "fetching the volume's index again"),
+                Ok(()) => return Ok(replay.window(volume, servers)),
+                Err(error) if attempt == ATTEMPTS => return Err(error.into()),
+                Err(error) => tracing::debug!(%error, volume, "fetching the volume's index again"),
             }
+            attempt += 1;
+            servers = self.volumes.look_up(volume).await?;
         }
-        Ok(replay.window(volume, servers))
+    }
+
+    /// Replays the index of each replica in turn.
+    async fn fetch_indexes(&self, volume: u32, servers: &[Server], replay: &mut Replay) -> Result<(), CallError> {
+        for (at, server) in servers.iter().enumerate() {
+            replay.begin(u8::try_from(at).unwrap_or(u8::MAX));
+            self.fetch_index(volume, server, replay).await?;
+        }
+        Ok(())
     }
 
     pub async fn fetch_index(&self, volume: u32, server: &Server, replay: &mut Replay) -> Result<(), CallError> {

@@ -257,21 +257,20 @@ impl Masters {
             result = self.call_assign(bytes, node) => result,
             true = found_full, if node.is_none() => Err(full()),
         };
-        match (result, node) {
-            // A master grows no volume by itself while other servers have writable ones.
-            (Err(AssignError::Later(message)), Some(node)) if message.contains("No writable volumes") => {
-                self.grow(node).await.map_err(|error| refused(error.to_string()))?;
-                self.call_assign(bytes, Some(node)).await
-            }
-            // The master mentions the lack of slots only while no other growth request is pending.
-            (Err(AssignError::Later(message)), None)
-                if message.contains("No writable volumes")
-                    && self.list().await.is_ok_and(|listing| listing.is_out_of_slots()) =>
-            {
-                Err(full())
-            }
-            (result, _) => result,
+        let lacks_volume = matches!(&result, Err(AssignError::Later(message)) if message.contains("No writable volumes"));
+        if !lacks_volume {
+            return result;
         }
+        if let Some(node) = node {
+            // A master grows no volume by itself while other servers have writable ones.
+            self.grow(node).await.map_err(|error| refused(error.to_string()))?;
+            return self.call_assign(bytes, Some(node)).await;
+        }
+        // The master mentions the lack of slots only while no other growth request is pending.
+        if self.list().await.is_ok_and(|listing| listing.is_out_of_slots()) {
+            return Err(full());
+        }
+        result
     }
 
     /// Checks that a server responds, and that it can sync its newest volume if it has one.
@@ -331,12 +330,14 @@ impl Masters {
         };
         let volume = response.fid.split_once(',').and_then(|(volume, _)| volume.parse().ok());
         let servers: Option<Vec<Server>> = response.location.iter().chain(&response.replicas).map(Server::of).collect();
-        match (volume, servers) {
-            (Some(volume), Some(servers)) if servers.iter().any(|server| node.is_none_or(|node| node.http == server.http)) => {
-                Ok((volume, servers))
-            }
-            _ => Err(AssignError::Later(format!("invalid assignment: {response:?}"))),
+        let is_requested = |server: &Server| node.is_none_or(|node| node.http == server.http);
+        if let Some(volume) = volume
+            && let Some(servers) = servers
+            && servers.iter().any(is_requested)
+        {
+            return Ok((volume, servers));
         }
+        Err(AssignError::Later(format!("invalid assignment: {response:?}")))
     }
 
     /// The servers that hold a volume. Empty if the leader knows none, or if the volume is erasure-coded.
@@ -481,37 +482,46 @@ pub(super) fn listing(response: VolumeListResponse, collection: &str) -> Listing
 
 /// The servers that have a free slot or a writable volume for such assignments.
 fn rooms(response: &VolumeListResponse, assign: &AssignRequest) -> Vec<Room> {
-    let volume_bytes_max = response.volume_size_limit_mb.saturating_mul(1 << 20);
-    let is_writable = |found: &VolumeInformation| {
-        found.collection == assign.collection && !found.read_only && found.size >> 20 < response.volume_size_limit_mb
-    };
-    // The default type has two names.
-    let is_type = |name: &str| name.trim_start_matches("hdd") == assign.disk_type.trim_start_matches("hdd");
     let centers = response.topology_info.iter().flat_map(|topology| &topology.data_center_infos);
     let mut rooms = Vec::new();
     for center in centers.filter(|center| assign.data_center.is_empty() || center.id == assign.data_center) {
-        for (rack, node) in center.rack_infos.iter().flat_map(|rack| rack.data_node_infos.iter().map(move |node| (rack, node))) {
-            let Some(Server { http, grpc }) = server_of(node) else { continue };
-            let named = Node { http, grpc, data_center: center.id.clone(), rack: rack.id.clone(), id: node.id.clone() };
-            let mut room = Room { node: named, free_slots: 0, has_writable_volume: false, free_bytes: 0, newest_volume: None };
-            for (_, disk) in node.disk_infos.iter().filter(|(name, _)| is_type(name)) {
-                let slots = u64::try_from(disk.free_volume_count).unwrap_or(0);
-                let writable = disk.volume_infos.iter().filter(|found| is_writable(found));
-                let left = writable.map(|found| volume_bytes_max.saturating_sub(found.size)).fold(0, u64::saturating_add);
-                let on_disk = if disk.disk_free_bytes > 0 { disk.disk_free_bytes } else { u64::MAX };
-                let fits = slots.saturating_mul(volume_bytes_max).saturating_add(left).min(on_disk);
-                room.free_slots = room.free_slots.saturating_add(slots);
-                room.has_writable_volume |= left > 0;
-                let own = disk.volume_infos.iter().filter(|found| found.collection == assign.collection);
-                room.newest_volume = own.map(|found| found.id).chain(room.newest_volume).max();
-                room.free_bytes = room.free_bytes.saturating_add(fits);
-            }
-            if room.free_slots > 0 || room.has_writable_volume {
-                rooms.push(room);
+        for rack in &center.rack_infos {
+            for listed in &rack.data_node_infos {
+                let Some(Server { http, grpc }) = server_of(listed) else { continue };
+                let node = Node { http, grpc, data_center: center.id.clone(), rack: rack.id.clone(), id: listed.id.clone() };
+                let room = room_on(node, listed, assign, response.volume_size_limit_mb);
+                if room.free_slots > 0 || room.has_writable_volume {
+                    rooms.push(room);
+                }
             }
         }
     }
     rooms
+}
+
+/// Adds up the space for such assignments on a server's disks.
+fn room_on(node: Node, listed: &DataNodeInfo, assign: &AssignRequest, volume_size_limit_mb: u64) -> Room {
+    let volume_bytes_max = volume_size_limit_mb.saturating_mul(1 << 20);
+    // The default type has two names.
+    let is_type = |name: &str| name.trim_start_matches("hdd") == assign.disk_type.trim_start_matches("hdd");
+    let mut room = Room { node, free_slots: 0, has_writable_volume: false, free_bytes: 0, newest_volume: None };
+    for (_, disk) in listed.disk_infos.iter().filter(|(name, _)| is_type(name)) {
+        let mut left_in_volumes: u64 = 0;
+        for volume in disk.volume_infos.iter().filter(|volume| volume.collection == assign.collection) {
+            room.newest_volume = room.newest_volume.max(Some(volume.id));
+            if !volume.read_only && volume.size >> 20 < volume_size_limit_mb {
+                left_in_volumes = left_in_volumes.saturating_add(volume_bytes_max.saturating_sub(volume.size));
+            }
+        }
+        let slots = u64::try_from(disk.free_volume_count).unwrap_or(0);
+        // Older masters report no disk space.
+        let on_disk = if disk.disk_free_bytes > 0 { disk.disk_free_bytes } else { u64::MAX };
+        let fits = slots.saturating_mul(volume_bytes_max).saturating_add(left_in_volumes).min(on_disk);
+        room.free_slots = room.free_slots.saturating_add(slots);
+        room.has_writable_volume |= left_in_volumes > 0;
+        room.free_bytes = room.free_bytes.saturating_add(fits);
+    }
+    room
 }
 
 pub fn server_of(node: &DataNodeInfo) -> Option<Server> {

@@ -63,6 +63,14 @@ struct Suspect {
     error: Option<ZoneError>,
 }
 
+/// The outcome of listing a cluster.
+enum Listed {
+    /// Nothing suggests that the cluster is not this zone's.
+    Own(Listing),
+    /// The cluster must not be written to, and the probe ends with this result.
+    Refused(ProbeResult),
+}
+
 impl SeaweedZone {
     /// Probes the cluster and updates the cluster record. The result decides which volumes take writes. One gateway per store is
     /// enough to probe with `sealing`. The others record only data loss.
@@ -138,19 +146,32 @@ impl Core {
         let is_sealer = renewal != Renewal::Nothing;
         let mut due = Vec::new();
         // Without the right to delete, the gateway is looking for the writes of another catalog (P8).
-        let mut lists = has_lapsed || (!has_full_access && !schedule.is_catching_up()) || schedule.needs_listing(&recorded);
+        let seeks_foreign_writes = !has_full_access && !schedule.is_catching_up();
+        let mut lists = has_lapsed || seeks_foreign_writes || schedule.needs_listing(&recorded);
         if !lists {
+            // A lookup is cheaper than a listing, and enough if it finds the due volumes.
             due = schedule.due(&recorded, self.in_use(began, is_sealer));
-            let located = self.volumes.look_up_all(&due).await;
-            lists = !located.is_ok_and(|located| schedule.relocate(&recorded.record, &due, located));
+            lists = match self.volumes.look_up_all(&due).await {
+                Ok(located) => !schedule.relocate(&recorded.record, &due, located),
+                Err(_) => true,
+            };
         }
         if lists {
-            let mut listed = self.list_own_cluster(&mut recorded, began).await;
-            *self.retired.write() =
-                if let Ok(Ok(listing)) = &mut listed { std::mem::take(&mut listing.retired) } else { BTreeMap::new() };
-            match listed.inspect_err(|_| self.observed.write().is_online = false)? {
-                Ok(listing) => schedule.take_listing(listing, &recorded, has_lapsed),
-                Err(refused) => return Ok(refused),
+            let listed = self.list_own_cluster(&mut recorded, began).await;
+            match listed {
+                Ok(Listed::Own(mut listing)) => {
+                    *self.retired.write() = std::mem::take(&mut listing.retired);
+                    schedule.take_listing(listing, &recorded, has_lapsed);
+                }
+                Ok(Listed::Refused(probed)) => {
+                    self.retired.write().clear();
+                    return Ok(probed);
+                }
+                Err(error) => {
+                    self.retired.write().clear();
+                    self.observed.write().is_online = false;
+                    return Err(error);
+                }
             }
             due = schedule.due(&recorded, self.in_use(began, is_sealer));
         }
@@ -174,17 +195,22 @@ impl Core {
             schedule.take_listing(self.volumes.list_cluster().await?, &self.record_cache.seen(), true);
             probed = schedule.report(began, &self.record_cache.seen(), true);
         }
-        // From the record that the findings refer to, so that a volume which was declared lost meanwhile stays unavailable.
-        let mut unavailable = self.absent_lost_volumes(&recorded).await;
-        unavailable.extend(schedule.unavailable());
-        let unverified = &probed.unsealed | &probed.unreadable;
-        let listed = recorded.record.declared_lost.iter().filter(|volume| schedule.listing.volumes.contains_key(volume));
-        *self.observed.write() = Observed { is_online: true, unavailable, unverified, listed_lost: listed.copied().collect() };
+        self.publish_copy_states(&schedule, &recorded, &probed).await;
         if schedule.has_backlog() {
             self.probe_requested.notify_one();
         }
         self.trust.set_verdict(Verdict::Own(began));
         Ok(probed)
+    }
+
+    /// Publishes which volumes can be read. `recorded` is the record that the findings refer to, so that a volume which was
+    /// declared lost meanwhile stays unavailable.
+    async fn publish_copy_states(&self, schedule: &Schedule, recorded: &VersionedRecord, probed: &ProbeResult) {
+        let mut unavailable = self.absent_lost_volumes(recorded).await;
+        unavailable.extend(schedule.unavailable());
+        let unverified = &probed.unsealed | &probed.unreadable;
+        let listed = recorded.record.declared_lost.iter().filter(|volume| schedule.listing.volumes.contains_key(volume));
+        *self.observed.write() = Observed { is_online: true, unavailable, unverified, listed_lost: listed.copied().collect() };
     }
 
     /// The volumes that this process writes to, and the announced ones. Only the sealing gateway checks those at every probe.
@@ -196,38 +222,38 @@ impl Core {
     }
 
     /// Lists the cluster, or returns the probe's result if it is not this zone's. Starts the incarnation if it has no volume yet.
-    async fn list_own_cluster(
-        &self,
-        recorded: &mut Arc<VersionedRecord>,
-        began: Instant,
-    ) -> Result<Result<Listing, ProbeResult>, ZoneError> {
+    async fn list_own_cluster(&self, recorded: &mut Arc<VersionedRecord>, began: Instant) -> Result<Listed, ZoneError> {
         let refused = |why| self.unverified(ProbeResult::empty(began), why);
         let listing = self.volumes.list_cluster().await?;
         let begins = recorded.record.expected().next().is_none();
         if let Some(why) = self.ownership_conflict(&listing, begins) {
-            return Ok(Err(refused(why)));
+            return Ok(Listed::Refused(refused(why)));
         }
         if !begins {
-            return Ok(Ok(listing));
+            return Ok(Listed::Own(listing));
         }
         let foreign = self.foreign_volumes(&listing, &recorded.record).await?;
         if !foreign.is_empty() {
             // Another gateway of this catalog may have started the incarnation meanwhile.
             *recorded = self.record_cache.load().await?;
             if recorded.record.expected().next().is_some() {
-                return Ok(Ok(self.volumes.list_cluster().await?));
+                return Ok(Listed::Own(self.volumes.list_cluster().await?));
             }
             let sizes = listing.volumes.iter().map(|(volume, found)| (*volume, found.size)).collect();
             let probed = refused("another copy of the catalog has written to the cluster".to_owned());
             // The caller decides as for any volumes that are newer than the record (P8).
-            return Ok(Err(ProbeResult { unverified: None, ahead: foreign.clone(), unsealed: foreign, sizes, ..probed }));
+            let ahead = foreign.clone();
+            return Ok(Listed::Refused(ProbeResult { unverified: None, ahead, unsealed: foreign, sizes, ..probed }));
         }
         if let Some(why) = self.access().read_only_reason() {
-            return Ok(Err(refused(why)));
+            return Ok(Listed::Refused(refused(why)));
         }
-        let listing = self.begin().await?;
+        let started = self.begin().await?;
         *recorded = self.record_cache.seen();
-        Ok(listing.map_err(refused))
+        match started {
+            Ok(listing) => Ok(Listed::Own(listing)),
+            Err(why) => Ok(Listed::Refused(refused(why))),
+        }
     }
 
     /// Checks these volumes, and inspects their servers.
@@ -309,7 +335,8 @@ impl Core {
         ))
     }
 
-    /// Starts an incarnation: has a volume created, checks again for another zone, and only then records the volume.
+    /// Starts an incarnation: has a volume created, checks again for another zone, and only then records the volume. The inner
+    /// error says why the cluster must not be written to.
     async fn begin(&self) -> Result<Result<Listing, String>, ZoneError> {
         let assigned = self.assignments.take(1).await.map_err(|error| match error {
             AssignError::Full(why) => ZoneError::Full(why),

@@ -64,29 +64,40 @@ impl Core {
             // Try the cached location first, then a fresh lookup.
             let servers = if turn == 0 { self.volumes.locate(volume).await? } else { self.volumes.look_up(volume).await? };
             contacted.extend(servers.iter().cloned());
-            let mut ordered: Vec<&Server> = servers.iter().collect();
-            ordered.sort_by_cached_key(|server| self.health.is_avoided(&server.http));
-            for server in ordered {
-                match self.read_verified(server, address, offset, length).await {
-                    ReadOutcome::Bytes(bytes) => return Ok(bytes),
-                    ReadOutcome::Corrupt(why) => failed = ZoneError::Corrupt(why),
-                    ReadOutcome::Failed(why) | ReadOutcome::Offline(why) => failed = worse(failed, ZoneError::Offline(why)),
-                    ReadOutcome::Nothing => {}
+            failed = match self.read_replicas(&servers, address, offset, length).await {
+                Ok(bytes) => return Ok(bytes),
+                Err(corrupt @ ZoneError::Corrupt(_)) => return Err(corrupt),
+                Err(ZoneError::NotFound) => {
+                    let copies = self.volumes.copies(volume).await?;
+                    if servers.len() >= copies {
+                        return Err(ZoneError::NotFound);
+                    }
+                    // An offline replica may still have the chunk.
+                    ZoneError::Offline(too_few_replicas(volume, &servers, copies))
                 }
-            }
-            if matches!(failed, ZoneError::NotFound) {
-                // An offline replica may still have the chunk.
-                let copies = self.volumes.copies(volume).await?;
-                if servers.len() >= copies {
-                    break;
-                }
-                failed = ZoneError::Offline(too_few_replicas(volume, &servers, copies));
-            }
-            if matches!(failed, ZoneError::Corrupt(_)) {
-                break;
-            }
-            if turn == 0 {
-                failed = ZoneError::NotFound;
+                Err(offline) => offline,
+            };
+        }
+        Err(failed)
+    }
+
+    /// Tries each of these servers, the slow ones last. If none has the bytes, returns the worst failure.
+    async fn read_replicas(
+        &self,
+        servers: &[Server],
+        address: NeedleAddress,
+        offset: u64,
+        length: usize,
+    ) -> Result<Vec<Bytes>, ZoneError> {
+        let mut ordered: Vec<&Server> = servers.iter().collect();
+        ordered.sort_by_cached_key(|server| self.health.is_avoided(&server.http));
+        let mut failed = ZoneError::NotFound;
+        for server in ordered {
+            match self.read_verified(server, address, offset, length).await {
+                ReadOutcome::Bytes(bytes) => return Ok(bytes),
+                ReadOutcome::Corrupt(why) => failed = ZoneError::Corrupt(why),
+                ReadOutcome::Failed(why) | ReadOutcome::Offline(why) => failed = worse(failed, ZoneError::Offline(why)),
+                ReadOutcome::Nothing => {}
             }
         }
         Err(failed)

@@ -173,8 +173,12 @@ impl Schedule {
     pub fn relocate(&mut self, record: &ClusterRecord, due: &[u32], mut located: BTreeMap<u32, Vec<Server>>) -> bool {
         for volume in due {
             let Some(servers) = located.remove(volume) else {
-                let is_erasure_coded = self.listing.volumes.get(volume).map(|found| found.erasure_coded);
-                if is_erasure_coded.unwrap_or_else(|| self.findings.contains_key(volume)) {
+                // A lookup omits the erasure-coded volumes, and those that the listing lacked already.
+                let is_explained = match self.listing.volumes.get(volume) {
+                    Some(listed) => listed.erasure_coded,
+                    None => self.findings.contains_key(volume),
+                };
+                if is_explained {
                     continue;
                 }
                 return false;

@@ -103,12 +103,16 @@ impl Core {
             _ => None,
         });
         let unreadable = checks.into_iter().find_map(|check| if let Checked::Unreadable(why) = check { Some(why) } else { None });
-        match (unknown, unreadable) {
-            (None, Some(why)) if there == 0 => Sealed::Unreadable(why),
-            (Some(why), _) | (_, Some(why)) => Sealed::Partly(there, why),
-            _ if there == 0 && !servers.is_empty() => Sealed::Nowhere,
-            _ => Sealed::Partly(there, format!("{there} of {} replicas of volume {volume} are up to date", servers.len())),
+        if let Some(why) = unknown {
+            return Sealed::Partly(there, why);
         }
+        if let Some(why) = unreadable {
+            return if there == 0 { Sealed::Unreadable(why) } else { Sealed::Partly(there, why) };
+        }
+        if there == 0 && !servers.is_empty() {
+            return Sealed::Nowhere;
+        }
+        Sealed::Partly(there, format!("{there} of {} replicas of volume {volume} are up to date", servers.len()))
     }
 
     /// Whether a listed volume is the recorded one: some replica holds its first seal. It may still be erasure-coded or have lost

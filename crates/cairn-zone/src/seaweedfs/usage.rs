@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::core::Core;
 use super::format::{HEADER_BYTES, NEEDLE_COUNTED_BYTES};
 use super::http_client::HttpRequest;
-use super::masters::Server;
+use super::masters::{Listing, Server};
 use super::record::VolumeRecord;
 use crate::{Usage, ZoneError};
 
@@ -74,8 +74,11 @@ impl Core {
         let cache = &self.usage_cache;
         let age_max = Duration::from_secs(volumes as u64) / COUNTED_PER_SECOND;
         let last = cache.last.lock().clone();
-        let is_due =
-            last.as_ref().is_none_or(|(at, usage)| at.elapsed() * if usage.is_ok() { 1 } else { RETRY_FACTOR } > age_max);
+        let is_due = match &last {
+            Some((counted_at, Ok(_))) => counted_at.elapsed() > age_max,
+            Some((failed_at, Err(_))) => failed_at.elapsed() * RETRY_FACTOR > age_max,
+            None => true,
+        };
         if is_due && let Ok(counting) = cache.counting.clone().try_lock_owned() {
             // In its own task, because the count outlasts the deadlines of most callers.
             let core = self.clone();
@@ -86,6 +89,7 @@ impl Core {
             });
         }
         if last.is_none() {
+            // Wait for the first count.
             drop(cache.counting.lock().await);
         }
         let last = cache.last.lock().clone();
@@ -114,18 +118,7 @@ impl Core {
         }
         let chunks = volumes.values().map(|live| live.count).fold(0, u64::saturating_add);
         let bytes = volumes.values().map(|live| live.bytes).fold(0, u64::saturating_add);
-        let copies = listing.volumes.values().map(|volume| volume.copies).max().unwrap_or(1).max(1);
-        let left_in_volumes: u64 = listing
-            .volumes
-            .values()
-            .filter(|volume| !volume.read_only)
-            .map(|volume| listing.volume_bytes_max.saturating_sub(volume.size))
-            .fold(0, u64::saturating_add);
-        let unassigned_bytes = listing.free_slots().saturating_mul(listing.volume_bytes_max);
-        // Older masters report no disk space. Then only the servers that hold volumes of this zone count.
-        let disk_free_bytes = if listing.disk_free_bytes > 0 { listing.disk_free_bytes } else { reported_free_bytes };
-        let free = left_in_volumes.saturating_add(unassigned_bytes / copies).min(disk_free_bytes / copies);
-        let free_bytes = (disk_free_bytes > 0).then_some(free);
+        let free_bytes = free_capacity(&listing, reported_free_bytes);
         Ok(Usage { chunks, bytes, free_bytes, allocated_bytes: 0 })
     }
 
@@ -138,6 +131,21 @@ impl Core {
         decoded(&response.body())
             .map_err(|error| ZoneError::Offline(format!("{}: invalid status response: {error}", server.http)))
     }
+}
+
+/// The chunk bytes that fit in the zone's volumes and free slots, and on its disks. `None` if no free disk space is reported.
+fn free_capacity(listing: &Listing, reported_free_bytes: u64) -> Option<u64> {
+    // Older masters report no disk space. Then only the servers that hold volumes of this zone count.
+    let disk_free_bytes = if listing.disk_free_bytes > 0 { listing.disk_free_bytes } else { reported_free_bytes };
+    if disk_free_bytes == 0 {
+        return None;
+    }
+    let copies = listing.volumes.values().map(|volume| volume.copies).max().unwrap_or(1).max(1);
+    let writable = listing.volumes.values().filter(|volume| !volume.read_only);
+    let left_in_volumes: u64 =
+        writable.map(|volume| listing.volume_bytes_max.saturating_sub(volume.size)).fold(0, u64::saturating_add);
+    let unassigned_bytes = listing.free_slots().saturating_mul(listing.volume_bytes_max);
+    Some(left_in_volumes.saturating_add(unassigned_bytes / copies).min(disk_free_bytes / copies))
 }
 
 pub(super) fn decoded(body: &Bytes) -> Result<Status, serde_json::Error> {

@@ -115,8 +115,9 @@ impl Core {
             Fresh::Lost(why) => return VolumeResult::Behind(why, true),
             Fresh::Unknown(why) => return VolumeResult::Unknown(why, true),
         }
+        let has_changed = marks.iter().any(|mark| *mark != known.mark);
         // First seals are never deleted, so a record that has no others cannot be outdated by a missing seal (P8).
-        if marks.iter().any(|mark| *mark != known.mark)
+        if has_changed
             && self.record_cache.seen().record.expected().all(|(_, known)| known.seal == known.first_seal)
         {
             match self.has_newer_seals(volume).await {
@@ -125,7 +126,7 @@ impl Core {
                 Err(error) => return VolumeResult::Unknown(error.to_string(), true),
             }
         }
-        let mut verified = Box::new(Verified {
+        let verified = Box::new(Verified {
             known: known.clone(),
             servers: servers.clone(),
             copies,
@@ -136,26 +137,36 @@ impl Core {
             is_unsealed: marks.iter().min() != Some(&known.mark),
             has_refused_seal: false,
         });
-        let moved = names(servers) != known.servers;
-        let sealing = renewal != Renewal::Nothing;
-        if moved || renewal == Renewal::AtLeastOne || marks.iter().any(|mark| *mark != known.mark) {
-            // A server does not sync a volume that it has copied. The replica counts only after a sync.
-            if let Err(error) = self.sync(volume, servers).await {
-                return VolumeResult::Unknown(error.to_string(), true);
-            }
-            // An older listing may call a volume read-only that takes writes again.
-            let is_read_only = found.read_only && is_current;
-            if sealing && !is_read_only {
-                verified = match self.reseal_in_time(volume, verified).await {
-                    VolumeResult::Verified(verified) => verified,
-                    other => return other,
-                };
-            }
-            if sealing && verified.seal.is_none() {
-                verified.mark = if is_read_only { marks.iter().min().copied() } else { None };
-                verified.has_refused_seal = !is_read_only;
-            }
-            verified.is_unsealed &= verified.mark.is_none();
+        let has_moved = names(servers) != known.servers;
+        let needs_seal = has_changed || has_moved || renewal == Renewal::AtLeastOne;
+        if !needs_seal {
+            return VolumeResult::Verified(verified);
+        }
+        // A server does not sync a volume that it has copied. The replica counts only after a sync.
+        if let Err(error) = self.sync(volume, servers).await {
+            return VolumeResult::Unknown(error.to_string(), true);
+        }
+        if renewal == Renewal::Nothing {
+            return VolumeResult::Verified(verified);
+        }
+        // An older listing may call a volume read-only that takes writes again.
+        let is_read_only = found.read_only && is_current;
+        self.record_changes(volume, verified, &marks, is_read_only).await
+    }
+
+    /// Covers a volume's changes with a new seal. A read-only volume takes none, so only its position is recorded.
+    async fn record_changes(&self, volume: u32, mut verified: Box<Verified>, marks: &[Mark], is_read_only: bool) -> VolumeResult {
+        if is_read_only {
+            verified.mark = marks.iter().min().copied();
+        } else {
+            verified = match self.reseal_in_time(volume, verified).await {
+                VolumeResult::Verified(verified) => verified,
+                other => return other,
+            };
+            verified.has_refused_seal = verified.seal.is_none();
+        }
+        if verified.mark.is_some() {
+            verified.is_unsealed = false;
         }
         VolumeResult::Verified(verified)
     }

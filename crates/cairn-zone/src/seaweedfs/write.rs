@@ -18,8 +18,8 @@ use super::assignments::{Assigned, Assignments};
 use super::core::Core;
 use super::disks::Target;
 use super::format::{ChunkHeader, Fid, NeedleAddress};
-use super::http_client::Pieces;
-use super::masters::AssignError;
+use super::http_client::{HttpResponse, Pieces};
+use super::masters::{AssignError, Server};
 use super::seal::Checked;
 use super::settings::IndexSync;
 use super::trust::FailureCounts;
@@ -71,6 +71,22 @@ fn offline(error: ZoneError) -> ZoneError {
 
 fn retry(why: impl Into<String>, backoff: Duration) -> Failed {
     Failed::Retry { why: why.into(), backoff, full: false }
+}
+
+/// Classifies a write that the server has rejected, and avoids its volume if that may be the cause.
+fn rejection(assignments: &Assignments, server: &Server, volume: u32, response: &HttpResponse) -> Failed {
+    let error = response.error();
+    if matches!(response.status, StatusCode::UNAUTHORIZED | StatusCode::BAD_REQUEST) {
+        let what = if response.status == StatusCode::UNAUTHORIZED { "the gateway's token" } else { "the chunk" };
+        return Failed::Fatal(ZoneError::Offline(format!("{} rejects {what}: {error}", server.http)));
+    }
+    // The volume is read-only, moved, full or missing a replica, or the key is taken. Retry with another volume or key.
+    let is_key_taken = error.contains("mismatching cookie");
+    if !is_key_taken {
+        assignments.avoid_volume(volume);
+    }
+    let is_overloaded = matches!(response.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
+    retry(format!("{}: {error}", server.http), if is_overloaded { BACKOFF } else { Duration::ZERO })
 }
 
 impl Core {
@@ -276,21 +292,8 @@ impl Core {
             assignments.avoid_server(server);
             retry(error.to_string(), Duration::ZERO)
         })?;
-        match response.status {
-            StatusCode::CREATED => {}
-            StatusCode::UNAUTHORIZED | StatusCode::BAD_REQUEST => {
-                let what = if response.status == StatusCode::UNAUTHORIZED { "the gateway's token" } else { "the chunk" };
-                return Err(Failed::Fatal(ZoneError::Offline(format!("{} rejects {what}: {}", server.http, response.error()))));
-            }
-            // The volume is read-only, moved, full or missing a replica, or the key is taken. Retry with another volume or key.
-            _ => {
-                let error = response.error();
-                if !error.contains("mismatching cookie") {
-                    assignments.avoid_volume(fid.volume);
-                }
-                let overloaded = matches!(response.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
-                return Err(retry(format!("{}: {error}", server.http), if overloaded { BACKOFF } else { Duration::ZERO }));
-            }
+        if response.status != StatusCode::CREATED {
+            return Err(rejection(assignments, server, fid.volume, &response));
         }
         // The ETag is the checksum of the stored bytes. It differs if they were truncated, compressed or corrupted.
         let stored = response.header(header::ETAG).map(|tag| tag.trim_matches('"'));

@@ -152,6 +152,7 @@ impl RecordCache {
     async fn fetch(&self, loaded: &mut Loaded) -> Result<Arc<VersionedRecord>, ZoneError> {
         let began = Instant::now();
         let before = self.seen();
+        // The first attempt fetches only the changes, if the cache has entries. If the hashes differ, the second fetches all.
         for is_reload in [!before.has_entries(), true] {
             let (page, changed) = self.fetch_entries(if is_reload { 0 } else { before.revision + 1 }).await?;
             let (revision, mut record) = match &page.head {
@@ -164,16 +165,19 @@ impl RecordCache {
                 return Ok(self.keep(revision, record, None, false));
             }
             let stored = changed.iter().map(|(volume, (stored, _))| (*volume, *stored));
+            let entries_hash = if is_reload {
+                Loaded::default().hash_with(0, stored.clone())
+            } else {
+                loaded.hash_with(before.record.entries_hash, stored.clone())
+            };
+            if entries_hash != record.entries_hash {
+                continue;
+            }
             if is_reload {
-                if Loaded::default().hash_with(0, stored.clone()) != record.entries_hash {
-                    continue;
-                }
                 loaded.entries.clear();
-            } else if loaded.hash_with(before.record.entries_hash, stored.clone()) == record.entries_hash {
+            } else {
                 record.volumes = before.record.volumes.clone();
                 record.declared_lost = before.record.declared_lost.clone();
-            } else {
-                continue;
             }
             loaded.entries.extend(stored);
             for (volume, (_, entry)) in changed {
