@@ -79,11 +79,11 @@ pub fn warn_of_variables(options: &ServeOptions) {
 /// Changes nothing.
 pub async fn check_directories(environment: &Environment, options: &ServeOptions) -> Result<(), ServeError> {
     let data = options.data.as_path();
-    let mut of_minio = if data.join(SYSTEM_DIRECTORY).exists() { Some(data) } else { None };
+    let mut minio_directory = if data.join(SYSTEM_DIRECTORY).exists() { Some(data) } else { None };
     let may_create = options.postgresql.connection.is_none() && last_store::may_create(data);
     // The caller reports invalid zones.
     let zones = if may_create { configured_locations(data, &options.zones, &options.file_zones).ok() } else { None };
-    let mut is_new = zones.is_some();
+    let mut creates_store = zones.is_some();
     let zones = zones.as_ref().map_or(&[][..], |zones| &zones[..]);
     let listings = join_all(zones.iter().map(|zone| list(environment, &zone.path))).await;
     for (zone, names) in zones.iter().zip(listings) {
@@ -91,15 +91,15 @@ pub async fn check_directories(environment: &Environment, options: &ServeOptions
         // A disk that hangs may hold a store.
         let hangs = names.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::TimedOut);
         if hangs || has("identity") {
-            is_new = false;
+            creates_store = false;
         }
-        if of_minio.is_none() && has(SYSTEM_DIRECTORY) {
-            of_minio = Some(zone.path.as_path());
+        if minio_directory.is_none() && has(SYSTEM_DIRECTORY) {
+            minio_directory = Some(zone.path.as_path());
         }
     }
-    let Some(directory) = of_minio else { return Ok(()) };
+    let Some(directory) = minio_directory else { return Ok(()) };
     let found = format!("{} holds the data of a MinIO server ({SYSTEM_DIRECTORY}), which Cairn cannot read", directory.display());
-    if !is_new {
+    if !creates_store {
         tracing::warn!("{found}. To copy it into this store, run MinIO and import its buckets ({GUIDE}).");
         return Ok(());
     }

@@ -31,7 +31,7 @@ use crate::databases::Services;
 use crate::encryption;
 use crate::foundation::{Engines, Foundation};
 use crate::listen::{bind, cannot_listen, listen};
-use crate::logging::{self, Log};
+use crate::logging::{self, Log, LogFormat};
 use crate::manifests::startup::Startup;
 use crate::master_key;
 use crate::memory::Budget;
@@ -70,16 +70,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
     let zones = foundation.zones();
     let preference = data_directory::preference(zones.each_ref().map(|(name, _)| name), options.own_zone.as_ref());
     let preference = preference.map_err(|error| ServeError(format!("{}: {error}", options.sources.name("own_zone"))))?;
-    let tls = match (&options.tls_cert, &options.tls_key) {
-        (Some(certificate), Some(key)) => {
-            // The files are reloaded later, so their paths must not depend on the working directory.
-            let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-            let files = Files { certificate: absolute(certificate), key: absolute(key), client_ca: None };
-            let certificates = Certificates::load(Purpose::S3 { http2: options.limits.http2 }, files);
-            Some(Arc::new(certificates.map_err(|message| ServeError(format!("the TLS file {message}")))?))
-        }
-        _ => None,
-    };
+    let tls = s3_certificates(&options)?;
     let (admin_api, admin_certificates) = network::settings(&options)?.unzip();
     let listener = listen(options.listen, options.limits.backlog())
         .map_err(|error| cannot_listen(options.listen, options.sources.name("s3.listen"), &error))?;
@@ -152,10 +143,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
     let vault_check = master_key::monitor::start(&options.vault, engines.backend().file_keys, &admin, &store);
     admin.set_creating_buckets(manifests.is_some());
     admin.opened(Database { endpoints, default_object_ownership, ..services.admin_view(&environment, &engines) });
-    let counted_buckets_max = options.monitoring.metrics_buckets;
-    let mut limits =
-        Limits { object_bytes_max: options.max_object_size, counted_buckets_max, ..options.limits.limits(Budget::of_process()) };
-    limits.connections_max = open_files::allowed_connections(open_files_max, limits.connections_max);
+    let limits = s3_limits(&options, open_files_max);
     let drain_max = limits.shutdown_timeout;
     let config = Config {
         region: options.region.clone(),
@@ -221,12 +209,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
     banner.print(log_format);
     stop_signal.await;
     admin.stopping();
-    if !options.limits.shutdown_delay.is_zero() {
-        // A load balancer sends new connections until its health check fails, which takes longer than an SDK's retries.
-        let second_signal = wait_for_signal();
-        log_format.announce("Stopping after the shutdown delay: /readyz fails, and requests are still accepted.");
-        let _ = tokio::time::timeout(options.limits.shutdown_delay, second_signal).await;
-    }
+    delay_shutdown(options.limits.shutdown_delay, log_format).await;
     log_format.announce("Stopping: finishing the requests in progress and refusing new ones.");
     stop.send_replace(true);
     let _ = serving.await;
@@ -242,6 +225,39 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
     Ok(())
 }
 
+/// Loads the certificates of the S3 endpoint, if it has any.
+fn s3_certificates(options: &ServeOptions) -> Result<Option<Arc<Certificates>>, ServeError> {
+    let (Some(certificate), Some(key)) = (&options.tls_cert, &options.tls_key) else { return Ok(None) };
+    // The files are reloaded later, so their paths must not depend on the working directory.
+    let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let files = Files { certificate: absolute(certificate), key: absolute(key), client_ca: None };
+    let certificates = Certificates::load(Purpose::S3 { http2: options.limits.http2 }, files);
+    let certificates = certificates.map_err(|message| ServeError(format!("the TLS file {message}")))?;
+    Ok(Some(Arc::new(certificates)))
+}
+
+/// The limits of the S3 endpoint, with no more connections than the open file limit allows.
+fn s3_limits(options: &ServeOptions, open_files_max: u64) -> Limits {
+    let configured = options.limits.limits(Budget::of_process());
+    Limits {
+        object_bytes_max: options.max_object_size,
+        counted_buckets_max: options.monitoring.metrics_buckets,
+        connections_max: open_files::allowed_connections(open_files_max, configured.connections_max),
+        ..configured
+    }
+}
+
+/// Waits for `delay` or a second signal. A load balancer sends new connections until its health check fails, which takes longer
+/// than an SDK's retries.
+async fn delay_shutdown(delay: Duration, log_format: LogFormat) {
+    if delay.is_zero() {
+        return;
+    }
+    let second_signal = wait_for_signal();
+    log_format.announce("Stopping after the shutdown delay: /readyz fails, and requests are still accepted.");
+    let _ = tokio::time::timeout(delay, second_signal).await;
+}
+
 /// Refuses to serve the source of a completed migration, or the target of an unfinished one.
 async fn check_migration_state(catalog: &Catalog, is_forced: bool) -> Result<(), ServeError> {
     let unknown = |error| ServeError(format!("cannot read the migration state from the catalog: {error}"));
@@ -251,23 +267,24 @@ async fn check_migration_state(catalog: &Catalog, is_forced: bool) -> Result<(),
         tokio::time::sleep(Duration::from_secs(5)).await;
         moved = migration::moved(catalog).await.map_err(unknown)?;
     }
-    let message = match moved {
-        // A migration that was cancelled in its final step may have left its marker behind.
-        MigrationState::No | MigrationState::Ending => return migration::clear_migration_state(catalog).await.map_err(unknown),
+    let refusal = match moved {
         MigrationState::Restoring => {
             "this store is the target of an unfinished restore of a backup. Empty its directories, and restore it again."
         }
-        _ if is_forced => return migration::clear_migration_state(catalog).await.map_err(unknown),
-        MigrationState::Migrated => {
+        MigrationState::Migrated if !is_forced => {
             "this store was migrated to another store. Start Cairn with the target's configuration. The old data is \
              still here: `--serve-migrated` serves it, without anything that was written to the target since."
         }
-        MigrationState::Filling => {
+        MigrationState::Filling if !is_forced => {
             "this store is the target of an unfinished migration. Run `cairn admin migrate status --data SOURCE`. If it reports \
              the migration as complete, all data is here: start once with `--serve-migrated`."
         }
+        // Even without `is_forced`, a migration that was cancelled in its final step may have left its marker behind.
+        MigrationState::No | MigrationState::Ending | MigrationState::Migrated | MigrationState::Filling => {
+            return migration::clear_migration_state(catalog).await.map_err(unknown);
+        }
     };
-    Err(ServeError(message.to_owned()))
+    Err(ServeError(refusal.to_owned()))
 }
 
 fn lifecycle_config(options: &ServeOptions) -> cairn_store::LifecycleConfig {

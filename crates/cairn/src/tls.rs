@@ -157,29 +157,29 @@ impl Certificates {
         let contents = Contents::read(&self.files);
         let mut state = self.state.lock();
         let listener = self.purpose.name();
-        let outcome = match contents {
-            Err(_) if state.is_unreadable && !is_requested => return state.config.clone(),
-            Err(message) => {
-                state.is_unreadable = true;
-                Err(message)
-            }
-            Ok(contents) => {
-                state.is_unreadable = false;
-                let hash = contents.hash();
-                // Invalid contents are parsed again on request, so that their error is logged again.
-                let retries = is_requested && state.is_unusable;
-                if hash == state.seen && !retries {
-                    if is_requested {
-                        tracing::info!(listener, "the TLS certificates are unchanged");
-                    }
-                    return state.config.clone();
+        let contents = match contents {
+            Ok(contents) => contents,
+            Err(error) => {
+                if is_requested || !state.is_unreadable {
+                    self.report_failure(&error);
                 }
-                state.seen = hash;
-                let usable = contents.config(self.purpose, &self.files);
-                usable.and_then(|usable| self.not_expired(usable, state.validity))
+                state.is_unreadable = true;
+                return state.config.clone();
             }
         };
-        match outcome {
+        state.is_unreadable = false;
+        let hash = contents.hash();
+        // Invalid contents are parsed again on request, so that their error is logged again.
+        let retries = is_requested && state.is_unusable;
+        if hash == state.seen && !retries {
+            if is_requested {
+                tracing::info!(listener, "the TLS certificates are unchanged");
+            }
+            return state.config.clone();
+        }
+        state.seen = hash;
+        let loaded = contents.config(self.purpose, &self.files).and_then(|loaded| self.not_expired(loaded, state.validity));
+        match loaded {
             Ok(Loaded { config, validity, client_cas }) => {
                 tracing::info!(listener, "reloaded the TLS certificates");
                 self.replaced.add(1);
@@ -190,14 +190,17 @@ impl Certificates {
             }
             // This also happens briefly while the two files are replaced one after the other.
             Err(error) => {
-                tracing::error!(listener, error, "cannot reload the TLS certificates; keeping the previous ones");
-                self.failed.add(1);
-                if !state.is_unreadable {
-                    state.is_unusable = true;
-                }
+                self.report_failure(&error);
+                state.is_unusable = true;
             }
         }
         state.config.clone()
+    }
+
+    fn report_failure(&self, error: &str) {
+        let listener = self.purpose.name();
+        tracing::error!(listener, error, "cannot reload the TLS certificates; keeping the previous ones");
+        self.failed.add(1);
     }
 }
 

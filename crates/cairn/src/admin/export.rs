@@ -200,10 +200,11 @@ pub async fn run(options: ZoneExportOptions, output: Output) -> ClientResult<()>
     } else {
         list(entries.map(|(entry, _)| entry), output)?;
     }
+    if not_exported == 0 && is_complete {
+        return Ok(());
+    }
     let problem = if not_exported > 0 {
         format!("{} not exported", count(not_exported, "version was", "versions were"))
-    } else if is_complete {
-        return Ok(());
     } else {
         "The history may have other versions".to_owned()
     };

@@ -79,20 +79,21 @@ impl Backup {
         let interval = parsed(keys, "interval", duration_in(Duration::from_hours(1)..=7 * DAY))?.unwrap_or(DAY);
         let retention = parsed(keys, "retention", duration_in(DAY..=3650 * DAY))?.unwrap_or(14 * DAY);
         let text = string("destination", destination)?.trim();
+        let invalid = |advice: &str| ParseError {
+            offset: destination.span().start,
+            message: format!("invalid destination {text:?}: {advice}"),
+        };
         let (path, bucket) = match text.split_once("://") {
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("s3") => {
                 let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
                 let parts = prefix.split('/').filter(|part| !part.is_empty());
                 if name.parse::<BucketName>().is_err() || !parts.clone().all(is_plain_name) {
-                    let rule = "write s3://BUCKET or s3://BUCKET/PREFIX, with letters, digits, '-', '_' and '.'";
-                    return error_at(destination.span().start, format!("invalid destination {text:?}: {rule}"));
+                    return Err(invalid("write s3://BUCKET or s3://BUCKET/PREFIX, with letters, digits, '-', '_' and '.'"));
                 }
-                (parts.flat_map(|part| ["/", part]).collect(), Some(Bucket::parse(name, keys, offset, layout, base)?))
+                let path: String = parts.flat_map(|part| ["/", part]).collect();
+                (path, Some(Bucket::parse(name, keys, offset, layout, base)?))
             }
-            Some(_) => {
-                let advice = "write a mounted directory, or s3://BUCKET with the server's URL as endpoint";
-                return error_at(destination.span().start, format!("invalid destination {text:?}: {advice}"));
-            }
+            Some(_) => return Err(invalid("write a mounted directory, or s3://BUCKET with the server's URL as endpoint")),
             None => (mounted_path(text, destination, keys, layout)?, None),
         };
         Ok(Self {
@@ -105,6 +106,7 @@ impl Backup {
 }
 
 fn mounted_path(text: &str, destination: &Value<'_>, keys: &DeTable<'_>, layout: &ClusterFile) -> Result<String, ParseError> {
+    // The keys from `endpoint` on describe a bucket.
     if let Some((key, value)) = KEYS.iter().skip(3).find_map(|key| Some((key, keys.get(*key)?))) {
         return error_at(value.span().start, format!("{key} applies only to a destination that starts with s3://"));
     }

@@ -142,20 +142,26 @@ impl ClusterFile {
             }
         }
         layout.backup = table.get_ref().get("backup").map(|backup| Backup::parse(backup, &layout, base)).transpose()?;
-        let zones: Vec<_> = layout.first_hosts().map(|host| host.zone.as_str()).collect();
+        layout.check_zones()?;
+        Ok(layout)
+    }
+
+    /// Checks that there are three zones, and that each has enough disks.
+    fn check_zones(&self) -> Result<(), ParseError> {
+        let zones: Vec<_> = self.first_hosts().map(|host| host.zone.as_str()).collect();
         if zones.len() < ZONE_COUNT {
             let found = if zones.is_empty() { "no [[hosts]]".to_owned() } else { format!("only {}", zones.join(" and ")) };
-            let offset = layout.hosts.last().map_or(0, |host| host.offset);
+            let offset = self.hosts.last().map_or(0, |host| host.offset);
             return error_at(offset, format!("a store needs hosts in three zones, but the file has {found}"));
         }
-        let lacks_disks = |first: &&Host| layout.hosts.iter().all(|host| host.zone != first.zone || host.disks.is_empty());
-        if let Some(host) = layout.first_hosts().find(lacks_disks) {
+        let lacks_disks = |first: &&Host| self.hosts.iter().all(|host| host.zone != first.zone || host.disks.is_empty());
+        if let Some(host) = self.first_hosts().find(lacks_disks) {
             return error_at(host.offset, format!("no host in zone {} has a disk: add disks = [\"/mnt/disk1\"]", host.zone));
         }
         let disks_in =
-            |zone: &str| layout.hosts.iter().filter(|host| host.zone == zone).map(|host| host.disks.len()).sum::<usize>();
-        let needs_disks = !layout.erasure_coded.is_empty() && !layout.accept_shared_disks;
-        if needs_disks && let Some(host) = layout.first_hosts().find(|host| disks_in(&host.zone) < DISKS_NEEDED) {
+            |zone: &str| self.hosts.iter().filter(|host| host.zone == zone).map(|host| host.disks.len()).sum::<usize>();
+        let needs_disks = !self.erasure_coded.is_empty() && !self.accept_shared_disks;
+        if needs_disks && let Some(host) = self.first_hosts().find(|host| disks_in(&host.zone) < DISKS_NEEDED) {
             let risk = "With fewer, the loss of a zone and one more disk loses the objects";
             let advice = "Add disks, or write accept_shared_disks = true";
             return error_at(
@@ -163,7 +169,7 @@ impl ClusterFile {
                 format!("erasure_coded needs {DISKS_NEEDED} disks in zone {}. {risk}. {advice}", host.zone),
             );
         }
-        Ok(layout)
+        Ok(())
     }
 
     /// The first host of each zone, in the order of the zones.

@@ -17,86 +17,122 @@ const PATRONICTL: &str = "sudo patronictl -c /etc/cairn/patroni";
 /// Compares the new files with those in the output directory, so it must run before they are written.
 pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&InstalledCluster>, files: &Files) -> String {
     let directory = output.directory.display();
-    let install = |host: &Host| installation(output, host);
-    let changed_below = |prefix: &str| -> Vec<&String> {
-        let below = files.range(prefix.to_owned()..).take_while(|(path, _)| path.starts_with(prefix));
-        below.filter(|(path, text)| !output.has(path, text)).map(|(path, _)| path).collect()
-    };
-    let has_changed = |prefix: &str| !changed_below(prefix).is_empty();
-    let has_changed_settings = |prefix: &str| changed_below(prefix).iter().any(|path| !path.ends_with(S3_CERTIFICATE));
-    let balancers = balancer_advice(output, layout);
-    let mut steps = Vec::new();
-    let mut reminder = String::new();
-    let heading = if let Some(previous) = previous {
-        if layout.backup.is_some() && !previous.has_backup_passphrase {
-            steps.push(format!("Back up {directory} again. It has a new passphrase, without which no backup can be restored."));
-        }
-        // A load balancer must leave a port before the gateways close it, and must not use one before they have opened it.
-        let are_balancers_first = previous.has_proxy_protocol && layout.load_balancers.is_empty();
-        let have_balancers_changed = has_changed("haproxy");
-        let update_balancers = format!("Update the load balancers, and reload them: {balancers}");
-        if have_balancers_changed && are_balancers_first {
-            steps.push(update_balancers.clone());
-        }
-        let hosts = layout.hosts.len();
-        let needed = connections(layout.hosts.len());
-        if needed > connections(previous.hosts.len()) {
-            steps.push(format!("On one zone's database host: {PATRONICTL} edit-config -p max_connections={needed}"));
-            steps.push("On each zone's database host: sudo cairn-host restart".to_owned());
-        } else if needed > connections(0) {
-            // The administrator may not have followed the steps of the run that added the hosts.
-            reminder =
-                format!("\n{hosts} hosts need max_connections={needed} or more. Check it with: {PATRONICTL} show-config\n");
-        }
-        for known in previous.hosts.iter().filter(|known| layout.hosts.iter().all(|host| host.name != known.name)) {
-            let name = &known.name;
-            steps.push(format!("On {name}, stop and disable every service whose name starts with cairn, and delete /etc/cairn."));
-            reminder.extend(["\nThe files of ", name, " stay valid until you rotate the secrets (docs/operations/hosts.md).\n"]);
-            if output.secret_path(&secret_name(previous.rotation.accepted().start() + 1, "")).exists() {
-                reminder.push_str("It may have the secrets of an unfinished rotation too. Finish that, and then run another.\n");
-            }
-        }
-        for host in layout.hosts.iter().filter(|host| has_changed(&format!("{HOSTS}/{}/", host.name))) {
-            steps.push(install(host));
-            let root = format!("{HOSTS}/{}", host.name);
-            let needs_restart = |service: &Service| {
-                let unit = format!("{root}/units/{}.service", service.unit);
-                let is_installed = output.directory.join(&unit).exists();
-                let is_gateway_changed = service.unit == "cairn" && has_changed(&format!("{root}/etc/{GATEWAY_FILE}"));
-                // install.sh itself restarts the services that serve no requests.
-                let is_restarted_by_script = matches!(service.configuration, "backup" | "upkeep" | "promotion-gate");
-                if !is_installed || is_restarted_by_script {
-                    return false;
-                }
-                let settings = format!("{root}/etc/{}/", service.configuration);
-                has_changed(&unit) || has_changed_settings(&settings) || is_gateway_changed
-            };
-            if services(layout, host).iter().any(needs_restart) {
-                steps.push(format!("On {}: sudo cairn-host restart", host.name));
-            }
-        }
-        if have_balancers_changed && !are_balancers_first {
-            steps.push(update_balancers);
-        }
+    let mut text = if let Some(previous) = previous {
+        let steps = update_steps(output, layout, previous, files);
+        let reminders = update_reminders(output, layout, previous);
         if steps.is_empty() {
-            return format!("{directory} is up to date. Finish any steps that an earlier run printed.\n{reminder}");
+            return format!("{directory} is up to date. Finish any steps that an earlier run printed.\n{reminders}");
         }
-        format!("Updated {directory}, and kept its secrets. Do this in order, one host at a time:")
+        let heading = format!("Updated {directory}, and kept its secrets. Do this in order, one host at a time:");
+        numbered(&heading, steps) + &reminders
     } else {
-        steps.push(format!("Back up {directory}. It holds the master key, and every later run needs it."));
-        steps.extend(layout.hosts.iter().map(install));
-        steps.push(format!("On any host, wait for the store: {WAIT} --timeout 5m"));
-        steps.push(format!("Point the AWS tools at it: . {directory}/client/env"));
-        steps.push(format!("Put a load balancer in front of the gateways: {balancers}"));
-        format!("Wrote {directory} for {} hosts. Next:", layout.hosts.len())
+        numbered(&format!("Wrote {directory} for {} hosts. Next:", layout.hosts.len()), first_steps(output, layout))
     };
     if layout.backup.is_none() {
-        reminder.push_str(NO_BACKUP);
+        text.push_str(NO_BACKUP);
     }
     if layout.load_balancers.is_empty() {
-        reminder.push_str(NO_BALANCERS);
+        text.push_str(NO_BALANCERS);
     }
-    numbered(&heading, steps) + &reminder
+    text
+}
+
+/// The steps that install a new cluster.
+fn first_steps(output: &Output, layout: &ClusterFile) -> Vec<String> {
+    let directory = output.directory.display();
+    let mut steps = vec![format!("Back up {directory}. It holds the master key, and every later run needs it.")];
+    steps.extend(layout.hosts.iter().map(|host| installation(output, host)));
+    steps.push(format!("On any host, wait for the store: {WAIT} --timeout 5m"));
+    steps.push(format!("Point the AWS tools at it: . {directory}/client/env"));
+    steps.push(format!("Put a load balancer in front of the gateways: {}", balancer_advice(output, layout)));
+    steps
+}
+
+/// The steps that bring an installed cluster up to date.
+fn update_steps(output: &Output, layout: &ClusterFile, previous: &InstalledCluster, files: &Files) -> Vec<String> {
+    let directory = output.directory.display();
+    let mut steps = Vec::new();
+    if layout.backup.is_some() && !previous.has_backup_passphrase {
+        steps.push(format!("Back up {directory} again. It has a new passphrase, without which no backup can be restored."));
+    }
+    // A load balancer must leave a port before the gateways close it, and must not use one before they have opened it.
+    let are_balancers_first = previous.has_proxy_protocol && layout.load_balancers.is_empty();
+    let have_balancers_changed = has_changed(output, files, "haproxy");
+    let update_balancers = format!("Update the load balancers, and reload them: {}", balancer_advice(output, layout));
+    if have_balancers_changed && are_balancers_first {
+        steps.push(update_balancers.clone());
+    }
+    let needed = connections(layout.hosts.len());
+    if needed > connections(previous.hosts.len()) {
+        steps.push(format!("On one zone's database host: {PATRONICTL} edit-config -p max_connections={needed}"));
+        steps.push("On each zone's database host: sudo cairn-host restart".to_owned());
+    }
+    for name in removed_hosts(layout, previous) {
+        steps.push(format!("On {name}, stop and disable every service whose name starts with cairn, and delete /etc/cairn."));
+    }
+    for host in layout.hosts.iter().filter(|host| has_changed(output, files, &format!("{HOSTS}/{}/", host.name))) {
+        steps.push(installation(output, host));
+        if services(layout, host).iter().any(|service| needs_restart(output, files, host, service)) {
+            steps.push(format!("On {}: sudo cairn-host restart", host.name));
+        }
+    }
+    if have_balancers_changed && !are_balancers_first {
+        steps.push(update_balancers);
+    }
+    steps
+}
+
+/// The notes that follow the steps of an update.
+fn update_reminders(output: &Output, layout: &ClusterFile, previous: &InstalledCluster) -> String {
+    let hosts = layout.hosts.len();
+    let needed = connections(hosts);
+    // The administrator may not have followed the steps of the run that added the hosts.
+    let was_raised_earlier = needed > connections(0) && needed <= connections(previous.hosts.len());
+    let mut text = if was_raised_earlier {
+        format!("\n{hosts} hosts need max_connections={needed} or more. Check it with: {PATRONICTL} show-config\n")
+    } else {
+        String::new()
+    };
+    for name in removed_hosts(layout, previous) {
+        text.extend(["\nThe files of ", name, " stay valid until you rotate the secrets (docs/operations/hosts.md).\n"]);
+        if output.secret_path(&secret_name(previous.rotation.accepted().start() + 1, "")).exists() {
+            text.push_str("It may have the secrets of an unfinished rotation too. Finish that, and then run another.\n");
+        }
+    }
+    text
+}
+
+/// The names of the previous run's hosts that the cluster file no longer has.
+fn removed_hosts<'a>(layout: &ClusterFile, previous: &'a InstalledCluster) -> Vec<&'a str> {
+    let names = previous.hosts.iter().map(|known| known.name.as_str());
+    names.filter(|name| layout.hosts.iter().all(|host| host.name != *name)).collect()
+}
+
+/// The paths with this prefix whose files differ from the previous run's.
+fn changed_paths<'a>(output: &Output, files: &'a Files, prefix: &str) -> Vec<&'a String> {
+    let below = files.range(prefix.to_owned()..).take_while(|(path, _)| path.starts_with(prefix));
+    below.filter(|(path, text)| !output.has(path, text)).map(|(path, _)| path).collect()
+}
+
+fn has_changed(output: &Output, files: &Files, prefix: &str) -> bool {
+    !changed_paths(output, files, prefix).is_empty()
+}
+
+/// Whether the administrator must restart a service after installing the host's new files.
+fn needs_restart(output: &Output, files: &Files, host: &Host, service: &Service) -> bool {
+    let root = format!("{HOSTS}/{}", host.name);
+    let unit = format!("{root}/units/{}.service", service.unit);
+    let is_installed = output.directory.join(&unit).exists();
+    // install.sh itself restarts the services that serve no requests.
+    let is_restarted_by_script = matches!(service.configuration, "backup" | "upkeep" | "promotion-gate");
+    if !is_installed || is_restarted_by_script {
+        return false;
+    }
+    let changed_settings = changed_paths(output, files, &format!("{root}/etc/{}/", service.configuration));
+    // The gateway reloads its certificate by itself.
+    let have_settings_changed = changed_settings.iter().any(|path| !path.ends_with(S3_CERTIFICATE));
+    let is_gateway_changed = service.unit == "cairn" && has_changed(output, files, &format!("{root}/etc/{GATEWAY_FILE}"));
+    has_changed(output, files, &unit) || have_settings_changed || is_gateway_changed
 }
 
 /// Lists the whole step each time, so that an administrator can resume it.

@@ -196,36 +196,49 @@ pub fn all(layout: &ClusterFile, secrets: &Secrets, output: &Path) -> Result<Fil
                 _ => render(include_str!("templates/unit.service"), &context! { service => Serde(&service), ..values.clone() })?,
             };
             add(&format!("units/{}.service", service.unit), unit);
-            let mut own = match service.configuration {
-                "gateway" => gateway_secrets(secrets, host),
-                "backup" => {
-                    let ca = layout.backup.iter().find_map(|backup| backup.bucket.as_ref()?.ca.clone());
-                    let file = ("pgbackrest.conf", render(include_str!("templates/pgbackrest.conf"), &values)?);
-                    let script = ("pgbackrest-push.sh", render(include_str!("templates/archive.sh.j2"), &values)?);
-                    [file, script].into_iter().chain(ca.map(|ca| ("repository-ca.crt", ca))).collect()
-                }
-                "patroni" => vec![
-                    ("patroni.yml", render(include_str!("templates/patroni.yml"), &values)?),
-                    ("create-database.sql", render(include_str!("templates/create-database.sql"), &values)?),
-                    ("roles.sql", render(include_str!("templates/roles.sql"), &values)?),
-                ],
-                "promotion-gate" => gate_files(&environment)?,
-                "etcd" if layout.tls => vec![("start.sh", include_str!("../../../../packaging/hosts/start-etcd.sh").to_owned())],
-                "seaweedfs" => vec![
-                    ("security.toml", render(include_str!("templates/security.toml"), &values)?),
-                    ("volume-slots.sh", VOLUME_SLOTS.to_owned()),
-                ],
-                _ => Vec::new(),
-            };
-            if !matches!(service.kind, "backup" | "gate")
-                && let Some(tls) = tls_files(secrets, host)
-            {
-                own.extend(tls);
-            }
-            for (name, text) in own {
+            for (name, text) in service_files(&environment, &values, layout, secrets, host, &service)? {
                 add(&format!("etc/{}/{name}", service.configuration), text);
             }
         }
+    }
+    Ok(files)
+}
+
+/// The files of a service's directory below `/etc/cairn`, by name. `values` are those of its host.
+fn service_files(
+    environment: &Environment<'_>,
+    values: &Value,
+    layout: &ClusterFile,
+    secrets: &Secrets,
+    host: &Host,
+    service: &Service,
+) -> Result<Vec<(&'static str, String)>, Error> {
+    let render = |template| environment.render_str(template, values.clone());
+    let mut files = match service.configuration {
+        "gateway" => gateway_secrets(secrets, host),
+        "backup" => {
+            let ca = layout.backup.iter().find_map(|backup| backup.bucket.as_ref()?.ca.clone());
+            let file = ("pgbackrest.conf", render(include_str!("templates/pgbackrest.conf"))?);
+            let script = ("pgbackrest-push.sh", render(include_str!("templates/archive.sh.j2"))?);
+            [file, script].into_iter().chain(ca.map(|ca| ("repository-ca.crt", ca))).collect()
+        }
+        "patroni" => vec![
+            ("patroni.yml", render(include_str!("templates/patroni.yml"))?),
+            ("create-database.sql", render(include_str!("templates/create-database.sql"))?),
+            ("roles.sql", render(include_str!("templates/roles.sql"))?),
+        ],
+        "promotion-gate" => gate_files(environment)?,
+        "etcd" if layout.tls => vec![("start.sh", include_str!("../../../../packaging/hosts/start-etcd.sh").to_owned())],
+        "seaweedfs" => vec![
+            ("security.toml", render(include_str!("templates/security.toml"))?),
+            ("volume-slots.sh", VOLUME_SLOTS.to_owned()),
+        ],
+        _ => Vec::new(),
+    };
+    if !matches!(service.kind, "backup" | "gate")
+        && let Some(tls) = tls_files(secrets, host)
+    {
+        files.extend(tls);
     }
     Ok(files)
 }

@@ -80,9 +80,8 @@ impl Secrets {
             return Err(invalid("master-key", "keys of 64 hexadecimal digits or wrapped by Vault, one per line"));
         }
         loader.keep("cluster-id", || random(8))?;
-        let is_known = |generation: u16| previous.is_some_and(|previous| generation <= *previous.rotation.accepted().end());
         for generation in rotation.accepted() {
-            loader.is_in_use = is_known(generation);
+            loader.is_in_use = is_known(previous, generation);
             for role in PASSWORDS {
                 loader.keep(&secret_name(generation, &format!("{role}-password")), || random(20))?;
             }
@@ -104,19 +103,7 @@ impl Secrets {
         let root_key =
             root_key.ok_or_else(|| invalid("root-credentials", "an aws_access_key_id and an aws_secret_access_key"))?;
         if layout.tls {
-            for generation in rotation.accepted().filter(|generation| *generation != rotation.used()) {
-                loader.is_in_use = is_known(generation);
-                loader.authority(generation)?;
-            }
-            loader.is_in_use = is_in_use;
-            let issuer = loader.authority(rotation.used())?;
-            for host in &layout.hosts {
-                let own = vec![host.address.to_string(), host.name.clone()];
-                let wildcards = layout.domains().map(|domain| format!("*.{domain}"));
-                let public = own.iter().chain(&layout.endpoints).cloned().chain(wildcards).collect();
-                loader.certify(Purpose::Host, host, own, &issuer)?;
-                loader.certify(Purpose::S3, host, public, &issuer)?;
-            }
+            loader.keep_certificates(layout, previous)?;
         }
         Ok(Self { files: loader.files, root_key, rotation })
     }
@@ -131,6 +118,11 @@ impl Secrets {
     pub fn get(&self, name: &str) -> &str {
         self.files.get(name).map_or("", String::as_str)
     }
+}
+
+/// Whether the previous run had the secrets of this generation already.
+fn is_known(previous: Option<&InstalledCluster>, generation: u16) -> bool {
+    previous.is_some_and(|previous| generation <= *previous.rotation.accepted().end())
 }
 
 /// Distinguishes the generations of the CA, and of its certificates.
@@ -157,6 +149,25 @@ impl Loader<'_> {
         };
         self.files.insert(name.to_owned(), text.clone());
         Ok(text)
+    }
+
+    /// Provides the CA of each accepted generation, and each host's certificates from the CA that is in use.
+    fn keep_certificates(&mut self, layout: &ClusterFile, previous: Option<&InstalledCluster>) -> Result<(), String> {
+        let rotation = self.rotation;
+        for generation in rotation.accepted().filter(|generation| *generation != rotation.used()) {
+            self.is_in_use = is_known(previous, generation);
+            self.authority(generation)?;
+        }
+        self.is_in_use = previous.is_some();
+        let issuer = self.authority(rotation.used())?;
+        for host in &layout.hosts {
+            let own = vec![host.address.to_string(), host.name.clone()];
+            let wildcards = layout.domains().map(|domain| format!("*.{domain}"));
+            let public = own.iter().chain(&layout.endpoints).cloned().chain(wildcards).collect();
+            self.certify(Purpose::Host, host, own, &issuer)?;
+            self.certify(Purpose::S3, host, public, &issuer)?;
+        }
+        Ok(())
     }
 
     /// The subject has no common name, because etcd's JSON API refuses one once its users are enabled.

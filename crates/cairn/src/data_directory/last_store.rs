@@ -91,31 +91,33 @@ pub async fn check(environment: &Environment, data: &Path, zones: &[ZoneLocation
         Some(last) => format!("last served the store {}, in {}", last.store, last.directories.join(", ")),
         None => "has been used before".to_owned(),
     };
-    let (found, wanted) = if empty == ZONE_COUNT {
-        (format!("The zone directories {} are all empty or missing", now.join(", ")), "create a new, empty store")
-    } else {
-        // An administrator who configures other directories means the store that is in them.
-        let replaces_last = |store: &String| last.as_ref().is_some_and(|last| last.directories == now && last.store != *store);
-        let has_quorum = |store: &String| stores.iter().filter(|other| *other == store).count() >= 2;
-        let Some(other) = stores.iter().find(|store| replaces_last(store) && has_quorum(store)) else {
-            // A zone that responded later could complete a new store or another one, unchecked.
-            if hung > 0 && !stores.iter().any(has_quorum) {
-                return Err(ServeError(format!(
-                    "Fewer than two of the zone directories {} respond and hold the store. Nothing was changed.\nCheck the \
-                     zones' disks and mounts, and start Cairn again.",
-                    now.join(", ")
-                )));
-            }
-            return Ok(());
-        };
-        (format!("The zone directories hold another store, {other}"), "serve the other store")
+    let refusal = |found: &str, wanted: &str| {
+        ServeError(format!(
+            "{found}, but the data directory {} {served}. Nothing was changed.\nMount the zones' disks or correct the \
+             configuration, and start Cairn again.\nTo {wanted} instead, first run: touch {}",
+            data.display(),
+            quoted(&data.join(NEW_STORE).to_string_lossy()),
+        ))
     };
-    Err(ServeError(format!(
-        "{found}, but the data directory {} {served}. Nothing was changed.\nMount the zones' disks or correct the configuration, \
-         and start Cairn again.\nTo {wanted} instead, first run: touch {}",
-        data.display(),
-        quoted(&data.join(NEW_STORE).to_string_lossy()),
-    )))
+    if empty == ZONE_COUNT {
+        let found = format!("The zone directories {} are all empty or missing", now.join(", "));
+        return Err(refusal(&found, "create a new, empty store"));
+    }
+    // An administrator who configures other directories means the store that is in them.
+    let replaces_last = |store: &String| last.as_ref().is_some_and(|last| last.directories == now && last.store != *store);
+    let has_quorum = |store: &String| stores.iter().filter(|other| *other == store).count() >= 2;
+    if let Some(other) = stores.iter().find(|store| replaces_last(store) && has_quorum(store)) {
+        return Err(refusal(&format!("The zone directories hold another store, {other}"), "serve the other store"));
+    }
+    // A zone that responded later could complete a new store or another one, unchecked.
+    if hung > 0 && !stores.iter().any(has_quorum) {
+        return Err(ServeError(format!(
+            "Fewer than two of the zone directories {} respond and hold the store. Nothing was changed.\nCheck the zones' \
+             disks and mounts, and start Cairn again.",
+            now.join(", ")
+        )));
+    }
+    Ok(())
 }
 
 impl DataDirectory {

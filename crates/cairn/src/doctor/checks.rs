@@ -10,7 +10,7 @@ use cairn_admin_api::{FailureCode, endpoints};
 use cairn_admin_client::Client;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_disk::Environment;
-use cairn_disk::zone_directory::{IDENTITY_FORMAT, Inspection};
+use cairn_disk::zone_directory::{IDENTITY_FORMAT, Identity, Inspection};
 use cairn_engines::embedded::space::DELETION_RESERVE_BYTES;
 use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
@@ -179,20 +179,10 @@ async fn zones(environment: &Environment, found: Vec<(&ZoneLocation, std::io::Re
     let mut findings = Vec::new();
     let has_identity = |inspection: &std::io::Result<Inspection>| matches!(inspection, Ok(Inspection::Identity(_)));
     let is_new = !found.iter().any(|(_, inspection)| has_identity(inspection));
-    let mut unmounted = Vec::new();
-    for &(location, _) in found.iter().filter(|(_, inspection)| !hangs(inspection)) {
-        if !found.iter().any(|(_, inspection)| was_mount_point(inspection, &location.name)) {
-            continue;
-        }
-        // Of all errors, only a missing directory shows that the disk is not mounted.
-        let is_mounted =
-            environment.disk.is_mount_point(&location.path).await.unwrap_or_else(|error| error.kind() != ErrorKind::NotFound);
-        if !is_mounted {
-            unmounted.push(&location.name);
-        }
-    }
-    let known = found.iter().filter(|(location, found)| has_identity(found) && !unmounted.contains(&&location.name)).count();
-    let without = if known < 2 {
+    let unmounted = unmounted_zones(environment, &found).await;
+    let zones_with_data =
+        found.iter().filter(|(location, found)| has_identity(found) && !unmounted.contains(&&location.name)).count();
+    let consequence = if zones_with_data < 2 {
         "`cairn serve` does not start, because it needs two zones with their data (L9). It changes nothing."
     } else {
         "Cairn does not use this zone and runs on the other two (L9)."
@@ -212,44 +202,22 @@ async fn zones(environment: &Environment, found: Vec<(&ZoneLocation, std::io::Re
             Ok(_) if unmounted.contains(&name) => Finding::problem(
                 "zone",
                 format!("Zone {name} ({path}) was a mount point, and its file system is not mounted."),
-                without,
+                consequence,
                 "Mount its disk. If the zone no longer has a separate disk, run `cairn admin zone adopt-directory ZONE`.",
             ),
             Ok(Inspection::Identity(identity)) => {
                 if !stores.contains(&identity.store) {
                     stores.push(identity.store);
                 }
-                if identity.zone != *name {
-                    Finding::problem(
-                        "zone",
-                        format!("{path} holds zone {}, not zone {name}.", identity.zone),
-                        "The directories are mixed up. Cairn never uses one zone's directory for another.",
-                        "Point each zone at its own directory again. Do not copy files between them.",
-                    )
-                } else if identity.format < IDENTITY_FORMAT && !is_finalized {
-                    Finding::warning(
-                        "zone",
-                        format!("Zone {name} ({path}) has format {}. The latest format is {IDENTITY_FORMAT}.", identity.format),
-                        "The upgrade is not finalized. The store can still be rolled back, and features that need the new format are off.",
-                        "Once you no longer need a rollback, run `cairn admin upgrade finalize-format` (docs/operations/upgrade.md).",
-                    )
-                } else {
-                    let store = identity.store;
-                    let incarnation = identity.incarnation.0;
-                    let format = identity.format;
-                    Finding::good(
-                        "zone",
-                        format!("Zone {name} ({path}) belongs to store {store}, incarnation {incarnation}, format {format}."),
-                    )
-                }
+                identity_finding(location, &identity, is_finalized)
             }
             Ok(Inspection::Empty { .. }) if is_new => {
                 Finding::good("zone", format!("Zone {name} ({path}) is empty. The first start creates it."))
             }
-            Ok(Inspection::Empty { .. } | Inspection::NoIdentity(_)) if known < 2 => Finding::problem(
+            Ok(Inspection::Empty { .. } | Inspection::NoIdentity(_)) if zones_with_data < 2 => Finding::problem(
                 "zone",
                 format!("Zone {name} ({path}) has no zone data, and fewer than two zones have theirs."),
-                without,
+                consequence,
                 "Mount its disk, or restore its directory from a backup. Do not empty any zone.",
             ),
             Ok(Inspection::Empty { .. }) => Finding::warning(
@@ -287,6 +255,55 @@ async fn zones(environment: &Environment, found: Vec<(&ZoneLocation, std::io::Re
         ));
     }
     findings
+}
+
+/// The zones that were mount points, and whose file systems are not mounted.
+async fn unmounted_zones<'a>(
+    environment: &Environment,
+    found: &[(&'a ZoneLocation, std::io::Result<Inspection>)],
+) -> Vec<&'a ZoneName> {
+    let mut unmounted = Vec::new();
+    for &(location, _) in found.iter().filter(|(_, inspection)| !hangs(inspection)) {
+        if !found.iter().any(|(_, inspection)| was_mount_point(inspection, &location.name)) {
+            continue;
+        }
+        // Of all errors, only a missing directory shows that the disk is not mounted.
+        let is_mounted =
+            environment.disk.is_mount_point(&location.path).await.unwrap_or_else(|error| error.kind() != ErrorKind::NotFound);
+        if !is_mounted {
+            unmounted.push(&location.name);
+        }
+    }
+    unmounted
+}
+
+/// The finding for a zone whose directory has an identity file.
+fn identity_finding(location: &ZoneLocation, identity: &Identity, is_finalized: bool) -> Finding {
+    let name = &location.name;
+    let path = location.path.display();
+    if identity.zone != *name {
+        Finding::problem(
+            "zone",
+            format!("{path} holds zone {}, not zone {name}.", identity.zone),
+            "The directories are mixed up. Cairn never uses one zone's directory for another.",
+            "Point each zone at its own directory again. Do not copy files between them.",
+        )
+    } else if identity.format < IDENTITY_FORMAT && !is_finalized {
+        Finding::warning(
+            "zone",
+            format!("Zone {name} ({path}) has format {}. The latest format is {IDENTITY_FORMAT}.", identity.format),
+            "The upgrade is not finalized. The store can still be rolled back, and features that need the new format are off.",
+            "Once you no longer need a rollback, run `cairn admin upgrade finalize-format` (docs/operations/upgrade.md).",
+        )
+    } else {
+        let store = identity.store;
+        let incarnation = identity.incarnation.0;
+        let format = identity.format;
+        Finding::good(
+            "zone",
+            format!("Zone {name} ({path}) belongs to store {store}, incarnation {incarnation}, format {format}."),
+        )
+    }
 }
 
 /// Whether this identity file records that the zone `name` was a mount point.

@@ -117,47 +117,7 @@ async fn check_database(settings: &PostgresSettings, number: Option<usize>) -> V
             ];
         }
     };
-    let address = inspected.address.as_deref().unwrap_or("this machine");
-    let round_trip = inspected.round_trip.as_micros();
-    let found = format!(
-        "PostgreSQL {} on {address} accepts writes. Round trip: {}.{:02} ms. Synchronous standbys connected: {} ({}).",
-        inspected.version,
-        round_trip / 1000,
-        round_trip % 1000 / 10,
-        inspected.synchronous_standbys,
-        if inspected.standby_names.is_empty() { "none configured" } else { &inspected.standby_names }
-    );
-    let mut findings = vec![if settings.replication == Replication::Waived {
-        Finding::warning(
-            "database",
-            found,
-            "Replication is waived. Losing this server loses the store.",
-            "Set replication = \"required\" for production data.",
-        )
-    } else if inspected.synchronous_standbys == 0 {
-        Finding::problem(
-            "database",
-            found,
-            "Commits cannot be acknowledged, so all writes fail.",
-            "Bring the standbys back. `patronictl list` shows their state.",
-        )
-    } else if inspected.synchronous_standbys < 2 {
-        Finding::warning(
-            "database",
-            found,
-            "If one more server fails, all writes fail.",
-            "Bring the missing standby back. `patronictl list` shows its state.",
-        )
-    } else if inspected.round_trip > ROUND_TRIP_SLOW {
-        Finding::warning(
-            "database",
-            found,
-            "Every request waits for at least one round trip to the database.",
-            "Reduce the network latency between this gateway and the primary.",
-        )
-    } else {
-        Finding::good("database", found)
-    }];
+    let mut findings = vec![primary_finding(settings, &inspected)];
     findings.extend(super::versions::of_database(&inspected.version));
     findings.extend(headroom::wal(inspected.slot_wal_limit_mib, &inspected.inactive_slots));
     findings.extend(super::upkeep::all(&inspected.upkeep));
@@ -189,6 +149,51 @@ async fn check_database(settings: &PostgresSettings, number: Option<usize>) -> V
         ));
     }
     findings
+}
+
+/// The finding for a primary that accepts writes: its standbys and its latency.
+fn primary_finding(settings: &PostgresSettings, inspected: &Inspected) -> Finding {
+    let address = inspected.address.as_deref().unwrap_or("this machine");
+    let round_trip = inspected.round_trip.as_micros();
+    let found = format!(
+        "PostgreSQL {} on {address} accepts writes. Round trip: {}.{:02} ms. Synchronous standbys connected: {} ({}).",
+        inspected.version,
+        round_trip / 1000,
+        round_trip % 1000 / 10,
+        inspected.synchronous_standbys,
+        if inspected.standby_names.is_empty() { "none configured" } else { &inspected.standby_names }
+    );
+    if settings.replication == Replication::Waived {
+        Finding::warning(
+            "database",
+            found,
+            "Replication is waived. Losing this server loses the store.",
+            "Set replication = \"required\" for production data.",
+        )
+    } else if inspected.synchronous_standbys == 0 {
+        Finding::problem(
+            "database",
+            found,
+            "Commits cannot be acknowledged, so all writes fail.",
+            "Bring the standbys back. `patronictl list` shows their state.",
+        )
+    } else if inspected.synchronous_standbys < 2 {
+        Finding::warning(
+            "database",
+            found,
+            "If one more server fails, all writes fail.",
+            "Bring the missing standby back. `patronictl list` shows its state.",
+        )
+    } else if inspected.round_trip > ROUND_TRIP_SLOW {
+        Finding::warning(
+            "database",
+            found,
+            "Every request waits for at least one round trip to the database.",
+            "Reduce the network latency between this gateway and the primary.",
+        )
+    } else {
+        Finding::good("database", found)
+    }
 }
 
 fn unusable(zone: &ClusteredZone, why: &str) -> Finding {

@@ -66,18 +66,20 @@ async fn shares(environment: &Environment, locations: &[ZoneLocation; ZONE_COUNT
         }
     }
     let names = |zones: ZoneSet| zones.iter().map(|zone| locations[zone.get()].name.to_string()).collect::<Vec<_>>().join(", ");
-    let finding = |SharedKey { id, is_recoverable, zones }| match zones {
-        _ if !is_recoverable => {
+    let finding = |SharedKey { id, is_recoverable, zones }| {
+        if !is_recoverable {
             let found = format!("Master key {id} cannot be reconstructed from its only valid shares, in {}.", names(zones));
-            Finding::problem(SHARES_CHECK, found, MEANS, RESTORE)
+            return Finding::problem(SHARES_CHECK, found, MEANS, RESTORE);
         }
-        ZoneSet::ALL => Finding::good(SHARES_CHECK, format!("All three zones have their share of master key {id}.")),
-        _ => Finding::warning(
+        if zones == ZoneSet::ALL {
+            return Finding::good(SHARES_CHECK, format!("All three zones have their share of master key {id}."));
+        }
+        Finding::warning(
             SHARES_CHECK,
             format!("Zone {} lacks its share of master key {id}.", names(ZoneSet::ALL.difference(zones))),
             "The loss of another zone would lose the key.",
             "Start Cairn with all three zones, and it issues new shares.",
-        ),
+        )
     };
     keys.into_iter().map(finding).collect()
 }

@@ -120,11 +120,13 @@ impl Stream {
             state.writing = batch.iter().map(|line| line.number).min();
             state.waiting_since.get_or_insert_with(Instant::now);
             let dropped = state.queue.dropped;
-            let is_due = dropped != reported && (state.queue.oldest().is_none() || reported_at.elapsed() >= NOTICE_INTERVAL);
+            let has_caught_up = state.queue.oldest().is_none();
+            let is_notice_due = dropped != reported && (has_caught_up || reported_at.elapsed() >= NOTICE_INTERVAL);
             let result: io::Result<()> = MutexGuard::unlocked(&mut state, || {
                 output.write_lines(&mut batch)?;
-                if is_due {
-                    output.write(&mut notice(std::array::from_fn(|log| dropped[log] - reported[log])).as_bytes())?;
+                if is_notice_due {
+                    let unreported: Counts = std::array::from_fn(|log| dropped[log] - reported[log]);
+                    output.write(&mut notice(unreported).as_bytes())?;
                     reported = dropped;
                     reported_at = Instant::now();
                 }

@@ -87,17 +87,22 @@ impl Monitor {
         self.keys.set_doubted(problem.is_some());
         let state = |problem: &Option<Problem>| problem.as_ref().map(|(state, _)| *state);
         let mut last = self.last.lock();
-        match (state(&last.1), &problem) {
-            // An outage does not bring the key back, so it must not end the alert.
-            (Some(VaultState::Rejected), Some((VaultState::Unavailable, _))) => return,
-            (before, now) if before == state(now) => {}
-            (_, None) => tracing::info!("Vault unwraps the master keys again"),
-            (_, Some((VaultState::Rejected, error))) => tracing::error!(
-                error,
-                "this gateway may hold the last copy of a master key; do not stop it, and run {}",
-                cairn_config::command::complete("`cairn admin master-key rewrap FILE`")
-            ),
-            (_, Some((_, error))) => tracing::warn!(error, "Vault is unavailable; no gateway can start until it returns"),
+        let before = state(&last.1);
+        let now = state(&problem);
+        // An outage does not bring the key back, so it must not end the alert.
+        if before == Some(VaultState::Rejected) && now == Some(VaultState::Unavailable) {
+            return;
+        }
+        if now != before {
+            match &problem {
+                None => tracing::info!("Vault unwraps the master keys again"),
+                Some((VaultState::Rejected, error)) => tracing::error!(
+                    error,
+                    "this gateway may hold the last copy of a master key; do not stop it, and run {}",
+                    cairn_config::command::complete("`cairn admin master-key rewrap FILE`")
+                ),
+                Some((_, error)) => tracing::warn!(error, "Vault is unavailable; no gateway can start until it returns"),
+            }
         }
         *last = (Instant::now(), problem);
     }

@@ -304,32 +304,7 @@ fn zones(text: &mut Exposition, first: &Database, status: &api::StoreStatus, sto
     each(&ZONE_STORED, &|zone| zone.chunks.map(|chunks| chunks.bytes));
     each(&ZONE_FREE, &|zone| zone.chunks.and_then(|chunks| chunks.free_bytes));
 
-    let mut operations = first.store.zone_operations();
-    for database in &first.additional {
-        for (all, counts) in operations.as_flattened_mut().iter_mut().zip(database.store.zone_operations().as_flattened()) {
-            all.times.add(&counts.times);
-            all.bytes += counts.bytes;
-            all.failed += counts.failed;
-            all.abandoned += counts.abandoned;
-        }
-    }
-    let counted = || {
-        zones.iter().zip(&operations).flat_map(|(zone, counts)| {
-            ["write", "read"].into_iter().zip(counts).map(move |(operation, counts)| (zone.name.as_str(), operation, counts))
-        })
-    };
-    let mut samples = text.family(&ZONE_TIMES);
-    for (zone, operation, counts) in counted() {
-        samples.histogram(&[zone, operation], &counts.times, MICROSECONDS);
-    }
-    let mut samples = text.family(&ZONE_BYTES);
-    for (zone, operation, counts) in counted() {
-        samples.sample(&[zone, operation], counts.bytes);
-    }
-    let mut samples = text.family(&ZONE_FAILED);
-    for (zone, operation, counts) in counted() {
-        samples.sample(&[zone, operation, "failed"], counts.failed).sample(&[zone, operation, "abandoned"], counts.abandoned);
-    }
+    zone_operations(text, first, zones);
     let mut samples = text.family(&ZONE_UNANSWERED);
     for (index, zone) in zones.iter().enumerate() {
         samples.sample(&[&zone.name], total(stores, |status| status.zones[index].write_bytes));
@@ -358,6 +333,36 @@ fn zones(text: &mut Exposition, first: &Database, status: &api::StoreStatus, sto
     let mut samples = text.family(&ZONE_SYNCS);
     for (zone, counts) in zones.iter().zip(&statistics.zones) {
         samples.histogram(&[&zone.name], &counts.syncs.snapshot(), MICROSECONDS);
+    }
+}
+
+/// The chunk writes and reads of each zone, summed over the catalog databases.
+fn zone_operations(text: &mut Exposition, first: &Database, zones: &[api::Zone]) {
+    let mut operations = first.store.zone_operations();
+    for database in &first.additional {
+        for (all, counts) in operations.as_flattened_mut().iter_mut().zip(database.store.zone_operations().as_flattened()) {
+            all.times.add(&counts.times);
+            all.bytes += counts.bytes;
+            all.failed += counts.failed;
+            all.abandoned += counts.abandoned;
+        }
+    }
+    let counted = || {
+        zones.iter().zip(&operations).flat_map(|(zone, counts)| {
+            ["write", "read"].into_iter().zip(counts).map(move |(operation, counts)| (zone.name.as_str(), operation, counts))
+        })
+    };
+    let mut samples = text.family(&ZONE_TIMES);
+    for (zone, operation, counts) in counted() {
+        samples.histogram(&[zone, operation], &counts.times, MICROSECONDS);
+    }
+    let mut samples = text.family(&ZONE_BYTES);
+    for (zone, operation, counts) in counted() {
+        samples.sample(&[zone, operation], counts.bytes);
+    }
+    let mut samples = text.family(&ZONE_FAILED);
+    for (zone, operation, counts) in counted() {
+        samples.sample(&[zone, operation, "failed"], counts.failed).sample(&[zone, operation, "abandoned"], counts.abandoned);
     }
 }
 
@@ -445,42 +450,51 @@ async fn shards(text: &mut Exposition, first: &Database) {
     for (number, store) in first.stores.all().iter().enumerate().skip(1) {
         samples.sample(&[&number.to_string()], u8::from(store.outage().is_none()));
     }
-    let counts = if first.additional.is_empty() {
-        Some((0, 0))
-    } else if first.backend.has_primary() {
-        let reads = futures::future::try_join(first.stores.unreconciled(), first.stores.unreachable_buckets());
-        let found = tokio::time::timeout(USAGE_TIMEOUT, Box::pin(reads)).await.ok().and_then(Result::ok);
-        found.map(|(databases, buckets)| (databases.len(), buckets.len()))
+    let (unreconciled_databases, unreachable_buckets) = if first.additional.is_empty() {
+        (0, 0)
     } else {
-        None
-    };
-    if let Some((databases, buckets)) = counts {
-        text.single(&UNRECONCILED_DATABASES, databases);
-        if buckets > 0 || first.stores.unavailable().is_empty() {
-            text.single(&UNREACHABLE_BUCKETS, buckets);
+        if !first.backend.has_primary() {
+            return;
         }
+        let reads = futures::future::try_join(first.stores.unreconciled(), first.stores.unreachable_buckets());
+        let Ok(Ok((databases, buckets))) = tokio::time::timeout(USAGE_TIMEOUT, Box::pin(reads)).await else { return };
+        (databases.len(), buckets.len())
+    };
+    text.single(&UNRECONCILED_DATABASES, unreconciled_databases);
+    // A count of 0 proves nothing while a database is unavailable.
+    if unreachable_buckets > 0 || first.stores.unavailable().is_empty() {
+        text.single(&UNREACHABLE_BUCKETS, unreachable_buckets);
     }
 }
 
 async fn backups(text: &mut Exposition, admin: &Admin, database: &Database) {
-    if database.backend.log().is_none() {
-        let queries: Vec<_> = with_primary(database).map(|database| database.backend.backup_report()).collect();
-        if let Ok(Ok(all)) = tokio::time::timeout(USAGE_TIMEOUT, futures::future::try_join_all(queries)).await {
-            let is_complete = all.len() > database.additional.len();
-            if is_complete {
-                let points = all.iter().map(|report| report.as_ref().and_then(|report| report.restorable_to));
-                text.single(&CATALOG_RESTORABLE, points.min().flatten().unwrap_or(0));
-            }
-            let risks: usize = all.iter().flatten().map(|report| report.risks.len()).sum();
-            if is_complete || risks > 0 {
-                text.single(&CATALOG_BACKUP_RISKS, risks);
-            }
-            if let Some(seconds) = all.iter().flatten().filter_map(|report| report.wal_full_in_seconds).min() {
-                text.single(&CATALOG_WAL_REMAINING, seconds);
-            }
-        }
-        return;
+    if database.backend.log().is_some() {
+        embedded_backups(text, admin, database).await;
+    } else {
+        postgres_backups(text, database).await;
     }
+}
+
+/// What the backup tools of the PostgreSQL databases report.
+async fn postgres_backups(text: &mut Exposition, first: &Database) {
+    let queries: Vec<_> = with_primary(first).map(|database| database.backend.backup_report()).collect();
+    let Ok(Ok(reports)) = tokio::time::timeout(USAGE_TIMEOUT, futures::future::try_join_all(queries)).await else { return };
+    let is_complete = reports.len() > first.additional.len();
+    if is_complete {
+        // `None` sorts first, so one database without a backup makes this 0.
+        let points = reports.iter().map(|report| report.as_ref().and_then(|report| report.restorable_to));
+        text.single(&CATALOG_RESTORABLE, points.min().flatten().unwrap_or(0));
+    }
+    let risks: usize = reports.iter().flatten().map(|report| report.risks.len()).sum();
+    if is_complete || risks > 0 {
+        text.single(&CATALOG_BACKUP_RISKS, risks);
+    }
+    if let Some(seconds) = reports.iter().flatten().filter_map(|report| report.wal_full_in_seconds).min() {
+        text.single(&CATALOG_WAL_REMAINING, seconds);
+    }
+}
+
+async fn embedded_backups(text: &mut Exposition, admin: &Admin, database: &Database) {
     if let Ok(Ok(taken_ms)) =
         tokio::time::timeout(USAGE_TIMEOUT, cairn_maintenance::backup::last_backup_ms(database.catalog.notes())).await
     {

@@ -111,7 +111,18 @@ async fn count_into(
             Err(error) => cost.unknown.push(format!("cannot read the history in {}: {error}", names(history))),
         }
     }
-    let mut disks = Disks { zones: Vec::new(), others };
+    let disks = Disks { zones: load_zones(&environment, candidates, chosen, zones).await?, others };
+    count_protection(cost, &kept, &disks).await
+}
+
+/// Loads each zone's segments, divided as they would be after the choice.
+async fn load_zones(
+    environment: &Environment,
+    candidates: &Candidates,
+    chosen: &History,
+    zones: &[ZoneLocation; ZONE_COUNT],
+) -> Result<Vec<ZoneContents>> {
+    let mut loaded = Vec::new();
     let store = candidates.store().ok_or("no zone has an identity")?;
     for (index, ZoneLocation { name, path }) in ZoneIndex::ALL.into_iter().zip(zones) {
         let disk = &*environment.disk;
@@ -128,13 +139,18 @@ async fn count_into(
             aside: Retired::new(environment.clone(), store, index),
         };
         futures::try_join!(contents.current.load(current), contents.aside.load(aside))?;
-        disks.zones.push(contents);
+        loaded.push(contents);
     }
-    for version in versions(&kept) {
+    Ok(loaded)
+}
+
+/// Counts the versions of the chosen history that would be unreadable or less protected.
+async fn count_protection(cost: &mut Cost, kept: &Rows, disks: &Disks) -> Result<()> {
+    for version in versions(kept) {
         let version = version?.record;
         let mut state = Protection::Complete;
-        for blob in blobs(&kept, &version.details.body)? {
-            let record: BlobRecord = record(&kept, BLOBS, &tables::blob_key(blob))?.ok_or("a version's blob has no record")?;
+        for blob in blobs(kept, &version.details.body)? {
+            let record: BlobRecord = record(kept, BLOBS, &tables::blob_key(blob))?.ok_or("a version's blob has no record")?;
             state = state.max(disks.state(blob, &record).await);
         }
         match state {
