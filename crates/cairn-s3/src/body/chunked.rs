@@ -171,15 +171,18 @@ impl ChunkedDecoder {
                     self.trailer_bytes += line.len();
                     self.trailer_line(&line)?;
                 }
-                ChunkedState::TrailerLineEnd { seen } => match (input.first(), b"\r\n".get(seen)) {
-                    (_, None) => self.state = ChunkedState::Trailer,
-                    (None, _) => return Ok(None),
-                    (Some(byte), Some(expected)) if byte == expected => {
-                        input.advance(1);
-                        self.state = ChunkedState::TrailerLineEnd { seen: seen + 1 };
+                ChunkedState::TrailerLineEnd { seen } => {
+                    let Some(expected) = b"\r\n".get(seen) else {
+                        self.state = ChunkedState::Trailer;
+                        continue;
+                    };
+                    let Some(byte) = input.first() else { return Ok(None) };
+                    if byte != expected {
+                        return Err(ChunkedError::MalformedTrailer);
                     }
-                    _ => return Err(ChunkedError::MalformedTrailer),
-                },
+                    input.advance(1);
+                    self.state = ChunkedState::TrailerLineEnd { seen: seen + 1 };
+                }
                 ChunkedState::Done if input.is_empty() => return Ok(None),
                 ChunkedState::Done => return Err(ChunkedError::Malformed),
             }
@@ -218,7 +221,8 @@ impl ChunkedDecoder {
         }
         if line.last() != Some(&b'\r') {
             // Some clients end a trailing header with `\n\r\n`, following an AWS example. That CRLF does not end the trailer.
-            if !matches!(self.state, ChunkedState::Trailer) || line.is_empty() || !self.framing.trailer {
+            let is_trailing_header = self.framing.trailer && matches!(self.state, ChunkedState::Trailer) && !line.is_empty();
+            if !is_trailing_header {
                 return Err(error);
             }
             self.state = ChunkedState::TrailerLineEnd { seen: 0 };

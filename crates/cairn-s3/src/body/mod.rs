@@ -422,24 +422,42 @@ impl<'a> VerifiedBody<'a> {
     fn poll_plain(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, BodyFailed>>> {
         match ready!(self.poll_inbound(context)) {
             Err(failed) => Poll::Ready(Some(Err(failed))),
-            Ok(Some(bytes)) if self.received + bytes.len() as u64 <= self.length => Poll::Ready(Some(Ok(self.take(bytes)))),
-            Ok(None) if self.received == self.length || self.length_min.is_some_and(|least| self.received >= least) => {
+            Ok(Some(bytes)) => {
+                let size = self.received + bytes.len() as u64;
+                if size > self.length {
+                    let error = self.too_long_error(size);
+                    return Poll::Ready(Some(self.fail(error)));
+                }
+                Poll::Ready(Some(Ok(self.take(bytes))))
+            }
+            Ok(None) => {
+                let is_complete = self.received == self.length || self.length_min.is_some_and(|least| self.received >= least);
+                if !is_complete {
+                    let error = self.too_short_error();
+                    return Poll::Ready(Some(self.fail(error)));
+                }
                 self.at_end = true;
                 Poll::Ready(None)
             }
-            Ok(last) => {
-                let error = match (self.length_min, last) {
-                    (None, _) => S3Error::new(&code::INCOMPLETE_BODY),
-                    (Some(least), None) => S3Error::new(&code::ENTITY_TOO_SMALL)
-                        .field("ProposedSize", self.received.to_string())
-                        .field("MinSizeAllowed", least.to_string()),
-                    (Some(_), Some(bytes)) => S3Error::new(&code::ENTITY_TOO_LARGE)
-                        .field("ProposedSize", (self.received + bytes.len() as u64).to_string())
-                        .field("MaxSizeAllowed", self.length.to_string()),
-                };
-                Poll::Ready(Some(self.fail(error)))
-            }
         }
+    }
+
+    /// Returns the error for a body that has grown to `size` bytes, which exceeds its exact or maximum length.
+    fn too_long_error(&self, size: u64) -> S3Error {
+        if self.length_min.is_none() {
+            return S3Error::new(&code::INCOMPLETE_BODY);
+        }
+        S3Error::new(&code::ENTITY_TOO_LARGE)
+            .field("ProposedSize", size.to_string())
+            .field("MaxSizeAllowed", self.length.to_string())
+    }
+
+    /// Returns the error for a body that has ended before its exact or minimum length.
+    fn too_short_error(&self) -> S3Error {
+        let Some(least) = self.length_min else { return S3Error::new(&code::INCOMPLETE_BODY) };
+        S3Error::new(&code::ENTITY_TOO_SMALL)
+            .field("ProposedSize", self.received.to_string())
+            .field("MinSizeAllowed", least.to_string())
     }
 
     fn poll_chunked(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, BodyFailed>>> {

@@ -98,13 +98,14 @@ impl DeclaredDigests {
     /// Checks that a checksum announced by `x-amz-sdk-checksum-algorithm` is present and uses that algorithm.
     fn check_sdk_algorithm(&self, headers: &HeaderMap) -> S3Result<()> {
         let Some(value) = headers.find("x-amz-sdk-checksum-algorithm") else { return Ok(()) };
-        let announced = value.to_str().ok().and_then(parse_algorithm);
-        match (announced, self.algorithm()) {
-            (Some(announced), Some(actual)) if announced == actual => Ok(()),
-            (None, _) | (_, Some(_)) => Err(invalid_value("x-amz-sdk-checksum-algorithm")),
+        let invalid = || invalid_value("x-amz-sdk-checksum-algorithm");
+        let announced = value.to_str().ok().and_then(parse_algorithm).ok_or_else(invalid)?;
+        match self.algorithm() {
+            Some(actual) if actual == announced => Ok(()),
+            Some(_) => Err(invalid()),
             // AWS accepts `Content-MD5` in place of the announced checksum.
-            (Some(_), None) if self.md5.is_some() => Ok(()),
-            (Some(_), None) => Err(S3Error::invalid_request(
+            None if self.md5.is_some() => Ok(()),
+            None => Err(S3Error::invalid_request(
                 "x-amz-sdk-checksum-algorithm specified, but no corresponding x-amz-checksum-* or x-amz-trailer headers were found.",
             )),
         }

@@ -87,6 +87,7 @@ impl CrcShifts {
             _ => (0x9a6c_9329_ac4b_c9b5, 64),
         };
         let mut shifts = Self { polynomial, bits, factors: [0; 64] };
+        // One byte shifts by x^8. Each further factor is the square of the one before it.
         let mut factor = 1 << (bits - 1 - u8::BITS);
         shifts.factors = std::array::from_fn(|_| {
             let square = shifts.product(factor, factor);
@@ -95,11 +96,13 @@ impl CrcShifts {
         shifts
     }
 
+    /// Multiplies `crc` by the factor of each bit that is set in `by_bytes`.
     fn shifted(&self, crc: u64, by_bytes: u64) -> u64 {
         let factors = self.factors.iter().enumerate().filter(|(bit, _)| by_bytes >> bit & 1 == 1);
         factors.fold(crc, |crc, (_, factor)| self.product(*factor, crc))
     }
 
+    /// Multiplies two polynomials over GF(2), modulo the CRC's polynomial.
     fn product(&self, one: u64, mut other: u64) -> u64 {
         let mut product = 0;
         for bit in (0..self.bits).rev() {

@@ -31,6 +31,15 @@ impl Condition {
             Self::Never { .. } => None,
         }
     }
+
+    /// Returns the condition's text for an error message.
+    fn describe(&self) -> String {
+        match self {
+            Self::Equals { field, value } => show("eq", &format!("${field}"), value),
+            Self::StartsWith { field, prefix } => show("starts-with", &format!("${field}"), prefix),
+            Self::Never { shown } => shown.clone(),
+        }
+    }
 }
 
 /// A parsed POST policy.
@@ -133,11 +142,12 @@ impl Policy {
             }
             return Ok(());
         }
-        self.conditions.push(match (first.strip_prefix('$').map(str::to_lowercase), operator.as_str()) {
-            (None, _) => never(),
-            (Some(field), "eq") => Condition::Equals { field, value: second },
-            (Some(field), _) => Condition::StartsWith { field, prefix: second },
-        });
+        let condition = match first.strip_prefix('$').map(str::to_lowercase) {
+            None => never(),
+            Some(field) if operator == "eq" => Condition::Equals { field, value: second },
+            Some(field) => Condition::StartsWith { field, prefix: second },
+        };
+        self.conditions.push(condition);
         Ok(())
     }
 
@@ -157,19 +167,16 @@ impl Policy {
         if now >= self.expires {
             return Err(denied("Policy expired."));
         }
+        let actual = |field: &str| if field == "bucket" { Some(bucket) } else { fields.value(field) };
         for condition in &self.conditions {
-            let actual = |field: &str| if field == "bucket" { Some(bucket) } else { fields.value(field) };
-            let failed = match condition {
-                Condition::Equals { field, value } if actual(field) != Some(value.as_str()) => {
-                    show("eq", &format!("${field}"), value)
-                }
-                Condition::StartsWith { field, prefix } if !begins(field, actual(field).unwrap_or_default(), prefix) => {
-                    show("starts-with", &format!("${field}"), prefix)
-                }
-                Condition::Never { shown } => shown.clone(),
-                Condition::Equals { .. } | Condition::StartsWith { .. } => continue,
+            let holds = match condition {
+                Condition::Equals { field, value } => actual(field) == Some(value.as_str()),
+                Condition::StartsWith { field, prefix } => begins(field, actual(field).unwrap_or_default(), prefix),
+                Condition::Never { .. } => false,
             };
-            return Err(denied(&format!("Policy Condition failed: {failed}")));
+            if !holds {
+                return Err(denied(&format!("Policy Condition failed: {}", condition.describe())));
+            }
         }
         let has_condition = |name: &str| {
             UNCONDITIONAL.contains(&name)

@@ -89,17 +89,8 @@ impl UnknownHost {
         key: Option<&AccessKey>,
         operation: Operation,
     ) -> S3Result<()> {
-        let (is_certain, is_likely) = match operation {
-            Operation::ListBuckets => {
-                let on_bucket = operation::route(&Method::GET, true, false, query, &parts.headers);
-                let is_other_operation = on_bucket.is_ok_and(|operation| !matches!(operation, Operation::ListObjects));
-                (is_other_operation, LISTING_PARAMETERS.iter().any(|name| query.has(name)))
-            }
-            Operation::CreateBucket | Operation::DeleteBucket => {
-                (query.get("x-id").is_some_and(|name| name.ends_with("Object")), looks_like_object_request(parts))
-            }
-            _ => (false, false),
-        };
+        let is_certain = is_certainly_misread(parts, query, operation);
+        let is_likely = is_likely_misread(parts, query, operation);
         if !is_certain && !is_likely {
             return Ok(());
         }
@@ -150,12 +141,34 @@ impl UnknownHost {
     }
 }
 
+/// Whether no path-style client could have sent this request for `operation`.
+fn is_certainly_misread(parts: &Parts, query: &Query<'_>, operation: Operation) -> bool {
+    match operation {
+        Operation::ListBuckets => {
+            let on_bucket = operation::route(&Method::GET, true, false, query, &parts.headers);
+            on_bucket.is_ok_and(|operation| !matches!(operation, Operation::ListObjects))
+        }
+        Operation::CreateBucket | Operation::DeleteBucket => query.get("x-id").is_some_and(|name| name.ends_with("Object")),
+        _ => false,
+    }
+}
+
+/// Whether few path-style clients would have sent this request for `operation`.
+fn is_likely_misread(parts: &Parts, query: &Query<'_>, operation: Operation) -> bool {
+    match operation {
+        Operation::ListBuckets => LISTING_PARAMETERS.iter().any(|name| query.has(name)),
+        Operation::CreateBucket | Operation::DeleteBucket => looks_like_object_request(parts),
+        _ => false,
+    }
+}
+
 fn looks_like_object_request(parts: &Parts) -> bool {
     let text = |name| parts.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let is_sdk = SDK_AGENTS.iter().any(|agent| text(USER_AGENT).contains(agent));
     let has_content_type = !text(CONTENT_TYPE).is_empty() && !text(CONTENT_TYPE).contains("xml");
-    parts.headers.keys().any(|name| UPLOAD_HEADERS.iter().any(|start| name.as_str().starts_with(start)))
-        || (!is_sdk && (parts.uri.path().ends_with('/') || has_content_type))
+    let has_upload_header = parts.headers.keys().any(|name| UPLOAD_HEADERS.iter().any(|start| name.as_str().starts_with(start)));
+    let has_final_slash = parts.uri.path().ends_with('/');
+    has_upload_header || (!is_sdk && (has_final_slash || has_content_type))
 }
 
 fn is_signed_with_version_2(parts: &Parts) -> bool {

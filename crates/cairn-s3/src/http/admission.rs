@@ -249,14 +249,16 @@ impl AdmissionState {
                 index += 1;
                 continue;
             }
-            let first = self.queues.get(&requester).and_then(VecDeque::front).map_or(0, |waiter| waiter.bytes);
+            let first_bytes = self.queues.get(&requester).and_then(VecDeque::front).map_or(0, |waiter| waiter.bytes);
             // A request with a body must not take memory that an earlier one is waiting for. A client that is over its share does
             // not block others this way.
-            let is_greedy = !self.is_below_share(limits, requester, first);
-            is_memory_awaited |= !is_greedy && !self.has_memory(limits, first);
+            let is_over_memory_share = !self.is_below_share(limits, requester, first_bytes);
+            if !is_over_memory_share && !self.has_memory(limits, first_bytes) {
+                is_memory_awaited = true;
+            }
             let Some(queue) = self.queues.get_mut(&requester) else { return };
-            let needs_none = is_greedy || is_memory_awaited;
-            let position = if needs_none { queue.iter().position(|waiter| waiter.bytes == 0) } else { Some(0) };
+            let is_memory_withheld = is_over_memory_share || is_memory_awaited;
+            let position = if is_memory_withheld { queue.iter().position(|waiter| waiter.bytes == 0) } else { Some(0) };
             let Some(waiter) = position.and_then(|position| queue.remove(position)) else {
                 index += 1;
                 continue;

@@ -133,24 +133,35 @@ pub fn write_condition(headers: &HeaderMap) -> S3Result<WriteCondition> {
     }
     match (single(headers, &IF_MATCH)?, single(headers, &IF_NONE_MATCH)?) {
         (None, None) => Ok(WriteCondition::None),
-        // AWS accepts only `*`. Cairn also accepts ETags, as RFC 9110 and Ceph do.
-        (None, Some(value)) => match value.to_str().map(str::trim) {
-            // Some clients quote `*`. Reading that as an ETag would let the write overwrite.
-            Ok(text) if text.split(',').any(|tag| unquote(tag) == "*") => Ok(WriteCondition::Absent),
-            Ok(text) if !text.is_empty() => Ok(WriteCondition::DiffersFrom(text.split(',').filter_map(parse_etag).collect())),
-            _ => Err(S3Error::header_not_implemented("If-None-Match", &feature::OTHER_CONDITIONS)
-                .field("additionalMessage", "We don't accept the provided value of If-None-Match header for this API")),
-        },
+        (Some(value), None) => Ok(if_match_condition(value)),
+        (None, Some(value)) => if_none_match_condition(value),
         (Some(_), Some(_)) => Err(S3Error::header_not_implemented("If-Match,If-None-Match", &feature::OTHER_CONDITIONS)
             .field("additionalMessage", "Multiple conditional request headers present in the request")),
-        (Some(value), None) => match value.to_str().map(str::trim) {
-            // AWS accepts `*` only on deletes. Cairn gives it the same meaning on writes.
-            Ok("*") => Ok(WriteCondition::Present),
-            // A value that is not a valid ETag matches nothing.
-            Ok(text) => Ok(WriteCondition::Matches(text.split(',').filter_map(parse_etag).collect())),
-            Err(_) => Ok(WriteCondition::Matches(Vec::new())),
-        },
     }
+}
+
+fn if_match_condition(value: &HeaderValue) -> WriteCondition {
+    match value.to_str().map(str::trim) {
+        // AWS accepts `*` only on deletes. Cairn gives it the same meaning on writes.
+        Ok("*") => WriteCondition::Present,
+        // A value that is not a valid ETag matches nothing.
+        Ok(text) => WriteCondition::Matches(text.split(',').filter_map(parse_etag).collect()),
+        Err(_) => WriteCondition::Matches(Vec::new()),
+    }
+}
+
+/// AWS accepts only `*`. Cairn also accepts ETags, as RFC 9110 and Ceph do.
+fn if_none_match_condition(value: &HeaderValue) -> S3Result<WriteCondition> {
+    let text = value.to_str().unwrap_or_default().trim();
+    if text.is_empty() {
+        return Err(S3Error::header_not_implemented("If-None-Match", &feature::OTHER_CONDITIONS)
+            .field("additionalMessage", "We don't accept the provided value of If-None-Match header for this API"));
+    }
+    // Some clients quote `*`. Reading that as an ETag would let the write overwrite.
+    if text.split(',').any(|tag| unquote(tag) == "*") {
+        return Ok(WriteCondition::Absent);
+    }
+    Ok(WriteCondition::DiffersFrom(text.split(',').filter_map(parse_etag).collect()))
 }
 
 /// Parses the precondition of `DeleteObject`: any combination of `If-Match`, size and time.

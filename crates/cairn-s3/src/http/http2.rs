@@ -41,7 +41,7 @@ use super::service::S3Service;
 use super::slow_client::{SlowClientTimer, reader_stall_max};
 use super::transport::{Connection, TimedStream, stopped};
 use crate::body::Inbound;
-use crate::config::Http2Limits;
+use crate::config::{Http2Limits, Limits};
 use crate::observe::TimeoutKind;
 use crate::text::date;
 
@@ -65,17 +65,7 @@ pub async fn serve(
     let limits = &service.shared().config.limits;
     let slow_client = || SlowClientTimer::of_reader(limits);
     let stream = TimedStream::new(stream, None, slow_client(), service.clone());
-    let mut builder = h2::server::Builder::new();
-    builder
-        .max_concurrent_streams(limits.http2.streams_max)
-        .initial_window_size(limits.http2.stream_window_bytes)
-        .initial_connection_window_size(limits.http2.connection_window_bytes)
-        // Each header counts 32 extra bytes (RFC 9113, section 6.5.2). h2 derives its CONTINUATION limit from this.
-        .max_header_list_size(u32::try_from(limits.header_bytes_max).unwrap_or(u32::MAX))
-        .max_send_buffer_size(UNSENT_BYTES_MAX)
-        .max_concurrent_reset_streams(REMEMBERED_RESETS_MAX)
-        .reset_stream_duration(RESET_REMEMBERED)
-        .max_local_error_reset_streams(Some(LOCAL_RESETS_MAX));
+    let builder = connection_builder(limits);
     let handshake = tokio::select! {
         handshake = tokio::time::timeout(limits.header_timeout, builder.handshake::<_, SendBuffer>(stream)) => handshake,
         // Shutdown does not wait for a client that has sent no request.
@@ -101,6 +91,7 @@ pub async fn serve(
     let mut is_closing = false;
     let mut wide = WideWindows::new(&service);
     let large_body = Arc::new(Notify::new());
+    // At zero, the gateway sends `GOAWAY`. A negative value counts the requests that have ended since.
     let mut untrusted_left = i64::from(limits.http2.untrusted_requests_max);
     // The requests that a client may have sent before it receives `GOAWAY`.
     let in_flight_max = 2 * i64::from(limits.http2.streams_max) + i64::from(limits.http2.resets_max);
@@ -168,6 +159,21 @@ pub async fn serve(
     }
 }
 
+fn connection_builder(limits: &Limits) -> h2::server::Builder {
+    let mut builder = h2::server::Builder::new();
+    builder
+        .max_concurrent_streams(limits.http2.streams_max)
+        .initial_window_size(limits.http2.stream_window_bytes)
+        .initial_connection_window_size(limits.http2.connection_window_bytes)
+        // Each header counts 32 extra bytes (RFC 9113, section 6.5.2). h2 derives its CONTINUATION limit from this.
+        .max_header_list_size(u32::try_from(limits.header_bytes_max).unwrap_or(u32::MAX))
+        .max_send_buffer_size(UNSENT_BYTES_MAX)
+        .max_concurrent_reset_streams(REMEMBERED_RESETS_MAX)
+        .reset_stream_duration(RESET_REMEMBERED)
+        .max_local_error_reset_streams(Some(LOCAL_RESETS_MAX));
+    builder
+}
+
 /// Enlarges a connection's flow-control windows for large uploads.
 ///
 /// The default window allows only 256 KiB per round trip. Large windows cost memory if the store is slower than the client, so
@@ -205,7 +211,9 @@ impl WideWindows {
     where
         Io: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
     {
-        self.is_wanted &= !is_idle && self.held.is_none();
+        if is_idle || self.held.is_some() {
+            self.is_wanted = false;
+        }
         if !self.is_wanted {
             return None;
         }
@@ -311,20 +319,20 @@ async fn serve_stream(
     }
     let response = {
         let mut calling = std::pin::pin!(service.respond(peer, Request::from_parts(parts, inbound)));
-        let mut is_continued = !wants_continue;
-        let mut is_notified = !is_large || may_be_form;
+        let mut must_send_continue = wants_continue;
+        let mut must_widen_windows = is_large && !may_be_form;
         poll_fn(|context| {
             if let Poll::Ready(response) = calling.as_mut().poll(context) {
                 return Poll::Ready(Some(response));
             }
             // The handler is waiting for the body. By then the request is authorized, unless it is a form.
             let is_awaited = is_body_awaited.load(Ordering::Relaxed);
-            if is_awaited && !is_notified {
-                is_notified = true;
+            if is_awaited && must_widen_windows {
+                must_widen_windows = false;
                 large_body.notify_one();
             }
-            if !is_continued && is_awaited {
-                is_continued = true;
+            if is_awaited && must_send_continue {
+                must_send_continue = false;
                 let mut response = Response::new(());
                 *response.status_mut() = StatusCode::CONTINUE;
                 let _ = respond.send_informational(response);

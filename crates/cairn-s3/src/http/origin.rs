@@ -14,10 +14,14 @@ use http::uri::Authority;
 pub(crate) fn absolute_url(headers: &HeaderMap, is_tls: bool, path: &str) -> String {
     let (scheme, default_port) = if is_https(headers, is_tls) { ("https", ":443") } else { ("http", ":80") };
     let direct = headers.get(HOST).and_then(|value| parse_host(value.to_str().ok()?));
+    let mut proxied = forwarded(headers, "host", "x-forwarded-host").find_map(parse_host);
     // Proxies often drop the port from the forwarded host, so `Host` wins if both name the same machine.
-    let proxied = forwarded(headers, "host", "x-forwarded-host")
-        .find_map(parse_host)
-        .filter(|proxied| proxied.port().is_some() || direct.as_ref().is_none_or(|direct| direct.host() != proxied.host()));
+    if let Some(reported) = &proxied
+        && reported.port().is_none()
+        && direct.as_ref().is_some_and(|direct| direct.host() == reported.host())
+    {
+        proxied = None;
+    }
     let Some(host) = proxied.or(direct) else { return path.to_owned() };
     let host = host.as_str();
     format!("{scheme}://{}{path}", host.strip_suffix(default_port).unwrap_or(host))

@@ -73,8 +73,8 @@ impl Balancers {
                 // A client on the load balancer's host must not get what the gateway allows on its own loopback.
                 Ok(Ok(client)) => return Ok(client.filter(|client| !client.ip().to_canonical().is_loopback())),
                 // A TCP health check sends nothing.
-                Ok(Err(None)) => return Err(Rejected),
-                Ok(Err(Some(reason))) => reason,
+                Ok(Err(ReadError::NoBytes)) => return Err(Rejected),
+                Ok(Err(ReadError::Invalid(reason))) => reason,
                 Err(_) => "its header did not arrive in time",
             }
         } else {
@@ -90,17 +90,24 @@ impl Balancers {
     }
 }
 
-/// Fails without a reason if the connection ends before its first byte.
-async fn read(stream: &mut TcpStream) -> Result<Option<SocketAddr>, Option<&'static str>> {
+/// Why a connection has no header.
+enum ReadError {
+    /// The connection ended before its first byte.
+    NoBytes,
+    /// The header is invalid or incomplete, for this reason.
+    Invalid(&'static str),
+}
+
+async fn read(stream: &mut TcpStream) -> Result<Option<SocketAddr>, ReadError> {
     let mut header = Vec::with_capacity(LINE_BYTES_MAX);
     loop {
-        let missing = match parse(&header).map_err(Some)? {
+        let missing = match parse(&header).map_err(ReadError::Invalid)? {
             Parsed::Complete(client) => return Ok(client),
             Parsed::Lacks(bytes) => bytes,
         };
         let received = (&mut *stream).take(missing as u64).read_buf(&mut header).await;
         if matches!(received, Ok(0) | Err(_)) {
-            return Err(if header.is_empty() { None } else { Some(NO_HEADER) });
+            return Err(if header.is_empty() { ReadError::NoBytes } else { ReadError::Invalid(NO_HEADER) });
         }
     }
 }

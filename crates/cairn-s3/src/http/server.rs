@@ -163,11 +163,15 @@ async fn serve_accepted(
             client
         }
     };
-    let held = sources.zip(peer).map(|(sources, peer)| sources.hold(peer.ip()));
-    if let Some(None) = held {
-        service.metrics().connections_refused.add(1);
-        return;
-    }
+    let _held = if let (Some(sources), Some(peer)) = (sources, peer) {
+        let Some(held) = sources.hold(peer.ip()) else {
+            service.metrics().connections_refused.add(1);
+            return;
+        };
+        Some(held)
+    } else {
+        None
+    };
     let _ = stream.set_nodelay(true);
     super::slow_client::limit_unsent_bytes(&stream);
     let Some(handshake) = handshake else {

@@ -173,12 +173,7 @@ impl S3Service {
                 (response, error)
             }
             Err(error) if matches!(observed.info.operation, Some(OperationLabel::Sts | OperationLabel::Iam)) => {
-                if *error.code() != code::SLOW_DOWN {
-                    log(&error, &parts, &request_id);
-                }
-                let is_iam = observed.info.operation == Some(OperationLabel::Iam);
-                let namespace = if is_iam { crate::iam::NAMESPACE } else { sts::NAMESPACE };
-                (sts::error_response(namespace, &error, request_id), Some(error))
+                (sts_error_response(&error, &parts, &observed.info, request_id), Some(error))
             }
             Err(error) => {
                 // Overload is logged in aggregate, not per request.
@@ -196,22 +191,13 @@ impl S3Service {
                 {
                     cors_bucket.get_or_init(|| bucket);
                 }
-                let host_id = shared.request_ids.host_id();
-                let response = if observed.info.endpoint.is_website() {
-                    error_page(&error, &request_id, host_id, is_head)
-                } else if observed.info.endpoint == Endpoint::Control && !is_head {
-                    control::error_response(&error, &request_id, host_id)
-                } else {
-                    response::error(&error, parts.uri.path(), &request_id, host_id, is_head)
-                };
-                (response, Some(error))
+                (shared.error_response(&error, &parts, &observed.info.endpoint, &request_id), Some(error))
             }
         };
         if permit.is_some() {
             shared.attribute(&parts, &mut observed.info, error.as_ref()).await;
         }
-        let denial = error.as_ref().filter(|error| error.code().status == StatusCode::FORBIDDEN);
-        if let Some(denial) = denial.or_else(|| response.extensions().get::<operation::DeniedEntry>().map(|entry| &entry.0)) {
+        if let Some(denial) = denial_of(&response, error.as_ref()) {
             shared.log_denial(denial, &parts, &observed.info, &request_id);
         }
         if parts.version == Version::HTTP_2 && observed.info.key.is_none() {
@@ -306,6 +292,19 @@ impl Shared {
         }
     }
 
+    /// Converts an error to a response in the format of the request's endpoint.
+    fn error_response(&self, error: &S3Error, parts: &Parts, endpoint: &Endpoint, request_id: &RequestId) -> S3Response {
+        let is_head = parts.method == Method::HEAD;
+        let host_id = self.request_ids.host_id();
+        if endpoint.is_website() {
+            error_page(error, request_id, host_id, is_head)
+        } else if *endpoint == Endpoint::Control && !is_head {
+            control::error_response(error, request_id, host_id)
+        } else {
+            response::error(error, parts.uri.path(), request_id, host_id, is_head)
+        }
+    }
+
     /// Logs a denied request with its reason, unless too many were logged recently.
     fn log_denial(&self, error: &S3Error, parts: &Parts, info: &RequestInfo, request_id: &RequestId) {
         let Some(suppressed) = self.denials.admit(info.key.is_some(), self.clock.monotonic()) else { return };
@@ -335,16 +334,7 @@ impl Shared {
         cors_bucket: &OnceLock<Arc<Bucket>>,
         request_id: RequestId,
     ) -> S3Result<S3Response> {
-        let head_bytes_max = self.config.limits.header_bytes_max;
-        if head_bytes(parts) > head_bytes_max {
-            // hyper reads up to twice its buffer size before it rejects a request.
-            return Err(S3Error::new(&code::REQUEST_HEADER_SECTION_TOO_LARGE).field("MaxSizeAllowed", head_bytes_max.to_string()));
-        }
-        let hosts = parts.headers.get_all(HOST).iter().count();
-        if hosts > 1 || (hosts == 0 && parts.version == Version::HTTP_11) {
-            // RFC 9112, section 3.2. With several hosts, a proxy could route by a different one than the gateway uses.
-            return Err(S3Error::invalid_request("The request must have exactly one Host header."));
-        }
+        check_head(parts, self.config.limits.header_bytes_max)?;
         if !info.is_own_domain {
             info.endpoint = self.custom_endpoint(parts).await?;
         }
@@ -445,6 +435,26 @@ impl Shared {
     }
 }
 
+/// Logs the error of an STS or IAM request, and converts it to a response.
+fn sts_error_response(error: &S3Error, parts: &Parts, info: &RequestInfo, request_id: RequestId) -> S3Response {
+    if *error.code() != code::SLOW_DOWN {
+        log(error, parts, &request_id);
+    }
+    let is_iam = info.operation == Some(OperationLabel::Iam);
+    let namespace = if is_iam { crate::iam::NAMESPACE } else { sts::NAMESPACE };
+    sts::error_response(namespace, error, request_id)
+}
+
+/// Returns the error that denied the request, or else the one that denied one of its entries.
+fn denial_of<'a>(response: &'a S3Response, error: Option<&'a S3Error>) -> Option<&'a S3Error> {
+    if let Some(error) = error
+        && error.code().status == StatusCode::FORBIDDEN
+    {
+        return Some(error);
+    }
+    response.extensions().get::<operation::DeniedEntry>().map(|entry| &entry.0)
+}
+
 /// The text that the name of every cookie of the web console contains.
 pub const CONSOLE_COOKIE: &str = "cairn-console-";
 
@@ -454,6 +464,20 @@ fn remove_console_cookies(parts: &mut Parts) {
     if parts.headers.get_all(COOKIE).iter().any(|line| String::from_utf8_lossy(line.as_bytes()).contains(CONSOLE_COOKIE)) {
         parts.headers.remove(COOKIE);
     }
+}
+
+/// Checks the size of the request's headers, and the number of its `Host` headers.
+fn check_head(parts: &Parts, bytes_max: usize) -> S3Result<()> {
+    if head_bytes(parts) > bytes_max {
+        // hyper reads up to twice its buffer size before it rejects a request.
+        return Err(S3Error::new(&code::REQUEST_HEADER_SECTION_TOO_LARGE).field("MaxSizeAllowed", bytes_max.to_string()));
+    }
+    let hosts = parts.headers.get_all(HOST).iter().count();
+    if hosts > 1 || (hosts == 0 && parts.version == Version::HTTP_11) {
+        // RFC 9112, section 3.2. With several hosts, a proxy could route by a different one than the gateway uses.
+        return Err(S3Error::invalid_request("The request must have exactly one Host header."));
+    }
+    Ok(())
 }
 
 /// Returns the size of the request target and headers.

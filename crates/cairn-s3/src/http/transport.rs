@@ -183,11 +183,16 @@ impl<Stream: AsyncRead + Unpin> AsyncRead for TimedStream<Stream> {
             Phase::Idle(_) if phases.is_congested.load(Ordering::Acquire) => Phase::Busy,
             phase => phase,
         };
-        let deadline = match (phase, &me.timer) {
-            (Phase::Idle(deadline) | Phase::Head(deadline), _) => deadline,
+        let deadline = match phase {
+            Phase::Idle(deadline) | Phase::Head(deadline) => deadline,
             // After a response, hyper does not read again until it is woken, so a timer must always be running.
-            (Phase::Busy, Some((_, timer))) if !timer.is_elapsed() => return Poll::Pending,
-            (Phase::Busy, _) => Instant::now() + phases.idle_timeout.max(BUSY_TIMER_MIN),
+            Phase::Busy => {
+                let is_timer_running = me.timer.as_ref().is_some_and(|(_, timer)| !timer.is_elapsed());
+                if is_timer_running {
+                    return Poll::Pending;
+                }
+                Instant::now() + phases.idle_timeout.max(BUSY_TIMER_MIN)
+            }
         };
         let (at, timer) = me.timer.get_or_insert_with(|| (deadline, Box::pin(tokio::time::sleep_until(deadline))));
         if *at != deadline {
@@ -197,16 +202,18 @@ impl<Stream: AsyncRead + Unpin> AsyncRead for TimedStream<Stream> {
         if timer.as_mut().poll(context).is_pending() {
             return Poll::Pending;
         }
-        if phase == Phase::Busy {
-            context.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        if let Phase::Idle(_) = phase {
+        match phase {
+            Phase::Busy => {
+                context.waker().wake_by_ref();
+                Poll::Pending
+            }
             // Report end of file, as if the client had closed the idle connection.
-            return Poll::Ready(Ok(()));
+            Phase::Idle(_) => Poll::Ready(Ok(())),
+            Phase::Head(_) => {
+                me.metrics().timed_out(TimeoutKind::Head);
+                Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client did not send the request headers in time")))
+            }
         }
-        me.metrics().timed_out(TimeoutKind::Head);
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client did not send the request headers in time")))
     }
 }
 

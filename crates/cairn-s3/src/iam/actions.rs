@@ -28,30 +28,34 @@ fn position(entity: &Entity) -> String {
 impl Call<'_> {
     pub(super) async fn execute(&mut self, author: &Author, action: &str) -> S3Result<Content> {
         let kind = [User, Group].into_iter().find(|kind| action.contains(xml::element(*kind))).unwrap_or(Policy);
+        match action {
+            "CreateUser" | "CreateGroup" | "CreatePolicy" => self.create(author, kind).await,
+            "DeleteUser" | "DeleteGroup" | "DeletePolicy" => self.delete(author, kind).await,
+            "GetUser" if self.key.user.is_none() && self.parameters.finish().is_ok() => Ok(Content::root_user(self.key)),
+            "GetUser" => self.named_user().await.map(Content::entity),
+            "GetPolicy" => self.subject(kind).await.map(Content::entity),
+            "GetGroup" => self.get_group().await,
+            "ListUsers" | "ListGroups" | "ListPolicies" => self.list(kind).await,
+            "ListGroupsForUser" => self.list_links(User, Group).await,
+            "ListAttachedUserPolicies" | "ListAttachedGroupPolicies" => self.list_links(kind, Policy).await,
+            "ListEntitiesForPolicy" => self.list_attachments().await,
+            "ListUserPolicies" | "ListGroupPolicies" | "ListPolicyVersions" => self.list_documents(kind).await,
+            "GetUserPolicy" | "GetGroupPolicy" | "GetPolicyVersion" => self.get_document(kind).await,
+            "ListUserTags" | "ListPolicyTags" => self.list_tags(kind).await,
+            "CreateAccessKey" => self.create_key(author).await,
+            "ListAccessKeys" => self.list_keys().await,
+            "UpdateAccessKey" => self.update_key(author).await,
+            "DeleteAccessKey" => self.delete_key(author).await,
+            "GetAccessKeyLastUsed" => self.last_use().await,
+            "GetLoginProfile" | "DeleteLoginProfile" => Err(Refusal::Missing.because("No user has a login profile.").into()),
+            _ => self.edit(author, kind, action).await,
+        }
+    }
+
+    /// Executes an action that changes an existing entity. Any other action is unsupported, or has nothing to list.
+    async fn edit(&mut self, author: &Author, kind: EntityKind, action: &str) -> S3Result<Content> {
         let parameters = &mut self.parameters;
         let edits = match action {
-            "CreateUser" | "CreateGroup" | "CreatePolicy" => return self.create(author, kind).await,
-            "DeleteUser" | "DeleteGroup" | "DeletePolicy" => return self.delete(author, kind).await,
-            "GetUser" if self.key.user.is_none() && parameters.finish().is_ok() => return Ok(Content::root_user(self.key)),
-            "GetUser" => return self.named_user().await.map(Content::entity),
-            "GetPolicy" => return self.subject(kind).await.map(Content::entity),
-            "GetGroup" => return self.get_group().await,
-            "ListUsers" | "ListGroups" | "ListPolicies" => return self.list(kind).await,
-            "ListGroupsForUser" => return self.list_links(User, Group).await,
-            "ListAttachedUserPolicies" | "ListAttachedGroupPolicies" => return self.list_links(kind, Policy).await,
-            "ListEntitiesForPolicy" => return self.list_attachments().await,
-            "ListUserPolicies" | "ListGroupPolicies" | "ListPolicyVersions" => return self.list_documents(kind).await,
-            "GetUserPolicy" | "GetGroupPolicy" | "GetPolicyVersion" => return self.get_document(kind).await,
-            "ListUserTags" | "ListPolicyTags" => return self.list_tags(kind).await,
-            "CreateAccessKey" => return self.create_key(author).await,
-            "ListAccessKeys" => return self.list_keys().await,
-            "UpdateAccessKey" => return self.update_key(author).await,
-            "DeleteAccessKey" => return self.delete_key(author).await,
-            "GetAccessKeyLastUsed" => return self.last_use().await,
-            "GetLoginProfile" | "DeleteLoginProfile" => {
-                return Err(Refusal::Missing.because("No user has a login profile.").into());
-            }
-
             "UpdateUser" | "UpdateGroup" => {
                 let name = parameters.optional(&format!("New{}Name", xml::element(kind)))?.map(|name| Edit::Rename(name.into()));
                 name.into_iter().chain(parameters.optional("NewPath")?.map(|path| Edit::Move(path.into()))).collect()

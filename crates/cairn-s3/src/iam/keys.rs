@@ -39,8 +39,9 @@ impl Call<'_> {
     /// Consumes the last parameters, `AccessKeyId` and `UserName`. A key that manages users needs only the first.
     async fn named_key(&mut self) -> S3Result<AccessKeyInfo> {
         let id = self.parameters.required("AccessKeyId")?;
-        let is_named = self.key.user.is_some() || self.parameters.finish().is_err();
-        let user = if is_named { Some(self.named_user().await?.id) } else { None };
+        // A parameter that is left can only be `UserName`, and `named_user` rejects any other.
+        let needs_user = self.key.user.is_some() || self.parameters.finish().is_err();
+        let user = if needs_user { Some(self.named_user().await?.id) } else { None };
         let key = self.entities.key(id).await?;
         if user.is_none() || user == key.details.origin.user() { Ok(key) } else { Err(missing_key(id).into()) }
     }

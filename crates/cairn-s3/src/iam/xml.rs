@@ -25,7 +25,6 @@ impl Content {
         Self::of(|_| {})
     }
 
-    /// One entity, with its tags.
     /// A key that manages users is described as AWS describes the root user of an account.
     pub fn root_user(key: &AccessKey) -> Self {
         let account = key.account.number();
@@ -39,6 +38,7 @@ impl Content {
         })
     }
 
+    /// One entity, with its tags.
     pub fn entity(found: Entity) -> Self {
         Self::of(move |writer| within(writer, element(found.record.kind), |writer| entity(writer, &found)))
     }

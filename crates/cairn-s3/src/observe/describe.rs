@@ -111,6 +111,8 @@ impl Described<'_> {
             reason: reason_of(error, info),
             is_confidential: is_foreign || copies_from_alias(parts) || (status >= 500 && error.log_detail().is_some()),
         });
+        // Behind a proxy, the connection's session says nothing about the client's.
+        let tls = if info.client.tls_version.is_some() { parts.extensions.get::<crate::TlsSession>() } else { None };
         Exchange {
             request_id: info.request_id.map(|id| id.as_str().to_owned()).unwrap_or_default(),
             host_id: shared.request_ids.host_id().to_str().unwrap_or_default().to_owned(),
@@ -126,11 +128,7 @@ impl Described<'_> {
             user_agent: header(USER_AGENT),
             referer: header(REFERER),
             tls_version: info.client.tls_version.map(crate::TlsVersion::number),
-            cipher_suite: info
-                .client
-                .tls_version
-                .and(parts.extensions.get::<crate::TlsSession>())
-                .and_then(|tls| tls.cipher_suite),
+            cipher_suite: tls.and_then(|tls| tls.cipher_suite),
             is_allowed_by_acl: self.facts.get::<AllowedByAcl>().is_some(),
             turnaround: info.last_received.map_or(self.elapsed, |time| time.elapsed().min(self.elapsed)),
             signature: signature_of(parts, query),
@@ -190,25 +188,30 @@ fn field<'a>(error: &'a S3Error, name: &str) -> Option<&'a str> {
 
 /// The access key ID that a rejected request has claimed.
 pub(crate) fn claimed_key_id(parts: &Parts, info: &RequestInfo, error: Option<&S3Error>) -> Option<String> {
-    let error = error?;
-    match (field(error, "AWSAccessKeyId"), info.claimed_tenant) {
-        (Some(id), Some(_)) => Some(id.to_owned()),
-        (Some(id), None) => Some(redact::unknown_key_id(id)),
-        // A malformed header can have anything in the place of the ID.
-        (None, None) => None,
-        (None, Some(_)) => auth::claimed_access_key_id(&query_of(parts), text(&parts.headers, &AUTHORIZATION)).map(str::to_owned),
+    let is_known = info.claimed_tenant.is_some();
+    if let Some(id) = field(error?, "AWSAccessKeyId") {
+        return Some(if is_known { id.to_owned() } else { redact::unknown_key_id(id) });
     }
+    // A malformed header can have anything in the place of the ID.
+    if !is_known {
+        return None;
+    }
+    auth::claimed_access_key_id(&query_of(parts), text(&parts.headers, &AUTHORIZATION)).map(str::to_owned)
 }
 
 /// Why a request failed, for administrators.
 pub(crate) fn reason_of(error: &S3Error, info: &RequestInfo) -> String {
     let detail = error.log_detail().or(error.ended_key().map(|ended| ended.cause));
-    let mut reason = match (detail, error.delete_marker()) {
-        (Some(detail), _) => detail.to_owned(),
-        (None, Some(marker)) => format!("the version is a delete marker from {}", date::iso8601_string(marker.last_modified_ms)),
-        (None, None) if info.bill.is_refused => "a rate limit has refused the request".to_owned(),
-        (None, None) if *error.code() == code::SLOW_DOWN => "the gateway is overloaded".to_owned(),
-        (None, None) => redact::cut_at_credential(error.message()).into_owned(),
+    let mut reason = if let Some(detail) = detail {
+        detail.to_owned()
+    } else if let Some(marker) = error.delete_marker() {
+        format!("the version is a delete marker from {}", date::iso8601_string(marker.last_modified_ms))
+    } else if info.bill.is_refused {
+        "a rate limit has refused the request".to_owned()
+    } else if *error.code() == code::SLOW_DOWN {
+        "the gateway is overloaded".to_owned()
+    } else {
+        redact::cut_at_credential(error.message()).into_owned()
     };
     for (name, value) in error.fields().iter().filter(|(name, _)| EXPLAINING_FIELDS.contains(name)) {
         reason.extend([" (", name, ": ", value, ")"]);

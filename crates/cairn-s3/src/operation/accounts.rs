@@ -43,7 +43,8 @@ impl AccountNames {
     /// Writes an `Initiator` element. While ACLs are disabled its name is empty, as in every released response.
     pub(super) fn write_initiator(&self, writer: &mut XmlWriter, account: AccountId, acls_enabled: bool) {
         let unnamed = Self(BTreeMap::new());
-        if acls_enabled { self } else { &unnamed }.write(writer, "Initiator", account);
+        let names = if acls_enabled { self } else { &unnamed };
+        names.write(writer, "Initiator", account);
     }
 
     /// Writes an `Owner` or `Initiator` element.

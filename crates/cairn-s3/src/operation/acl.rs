@@ -233,10 +233,13 @@ pub(super) async fn put_object(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Resu
             Some(requested) => requested.record(owner, bucket.owner)?,
             None => AclRecord::private(bucket.owner),
         };
-        let change = if acl == AclRecord::private(bucket.owner) {
-            (stored != Ok(None)).then(AttributeChange::delete::<AclRecord>)
-        } else {
+        let change = if acl != AclRecord::private(bucket.owner) {
             Some(AttributeChange::put(&acl))
+        } else if stored == Ok(None) {
+            None
+        } else {
+            // The default is not stored.
+            Some(AttributeChange::delete::<AclRecord>())
         };
         Ok(change.map(VersionChange::Attribute))
     });
@@ -341,17 +344,26 @@ pub fn parse_acl_headers(headers: &HeaderMap) -> S3Result<Option<RequestedAcl>> 
 pub fn parse_acl(document: &[u8]) -> S3Result<RequestedAcl> {
     let malformed = || S3Error::new(&code::MALFORMED_ACL);
     let root = reader::parse(document, "AccessControlPolicy").map_err(|_| malformed())?;
-    let (owner, list) = root.child("Owner").zip(root.child("AccessControlList")).ok_or_else(malformed)?;
-    let grant = |grant: &Element| {
-        let permission = grant.child_text("Permission").and_then(|text| Permission::parse(text.trim())).ok_or_else(malformed)?;
-        // The reader drops `xsi:type`, and the child element says the same. Some SDKs also send the others, empty.
-        let mut children =
-            grant.child("Grantee").ok_or_else(malformed)?.children.iter().filter(|child| !child.text.trim().is_empty());
-        let grantee = children.find_map(|child| parse_grantee(&child.name, child.text.trim())).ok_or_else(malformed)??;
-        Ok(AclGrant { grantee, permission })
-    };
-    let grants = list.children_named("Grant").map(grant).collect::<S3Result<_>>()?;
-    limited(owner.child_text("ID").map(str::trim).filter(|id| !id.is_empty()).map(str::to_owned), grants)
+    let owner = root.child("Owner").ok_or_else(malformed)?;
+    let list = root.child("AccessControlList").ok_or_else(malformed)?;
+    let grants = list.children_named("Grant").map(parse_grant).collect::<S3Result<_>>()?;
+    let owner_id = owner.child_text("ID").map(str::trim).filter(|id| !id.is_empty());
+    limited(owner_id.map(str::to_owned), grants)
+}
+
+fn parse_grant(grant: &Element) -> S3Result<AclGrant> {
+    let malformed = || S3Error::new(&code::MALFORMED_ACL);
+    let permission = grant.child_text("Permission").and_then(|text| Permission::parse(text.trim())).ok_or_else(malformed)?;
+    // The reader drops `xsi:type`, and the child element says the same. Some SDKs also send the others, empty.
+    for child in &grant.child("Grantee").ok_or_else(malformed)?.children {
+        let value = child.text.trim();
+        if !value.is_empty()
+            && let Some(grantee) = parse_grantee(&child.name, value)
+        {
+            return Ok(AclGrant { grantee: grantee?, permission });
+        }
+    }
+    Err(malformed())
 }
 
 fn limited(owner: Option<String>, grants: Vec<AclGrant>) -> S3Result<RequestedAcl> {

@@ -142,11 +142,14 @@ impl S3Call<'_> {
 
     /// Whether the client may learn that the bucket exists, although this request may yet be denied.
     pub(super) fn knows_of(&self, bucket: &Bucket) -> bool {
-        match self.access_key().map(|key| (key.tenant, authorizer::key_facts(key, Some(bucket)).authority)) {
-            Some((_, Authority::Grants(level))) => level >= Some(self.action().access()),
-            Some((tenant, Authority::Account | Authority::User)) if tenant == bucket.tenant => true,
-            _ => self.bucket_facts(bucket).is_public() == Ok(true),
+        if let Some(key) = self.access_key() {
+            match authorizer::key_facts(key, Some(bucket)).authority {
+                Authority::Grants(level) => return level >= Some(self.action().access()),
+                Authority::Account | Authority::User if key.tenant == bucket.tenant => return true,
+                Authority::Account | Authority::User => {}
+            }
         }
+        self.bucket_facts(bucket).is_public() == Ok(true)
     }
 
     /// Looks up a bucket by the name that the client sent, and loads what decisions about it need. It authorizes nothing.
@@ -155,20 +158,33 @@ impl S3Call<'_> {
             return Ok(None);
         }
         let trace = self.authorization.trace.as_deref();
-        let found = self.shared.resolve_bucket(trace.map_or_else(|| self.tenant(), |trace| trace.tenant), name).await?;
-        let Some(bucket) = found.filter(|bucket| trace.is_none_or(|trace| trace.may_reveal(bucket))) else { return Ok(None) };
-        // No block affects what a key with grants may do, and only a public policy's affects a user. Others spare the lookup.
-        let has_public_policy = || self.bucket_facts(&bucket).policy().is_ok_and(|policy| policy.is_some_and(Policy::is_public));
-        if self.access_key().is_none_or(|key| key.own_buckets || key.user.is_some() && has_public_policy()) {
+        let tenant = trace.map_or_else(|| self.tenant(), |trace| trace.tenant);
+        let Some(bucket) = self.shared.resolve_bucket(tenant, name).await? else { return Ok(None) };
+        if trace.is_some_and(|trace| !trace.may_reveal(&bucket)) {
+            return Ok(None);
+        }
+        if self.needs_inherited_block(&bucket) {
             let block = self.shared.store.inherited_block(bucket.tenant).await?;
-            for slot in &self.authorization.inherited_blocks {
-                let (tenant, _) = slot.get_or_init(|| (bucket.tenant, block));
-                if *tenant == bucket.tenant {
-                    break;
-                }
-            }
+            self.keep_inherited_block(bucket.tenant, block);
         }
         Ok(Some(bucket))
+    }
+
+    /// No block affects what a key with grants may do, and only a public policy's affects a user. That spares the lookup.
+    fn needs_inherited_block(&self, bucket: &Bucket) -> bool {
+        let Some(key) = self.access_key() else { return true };
+        let has_public_policy = || self.bucket_facts(bucket).policy().is_ok_and(|policy| policy.is_some_and(Policy::is_public));
+        key.own_buckets || (key.user.is_some() && has_public_policy())
+    }
+
+    /// Stores a tenant's block in the first free slot, unless the tenant has one already.
+    fn keep_inherited_block(&self, tenant: TenantId, block: PublicAccessBlock) {
+        for slot in &self.authorization.inherited_blocks {
+            let (slot_tenant, _) = slot.get_or_init(|| (tenant, block));
+            if *slot_tenant == tenant {
+                break;
+            }
+        }
     }
 
     /// Returns the error for a bucket that does not exist: 404 if the client could have used it, and 403 otherwise.

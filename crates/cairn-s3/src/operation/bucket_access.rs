@@ -155,6 +155,7 @@ pub async fn set_ownership(
             std::future::ready(Ok(if is_private { vec![BucketSetting::Config(change())] } else { Vec::new() }))
         };
         match update_bucket(author, store, bucket.id, settings).await {
+            // Nothing was committed, so the ACL grants access to others.
             Ok(committed) if committed.is_empty() => return Err(S3Error::new(&code::INVALID_BUCKET_ACL_WITH_OBJECT_OWNERSHIP)),
             outcome => outcome.map(drop),
         }
@@ -162,6 +163,7 @@ pub async fn set_ownership(
         store.change_bucket_config(author, bucket.id, change()).await
     };
     match outcome {
+        // Until the upgrade is finalized, the ownership is stored as store format 1 has it.
         Err(StoreError::UpgradeRequired(_)) => Ok(store.set_object_ownership(author, bucket.id, ownership).await?),
         outcome => Ok(outcome?),
     }

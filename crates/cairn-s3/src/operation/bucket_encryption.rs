@@ -107,16 +107,22 @@ fn parse_default(element: &Element) -> S3Result<DefaultEncryption> {
     let invalid_key =
         |message| S3Error::with_message(&code::INVALID_ARGUMENT, message).field("ArgumentName", element.name.as_str());
     let key = element.child("KMSMasterKeyID").map(Element::word).filter(|key| !key.is_empty());
-    match (element.child("SSEAlgorithm").map(Element::word), key) {
-        (Some("AES256"), None) => Ok(DefaultEncryption::Store),
-        (Some("AES256"), Some(_)) => {
-            Err(invalid_key("a KMSMasterKeyID is not applicable if the default sse algorithm is not aws:kms or aws:kms:dsse"))
+    match element.child("SSEAlgorithm").map(Element::word) {
+        Some("AES256") => {
+            if key.is_some() {
+                let message = "a KMSMasterKeyID is not applicable if the default sse algorithm is not aws:kms or aws:kms:dsse";
+                return Err(invalid_key(message));
+            }
+            Ok(DefaultEncryption::Store)
         }
-        (Some("aws:kms"), Some(key)) if key.len() > KEY_ID_LENGTH_MAX || key_name(key).is_err() => {
-            Err(invalid_key("KMSMasterKeyID must be the name, alias or ARN of a key from `cairn admin kms create NAME`"))
+        Some("aws:kms") => {
+            if key.is_some_and(|key| key.len() > KEY_ID_LENGTH_MAX || key_name(key).is_err()) {
+                let message = "KMSMasterKeyID must be the name, alias or ARN of a key from `cairn admin kms create NAME`";
+                return Err(invalid_key(message));
+            }
+            Ok(DefaultEncryption::Kms(key.map(str::to_owned)))
         }
-        (Some("aws:kms"), key) => Ok(DefaultEncryption::Kms(key.map(str::to_owned))),
-        (Some("aws:kms:dsse"), _) => Err(S3Error::not_implemented("The algorithm aws:kms:dsse", &feature::OTHER_ENCRYPTION)),
+        Some("aws:kms:dsse") => Err(S3Error::not_implemented("The algorithm aws:kms:dsse", &feature::OTHER_ENCRYPTION)),
         _ => Err(invalid("SSEAlgorithm must be AES256 or aws:kms")),
     }
 }

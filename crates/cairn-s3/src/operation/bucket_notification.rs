@@ -101,13 +101,22 @@ fn parse_rule(rule: &Element) -> S3Result<NotificationRule> {
             return Err(S3Error::invalid_argument(destination, arn, message));
         }
     };
+    let events = parse_events(rule)?;
+    let (prefix, suffix) = parse_filter(rule)?;
+    let id = rule.child("Id").map(|id| id.text.clone()).unwrap_or_default();
+    Ok(NotificationRule { id, element, arn: arn.to_owned(), remote, events, prefix, suffix })
+}
+
+/// Returns the names of a rule's events, each once.
+fn parse_events(rule: &Element) -> S3Result<Vec<String>> {
     let mut events: Vec<String> = Vec::new();
     for name in rule.children_named("Event").map(Element::word) {
         if events.iter().any(|known| known == name) {
             continue;
         }
         // `mc event add` asks for reads by default. They cause no events, but `mc event rm` finds the rule only if it has them.
-        if Event::selected_by(name) == 0 && !(name.starts_with("s3:ObjectAccessed:") && name.len() <= NAME_BYTES_MAX) {
+        let is_read = name.starts_with("s3:ObjectAccessed:") && name.len() <= NAME_BYTES_MAX;
+        if Event::selected_by(name) == 0 && !is_read {
             return Err(S3Error::invalid_argument("Event", name, "The event is not supported for notifications"));
         }
         events.push(name.to_owned());
@@ -116,6 +125,11 @@ fn parse_rule(rule: &Element) -> S3Result<NotificationRule> {
         let message = "A rule needs an event such as s3:ObjectCreated:*. Reads cause no events";
         return Err(S3Error::invalid_argument("Event", "", message));
     }
+    Ok(events)
+}
+
+/// Returns the prefix and the suffix of a rule's filter.
+fn parse_filter(rule: &Element) -> S3Result<(Option<String>, Option<String>)> {
     let mut prefix = None;
     let mut suffix = None;
     for filter in rule.child("Filter").and_then(|filter| filter.child("S3Key")).into_iter().flat_map(|key| &key.children) {
@@ -132,8 +146,7 @@ fn parse_rule(rule: &Element) -> S3Result<NotificationRule> {
         }
         *slot = Some(value);
     }
-    let id = rule.child("Id").map(|id| id.text.clone()).unwrap_or_default();
-    Ok(NotificationRule { id, element, arn: arn.to_owned(), remote, events, prefix, suffix })
+    Ok((prefix, suffix))
 }
 
 fn write(rules: &[NotificationRule]) -> XmlWriter {

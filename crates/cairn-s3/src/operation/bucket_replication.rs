@@ -129,24 +129,33 @@ fn is_enabled(parent: &Element) -> S3Result<bool> {
     }
 }
 
-/// Returns a rule and its destination bucket.
-fn parse_rule(rule: &Element) -> S3Result<(ReplicationRule, &str)> {
-    let option = |parent: Option<&Element>, name| parent.and_then(|parent| parent.child(name)).map(is_enabled).transpose();
-    let destination = rule.child("Destination").ok_or_else(|| invalid("A Rule needs a Destination"))?;
-    let criteria = rule.child("SourceSelectionCriteria");
+/// Whether the option `name` of `parent` is enabled. `None` if either element is missing.
+fn option_status(parent: Option<&Element>, name: &str) -> S3Result<Option<bool>> {
+    parent.and_then(|parent| parent.child(name)).map(is_enabled).transpose()
+}
+
+/// Fails if the rule uses an option that Cairn does not support.
+fn check_supported(rule: &Element, destination: &Element) -> S3Result<()> {
     for (parent, name) in [
         (Some(rule), "DeleteReplication"),
-        (criteria, "ReplicaModifications"),
+        (rule.child("SourceSelectionCriteria"), "ReplicaModifications"),
         (Some(destination), "ReplicationTime"),
         (Some(destination), "Metrics"),
     ] {
-        if option(parent, name)? == Some(true) {
+        if option_status(parent, name)? == Some(true) {
             return Err(S3Error::not_implemented(name, &feature::OTHER_REPLICATION));
         }
     }
     if let Some(name) = ["Account", "AccessControlTranslation"].into_iter().find(|name| destination.child(name).is_some()) {
         return Err(S3Error::not_implemented(name, &feature::OTHER_REPLICATION));
     }
+    Ok(())
+}
+
+/// Returns a rule and its destination bucket.
+fn parse_rule(rule: &Element) -> S3Result<(ReplicationRule, &str)> {
+    let destination = rule.child("Destination").ok_or_else(|| invalid("A Rule needs a Destination"))?;
+    check_supported(rule, destination)?;
     let arn = destination.child("Bucket").map(Element::word).unwrap_or_default();
     let bucket = arn.strip_prefix("arn:aws:s3:::").unwrap_or(arn);
     if !BucketName::is_valid(bucket) {
@@ -154,8 +163,10 @@ fn parse_rule(rule: &Element) -> S3Result<(ReplicationRule, &str)> {
     }
     let word = |parent: Option<&Element>, name| Some(parent?.child(name)?.word().to_owned()).filter(|word| !word.is_empty());
     let storage_class = word(Some(destination), "StorageClass");
-    if let Some(class) = storage_class.as_ref().filter(|name| !StorageClass::ALL.iter().any(|class| class.name() == *name)) {
-        return Err(S3Error::new(&code::INVALID_STORAGE_CLASS).field("StorageClassRequested", class.as_str()));
+    if let Some(name) = storage_class.as_deref()
+        && !StorageClass::ALL.iter().any(|class| class.name() == name)
+    {
+        return Err(S3Error::new(&code::INVALID_STORAGE_CLASS).field("StorageClassRequested", name));
     }
     let kms_key = word(destination.child("EncryptionConfiguration"), "ReplicaKmsKeyID");
     if kms_key.as_ref().is_some_and(|key| key.len() > 2048 || !key.bytes().all(|byte| byte.is_ascii_graphic())) {
@@ -163,7 +174,7 @@ fn parse_rule(rule: &Element) -> S3Result<(ReplicationRule, &str)> {
     }
     let filter = parse_filter(rule)?;
     // As on AWS, the older form of a rule always replicates delete markers.
-    let delete_markers = option(Some(rule), "DeleteMarkerReplication")?.unwrap_or(filter.form == FilterForm::Rule);
+    let delete_markers = option_status(Some(rule), "DeleteMarkerReplication")?.unwrap_or(filter.form == FilterForm::Rule);
     if delete_markers && !filter.tags.is_empty() {
         return Err(S3Error::invalid_request("Delete marker replication is not supported if any Tag filter is specified."));
     }
@@ -174,8 +185,8 @@ fn parse_rule(rule: &Element) -> S3Result<(ReplicationRule, &str)> {
         is_enabled: is_enabled(rule)?,
         filter,
         delete_markers,
-        existing_objects: option(Some(rule), "ExistingObjectReplication")?,
-        kms_objects: option(criteria, "SseKmsEncryptedObjects")?,
+        existing_objects: option_status(Some(rule), "ExistingObjectReplication")?,
+        kms_objects: option_status(rule.child("SourceSelectionCriteria"), "SseKmsEncryptedObjects")?,
         storage_class,
         kms_key,
     };

@@ -44,7 +44,8 @@ impl S3Call<'_> {
     /// Cancels the bill of a request that was never allowed, although its status may be another than 403.
     pub(super) fn settle(&self, info: &mut RequestInfo, bucket: &Bucket, result: &S3Result<S3Response>) {
         let is_allowed = || result.as_ref().is_ok_and(|response| response.extensions().get::<DeniedEntry>().is_none());
-        if self.authorization.is_pending() || (self.is_batch() && self.key_in(bucket).is_none() && !is_allowed()) {
+        let is_anonymous_batch = self.is_batch() && self.key_in(bucket).is_none();
+        if self.authorization.is_pending() || (is_anonymous_batch && !is_allowed()) {
             info.bill.bucket = None;
         }
     }

@@ -226,6 +226,12 @@ fn select<'p>(call: &S3Call<'_>, listed: &[ListedPart], stored: &'p [FoundUpload
         }
         parts.push(part);
     }
+    check_sizes(call, &parts)?;
+    Ok(parts)
+}
+
+/// Checks the size of each part but the last, and the object's size against its limit and against `x-amz-mp-object-size`.
+fn check_sizes(call: &S3Call<'_>, parts: &[&FoundUploadPart]) -> S3Result<()> {
     let minimum = call.limits().part_bytes_min;
     let not_last = parts.len().saturating_sub(1);
     if let Some(part) = parts.iter().take(not_last).find(|part| part.length < minimum) {
@@ -252,9 +258,10 @@ fn select<'p>(call: &S3Call<'_>, listed: &[ListedPart], stored: &'p [FoundUpload
             )));
         }
     }
-    Ok(parts)
+    Ok(())
 }
 
+/// Derives the object's ETag and checksum from its parts, and verifies the checksum that the request claims.
 fn digests(headers: &HeaderMap, upload: &FoundUpload, parts: &[&FoundUploadPart]) -> S3Result<Digests> {
     let etags: Vec<ETag> = parts.iter().map(|part| part.etag).collect();
     // If the upload selected no algorithm, every part has the default checksum.
@@ -264,18 +271,18 @@ fn digests(headers: &HeaderMap, upload: &FoundUpload, parts: &[&FoundUploadPart]
     if let Some((algorithm, value)) = headers::claimed(headers)? {
         let invalid = || headers::invalid_value(headers::header_name(algorithm));
         let (claimed, count) = parse_object_checksum(algorithm, value).ok_or_else(invalid)?;
-        if let Some((own, _)) = upload.attributes.checksum
-            && own != algorithm
-        {
-            return Err(differs_from_computed(own));
+        if upload.attributes.checksum.is_some() && upload_algorithm != algorithm {
+            return Err(differs_from_computed(upload_algorithm));
         }
-        // Derive a checksum of another algorithm from the parts if possible. Otherwise it cannot be verified, and AWS ignores it
-        // too.
-        let own = checksum
-            .filter(|own| own.algorithm() == algorithm)
-            .or_else(|| multipart::combine_checksums(algorithm, ChecksumType::FullObject, &known));
-        let differs = |own: Checksum| own.value() != claimed || count.is_some_and(|count| count != own.part_count());
-        if own.is_some_and(differs) {
+        let computed = match checksum {
+            Some(checksum) if checksum.algorithm() == algorithm => Some(checksum),
+            // Derive a checksum of another algorithm from the parts if possible. Otherwise it cannot be verified, and AWS
+            // ignores it too.
+            _ => multipart::combine_checksums(algorithm, ChecksumType::FullObject, &known),
+        };
+        if let Some(computed) = computed
+            && (computed.value() != claimed || count.is_some_and(|count| count != computed.part_count()))
+        {
             return Err(differs_from_computed(algorithm));
         }
     }

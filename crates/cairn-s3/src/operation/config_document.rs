@@ -66,16 +66,17 @@ impl ConfigDocument {
 /// They compare every rule with every other, so they stay with the cached record, unless they would inflate it.
 fn lifecycle_warnings(config: &cairn_store::api::BucketConfig) -> Option<Vec<String>> {
     const KEPT_BYTES_MAX: usize = 16 << 10;
-    let mut found = None;
-    let kept = config.compiled(|record: &LifecycleRecord| {
-        let warnings = found.insert(record.warnings());
+    let mut just_computed = None;
+    let cached = config.compiled(|record: &LifecycleRecord| {
+        let warnings = just_computed.insert(record.warnings());
         let bytes: usize = warnings.iter().map(String::len).sum();
-        (bytes <= KEPT_BYTES_MAX).then(|| warnings.clone())
+        if bytes <= KEPT_BYTES_MAX { Some(warnings.clone()) } else { None }
     });
-    let Ok(Some(kept)) = kept else { return None };
-    if let Some(warnings) = kept.clone().or(found) {
+    let Ok(Some(cached)) = cached else { return None };
+    if let Some(warnings) = cached.clone().or(just_computed) {
         return Some(warnings);
     }
+    // An earlier call has found them too large to keep.
     config.get().ok().flatten().map(LifecycleRecord::warnings)
 }
 

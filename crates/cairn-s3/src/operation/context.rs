@@ -130,7 +130,7 @@ impl Context for RequestContext<'_> {
             encryption::KMS_KEY if operation.describes_new_object() => {
                 return encryption::kms_key_of_write(|name| self.call.header(name), self.target);
             }
-            _ if upload_access::ignores_header(operation, name) => return None,
+            _ if upload_access::ignores_header(operation, name) || has_no_effect(operation, name) => return None,
             _ => {}
         }
         // A form has no fields for `Referer`, `User-Agent` or preconditions.
@@ -141,19 +141,15 @@ impl Context for RequestContext<'_> {
         };
         let value = headers.get(name)?.as_bytes();
         match name {
-            _ if name.starts_with("x-amz-object-lock-") && !operation.describes_new_object() => None,
             "x-amz-object-lock-retain-until-date" => {
                 let text = latin1::decode_unless_utf8(value);
                 let in_utc = |until| date::iso8601_string(until).into();
                 Some(date::parse_iso8601(&text).map_or(text, in_utc))
             }
-            "x-amz-metadata-directive" if operation != Operation::CopyObject => None,
             // Policies use this key to forbid overwrites, and only `*` prevents one.
             "if-none-match" if operation.action(false) == Action::PutObject => {
                 matches!(write_condition(headers), Ok(WriteCondition::Absent)).then_some("*".into())
             }
-            // A batch ignores the header.
-            "if-match" if operation == Operation::DeleteObjects => None,
             _ if name.starts_with("x-amz-grant-") => {
                 let lines: Vec<_> =
                     headers.get_all(name).iter().map(|line| latin1::decode_unless_utf8(line.as_bytes())).collect();
@@ -217,6 +213,16 @@ impl Context for RequestContext<'_> {
         let header = if is_used { self.call.header("x-amz-tagging") } else { None };
         let parse = || header.and_then(|value| tagging::parse_tagging_header(value).ok()).unwrap_or_default();
         self.header_tags.get_or_init(parse).as_slice().into()
+    }
+}
+
+/// Whether this header has an effect only on other operations.
+fn has_no_effect(operation: Operation, header: &str) -> bool {
+    match header {
+        "x-amz-metadata-directive" => operation != Operation::CopyObject,
+        // A batch has its preconditions in the body.
+        "if-match" => operation == Operation::DeleteObjects,
+        _ => header.starts_with("x-amz-object-lock-") && !operation.describes_new_object(),
     }
 }
 

@@ -30,17 +30,7 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, recorded: &mut Optio
     if let Some(condition) = super::rewind::condition(call) {
         return Box::pin(super::rewind::restore(call, bucket, condition)).await;
     }
-    let replaces = match call.header("x-amz-metadata-directive") {
-        None | Some(b"COPY") => false,
-        Some(b"REPLACE") => true,
-        Some(other) => {
-            return Err(S3Error::invalid_argument(
-                "x-amz-metadata-directive",
-                String::from_utf8_lossy(other),
-                "Unknown metadata directive.",
-            ));
-        }
-    };
+    let replaces = replaces_metadata(call)?;
     let new_metadata = acl::new_metadata(call, bucket).await?;
     let new_tags = if tagging::copy_replaces(call)? { Some(tagging::parse_for_write(call, bucket)?) } else { None };
     let condition = call.write_precondition(bucket).await?;
@@ -52,12 +42,9 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, recorded: &mut Optio
     let is_same = source.bucket.id == bucket.id && source.name.key == *key && source.version_id.is_none();
     // On AWS, naming a storage class counts as a change even if the object already has it.
     let names_class = call.headers.contains_key("x-amz-storage-class");
-    if is_same
-        && !replaces
-        && !names_class
-        && !encryption::is_named(call, bucket)
-        && new_metadata.website_redirect_location.is_none()
-    {
+    let changes_something =
+        || replaces || names_class || encryption::is_named(call, bucket) || new_metadata.website_redirect_location.is_some();
+    if is_same && !changes_something() {
         return Err(S3Error::invalid_request(
             "This copy request is illegal because it is trying to copy an object to itself without changing the object's metadata, storage \
              class, website redirect location or encryption attributes.",
@@ -112,6 +99,19 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, recorded: &mut Optio
             Err(StoreError::SourceChanged) if attempt < ATTEMPTS => attempt += 1,
             Err(error) => return Err(error.into()),
         }
+    }
+}
+
+/// Parses `x-amz-metadata-directive`.
+fn replaces_metadata(call: &S3Call<'_>) -> S3Result<bool> {
+    match call.header("x-amz-metadata-directive") {
+        None | Some(b"COPY") => Ok(false),
+        Some(b"REPLACE") => Ok(true),
+        Some(other) => Err(S3Error::invalid_argument(
+            "x-amz-metadata-directive",
+            String::from_utf8_lossy(other),
+            "Unknown metadata directive.",
+        )),
     }
 }
 

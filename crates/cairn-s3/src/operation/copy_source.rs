@@ -102,7 +102,10 @@ impl SourceObject {
         if source.bucket.tenant != target.tenant {
             call.shared.check_suspension(source.bucket.tenant, false).await?;
         }
-        source.name.version_id.as_deref().map(|text| parse_version_id(text, Some(&source.bucket))).transpose()?;
+        // Only an imported bucket accepts every form of ID, so this check must follow the authorization.
+        if let Some(text) = &source.name.version_id {
+            parse_version_id(text, Some(&source.bucket))?;
+        }
         call.check_owner(&source.bucket, "x-amz-source-expected-bucket-owner")?;
         if source.bucket.name.as_str() != source.name.bucket {
             // An alias must not get around a condition on `s3:x-amz-copy-source`.

@@ -33,29 +33,15 @@ pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Resu
         _ => authorize(call).await?,
     }
     let Some(owner) = call.access_key().map(|key| key.account) else { return Err(S3Error::new(&code::ACCESS_DENIED)) };
-    let invalid = || S3Error::new(&code::INVALID_BUCKET_NAME).field("BucketName", call.bucket_name);
-    let name: BucketName = call.bucket_name.parse().map_err(|_| invalid())?;
-    if cairn_store::api::alias_bucket_id(call.bucket_name).is_some() {
-        let message = "The name has the form of a bucket alias, which is reserved.";
-        return Err(S3Error::with_message(&code::INVALID_BUCKET_NAME, message).field("BucketName", call.bucket_name));
-    }
+    let name = parse_name(call.bucket_name)?;
     let document = call.document(call.limits().xml_bytes_max).await?;
     let NewBucket { location, tags } = parse_configuration(&document)?;
     call.authorization.body.get_or_init(|| Values { location: location.clone(), ..Values::default() });
     admit(call).await?;
     info.bill.charge(call.shared, call.access_key()).await?;
-    // Terraform relies on the answer of the region that it asks for, whatever the store's region is.
-    let regions = [Some(&*call.shared.config.region), location.as_deref().filter(|name| *name != "US"), signed_region(call)];
-    let is_legacy = regions.into_iter().flatten().all(|region| region == LEGACY_REGION);
-    if let Some(location) = location.filter(|location| !is_accepted_location(call, location)) {
-        // AWS returns a different error in us-east-1 than in other regions.
-        if call.shared.config.region != LEGACY_REGION {
-            let message = format!(
-                "The {location} location constraint is incompatible for the region specific endpoint this request was sent to."
-            );
-            return Err(S3Error::with_message(&code::ILLEGAL_LOCATION_CONSTRAINT, message));
-        }
-        return Err(S3Error::new(&code::INVALID_LOCATION_CONSTRAINT).field("LocationConstraint", location));
+    let is_legacy = is_in_legacy_region(call, location.as_deref());
+    if let Some(location) = location {
+        check_location(call, location)?;
     }
     // An invalid value has already been rejected.
     let ownership = call.header("x-amz-object-ownership").and_then(|name| ownership_named(std::str::from_utf8(name).ok()?));
@@ -97,6 +83,37 @@ pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Resu
     response::set(response.headers_mut(), LOCATION, format!("/{}", call.bucket_name));
     head_bucket::set_bucket(call, response.headers_mut());
     Ok(response)
+}
+
+fn parse_name(text: &str) -> S3Result<BucketName> {
+    let name: BucketName = text.parse().map_err(|_| S3Error::new(&code::INVALID_BUCKET_NAME).field("BucketName", text))?;
+    if cairn_store::api::alias_bucket_id(text).is_some() {
+        let message = "The name has the form of a bucket alias, which is reserved.";
+        return Err(S3Error::with_message(&code::INVALID_BUCKET_NAME, message).field("BucketName", text));
+    }
+    Ok(name)
+}
+
+/// Whether the store, the location constraint and the signature name no other region than [`LEGACY_REGION`].
+///
+/// Terraform relies on the response of the region that it asks for, whatever the store's region is.
+fn is_in_legacy_region(call: &S3Call<'_>, location: Option<&str>) -> bool {
+    call.shared.config.region == LEGACY_REGION
+        && location.is_none_or(|name| name == "US" || name == LEGACY_REGION)
+        && signed_region(call).is_none_or(|region| region == LEGACY_REGION)
+}
+
+fn check_location(call: &S3Call<'_>, location: String) -> S3Result<()> {
+    if is_accepted_location(call, &location) {
+        return Ok(());
+    }
+    // AWS returns a different error in us-east-1 than in other regions.
+    if call.shared.config.region == LEGACY_REGION {
+        return Err(S3Error::new(&code::INVALID_LOCATION_CONSTRAINT).field("LocationConstraint", location));
+    }
+    let message =
+        format!("The {location} location constraint is incompatible for the region specific endpoint this request was sent to.");
+    Err(S3Error::with_message(&code::ILLEGAL_LOCATION_CONSTRAINT, message))
 }
 
 /// Whether a `LocationConstraint` is this store's region, the region that the client signs for, or shaped like an AWS region.

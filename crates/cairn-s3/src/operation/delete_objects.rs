@@ -77,6 +77,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket, deletions: &mut 
         version_id: version_id.as_deref().and_then(VersionId::parse_any),
         outcome: refused.as_ref().map_or(DeletionOutcome::Unknown, |error| DeletionOutcome::Failed(error.code().name)),
     }));
+    // The store returns one outcome for each allowed entry, in their order.
     let mut outcomes = call.store().delete_objects(call.author(), bucket.id, allowed).await?.into_iter();
     let mut writer = XmlWriter::new(256 + names.len() * 96);
     writer.open_root("DeleteResult");
@@ -92,16 +93,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket, deletions: &mut 
         match outcome {
             Ok(deleted) if !is_quiet => write_deleted(&mut writer, key, version_id.as_deref(), &deleted),
             Ok(_) => {}
-            Err(error) => {
-                writer.open("Error");
-                writer.excerpt("Key", key);
-                if let Some(version_id) = version_id {
-                    writer.excerpt("VersionId", version_id);
-                }
-                writer.text("Code", error.code().name);
-                writer.text("Message", error.message());
-                writer.close("Error");
-            }
+            Err(error) => write_error(&mut writer, key, version_id.as_deref(), &error),
         }
     }
     writer.close("DeleteResult");
@@ -138,6 +130,17 @@ fn write_deleted(writer: &mut XmlWriter, key: &str, version_id: Option<&str>, de
         }
     }
     writer.close("Deleted");
+}
+
+fn write_error(writer: &mut XmlWriter, key: &str, version_id: Option<&str>, error: &S3Error) {
+    writer.open("Error");
+    writer.excerpt("Key", key);
+    if let Some(version_id) = version_id {
+        writer.excerpt("VersionId", version_id);
+    }
+    writer.text("Code", error.code().name);
+    writer.text("Message", error.message());
+    writer.close("Error");
 }
 
 /// Parses a `Delete` document.

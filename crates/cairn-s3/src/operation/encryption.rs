@@ -134,18 +134,43 @@ pub fn key_name(id: &str) -> Result<Option<String>, KeyRefusal> {
 /// Returns the KMS key that encrypts a write to `bucket` with these headers. As on AWS, policies see this key, whether the
 /// request or the bucket's default names it.
 pub(super) fn kms_key_of_write<'a>(header: impl Fn(&str) -> Option<&'a [u8]>, bucket: Option<&Bucket>) -> Option<Cow<'a, str>> {
-    let default = match (header(ALGORITHM), header(KMS_KEY)) {
-        (_, Some(id)) => return Some(String::from_utf8_lossy(id)),
-        (Some(b"aws:kms"), None) => None,
-        (None, None) if header(CUSTOMER[0]).is_none() => {
-            // The write fails if this record or its key's name is invalid.
-            let config: &EncryptionRecord = bucket?.config.get().ok()??;
-            let DefaultEncryption::Kms(id) = config.default.as_ref()? else { return None };
-            id.as_deref().map(key_name).transpose().ok()?.flatten()
-        }
-        _ => return None,
+    if let Some(id) = header(KMS_KEY) {
+        return Some(String::from_utf8_lossy(id));
+    }
+    match header(ALGORITHM) {
+        Some(b"aws:kms") => Some(MANAGED_KEY.into()),
+        None if header(CUSTOMER[0]).is_none() => default_kms_key(bucket?),
+        _ => None,
+    }
+}
+
+/// Returns the KMS key that the bucket's default names. If the record or the key's name is invalid, the write fails anyway.
+fn default_kms_key<'a>(bucket: &Bucket) -> Option<Cow<'a, str>> {
+    let config: &EncryptionRecord = bucket.config.get().ok()??;
+    let DefaultEncryption::Kms(id) = config.default.as_ref()? else { return None };
+    let name = match id {
+        Some(id) => key_name(id).ok()?,
+        None => None,
     };
-    Some(default.map_or(MANAGED_KEY.into(), Cow::Owned))
+    Some(name.map_or(MANAGED_KEY.into(), Cow::Owned))
+}
+
+/// Parses the encryption that a write without a customer's key asks for.
+fn requested_encryption(call: &S3Call<'_>) -> S3Result<Option<DefaultEncryption>> {
+    let key_id = call.header(KMS_KEY);
+    let requested = match call.header(ALGORITHM) {
+        Some(b"aws:kms") => return Ok(Some(DefaultEncryption::Kms(key_id.map(|id| String::from_utf8_lossy(id).into_owned())))),
+        Some(b"aws:kms:dsse") => return Err(S3Error::header_not_implemented(ALGORITHM, &feature::OTHER_ENCRYPTION)),
+        Some(b"AES256") => Some(DefaultEncryption::Store),
+        Some(_) => return Err(invalid("The encryption method specified is not supported")),
+        None => None,
+    };
+    if key_id.is_some() || call.header(CONTEXT).is_some() {
+        return Err(invalid(
+            "Server Side Encryption with AWS KMS managed key requires HTTP header x-amz-server-side-encryption : aws:kms",
+        ));
+    }
+    Ok(requested)
 }
 
 fn is_key_arn(id: &str) -> bool {
@@ -247,11 +272,9 @@ impl Encryption {
     /// Decides how a new object is encrypted: by the request, else by the bucket's default, else by the store's setting.
     pub(super) async fn of_write(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<Self> {
         let config: Option<&EncryptionRecord> = bucket.config.get().map_err(StoreError::from)?;
-        let algorithm = call.header(ALGORITHM);
-        let key_id = call.header(KMS_KEY);
         let context = call.header(CONTEXT);
         if let Some(customer) = customer_key(call, CUSTOMER)? {
-            if algorithm.or(key_id).or(context).is_some() {
+            if call.headers.has(ALGORITHM) || call.headers.has(KMS_KEY) || context.is_some() {
                 return Err(invalid(
                     "Server Side Encryption with Customer provided key is incompatible with the encryption method specified",
                 ));
@@ -262,18 +285,7 @@ impl Encryption {
             }
             return Ok(Self { mode: Some(EncryptionMode::Customer), customer: Some(customer), key_arn: None });
         }
-        let requested = match algorithm {
-            Some(b"aws:kms") => Some(DefaultEncryption::Kms(key_id.map(|id| String::from_utf8_lossy(id).into_owned()))),
-            Some(b"aws:kms:dsse") => return Err(S3Error::header_not_implemented(ALGORITHM, &feature::OTHER_ENCRYPTION)),
-            Some(other) if other != b"AES256" => return Err(invalid("The encryption method specified is not supported")),
-            _ if key_id.or(context).is_some() => {
-                return Err(invalid(
-                    "Server Side Encryption with AWS KMS managed key requires HTTP header x-amz-server-side-encryption : aws:kms",
-                ));
-            }
-            Some(_) => Some(DefaultEncryption::Store),
-            None => None,
-        };
+        let requested = requested_encryption(call)?;
         let chosen = requested.as_ref().or(config.and_then(|config| config.default.as_ref()));
         let key_arn = match chosen {
             Some(DefaultEncryption::Kms(Some(id))) if is_key_arn(id.trim()) => Some(id.trim().to_owned()),
@@ -324,14 +336,18 @@ impl Encryption {
     fn of_stored(call: &S3Call<'_>, metadata: &ObjectMetadata, names: CustomerHeaders, needs_key: bool) -> S3Result<Self> {
         let mode = record_of(metadata)?.map(|record| record.mode.clone());
         let customer = customer_key(call, names)?;
-        match (mode == Some(EncryptionMode::Customer), customer.is_some()) {
-            (true, false) if needs_key => Err(S3Error::invalid_request(
+        let has_customer_mode = mode == Some(EncryptionMode::Customer);
+        if has_customer_mode && needs_key && customer.is_none() {
+            return Err(S3Error::invalid_request(
                 "The object was stored using a form of Server Side Encryption. The correct parameters must be provided to retrieve \
                  the object.",
-            )),
-            (false, true) => Err(S3Error::invalid_request("The encryption parameters are not applicable to this object.")),
-            _ => check_key_access(call, mode.as_ref()).map(|()| Self { mode, customer, key_arn: kept_key_arn(metadata) }),
+            ));
         }
+        if !has_customer_mode && customer.is_some() {
+            return Err(S3Error::invalid_request("The encryption parameters are not applicable to this object."));
+        }
+        check_key_access(call, mode.as_ref())?;
+        Ok(Self { mode, customer, key_arn: kept_key_arn(metadata) })
     }
 
     pub(super) fn is_plaintext(&self) -> bool {

@@ -274,20 +274,12 @@ async fn report(call: &S3Call<'_>, trace: &Trace, error: Option<S3Error>) -> S3R
     };
     let bucket = call.find_bucket(call.bucket_name).await?;
     let suspension = call.shared.check_suspension(bucket.as_ref().map_or(trace.tenant, |bucket| bucket.tenant), true).await.err();
-    let (is_allowed, cause) = match (&error, trace.own_decision()) {
-        (Some(error), _) if trace.is_suspended() || suspension_cause(error).is_some() => {
-            let cause = suspension_cause(error).or_else(|| suspension.as_ref().and_then(suspension_cause));
-            (false, cause.unwrap_or_else(|| refusal(error)))
-        }
-        (_, Some((Decision::Deny(_), cause))) => (false, cause),
-        (Some(error), own) if error.code().status == StatusCode::NOT_FOUND || error.delete_marker().is_some() => {
-            of_missing(call, trace, bucket.as_deref(), own).unwrap_or_else(|| (false, refusal(error)))
-        }
-        (Some(error), _) => {
-            (false, error.reason().and_then(|reason| trace.other_denial(reason)).unwrap_or_else(|| refusal(error)))
-        }
-        (None, Some((_, cause))) => (true, cause),
-        (None, None) => return Err(S3Error::new(&code::INTERNAL_ERROR).detail("the request was not decided")),
+    let (is_allowed, cause) = if let Some(error) = &error {
+        of_error(call, trace, bucket.as_deref(), error, suspension.as_ref())
+    } else {
+        let undecided = || S3Error::new(&code::INTERNAL_ERROR).detail("the request was not decided");
+        let (decision, cause) = trace.own_decision().ok_or_else(undecided)?;
+        (!matches!(decision, Decision::Deny(_)), cause)
     };
     if bucket.is_none() && !call.bucket_name.is_empty() {
         trace.note("the bucket does not exist in this tenant.");
@@ -300,6 +292,32 @@ async fn report(call: &S3Call<'_>, trace: &Trace, error: Option<S3Error>) -> S3R
         }
     }
     Ok(Explanation { is_allowed, cause, error: error.as_ref().map(S3Error::code), notes: trace.notes(), bucket })
+}
+
+/// Returns whether the action of a request that fails is allowed, and why. `suspension` is the error that a change would get.
+fn of_error(
+    call: &S3Call<'_>,
+    trace: &Trace,
+    bucket: Option<&Bucket>,
+    error: &S3Error,
+    suspension: Option<&S3Error>,
+) -> (bool, Cause) {
+    if let Some(cause) = suspension_cause(error) {
+        return (false, cause);
+    }
+    // The error hides the suspension from the client (A3).
+    if trace.is_suspended() {
+        return (false, suspension.and_then(suspension_cause).unwrap_or_else(|| refusal(error)));
+    }
+    let own = trace.own_decision();
+    if let Some((Decision::Deny(_), cause)) = own {
+        return (false, cause);
+    }
+    if error.code().status == StatusCode::NOT_FOUND || error.delete_marker().is_some() {
+        return of_missing(call, trace, bucket, own).unwrap_or_else(|| (false, refusal(error)));
+    }
+    let other_denial = error.reason().and_then(|reason| trace.other_denial(reason));
+    (false, other_denial.unwrap_or_else(|| refusal(error)))
 }
 
 /// The permission to list a key is enough to learn that it is missing. The action itself is allowed only if it would be on an

@@ -12,7 +12,7 @@ use http::header::{
 use http::{HeaderMap, StatusCode};
 
 use super::encryption::{self, Encryption};
-use super::{S3Call, delete_marker_error, object_headers, parse_part_number};
+use super::{S3Call, delete_marker_error, object_headers};
 use crate::auth::authorizer::Action;
 use crate::error::{S3Error, S3Result, code};
 use crate::http::condition::{PreconditionResult, READ_CONDITIONS, evaluate_read, precondition_failed, range_applies};
@@ -40,12 +40,7 @@ const OVERRIDES: [(&str, HeaderName); 6] = [
 
 pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, wants: Wants) -> S3Result<S3Response> {
     let version_id = call.version_id(bucket)?;
-    let part_number = match call.query.get("partNumber") {
-        None => None,
-        Some(text) => Some(parse_part_number(text).ok_or_else(|| {
-            S3Error::invalid_argument("partNumber", text, "Part number must be an integer between 1 and 10000, inclusive")
-        })?),
-    };
+    let part_number = if call.query.has("partNumber") { Some(call.part_number()?) } else { None };
     if part_number.is_some() && call.headers.contains_key(RANGE) {
         return Err(S3Error::invalid_request("Cannot specify both Range header and partNumber query parameter"));
     }
@@ -99,7 +94,8 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, wants: Wants) -> S3R
     if version_id.is_none() {
         super::lifecycle::set_expiration(headers, bucket, call.key()?, &head);
     }
-    set_checksum(call, headers, &head, range.as_ref().is_some_and(|range| *range != (0..head.length)));
+    let is_partial = range.as_ref().is_some_and(|range| *range != (0..head.length));
+    set_checksum(call, headers, &head, is_partial);
     if let Some(part) = &head.part
         && head.etag.part_count > 0
     {
@@ -111,13 +107,7 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, wants: Wants) -> S3R
         response::set(headers, CONTENT_RANGE, format!("bytes {}-{}/{}", range.start, range.end - 1, head.length));
     }
     if has_overrides {
-        for (name, header) in &OVERRIDES {
-            if let Some(value) = call.query.get_non_empty(name) {
-                let value = header_value(value.to_owned())
-                    .ok_or_else(|| S3Error::invalid_argument(name, value, "The parameter is not a valid HTTP header value."))?;
-                headers.insert(header.clone(), value);
-            }
-        }
+        set_overrides(call, headers)?;
     }
     let range = range.unwrap_or(0..head.length);
     let length = range.end - range.start;
@@ -126,6 +116,18 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, wants: Wants) -> S3R
         *response.body_mut() = body(content, range, length).await?;
     }
     Ok(response)
+}
+
+/// Replaces the headers that the query overrides.
+fn set_overrides(call: &S3Call<'_>, headers: &mut HeaderMap) -> S3Result<()> {
+    for (name, header) in &OVERRIDES {
+        if let Some(value) = call.query.get_non_empty(name) {
+            let value = header_value(value.to_owned())
+                .ok_or_else(|| S3Error::invalid_argument(name, value, "The parameter is not a valid HTTP header value."))?;
+            headers.insert(header.clone(), value);
+        }
+    }
+    Ok(())
 }
 
 /// The range that the store may read before it has found the version, if that has this length.
@@ -215,12 +217,11 @@ async fn body(content: ObjectContent, range: Range<u64>, length: u64) -> S3Resul
     Ok(match content {
         _ if length == 0 => ResponseBody::empty(),
         ObjectContent::Inline(bytes) => {
-            let start = usize::try_from(range.start);
-            let end = usize::try_from(range.end);
-            let inside = matches!((&start, &end), (Ok(start), Ok(end)) if start <= end && *end <= bytes.len());
-            let (Ok(start), Ok(end), true) = (start, end, inside) else {
+            let start = usize::try_from(range.start).unwrap_or(usize::MAX);
+            let end = usize::try_from(range.end).unwrap_or(usize::MAX);
+            if start > end || end > bytes.len() {
                 return Err(S3Error::new(&code::INTERNAL_ERROR).detail("the inline data is shorter than the object's length"));
-            };
+            }
             let bytes: Bytes = bytes.slice(start..end);
             ResponseBody::whole(bytes)
         }

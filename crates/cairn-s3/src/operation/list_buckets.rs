@@ -35,32 +35,13 @@ pub(super) async fn run(call: &S3Call<'_>, info: &mut RequestInfo) -> S3Result<S
         })?,
     };
     let prefix = call.query.get("prefix").unwrap_or_default();
-    let mut after = match call.query.get_non_empty("continuation-token") {
+    let after = match call.query.get_non_empty("continuation-token") {
         None => None,
         Some(token) => Some(parse_token(token)?),
     };
     let is_wanted_region = call.query.get_non_empty("bucket-region").is_none_or(|region| region == call.shared.config.region);
-    let mut shown: Vec<Arc<Bucket>> = Vec::new();
-    let mut is_truncated = false;
-    while is_wanted_region && !is_truncated {
-        let request =
-            ListBuckets { tenant: key.tenant, prefix: prefix.to_owned(), after: after.take(), limit: PAGE, with_owners: false };
-        let page = call.store().list_buckets(request).await?;
-        after = page.entries.last().map(|bucket| bucket.name.to_string());
-        for bucket in page.entries {
-            if !authorizer::key_facts(key, Some(&bucket)).sees_bucket(&call.bucket_facts(&bucket)) {
-                continue;
-            }
-            if shown.len() == limit as usize {
-                is_truncated = true;
-                break;
-            }
-            shown.push(bucket);
-        }
-        if !page.is_truncated {
-            break;
-        }
-    }
+    let (shown, is_truncated) =
+        if is_wanted_region { visible_buckets(call, key, prefix, after, limit).await? } else { (Vec::new(), false) };
     // "If the request contains at least one valid parameter, it is included in the response" (AWS, "Bucket").
     let reports_region = ["bucket-region", "continuation-token", "max-buckets", "prefix"].iter().any(|name| call.query.has(name));
     let mut writer = XmlWriter::new(256 + shown.len() * 128);
@@ -88,6 +69,34 @@ pub(super) async fn run(call: &S3Call<'_>, info: &mut RequestInfo) -> S3Result<S
     }
     writer.close("ListAllMyBucketsResult");
     Ok(response::xml(writer))
+}
+
+/// Returns up to `limit` buckets that the key may see, and whether more follow.
+async fn visible_buckets(
+    call: &S3Call<'_>,
+    key: &AccessKey,
+    prefix: &str,
+    mut after: Option<String>,
+    limit: u32,
+) -> S3Result<(Vec<Arc<Bucket>>, bool)> {
+    let mut visible = Vec::new();
+    loop {
+        let request = ListBuckets { tenant: key.tenant, prefix: prefix.to_owned(), after, limit: PAGE, with_owners: false };
+        let page = call.store().list_buckets(request).await?;
+        after = page.entries.last().map(|bucket| bucket.name.to_string());
+        for bucket in page.entries {
+            if !authorizer::key_facts(key, Some(&bucket)).sees_bucket(&call.bucket_facts(&bucket)) {
+                continue;
+            }
+            if visible.len() == limit as usize {
+                return Ok((visible, true));
+            }
+            visible.push(bucket);
+        }
+        if !page.is_truncated {
+            return Ok((visible, false));
+        }
+    }
 }
 
 fn parse_token(token: &str) -> S3Result<String> {

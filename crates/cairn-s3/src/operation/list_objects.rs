@@ -39,7 +39,7 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, version: Version) ->
     writer.open_root("ListBucketResult");
     writer.text("Name", bucket.name.as_str());
     listing.write_prefix_and_delimiter(&mut writer);
-    let has_owner = match version {
+    match version {
         Version::One => {
             writer.text("Marker", &listing.show(call.query.get("marker").unwrap_or_default()));
             if page.is_truncated && listing.delimiter.is_some() {
@@ -49,7 +49,6 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, version: Version) ->
                     None => {}
                 }
             }
-            true
         }
         Version::Two => {
             writer.optional("ContinuationToken", token);
@@ -60,11 +59,12 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, version: Version) ->
                 writer.optional("NextContinuationToken", page.entries.last().map(token_after).as_deref());
             }
             writer.value("KeyCount", page.entries.len());
-            call.query.get("fetch-owner").is_some_and(|value| value.eq_ignore_ascii_case("true"))
         }
-    };
+    }
     writer.value("MaxKeys", listing.limit);
     writer.value("IsTruncated", page.is_truncated);
+    let has_owner =
+        version == Version::One || call.query.get("fetch-owner").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let versions: Vec<_> = if has_owner { items(&page).map(|object| (&object.key, None)).collect() } else { Vec::new() };
     let owners = Owners::load(call, bucket, &versions).await?;
     for object in items(&page) {

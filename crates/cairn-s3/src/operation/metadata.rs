@@ -81,22 +81,24 @@ pub(super) fn parse(headers: &HeaderMap, user_bytes_max: usize) -> S3Result<Obje
 /// Returns `Content-Encoding` without `aws-chunked`, which describes the request and not the object (AWS, "Transferring Payload
 /// in Multiple Chunks").
 fn content_encoding(headers: &HeaderMap) -> Option<Bytes> {
-    let mut values = headers.get_all(CONTENT_ENCODING).iter();
-    let first = values.next()?;
+    let mut lines = headers.get_all(CONTENT_ENCODING).iter();
+    let first = lines.next()?;
+    let is_repeated = lines.next().is_some();
     let is_aws_chunked = |coding: &[u8]| coding.eq_ignore_ascii_case(b"aws-chunked");
-    let mut others = headers.get_all(CONTENT_ENCODING).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
-    if values.next().is_none() && !others.any(|coding| is_aws_chunked(coding.trim_ascii())) {
+    let value = if is_repeated || content_codings(headers).any(is_aws_chunked) {
+        let kept: Vec<&[u8]> = content_codings(headers).filter(|coding| !coding.is_empty() && !is_aws_chunked(coding)).collect();
+        Bytes::from(kept.join(&b","[..]))
+    } else {
         // Store the value unchanged.
-        return Some(Bytes::copy_from_slice(first.as_bytes())).filter(|value| !value.is_empty());
-    }
-    let codings: Vec<&[u8]> = headers
-        .get_all(CONTENT_ENCODING)
-        .iter()
-        .flat_map(|value| value.as_bytes().split(|byte| *byte == b','))
-        .map(<[u8]>::trim_ascii)
-        .filter(|coding| !coding.is_empty() && !is_aws_chunked(coding))
-        .collect();
-    Some(Bytes::from(codings.join(&b","[..]))).filter(|value| !value.is_empty())
+        Bytes::copy_from_slice(first.as_bytes())
+    };
+    if value.is_empty() { None } else { Some(value) }
+}
+
+/// Returns the elements of all `Content-Encoding` headers.
+fn content_codings(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
+    let lines = headers.get_all(CONTENT_ENCODING).into_iter();
+    lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
 }
 
 #[cfg(test)]

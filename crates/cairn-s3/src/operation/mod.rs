@@ -316,10 +316,11 @@ impl<'a> S3Call<'a> {
     ) -> S3Result<VerifiedBody<'_>> {
         let size_max = self.limits().put_bytes_max.min(self.limits().object_bytes_max);
         let is_chunked = |coding: &http::HeaderValue| coding.as_bytes().eq_ignore_ascii_case(b"chunked");
-        let (length, length_min) = match (self.body_length()?, self.has_declared_length()) {
-            (Some(length), true) => (length, None),
+        let is_declared = self.has_declared_length();
+        let (length, length_min) = match self.body_length()? {
+            Some(length) if is_declared => (length, None),
             // The last chunk marks the end, so a broken connection cannot pass for a whole body.
-            (None, false) if self.headers.get_all(TRANSFER_ENCODING).iter().all(is_chunked) => (size_max, Some(0)),
+            None if !is_declared && self.headers.get_all(TRANSFER_ENCODING).iter().all(is_chunked) => (size_max, Some(0)),
             // AWS requires `Content-Length` even for an empty object.
             _ => return Err(S3Error::new(&code::MISSING_CONTENT_LENGTH)),
         };

@@ -25,6 +25,7 @@ use crate::auth::authorizer::Action;
 use crate::auth::{Authenticated, PayloadMode};
 use crate::body::{Expectations, FormInbound, Inbound, VerifiedBody};
 use crate::checksum::headers::{DeclaredDigests, invalid_value, requested};
+use crate::config::Limits;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::form::multipart::{FormDecoder, FormHead, boundary_of};
@@ -200,6 +201,7 @@ async fn upload(
         inbound: file,
         permit: call.permit,
     };
+    // The page can read a denial only if it has CORS headers.
     if let Some(bucket) = call.find_bucket(call.bucket_name).await? {
         cors_bucket.get_or_init(|| bucket);
     }
@@ -221,12 +223,7 @@ async fn upload(
     let (declared, default_checksum) = checksum(&headers)?;
     let limits = call.limits();
     let allowed_length = policy.as_ref().map_or(0..=u64::MAX, Policy::length);
-    let max_bytes = (*allowed_length.end()).min(limits.put_bytes_max).min(limits.object_bytes_max);
-    let others_max = 2 * limits.form_head_bytes_max as u64;
-    if form_length.saturating_sub(others_max) > max_bytes {
-        // Reject the upload before reading it.
-        return Err(too_large(form_length, max_bytes));
-    }
+    let max_bytes = file_bytes_max(limits, *allowed_length.end(), form_length)?;
     WidenWindows::request_for(call.parts);
     let request = PutObject {
         event: cairn_store::api::Event::Post,
@@ -261,15 +258,30 @@ async fn upload(
     Ok(super::lifecycle::with_expiration(response, &*shared.store, &bucket, &key, &written).await)
 }
 
+/// Returns the size limit of the file. Rejects a form whose length shows that its file is larger, before the file is read.
+fn file_bytes_max(limits: &Limits, policy_max: u64, form_length: u64) -> S3Result<u64> {
+    let max_bytes = policy_max.min(limits.put_bytes_max).min(limits.object_bytes_max);
+    // The form's length includes the fields before and after the file.
+    let fields_max = 2 * limits.form_head_bytes_max as u64;
+    if form_length.saturating_sub(fields_max) > max_bytes {
+        return Err(too_large(form_length, max_bytes));
+    }
+    Ok(max_bytes)
+}
+
 /// Returns the digests that the form declares, and the checksum algorithm to use if it declares none. Forms have no trailer.
 fn checksum(headers: &HeaderMap) -> S3Result<(DeclaredDigests, ChecksumAlgorithm)> {
     let declared = DeclaredDigests::parse(headers)?;
     let wanted = requested(headers)?.map(|(algorithm, _)| algorithm);
-    match (declared.trailer, declared.checksum, wanted) {
-        (Some(_), ..) => Err(S3Error::new(&code::MALFORMED_TRAILER)),
-        (None, Some(own), Some(wanted)) if own.algorithm() != wanted => Err(invalid_value("x-amz-checksum-algorithm")),
-        (None, ..) => Ok((declared, wanted.unwrap_or(DEFAULT_CHECKSUM))),
+    if declared.trailer.is_some() {
+        return Err(S3Error::new(&code::MALFORMED_TRAILER));
     }
+    if let (Some(checksum), Some(wanted)) = (declared.checksum, wanted)
+        && checksum.algorithm() != wanted
+    {
+        return Err(invalid_value("x-amz-checksum-algorithm"));
+    }
+    Ok((declared, wanted.unwrap_or(DEFAULT_CHECKSUM)))
 }
 
 /// Returns the object's URL.

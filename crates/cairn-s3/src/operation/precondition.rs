@@ -66,13 +66,15 @@ fn compares_etags(condition: &WriteCondition) -> bool {
 
 /// Makes every comparison of ETags fail unless the current version still has the ETag `current`, or is still missing.
 fn restrict_to(condition: WriteCondition, current: Option<ETag>) -> WriteCondition {
-    match (condition, current) {
-        (WriteCondition::Matches(etags), _) => {
+    match condition {
+        WriteCondition::Matches(etags) => {
             WriteCondition::Matches(current.filter(|own| etags.contains(own)).into_iter().collect())
         }
-        (WriteCondition::DiffersFrom(_), None) => WriteCondition::Absent,
-        (differs @ WriteCondition::DiffersFrom(_), Some(own)) => WriteCondition::Matches(vec![own]).and(differs),
-        (WriteCondition::All(all), _) => WriteCondition::All(all.into_iter().map(|one| restrict_to(one, current)).collect()),
-        (other, _) => other,
+        WriteCondition::DiffersFrom(_) => match current {
+            Some(own) => WriteCondition::Matches(vec![own]).and(condition),
+            None => WriteCondition::Absent,
+        },
+        WriteCondition::All(all) => WriteCondition::All(all.into_iter().map(|one| restrict_to(one, current)).collect()),
+        other => other,
     }
 }

@@ -82,12 +82,12 @@ pub fn route(method: &Method, has_bucket: bool, has_key: bool, query: &Query<'_>
     let found = routes_of(resource)
         .filter(|route| route.method == method && route.subresource() == subresource && route.matches(query, headers))
         .min_by_key(|route| Reverse(route.conditions.len()));
-    match (found, subresource) {
-        (Some(route), _) => Ok(route.operation),
-        (None, Some(_)) => Ok(Operation::NotImplemented("This method on the subresource", &feature::UNKNOWN_OPERATION)),
-        (None, None) => {
-            Err(S3Error::new(&code::METHOD_NOT_ALLOWED).field("Method", method.as_str()).field("ResourceType", resource_type))
-        }
+    if let Some(route) = found {
+        Ok(route.operation)
+    } else if subresource.is_some() {
+        Ok(Operation::NotImplemented("This method on the subresource", &feature::UNKNOWN_OPERATION))
+    } else {
+        Err(S3Error::new(&code::METHOD_NOT_ALLOWED).field("Method", method.as_str()).field("ResourceType", resource_type))
     }
 }
 

@@ -32,11 +32,10 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
     let encryption = Encryption::of_part(call, &upload)?;
     let key = encryption.part_key(call, &upload).await?;
     let shared = call.shared;
-    // An upload created without an algorithm stores AWS's default checksum, whatever checksum the part is sent with.
     let author = call.author();
-    let mut body = call
-        .object_body(declared, Some(wanted.unwrap_or(DEFAULT_CHECKSUM)))?
-        .storing_checksum(wanted.unwrap_or(DEFAULT_CHECKSUM));
+    // An upload created without an algorithm stores AWS's default checksum, whatever checksum the part is sent with.
+    let stored_algorithm = wanted.unwrap_or(DEFAULT_CHECKSUM);
+    let mut body = call.object_body(declared, Some(stored_algorithm))?.storing_checksum(stored_algorithm);
     let outcome =
         encryption::put_part(author, &*shared.store, key, UploadPart { upload: upload_name, part_number }, &mut body).await;
     let part = outcome.map_err(|error| body_or_store_error(&mut body, error))?;

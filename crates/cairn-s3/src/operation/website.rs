@@ -69,10 +69,13 @@ impl Visit<'_> {
         let configuration = bucket_website::configuration(&bucket)?;
         if let Err(error) = self.shared.check_suspension(bucket.tenant, false).await {
             // Redirects stop too. Only a client that may read here learns the reason.
-            let is_redirect = matches!(configuration, Some(WebsiteRecord::RedirectAll { .. }));
-            let suffix = if let Some(WebsiteRecord::Site(site)) = configuration { &site.index_suffix } else { "index.html" };
-            let of_page = if is_redirect { None } else { self.fetch(&page_key(key, suffix), Read::Head).await.err() };
-            return Err(of_page.unwrap_or(error));
+            let suffix = match configuration {
+                Some(WebsiteRecord::RedirectAll { .. }) => return Err(error),
+                Some(WebsiteRecord::Site(site)) => site.index_suffix.as_str(),
+                None => "index.html",
+            };
+            self.fetch(&page_key(key, suffix), Read::Head).await?;
+            return Err(error);
         }
         match configuration {
             Some(WebsiteRecord::Site(site)) => {
@@ -147,7 +150,8 @@ impl Visit<'_> {
             }
         } else if [&code::INVALID_RANGE, &code::PRECONDITION_FAILED].contains(&error.code()) {
             // The range and the preconditions are meant for the target of a redirect, not for the object that stores it.
-            return self.fetch(&page, Read::Head).await.ok().as_ref().and_then(stored_redirect).ok_or(error);
+            let Ok(head) = self.fetch(&page, Read::Head).await else { return Err(error) };
+            return stored_redirect(&head).ok_or(error);
         }
         Err(error)
     }
@@ -173,17 +177,18 @@ impl Visit<'_> {
         {
             path = format!("{path}?{query}");
         }
-        let own_host =
-            endpoint::host(self.parts).filter(|host| redirect.protocol.is_some() && origin::parse_host(host).is_some());
-        let location = match (redirect.host_name.as_deref().or(own_host), path.strip_prefix('/')) {
-            (Some(host), _) => {
-                let is_https = origin::is_https(&self.parts.headers, self.shared.config.is_tls);
-                let protocol = redirect.protocol.unwrap_or(if is_https { Protocol::Https } else { Protocol::Http });
-                format!("{}://{}/{path}", protocol.name(), host.trim_end_matches('/'))
-            }
+        // Only an absolute URL can change the protocol.
+        let own_host = if redirect.protocol.is_some() { endpoint::host(self.parts) } else { None };
+        let own_host = own_host.filter(|host| origin::parse_host(host).is_some());
+        let location = if let Some(host) = redirect.host_name.as_deref().or(own_host) {
+            let is_https = origin::is_https(&self.parts.headers, self.shared.config.is_tls);
+            let protocol = redirect.protocol.unwrap_or(if is_https { Protocol::Https } else { Protocol::Http });
+            format!("{}://{}/{path}", protocol.name(), host.trim_end_matches('/'))
+        } else if let Some(after_slash) = path.strip_prefix('/') {
             // A browser reads `//name` as another host.
-            (None, Some(after_slash)) => format!("/%2F{after_slash}"),
-            (None, None) => format!("/{path}"),
+            format!("/%2F{after_slash}")
+        } else {
+            format!("/{path}")
         };
         let status = redirect.status.and_then(|status| StatusCode::from_u16(status.try_into().ok()?).ok());
         let mut response = response::empty(status.unwrap_or(StatusCode::MOVED_PERMANENTLY));

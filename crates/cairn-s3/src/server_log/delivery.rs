@@ -192,14 +192,15 @@ impl ServerLogs {
     async fn deliver(&self, age: Duration, context: Option<&Context>) {
         let _writing = self.writing.lock().await;
         let mut waiting = VecDeque::new();
+        // The buckets that are waiting or running.
         let mut taken = BTreeSet::new();
         let mut running = FuturesUnordered::new();
-        let mut sealed = Instant::now();
+        let mut last_sealed = Instant::now();
         loop {
-            if taken.is_empty() || sealed.elapsed() >= POLL_INTERVAL {
+            if taken.is_empty() || last_sealed.elapsed() >= POLL_INTERVAL {
                 let due = self.backlog.queues.lock().seal(age, |batch| self.key_of(batch));
                 waiting.extend(due.into_iter().filter(|bucket| taken.insert(*bucket)));
-                sealed = Instant::now();
+                last_sealed = Instant::now();
             }
             while running.len() < CONCURRENCY
                 && let Some(bucket) = waiting.pop_front()
@@ -207,8 +208,13 @@ impl ServerLogs {
                 running.push(async move { (bucket, self.attempt(bucket, age, context).await) });
             }
             match tokio::time::timeout(POLL_INTERVAL, running.next()).await {
-                Ok(Some((bucket, true))) => waiting.push_back(bucket),
-                Ok(Some((bucket, false))) => drop(taken.remove(&bucket)),
+                Ok(Some((bucket, can_continue))) => {
+                    if can_continue {
+                        waiting.push_back(bucket);
+                    } else {
+                        taken.remove(&bucket);
+                    }
+                }
                 Ok(None) => return,
                 Err(_) => {}
             }
@@ -224,38 +230,46 @@ impl ServerLogs {
         let target = logging_of(source).map_or("", |logging| logging.target.as_str());
         let result = Box::pin(self.write(&*self.config.objects, Some(&self.config.metering), &sealed)).await;
         let gap = result.as_ref().err().and_then(refusal).map(|cause| sealed.batch.gap(cause, self.now()));
-        let counter = match result {
-            Ok(is_written) => is_written.then_some(&counts.delivered),
-            Err(error) if gap.is_some() && opened.elapsed() >= (4 * age).min(REFUSED_AGE_MAX) => {
-                let tenant_id = source.tenant.0;
-                tracing::warn!(tenant_id, bucket = name, target, lines, %error, "the target refuses server access logs; they are lost");
-                Some(&counts.refused)
+        match result {
+            Ok(is_written) => {
+                let mut queues = self.backlog.queues.lock();
+                if queues.remove(&sealed) && is_written {
+                    counts.delivered.add(*lines);
+                }
             }
             Err(error) => {
-                if let Some(gap) = gap {
+                let Some(gap) = gap else {
+                    // The store has failed, and the batch waits until it recovers.
+                    if let Some(context) = context {
+                        context.record_error(format_args!("cannot write the server access logs of {name} to {target}: {error}"));
+                    }
+                    self.postpone(bucket);
+                    return false;
+                };
+                if opened.elapsed() < (4 * age).min(REFUSED_AGE_MAX) {
+                    // A gap without lines reports the refusal, although nothing is lost yet.
                     self.backlog.queues.lock().unsaved.add(Gap { lines: 0, ..gap });
-                } else if let Some(context) = context {
-                    context.record_error(format_args!("cannot write the server access logs of {name} to {target}: {error}"));
+                    self.postpone(bucket);
+                    return false;
                 }
-                self.backlog.queues.lock().postpone(bucket, self.config.interval.min(RETRY_DELAY_MAX));
-                return false;
-            }
-        };
-        let mut queues = self.backlog.queues.lock();
-        if queues.remove(&sealed)
-            && let Some(counter) = counter
-        {
-            counter.add(*lines);
-            if let Some(gap) = gap {
-                queues.record_loss(gap);
+                let tenant_id = source.tenant.0;
+                tracing::warn!(tenant_id, bucket = name, target, lines, %error, "the target refuses server access logs; they are lost");
+                let mut queues = self.backlog.queues.lock();
+                if queues.remove(&sealed) {
+                    counts.refused.add(*lines);
+                    queues.record_loss(gap);
+                }
             }
         }
-        drop(queues);
         if let Some(context) = context {
             context.set(LINES_DELIVERED, counts.delivered.get());
             context.record_progress();
         }
         true
+    }
+
+    fn postpone(&self, bucket: BucketId) {
+        self.backlog.queues.lock().postpone(bucket, self.config.interval.min(RETRY_DELAY_MAX));
     }
 
     /// Writes the object as a client's PUT would: encrypted, locked, limited and billed. Returns `false` if it is not wanted.

@@ -65,7 +65,8 @@ struct Line<'a> {
 pub(crate) fn of_request(record: &RequestRecord, bucket: &Bucket) -> [Lines; 2] {
     let caller = record.caller_for_tenant().filter(|caller| caller.identity.is_some());
     let denied = Some(if caller.is_some() { Denied::Keys } else { Denied::Strangers });
-    let mut lines = [Lines::default(), Lines { denied, ..Lines::default() }];
+    let mut uncapped = Lines::default();
+    let mut capped = Lines { denied, ..Lines::default() };
     let exchange = record.exchange.as_ref();
     let own = Line {
         bucket,
@@ -82,7 +83,7 @@ pub(crate) fn of_request(record: &RequestRecord, bucket: &Bucket) -> [Lines; 2] 
     let is_free = caller.is_none() && exchange.is_some_and(|exchange| !exchange.is_billed);
     let mut add = |line: Line<'_>, is_done: bool| {
         let is_capped = !is_done && (is_free || line.status == Some(403));
-        line.write(record, &mut lines[usize::from(is_capped)]);
+        line.write(record, if is_capped { &mut capped } else { &mut uncapped });
     };
     if exchange.is_some() {
         add(own, false);
@@ -94,7 +95,7 @@ pub(crate) fn of_request(record: &RequestRecord, bucket: &Bucket) -> [Lines; 2] 
             add(own.of_deletion(record, deletion), is_done);
         }
     }
-    lines
+    [uncapped, capped]
 }
 
 /// The line for the bucket that a copy reads. That bucket is not billed for the request.
@@ -114,7 +115,13 @@ pub(crate) fn of_source(record: &RequestRecord, source: &CopySource) -> Lines {
         error: exchange.and_then(|exchange| Some(exchange.failure.as_ref()?.code)),
         exchange: None,
     };
-    let denied = if source.is_of_caller { (line.status == Some(403)).then_some(Denied::Keys) } else { Some(Denied::Strangers) };
+    let denied = if !source.is_of_caller {
+        Some(Denied::Strangers)
+    } else if line.status == Some(403) {
+        Some(Denied::Keys)
+    } else {
+        None
+    };
     let mut lines = Lines { denied, ..Lines::default() };
     line.write(record, &mut lines);
     lines
@@ -209,6 +216,14 @@ fn push_plain(out: &mut Vec<u8>, word: Option<&str>) {
     out.extend_from_slice(word.filter(|word| !word.is_empty()).unwrap_or("-").as_bytes());
 }
 
+/// Appends a space and an object key. The key `-` is encoded, because that text stands for no key.
+fn push_key(out: &mut Vec<u8>, key: &str) {
+    match &key[..key.floor_char_boundary(cairn_types::ObjectKey::LENGTH_MAX)] {
+        "-" => push_plain(out, Some("%2D")),
+        key => push_plain(out, Some(&*percent::encode(key, true))),
+    }
+}
+
 fn push_number(out: &mut Vec<u8>, number: Option<impl itoa::Integer>) {
     let mut digits = itoa::Buffer::new();
     push_plain(out, number.map(|number| digits.format(number)));
@@ -261,9 +276,7 @@ impl<'a> Line<'a> {
             out.push(separator);
             push_text(out, part, 32, IN_WORD);
         }
-        let key =
-            self.key.filter(|key| !key.is_empty()).map(|key| &key[..key.floor_char_boundary(cairn_types::ObjectKey::LENGTH_MAX)]);
-        push_plain(out, key.map(|key| if key == "-" { "%2D".into() } else { percent::encode(key, true) }).as_deref());
+        push_key(out, self.key.unwrap_or_default());
         match own {
             Some(Exchange { method, target, protocol, .. }) => {
                 out.extend_from_slice(b" \"");

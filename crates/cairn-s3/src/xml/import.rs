@@ -100,19 +100,13 @@ impl Imported {
     fn from_json(schema: &Schema, mut value: Value) -> S3Result<Self> {
         let is_lifecycle = schema.name == LIFECYCLE.name;
         let mut minimum_size = None;
+        // Each pass removes one envelope.
         while let Value::Object(members) = &mut value {
             members.retain(|name, _| !ENVELOPE_MEMBERS.contains(&name.as_str()));
             if is_lifecycle && let Some(size) = members.remove(MINIMUM_SIZE).filter(|size| !size.is_null()) {
                 minimum_size = Some(size.as_str().map_or_else(|| size.to_string(), str::to_owned));
             }
-            let wrapper = members.keys().find(|name| *name == schema.name || WRAPPERS.contains(&name.as_str())).cloned();
-            if let Some(wrapper) = wrapper {
-                if let Some(other) = members.keys().find(|name| **name != wrapper) {
-                    return Err(invalid(format_args!(
-                        "The document has an unknown member {:?} beside {wrapper}",
-                        excerpt(other)
-                    )));
-                }
+            if let Some(wrapper) = wrapper_of(schema, members)? {
                 value = members.remove(&wrapper).unwrap_or_default();
                 continue;
             }
@@ -138,6 +132,17 @@ impl Imported {
         }
         Ok(Self { root, minimum_size, is_list })
     }
+}
+
+/// Returns the name of the member that wraps the configuration, if there is one. It must be the only member.
+fn wrapper_of(schema: &Schema, members: &Map<String, Value>) -> S3Result<Option<String>> {
+    let Some(wrapper) = members.keys().find(|name| *name == schema.name || WRAPPERS.contains(&name.as_str())) else {
+        return Ok(None);
+    };
+    if let Some(other) = members.keys().find(|name| *name != wrapper) {
+        return Err(invalid(format_args!("The document has an unknown member {:?} beside {wrapper}", excerpt(other))));
+    }
+    Ok(Some(wrapper.clone()))
 }
 
 /// `mc encrypt info --json` prints a summary in place of the document.

@@ -125,12 +125,8 @@ pub async fn send_body(
     limits: SendLimits,
 ) -> StreamOutcome {
     let SendLimits { budget, mut slow_client } = limits;
-    let buffered = if body.is_stream() { None } else { body.size_hint().exact().and_then(|length| u32::try_from(length).ok()) };
-    let held = buffered.and_then(|length| {
-        let of_connection = budget.buffered.clone().try_acquire_many_owned(length).ok()?;
-        Some((of_connection, service.shared().buffered_responses.clone().try_acquire_many_owned(length).ok()?))
-    });
-    if held.is_some() {
+    let buffered = try_reserve_buffered(service, &budget, &body);
+    if buffered.is_some() {
         drop(body.take_permit());
     } else if is_error {
         slow_client = SlowClientTimer::new(OVER_BUDGET_ERROR_TIMEOUT, u64::MAX);
@@ -142,18 +138,18 @@ pub async fn send_body(
             }
             stream.poll_reset(context).map(|_| None)
         });
-        let mut data = match frame.await {
-            None => return StreamOutcome::Reset,
-            Some(None) => {
+        let Some(frame) = frame.await else { return StreamOutcome::Reset };
+        let mut data = match frame {
+            None => {
                 let _ = stream.send_data(SendBuffer::empty(), true);
                 return StreamOutcome::Served;
             }
-            Some(Some(Err(_))) => {
+            Some(Err(_)) => {
                 // Reset the stream, so that the client cannot mistake partial data for the object.
                 stream.send_reset(Reason::INTERNAL_ERROR);
                 return StreamOutcome::Served;
             }
-            Some(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
+            Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
         };
         let is_end = body.is_end_stream();
         while !data.is_empty() {
@@ -176,6 +172,21 @@ pub async fn send_body(
             }
         }
     }
+}
+
+/// Counts an in-memory body against the connection's budget and the global one. Returns `None` if it streams or does not fit.
+fn try_reserve_buffered(
+    service: &S3Service,
+    budget: &SendBudget,
+    body: &ResponseBody,
+) -> Option<(OwnedSemaphorePermit, OwnedSemaphorePermit)> {
+    if body.is_stream() {
+        return None;
+    }
+    let length = u32::try_from(body.size_hint().exact()?).ok()?;
+    let of_connection = budget.buffered.clone().try_acquire_many_owned(length).ok()?;
+    let of_gateway = service.shared().buffered_responses.clone().try_acquire_many_owned(length).ok()?;
+    Some((of_connection, of_gateway))
 }
 
 /// Waits until up to `wanted` bytes can be sent. Returns the length and its share of the budget.

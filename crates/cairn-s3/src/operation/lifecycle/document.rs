@@ -69,25 +69,31 @@ pub fn parse_lifecycle(document: &[u8]) -> S3Result<LifecycleRecord> {
     if !(1..=RULES_MAX).contains(&root.children.len()) {
         return Err(invalid(format_args!("The configuration must have 1 to {RULES_MAX} rules")));
     }
-    let parse = |(position, rule): (usize, &Element)| {
-        parse_rule(rule).map_err(|error| match error.code() {
-            // Other errors keep AWS's wording.
-            found if *found == code::MALFORMED_XML => {
-                S3Error::with_message(found, format!("Rule {position}: {}", error.message()))
-            }
-            _ => error,
-        })
-    };
-    let mut rules: Vec<LifecycleRule> = (1..).zip(&root.children).map(parse).collect::<S3Result<_>>()?;
+    let mut rules: Vec<LifecycleRule> = Vec::new();
+    for (position, element) in (1..).zip(&root.children) {
+        rules.push(parse_rule(element).map_err(|error| with_position(error, position))?);
+    }
     let mut ids = BTreeSet::new();
-    if let Some(rule) = rules.iter().find(|rule| !rule.id.is_empty() && !ids.insert(rule.id.clone())) {
-        return Err(S3Error::invalid_argument("ID", &rule.id, "Rule ID must be unique. Found same ID for more than one rule"));
+    for rule in &rules {
+        if !rule.id.is_empty() && !ids.insert(rule.id.clone()) {
+            let message = "Rule ID must be unique. Found same ID for more than one rule";
+            return Err(S3Error::invalid_argument("ID", &rule.id, message));
+        }
     }
     let free = (1..=2 * RULES_MAX).map(|number| format!("rule-{number}")).filter(|id| !ids.contains(id));
     for (rule, id) in rules.iter_mut().filter(|rule| rule.id.is_empty()).zip(free) {
         rule.id = id;
     }
     Ok(LifecycleRecord { rules, minimum_size_varies: false })
+}
+
+/// Adds the rule's position to a `MalformedXML` error. Other errors keep AWS's wording.
+fn with_position(error: S3Error, position: usize) -> S3Error {
+    if *error.code() == code::MALFORMED_XML {
+        S3Error::with_message(error.code(), format!("Rule {position}: {}", error.message()))
+    } else {
+        error
+    }
 }
 
 fn parse_rule(element: &Element) -> S3Result<LifecycleRule> {
@@ -103,10 +109,11 @@ fn parse_rule(element: &Element) -> S3Result<LifecycleRule> {
     let mut rule = LifecycleRule { id, is_enabled, filter: parse_filter(element)?, ..LifecycleRule::default() };
     if let Some(expiration) = element.child("Expiration") {
         rule.expiration = parse_schedule(expiration, 1)?;
-        rule.removes_markers = match (text(expiration, MARKERS).map(str::trim), rule.expiration) {
-            (None, Some(_)) => None,
-            (Some("false"), _) => Some(false),
-            (Some("true"), None) => Some(true),
+        let has_schedule = rule.expiration.is_some();
+        rule.removes_markers = match text(expiration, MARKERS).map(str::trim) {
+            None if has_schedule => None,
+            Some("false") => Some(false),
+            Some("true") if !has_schedule => Some(true),
             _ => return Err(invalid(format_args!("Expiration needs one of Days, Date and {MARKERS} (true or false)"))),
         };
     }
