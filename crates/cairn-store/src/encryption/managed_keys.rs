@@ -153,7 +153,9 @@ impl Store {
         let mut stored = self.settings.store_setting(&self.core, KeyRecord::KIND, &setting).await?;
         let cache = &self.settings.managed_keys;
         let selector = (setting.clone(), id);
-        if let Some(key) = stored.as_ref().and_then(|stored| cache.get(&selector, stored, &self.settings.key_ring())) {
+        if let Some(stored) = &stored
+            && let Some(key) = cache.get(&selector, stored, &self.settings.key_ring())
+        {
             return Ok(key);
         }
         let select = |record: &KeyRecord| record.versions.iter().rposition(|version| id.is_none_or(|id| id == version.id));
@@ -164,6 +166,7 @@ impl Store {
             }
             // Another gateway may have created the version within the lifetime of the cache.
             found = self.current_setting(&setting).await?;
+            // The cached record lacks this version, so the key must not be cached with it.
             stored = None;
         }
         let lost = || StoreError::Corrupt("the catalog lacks the key version that encrypts the object".to_owned());

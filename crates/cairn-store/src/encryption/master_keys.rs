@@ -285,14 +285,20 @@ pub fn migrated_setting<E: From<DecodeError> + From<SecretError>>(
     source: Option<Bytes>,
     target: Option<&Bytes>,
 ) -> Result<Option<Bytes>, E> {
-    match (tables::read_store_setting_key(row_key), source) {
-        (Ok((kind, _)), _) if kind == MASTER_KEY.number => Ok(target.cloned()),
-        (Ok((kind, name)), Some(source)) if kind == KEYS.number => {
-            let known = target.map(KeyRecord::decode).transpose()?.map(|record| record.versions).unwrap_or_default();
-            let opening = from.settings.key_ring();
-            let sealing = to.settings.key_ring();
-            Ok(Some(rewrap(name, &KeyRecord::decode(&source)?, &known, &opening, &sealing, &*to.core.random)?.encode()))
-        }
-        (_, source) => Ok(source),
+    let Ok((kind, name)) = tables::read_store_setting_key(row_key) else { return Ok(source) };
+    if kind == MASTER_KEY.number {
+        return Ok(target.cloned());
     }
+    if kind != KEYS.number {
+        return Ok(source);
+    }
+    let Some(source) = source else { return Ok(None) };
+    let known = match target {
+        Some(target) => KeyRecord::decode(target)?.versions,
+        None => Vec::new(),
+    };
+    let opening = from.settings.key_ring();
+    let sealing = to.settings.key_ring();
+    let rewrapped = rewrap(name, &KeyRecord::decode(&source)?, &known, &opening, &sealing, &*to.core.random)?;
+    Ok(Some(rewrapped.encode()))
 }

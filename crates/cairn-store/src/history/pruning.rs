@@ -75,6 +75,7 @@ fn select(rows: &[Stored], bytes_max: u64) -> Vec<usize> {
     }
     let mut streams: Vec<BinaryHeap<_>> = grouped.into_values().map(|streams| streams.into_values().collect()).collect();
     let total_of = |streams: &BinaryHeap<Share<Vec<usize>>>| streams.iter().map(|stream| stream.bytes).sum();
+    // A caller's `parts` is its index in `streams`. The heaps keep the largest share on top.
     let mut callers: BinaryHeap<Share<usize>> =
         streams.iter().enumerate().map(|(parts, streams)| Share { bytes: total_of(streams), parts }).collect();
     let mut total = callers.iter().map(|caller| caller.bytes).sum::<u64>();
@@ -220,6 +221,7 @@ impl Pruning {
             self.expire(history, found.page.entries, now, &mut kept).await?;
             match found.next {
                 None => break None,
+                // The last tenant may have more rows, so the next call starts with it.
                 Some(_) if kept.len() > 1 => break kept.pop_last().map(|(unfinished, _)| unfinished.0),
                 Some(next) => from = next,
             }

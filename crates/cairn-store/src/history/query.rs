@@ -138,20 +138,10 @@ impl History {
         if !head.is_finalized {
             gaps.push(Gap::NotFinalized);
         }
-        for (bucket, gap) in [(query.bucket.as_str(), Gap::Dropped as fn(_) -> _), ("", Gap::DroppedInTenant)] {
-            let prefix = rows::prefix(query.tenant, bucket, Section::Dropped);
-            let mut from = Some(Bytes::new());
-            while let Some(start) = from {
-                let found = NOTE.entries(self.core.notes(), &prefix, &start, PAGE).await.map_err(store_error)?;
-                for (_, value) in &found.page.entries {
-                    let dropped = DroppedRecord::decode(value)?;
-                    if dropped.last >= query.since {
-                        gaps.push(gap(dropped));
-                    }
-                }
-                from = found.next;
-            }
-        }
+        let in_bucket = self.dropped_since(query, query.bucket.as_str()).await?;
+        gaps.extend(in_bucket.into_iter().map(Gap::Dropped));
+        let in_tenant = self.dropped_since(query, "").await?;
+        gaps.extend(in_tenant.into_iter().map(Gap::DroppedInTenant));
         // In embedded mode, every other process ended before this one started (L10). In a cluster, it may still serve.
         if self.core.catalog.is_shared() || query.since <= self.started {
             gaps.extend(times.into_iter().map(Gap::Silent));
@@ -164,6 +154,24 @@ impl History {
             gaps.push(Gap::OlderRelease(older_until));
         }
         Ok(Coverage { since, gaps })
+    }
+
+    /// The summaries of the entries that the size limit has removed in the query's period. An empty `bucket` is the whole tenant.
+    async fn dropped_since(&self, query: &HistoryQuery, bucket: &str) -> StoreResult<Vec<DroppedRecord>> {
+        let prefix = rows::prefix(query.tenant, bucket, Section::Dropped);
+        let mut summaries = Vec::new();
+        let mut from = Some(Bytes::new());
+        while let Some(start) = from {
+            let found = NOTE.entries(self.core.notes(), &prefix, &start, PAGE).await.map_err(store_error)?;
+            for (_, value) in &found.page.entries {
+                let dropped = DroppedRecord::decode(value)?;
+                if dropped.last >= query.since {
+                    summaries.push(dropped);
+                }
+            }
+            from = found.next;
+        }
+        Ok(summaries)
     }
 
     /// Queries that wait together share one collection, so that many of them cause few commits.
@@ -227,6 +235,7 @@ impl History {
                 let Some(row) = Position::of_key(&key).filter(|row| row.time >= query.since) else {
                     return Ok(HistoryPage { changes, next: None });
                 };
+                // The first rows are always read, so that every page makes progress.
                 if start > first && Instant::now() >= until {
                     return Ok(HistoryPage { changes, next: Some(row) });
                 }

@@ -204,6 +204,7 @@ impl History {
     /// Saves the last entries before the process ends. A request can outlast the shutdown timeout. If its change is running, the
     /// gateway stays on the list, so that queries report a gap. Otherwise no change can start any more (H2).
     pub async fn close(&self) {
+        // The lock is never released, so no later change can start.
         let is_idle = self.changes.try_write().map(std::mem::forget).is_ok();
         let occasion = if is_idle { Occasion::Stop } else { Occasion::Query };
         if !matches!(tokio::time::timeout(DELAY, self.save(occasion)).await, Ok(Ok(()))) {

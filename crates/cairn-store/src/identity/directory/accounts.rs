@@ -60,6 +60,22 @@ async fn existing_default_account(store: &Store, tenant: &Tenant) -> Administrat
     }
 }
 
+/// Converts a canonical ID or an account's number to the ID. A number does not name its tenant, so it needs a scan.
+async fn resolve_id(store: &Store, text: &str) -> AdministrationResult<AccountId> {
+    if let Some(id) = AccountId::parse(text) {
+        return Ok(id);
+    }
+    let Some(number) = AccountNumber::parse(text) else {
+        return Err(Refusal::Invalid.because("an account ID must be 64 hexadecimal digits, or the account's number of 12 digits"));
+    };
+    let matching = store.accounts_where(None, |account| account.id.number() == number).await?;
+    match matching.as_slice() {
+        [] => Err(AdministrationError::missing("account")),
+        [found] => Ok(found.id),
+        _ => Err(Refusal::Invalid.because(format!("several accounts have the number {text}; use the ID of one"))),
+    }
+}
+
 impl Directory {
     /// Returns a page of one tenant's accounts or of all, and where the next page starts.
     pub async fn list_accounts(
@@ -92,21 +108,9 @@ impl Directory {
         Ok((self.store.create_account(author, tenant.id, name).await?, tenant))
     }
 
-    /// Deletes the account with this canonical ID or number. A number does not name its tenant, so it needs a scan.
+    /// Deletes the account with this canonical ID or number.
     pub async fn delete_account(&self, author: &Author, id: &str) -> AdministrationResult<()> {
-        let parsed = match (AccountId::parse(id), AccountNumber::parse(id)) {
-            (Some(id), _) => id,
-            (_, Some(number)) => match &self.store.accounts_where(None, |account| account.id.number() == number).await?[..] {
-                [] => return Err(AdministrationError::missing("account")),
-                [found] => found.id,
-                _ => return Err(Refusal::Invalid.because(format!("several accounts have the number {id}; use the ID of one"))),
-            },
-            _ => {
-                return Err(
-                    Refusal::Invalid.because("an account ID must be 64 hexadecimal digits, or the account's number of 12 digits")
-                );
-            }
-        };
+        let parsed = resolve_id(&self.store, id).await?;
         // The first database does not know the owners of the buckets in the other databases' trash.
         let owns_trash = match self.store.account(parsed).await? {
             Some(account) if !self.databases.additional().is_empty() => {
