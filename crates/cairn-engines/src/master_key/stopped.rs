@@ -5,7 +5,7 @@ use std::io;
 
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_disk::Environment;
-use cairn_store::key_shares::{read_shares, recover, split, write_share};
+use cairn_store::key_shares::{KeyShare, read_shares, recover, split, write_share};
 use cairn_store::secrets::{MasterKey, MasterKeyId};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{StoreId, ZoneIndex, ZoneName};
@@ -22,6 +22,48 @@ pub struct MissingShares {
     generation: u64,
 }
 
+/// The key files of all three zones.
+struct KeyFiles {
+    /// The valid shares.
+    found: Vec<KeyShare>,
+    /// The zones' copies of the wrapped keys, concatenated.
+    wrapped: String,
+    /// The first generation that no share file has.
+    generation: u64,
+}
+
+/// Skips the directories and files that cannot be read.
+async fn read_key_files(environment: &Environment, zones: &[ZoneLocation; ZONE_COUNT]) -> KeyFiles {
+    let mut found = Vec::new();
+    let mut wrapped = String::new();
+    let mut generation: u64 = 1;
+    for (index, location) in ZoneIndex::ALL.into_iter().zip(zones) {
+        wrapped += &read_copy(&*environment.disk, &location.path).await.unwrap_or_default();
+        for (number, share) in read_shares(&*environment.disk, &location.path).await.unwrap_or_default() {
+            if number < GENERATION_MAX {
+                generation = generation.max(number + 1);
+            }
+            if let Ok(share) = share
+                && share.zone == index
+            {
+                found.push(share);
+            }
+        }
+    }
+    KeyFiles { found, wrapped, generation }
+}
+
+fn cannot_reconstruct(key: &str, file: &FileKeys) -> ServeError {
+    let step = if file.keys().next().is_some() {
+        "The master key file lacks it too. Use a file that was exported from this store after its last rotation"
+    } else {
+        "Repeat the command with --master-key-file and the file that you exported from this store"
+    };
+    ServeError(format!(
+        "{key} cannot be reconstructed, because fewer than two zones have matching shares of it. {step}. Nothing was changed."
+    ))
+}
+
 impl MissingShares {
     /// Checks that the zones and `file` together have the master keys of the history in the zones `chosen`. `in_use` has the keys
     /// that its catalog names, and is empty if that is unknown. A key in wrapped form needs no shares. Changes nothing.
@@ -32,22 +74,7 @@ impl MissingShares {
         in_use: &BTreeSet<MasterKeyId>,
         file: &FileKeys,
     ) -> Result<Self, ServeError> {
-        let mut found = Vec::new();
-        let mut wrapped = String::new();
-        let mut generation = 1;
-        for (index, location) in ZoneIndex::ALL.into_iter().zip(zones) {
-            wrapped += &read_copy(&*environment.disk, &location.path).await.unwrap_or_default();
-            for (number, share) in read_shares(&*environment.disk, &location.path).await.unwrap_or_default() {
-                if number < GENERATION_MAX {
-                    generation = generation.max(number + 1);
-                }
-                if let Ok(share) = share
-                    && share.zone == index
-                {
-                    found.push(share);
-                }
-            }
-        }
+        let KeyFiles { found, wrapped, generation } = read_key_files(environment, zones).await;
         let is_in_zones = |id: MasterKeyId| copy_has(&wrapped, id) || recover(&shares_of(&found, id)).is_ok();
         let own: BTreeSet<MasterKeyId> =
             found.iter().filter(|share| chosen.contains(&zones[share.zone.get()].name)).map(|share| share.key_id).collect();
@@ -60,23 +87,11 @@ impl MissingShares {
         } else {
             &own
         };
-        let lacking = if let Some(id) = needed.iter().find(|id| !is_in_zones(**id) && !file.contains(**id)) {
-            Some(format!("Master key {id}"))
-        } else if needed.is_empty() && wrapped.is_empty() && recover(&found).is_err() {
-            Some("The master key".to_owned())
-        } else {
-            None
-        };
-        if let Some(key) = lacking {
-            let step = if file.keys().next().is_some() {
-                "The master key file lacks it too. Use a file that was exported from this store after its last rotation"
-            } else {
-                "Repeat the command with --master-key-file and the file that you exported from this store"
-            };
-            return Err(ServeError(format!(
-                "{key} cannot be reconstructed, because fewer than two zones have matching shares of it. {step}. Nothing was \
-                 changed."
-            )));
+        if let Some(id) = needed.iter().find(|id| !is_in_zones(**id) && !file.contains(**id)) {
+            return Err(cannot_reconstruct(&format!("Master key {id}"), file));
+        }
+        if needed.is_empty() && wrapped.is_empty() && recover(&found).is_err() {
+            return Err(cannot_reconstruct("The master key", file));
         }
         let needs_shares = |id| (own.contains(&id) || in_use.contains(&id)) && !is_in_zones(id) && !file.is_wrapped(id);
         Ok(Self { keys: file.keys().filter(|key| needs_shares(key.id())).cloned().collect(), generation })
