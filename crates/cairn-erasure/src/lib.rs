@@ -87,23 +87,34 @@ pub fn compute(known: &[Option<Vec<Bytes>>; SHARDS], wanted: &[usize], length: u
     Some(outputs.into_iter().map(Bytes::from).collect())
 }
 
-/// Decodes and encodes shards in which known shard `j` has a one as element `j`, and zeros elsewhere.
+/// The coefficients for these known shards. They are derived once for each set.
 fn coefficients(known: [usize; DATA_SHARDS]) -> Option<&'static Coefficients> {
     static BY_SET: [OnceLock<Option<Coefficients>>; 1 << SHARDS] = [const { OnceLock::new() }; 1 << SHARDS];
-    let derive = || {
+    let bit_set: usize = known.iter().map(|index| 1_usize << index).sum();
+    BY_SET[bit_set].get_or_init(|| derive_coefficients(known)).as_ref()
+}
+
+/// Decodes and encodes shards in which known shard `j` has a one as element `j`, and zeros elsewhere. Element `j` of each
+/// resulting shard is then its coefficient for known shard `j`.
+fn derive_coefficients(known: [usize; DATA_SHARDS]) -> Option<Coefficients> {
+    let mut data = Vec::new();
+    let mut parity = Vec::new();
+    for (column, index) in known.into_iter().enumerate() {
         // A block holds the low bytes of its elements, and then their high bytes.
-        let unit = |column: usize| (0..BLOCK).map(|at| u8::from(at == column)).collect::<Vec<u8>>();
-        let (data, parity): (Vec<_>, Vec<_>) =
-            known.into_iter().zip((0..).map(unit)).partition(|(index, _)| *index < DATA_SHARDS);
-        let parity = parity.into_iter().map(|(index, shard)| (index - DATA_SHARDS, shard));
-        let mut all = reed_solomon_simd::decode(DATA_SHARDS, SHARDS - DATA_SHARDS, data.clone(), parity).ok()?;
-        all.extend(data);
-        let mut shards: Vec<Vec<u8>> = (0..DATA_SHARDS).map(|index| all.remove(&index)).collect::<Option<_>>()?;
-        shards.extend(reed_solomon_simd::encode(DATA_SHARDS, SHARDS - DATA_SHARDS, &shards).ok()?);
-        let element = |shard: &[u8], column: usize| u16::from_le_bytes([shard[column], shard[BLOCK / 2 + column]]);
-        Some(std::array::from_fn(|index| std::array::from_fn(|column| element(&shards[index], column))))
-    };
-    BY_SET[known.iter().map(|index| 1 << index).sum::<usize>()].get_or_init(derive).as_ref()
+        let mut unit = vec![0_u8; BLOCK];
+        unit[column] = 1;
+        if index < DATA_SHARDS {
+            data.push((index, unit));
+        } else {
+            parity.push((index - DATA_SHARDS, unit));
+        }
+    }
+    let mut data_by_index = reed_solomon_simd::decode(DATA_SHARDS, SHARDS - DATA_SHARDS, data.clone(), parity).ok()?;
+    data_by_index.extend(data);
+    let mut shards: Vec<Vec<u8>> = (0..DATA_SHARDS).map(|index| data_by_index.remove(&index)).collect::<Option<_>>()?;
+    shards.extend(reed_solomon_simd::encode(DATA_SHARDS, SHARDS - DATA_SHARDS, &shards).ok()?);
+    let element = |shard: &[u8], column: usize| u16::from_le_bytes([shard[column], shard[BLOCK / 2 + column]]);
+    Some(std::array::from_fn(|index| std::array::from_fn(|column| element(&shards[index], column))))
 }
 
 /// A position in a list of buffers.
