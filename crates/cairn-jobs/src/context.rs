@@ -282,21 +282,25 @@ impl Context {
 
     /// Waits while the job is paused or may be paused. Returns `false` at shutdown.
     pub(crate) async fn wait_until_active(&self) -> bool {
-        self.wait_for(|control| match control.is_paused {
-            _ if control.is_shut_down => Some(false),
-            None if self.settings.is_pausable => None,
-            Some(true) => {
+        self.wait_for(|control| {
+            if control.is_shut_down {
+                return Some(false);
+            }
+            if control.is_paused == Some(true) {
                 self.set_state(JobState::Paused);
-                None
+                return None;
             }
-            None | Some(false) => {
-                control.should_stop = false;
-                Some(true)
+            let may_be_paused = self.settings.is_pausable && control.is_paused.is_none();
+            if may_be_paused {
+                return None;
             }
+            control.should_stop = false;
+            Some(true)
         })
         .await
     }
 
+    /// Waits until `check` returns a value. It runs again after each change of the control state.
     async fn wait_for<T>(&self, check: impl Fn(&mut Control) -> Option<T>) -> T {
         loop {
             // Created before the check, so that no change is missed.

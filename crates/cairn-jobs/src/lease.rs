@@ -107,7 +107,6 @@ impl Lease {
         if let Some(last) = before.filter(|last| last.session == session && now - last.at < CHECK_INTERVAL) {
             return Ok(last.is_held);
         }
-        let since = before.map_or(now, |last| last.since);
         // Release the previous session's lease. If that session has expired, another gateway may get the lease first.
         let replaced = before.filter(|last| last.is_held && last.session != session);
         if let Some(Check { session: Some(old), .. }) = replaced {
@@ -115,8 +114,13 @@ impl Lease {
         }
         let is_local = self.preferred_zone.is_none_or(|zone| zone == holder.zone());
         // Local gateways get priority at startup and whenever a remote gateway has released the lease.
-        let is_kept = |last: Check| self.is_sticky && session.is_some() && now - last.at < LOCAL_PRIORITY;
-        let since = if replaced.is_some_and(|last| !is_kept(last)) && !is_local { now } else { since };
+        let mut since = before.map_or(now, |last| last.since);
+        if !is_local && let Some(released) = replaced {
+            let moves_to_new_session = self.is_sticky && session.is_some() && now - released.at < LOCAL_PRIORITY;
+            if !moves_to_new_session {
+                since = now;
+            }
+        }
         let is_held = match session {
             Some(session) if is_local || now - since >= LOCAL_PRIORITY => holder.take_lease(self.name.clone(), session).await?,
             _ => false,

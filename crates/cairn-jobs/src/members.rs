@@ -90,12 +90,14 @@ impl Membership {
         for _ in 0..ATTEMPTS_MAX {
             let (mut leases, now) = holder.live_leases().await?;
             leases.retain(|(name, _)| zone_of(name).is_some());
-            if let Some((own, (lease, _))) = leases.iter().enumerate().find(|(_, (_, holder))| *holder == session) {
+            if let Some(own) = leases.iter().position(|(_, owner)| *owner == session) {
+                let (lease, _) = &leases[own];
                 let zones = leases.iter().filter_map(|(name, _)| zone_of(name)).collect();
                 let members = Members { zones, own, turn: now.0 / 1000 / TURN.as_secs() };
                 *self.0.lock() = Some(Check { at: Instant::now(), session, lease: lease.clone(), members: members.clone() });
                 return Ok(members);
             }
+            // The next attempt shows whether this gateway got the lease.
             let mut names = (0..=leases.len()).map(|number| format!("{}{number}", prefix(holder.zone())));
             if let Some(free) = names.find(|name| leases.iter().all(|(taken, _)| taken != name)) {
                 holder.take_lease(free, session).await?;

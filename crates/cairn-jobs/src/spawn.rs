@@ -53,7 +53,9 @@ pub fn spawn_essential_thread(name: &str, work: impl FnOnce() + Send + 'static) 
 
 fn end_process(name: &str, panic: &str) -> ! {
     let message = format!("exiting because the task \"{name}\" {panic}. This is a bug: report it, and start Cairn again");
-    END_PROCESS.get().inspect(|end_process| end_process(&message));
+    if let Some(report_and_exit) = END_PROCESS.get() {
+        report_and_exit(&message);
+    }
     std::panic::resume_unwind(Box::new(message))
 }
 
@@ -73,7 +75,11 @@ pub fn catch_panic<T>(work: impl Future<Output = T>) -> impl Future<Output = Res
 
 /// Passes a task's panic on to the job that awaited it. Returns `None` if the task was cancelled.
 pub fn resume_panic<T>(joined: Result<T, JoinError>) -> Option<T> {
-    joined.map_err(|error| error.try_into_panic().map(std::panic::resume_unwind)).ok()
+    match joined {
+        Ok(result) => Some(result),
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        Err(_) => None,
+    }
 }
 
 /// The error message for a panic's payload.
