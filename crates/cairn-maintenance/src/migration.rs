@@ -515,6 +515,7 @@ impl StoreMigration {
         Ok(session)
     }
 
+    /// Merges both stores' rows of a table in key order, and changes the target's. Returns the number of differences.
     async fn table(&self, table: Table, losses: &Losses) -> Result<u64, MigrationError> {
         let mut source = Rows::of(&self.from, Side::Source, table);
         let mut target = Rows::of(&self.to, Side::Target, table);
@@ -526,7 +527,7 @@ impl StoreMigration {
             let target_row = target.first().await?;
             let key = match (source_row, target_row) {
                 (None, None) => break,
-                (Some((source_row, _)), Some((target_row, _))) => source_row.min(target_row).clone(),
+                (Some((source_key, _)), Some((target_key, _))) => source_key.min(target_key).clone(),
                 (Some((key, _)), None) | (None, Some((key, _))) => key.clone(),
             };
             let source_row = source.take(&key);
@@ -613,21 +614,20 @@ impl StoreMigration {
     ) -> Result<Option<ImportedRow>, MigrationError> {
         let table = tables::ACCESS_KEYS;
         let Some(source_row) = source_row else { return Ok(Some(ImportedRow::Plain { table, key, value: None })) };
-        let source_row = AccessKeyRecord::decode(&source_row)?;
+        let wanted = AccessKeyRecord::decode(&source_row)?;
         let id = String::from_utf8_lossy(&key).into_owned();
-        let opening = self.from.key_ring();
-        let sealing = self.to.key_ring();
-        let secret = opening.open(&source_row.sealed_secret, &id)?;
-        if let Some(target_row) = target_row.map(|target_row| AccessKeyRecord::decode(&target_row)).transpose()? {
-            let is_same_secret = sealing.open(&target_row.sealed_secret, &id).is_ok_and(|target_row| target_row == secret);
-            if is_same_secret
-                && (AccessKeyRecord { sealed_secret: target_row.sealed_secret.clone(), ..source_row.clone() }) == target_row
-            {
+        let source_keys = self.from.key_ring();
+        let target_keys = self.to.key_ring();
+        let secret = source_keys.open(&wanted.sealed_secret, &id)?;
+        if let Some(found) = target_row.map(|row| AccessKeyRecord::decode(&row)).transpose()? {
+            let is_same_secret = target_keys.open(&found.sealed_secret, &id).is_ok_and(|opened| opened == secret);
+            let is_same_otherwise = found == AccessKeyRecord { sealed_secret: found.sealed_secret.clone(), ..wanted.clone() };
+            if is_same_secret && is_same_otherwise {
                 return Ok(None);
             }
         }
-        let sealed_secret = sealing.seal(&secret, &id, self.to.storage().random())?;
-        let value = Some(AccessKeyRecord { sealed_secret, ..source_row }.encode());
+        let sealed_secret = target_keys.seal(&secret, &id, self.to.storage().random())?;
+        let value = Some(AccessKeyRecord { sealed_secret, ..wanted }.encode());
         Ok(Some(ImportedRow::Plain { table, key, value }))
     }
 }

@@ -175,24 +175,27 @@ type Choice<'a> = BTreeMap<ChunkId, &'a Variant>;
 
 /// The choices that are worth trying: the most frequent variants, then those of each zone, then every combination.
 fn choices(differing: &Differing) -> Vec<Choice<'_>> {
-    let mut all = vec![vec![0; differing.len()]];
+    // A candidate has the index of one variant for each chunk.
+    let mut candidates = vec![vec![0; differing.len()]];
     for zone in ZoneIndex::ALL {
-        all.push(
-            differing.values().map(|variants| variants.iter().position(|variant| variant.suits(zone)).unwrap_or(0)).collect(),
-        );
+        let index_for_zone = |variants: &Vec<Variant>| variants.iter().position(|variant| variant.suits(zone)).unwrap_or(0);
+        candidates.push(differing.values().map(index_for_zone).collect());
     }
-    for mut number in 1..CHOICES_MAX {
-        let mut digits = Vec::new();
-        for variants in differing.values() {
-            digits.push(number % variants.len());
-            number /= variants.len();
-        }
-        all.push(digits);
-    }
+    candidates.extend((1..CHOICES_MAX).map(|number| combination(differing, number)));
     let mut seen = BTreeSet::new();
-    all.retain(|indices| seen.insert(indices.clone()));
+    candidates.retain(|indices| seen.insert(indices.clone()));
     let choice = |indices: Vec<usize>| differing.iter().zip(indices).map(|((id, variants), at)| (*id, &variants[at])).collect();
-    all.into_iter().map(choice).collect()
+    candidates.into_iter().map(choice).collect()
+}
+
+/// The digits of `number`, with one digit for each chunk and that chunk's number of variants as its base.
+fn combination(differing: &Differing, mut number: usize) -> Vec<usize> {
+    let mut digits = Vec::new();
+    for variants in differing.values() {
+        digits.push(number % variants.len());
+        number /= variants.len();
+    }
+    digits
 }
 
 /// Compares bodies, at the rate limit of an audit.
@@ -257,11 +260,14 @@ impl Comparer<'_> {
                 }
             }
         }
-        Ok(match finding {
-            _ if differing.is_empty() => finding,
-            Finding::Wrong if has_match => Finding::Undecided,
-            _ => finding.max(Finding::Undecided),
-        })
+        if differing.is_empty() {
+            return Ok(finding);
+        }
+        // Some variants match the digests, but those may have been computed from a wrong copy.
+        if finding == Finding::Wrong && has_match {
+            return Ok(Finding::Undecided);
+        }
+        Ok(finding.max(Finding::Undecided))
     }
 
     async fn replace_others(&self, proved: &Choice<'_>) -> Result<Finding, JobError> {

@@ -282,8 +282,10 @@ impl DataScan<'_> {
         if version.summary.created > self.started.catalog && version.summary.last_modified > self.started.wall {
             return Ok(Err(Finding::TooNew));
         }
+        if self.purpose == Purpose::ReadCopies {
+            return Ok(Ok(None));
+        }
         let record = match record_of(&version.details.metadata) {
-            _ if self.purpose == Purpose::ReadCopies => return Ok(Ok(None)),
             Ok(None) => return Ok(Ok(None)),
             Ok(Some(record)) if record.mode == EncryptionMode::Customer => return Ok(Err(Finding::CustomerKey)),
             Ok(Some(record)) => record,

@@ -181,6 +181,15 @@ impl Share {
         self.current.take_if(|(task, _)| !keeps(*task));
     }
 
+    /// The index of the first part that can be saved. The parts of a task are saved in their order.
+    fn first_ready_part(&self) -> Option<usize> {
+        let mut seen = BTreeSet::new();
+        self.parts.iter().position(|part| {
+            let is_first_of_task = seen.insert(part.task);
+            is_first_of_task && (part.audit.anomalies() == 0 || part.due <= Instant::now())
+        })
+    }
+
     /// Saves a part, claims a task or does a part. Returns whether more can be done at once.
     async fn step(&mut self, audits: &Audits, context: &Context, run: &Run, now: CatalogTime) -> Result<bool, JobError> {
         let claimed = run.claimed_by(self.worker);
@@ -200,18 +209,18 @@ impl Share {
             });
             kept.await.map(|is_same| is_same == Some(true))
         };
-        // The parts of a task are saved in their order.
-        let mut seen = BTreeSet::new();
-        let is_ready = |part: &Part| seen.insert(part.task) && (part.audit.anomalies() == 0 || part.due <= Instant::now());
-        let ready = self.parts.iter().position(is_ready);
+        let ready = self.first_ready_part();
         let has_memory = self.parts.iter().map(|part| part.audit.anomalies()).sum::<usize>() < self.config.anomalies_max;
-        if ready.is_none() && (current.is_none() || !has_memory) {
+        if ready.is_none() && !has_memory {
             keep_claims().await?;
-            if !has_memory {
-                return Ok(false);
-            }
+            return Ok(false);
         }
-        let until_it_ends = async {
+        // A new claim is not among the busy ones yet, and a renewal would release it. So the others are renewed first.
+        let is_claiming = ready.is_none() && current.is_none();
+        if is_claiming {
+            keep_claims().await?;
+        }
+        let renew_until_audit_ends = async {
             loop {
                 tokio::time::sleep(CLAIM_INTERVAL).await;
                 // A part can take long at a low rate, and is not stalled while the catalog responds.
@@ -223,18 +232,18 @@ impl Share {
             }
         };
         let work = async {
-            match (ready, self.current.clone()) {
-                (Some(index), _) => self.save(audits, context, index).await.map(|()| true),
-                (None, Some((task, work))) => self.do_part(audits, run, now, task, work).await.map(|()| true),
-                (None, None) => self.claim(audits, run, now).await,
+            if let Some(index) = ready {
+                self.save(audits, context, index).await.map(|()| true)
+            } else if let Some((task, work)) = self.current.clone() {
+                self.do_part(audits, run, now, task, work).await.map(|()| true)
+            } else {
+                self.claim(audits, run, now).await
             }
         };
-        // A claim that is being made is not among the busy ones yet, so renewing them would release it.
-        let is_claiming = ready.is_none() && current.is_none();
         let result = tokio::select! {
             biased;
             result = work => result,
-            () = until_it_ends, if !is_claiming => Ok(true),
+            () = renew_until_audit_ends, if !is_claiming => Ok(true),
         };
         if let Err(error) = &result {
             self.fail(audits, error.to_string()).await?;

@@ -104,7 +104,8 @@ impl Notes<'_> {
                     length += added;
                 }
             }
-            (id == run && list.len() > count).then_some((id, list))
+            // A later run's list is left alone.
+            if id == run && list.len() > count { Some((id, list)) } else { None }
         };
         self.0.with_retries(|catalog| note().update(catalog, change)).await.map(drop)
     }

@@ -157,16 +157,22 @@ impl VersionScan<'_> {
                     return Ok(None);
                 }
                 // The buckets of other databases are covered by those databases' audits.
-                let mut has_more = id.database() == self.storage.config().database;
-                if has_more && position.in_bucket(id).is_none() {
-                    self.findings.lock().counts.buckets += u64::from(self.lost.is_empty());
+                if id.database() != self.storage.config().database {
+                    position.after = Some(id);
+                    continue;
                 }
+                let is_bucket_start = position.in_bucket(id).is_none();
+                if is_bucket_start && self.lost.is_empty() {
+                    self.findings.lock().counts.buckets += 1;
+                }
+                let mut has_more = true;
                 while has_more {
-                    position.within = match self.versions(id, &record, position.in_bucket(id)).await {
+                    let last = match self.versions(id, &record, position.in_bucket(id)).await {
                         // The bucket was deleted meanwhile.
                         Err(CatalogError::NoSuchBucket) => None,
-                        last => last?.map(|last| (id, last.key.as_str().to_owned(), last.row.version_id().to_string())),
+                        last => last?,
                     };
+                    position.within = last.map(|last| (id, last.key.as_str().to_owned(), last.row.version_id().to_string()));
                     has_more = position.within.is_some();
                     if has_more {
                         // Leaves catalog capacity for clients.
@@ -178,7 +184,6 @@ impl VersionScan<'_> {
                         return Ok(Some(position));
                     }
                 }
-                position.after = Some(id);
             }
             if !page.is_truncated {
                 return Ok(None);
@@ -372,7 +377,8 @@ pub(super) fn worst_loss(extents: &FoundExtents, blobs: &[(BlobId, BlobRecord)],
             let Some((_, blob)) = blobs.iter().find(|(other, _)| *other == id) else { break };
             let mut lengths = blob.content.chunks.iter().map(|chunk| u64::from(chunk.data_length));
             let start: u64 = lengths.by_ref().take(chunk.ordinal as usize).sum();
-            if start < offset.saturating_add(length) && offset < start + lengths.next().unwrap_or(0) {
+            let end = start + lengths.next().unwrap_or(0);
+            if start < offset.saturating_add(length) && offset < end {
                 worst = worst.max(Some(*loss));
             }
         }

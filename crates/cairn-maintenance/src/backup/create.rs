@@ -193,24 +193,7 @@ impl BackupRun {
             _ => at(path)(error),
         })?;
         if let Some(owner) = self.directory.owner().await? {
-            if owner.store != self.store_id {
-                return Err(refused(&format!("holds a backup of another store, {}. Name a new directory", owner.store)));
-            }
-            let Some(written_in) = store.storage().query(|catalog| run_note(owner.run).load(catalog)).await?.1 else {
-                return Err(refused(
-                    "holds a backup of another history of this store: the store was copied or rolled back, or a copy has taken \
-                     the backup over. Name a new directory",
-                ));
-            };
-            let generations = store.storage().query(|catalog| catalog.generations()).await?;
-            let may_take_over = self.takes_over && !generations.has_unreviewed_loss();
-            if written_in != generation_text(generations.now) && !may_take_over {
-                return Err(refused(
-                    "holds a backup from before this store was copied or moved, so it may be the original's backup. Name a new \
-                     directory. If this store replaces the original, confirm it (see `cairn admin catalog status`), and then add \
-                     --take-over",
-                ));
-            }
+            self.check_owner(store, &owner).await?;
         }
         // The last run may have ended before its manifest was durable.
         self.directory.sync("").await?;
@@ -221,6 +204,30 @@ impl BackupRun {
             Err(error) => return Err(error),
         }
         Ok(lock)
+    }
+
+    /// Fails unless this history of this store has written the directory, or may take it over (S7).
+    async fn check_owner(&self, store: &Store, owner: &Owner) -> BackupResult<()> {
+        let refused = |reason: &str| BackupError::Refused(format!("{} {reason}", self.directory.path.display()));
+        if owner.store != self.store_id {
+            return Err(refused(&format!("holds a backup of another store, {}. Name a new directory", owner.store)));
+        }
+        let Some(written_in) = store.storage().query(|catalog| run_note(owner.run).load(catalog)).await?.1 else {
+            return Err(refused(
+                "holds a backup of another history of this store: the store was copied or rolled back, or a copy has taken \
+                 the backup over. Name a new directory",
+            ));
+        };
+        let generations = store.storage().query(|catalog| catalog.generations()).await?;
+        let may_take_over = self.takes_over && !generations.has_unreviewed_loss();
+        if written_in != generation_text(generations.now) && !may_take_over {
+            return Err(refused(
+                "holds a backup from before this store was copied or moved, so it may be the original's backup. Name a new \
+                 directory. If this store replaces the original, confirm it (see `cairn admin catalog status`), and then add \
+                 --take-over",
+            ));
+        }
+        Ok(())
     }
 
     /// Writes the catalog file from the first snapshot that can be read.
@@ -281,7 +288,8 @@ impl BackupRun {
         let needs = objects_needing(&self.directory, manifest, gaps.keys().copied().chain(kept).collect()).await?;
         let worst = |need: &Need| need.data.iter().filter_map(|data| gaps.get(data).copied()).max();
         let refused: Vec<&Need> = needs.iter().filter(|need| worst(need) > Some(Gap::Accepted)).collect();
-        if (!refused.is_empty() && holds(Rule::S5Accepted)) || (!gaps.is_empty() && !holds(Rule::S5Gaps)) {
+        let has_unaccepted_gap = !refused.is_empty() && holds(Rule::S5Accepted);
+        if has_unaccepted_gap || (!gaps.is_empty() && !holds(Rule::S5Gaps)) {
             let mut names: Vec<String> = refused.iter().take(NAMED_MAX).map(|need| need.object.to_string()).collect();
             if refused.len() > NAMED_MAX {
                 names.push(format!("{} more", refused.len() - NAMED_MAX));
@@ -405,11 +413,13 @@ impl Copier<'_> {
         let run = self.run;
         let name = blob_name(blob);
         let mut writer = run.directory.writer(run.store_id, &name).await?;
-        let (mut earlier, mut failure) = match run.directory.reader(run.store_id, &name).await {
-            Ok(file) if holds(Rule::S6Kept) => (Some(file), None),
-            Ok(_) => (None, None),
-            Err(error) => (None, Some(error)),
-        };
+        let mut earlier = None;
+        let mut earlier_error = None;
+        match run.directory.reader(run.store_id, &name).await {
+            Ok(file) if holds(Rule::S6Kept) => earlier = Some(file),
+            Ok(_) => {}
+            Err(error) => earlier_error = Some(error),
+        }
         let mut is_copied = false;
         for (ordinal, chunk) in (0..).zip(&content.chunks) {
             run.check_stop()?;
@@ -425,7 +435,8 @@ impl Copier<'_> {
                         run.progress.lock().bytes_reused += length;
                         continue;
                     }
-                    Err(error @ BackupError::Io(..)) => failure = Some(error),
+                    Err(error @ BackupError::Io(..)) => earlier_error = Some(error),
+                    // The earlier file has a gap or is corrupt here.
                     Ok(None) | Err(_) => {}
                 }
             }
@@ -437,7 +448,7 @@ impl Copier<'_> {
                 }
                 Err(gap) => {
                     // The file that cannot be read now may have the last copy.
-                    if let Some(error @ BackupError::Io(..)) = failure.take() {
+                    if let Some(error @ BackupError::Io(..)) = earlier_error.take() {
                         return Err(error);
                     }
                     writer.append(Vec::new()).await?;

@@ -42,8 +42,8 @@ pub struct NamedObject {
 impl fmt::Display for NamedObject {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { tenant, bucket, key, version_id, upload_id } = self;
-        let (kind, id) = upload_id.as_ref().map_or(("version", version_id.as_ref()), |id| ("incomplete upload", Some(id)));
-        write!(formatter, "{key:?} ({kind} {}) in bucket {bucket} of tenant {tenant}", id.map_or("", String::as_str))
+        let (kind, id) = if upload_id.is_some() { ("incomplete upload", upload_id) } else { ("version", version_id) };
+        write!(formatter, "{key:?} ({kind} {}) in bucket {bucket} of tenant {tenant}", id.as_deref().unwrap_or(""))
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_catalog::notes::{MIGRATION, MigrationMark};
-use cairn_catalog::state::tables;
+use cairn_catalog::state::{Table, tables};
 use cairn_catalog::{AssignedNumbers, Catalog, ImportRows, ImportedRow};
 use cairn_disk::Disk;
 use cairn_replica::WriterSession;
@@ -22,7 +22,7 @@ use cairn_types::records::{BlobRecord, Layout, QueueRecord, StorageClassRecord};
 use cairn_types::{ChunkId, StoreFormat, ZoneIndex};
 use futures::StreamExt;
 
-use super::files::{Directory, MANIFEST, Manifest, blob_name, catalog_name};
+use super::files::{Directory, MANIFEST, Manifest, Page, blob_name, catalog_name};
 use super::needs::{Bodies, Data, NamedObject, Need, objects_needing};
 use super::{BackupError, BackupResult};
 use crate::migration::PendingRows;
@@ -143,7 +143,8 @@ impl Backup {
     async fn read(&self, store: Option<&Store>, skips_damage: bool, progress: &mut impl FnMut(u64)) -> BackupResult<Findings> {
         let result = self.read_pages(store, skips_damage, progress).await;
         // Readers take no lock, because the backup may be read-only. A run that completed meanwhile has removed files.
-        if !result.as_ref().is_ok_and(|findings| findings.damage.is_empty())
+        let is_intact = result.as_ref().is_ok_and(|findings| findings.damage.is_empty());
+        if !is_intact
             && let Ok(Some(now)) = self.directory.read_document::<Manifest>(MANIFEST).await
             && now != self.manifest
         {
@@ -166,10 +167,7 @@ impl Backup {
         while let Some(page) = if skips_damage { catalog.next_usable_page().await? } else { catalog.next_page().await? } {
             bodies.add(&page)?;
             bodies.add_unverified(std::mem::take(&mut catalog.skipped_bodies));
-            let proved = bodies.take_proved(&page).into_iter();
-            let mut pending: Vec<_> = proved
-                .map(|(id, body)| ImportedRow::Plain { table: tables::INLINE, key: tables::inline_key(id), value: Some(body) })
-                .collect();
+            let mut pending = proved_bodies(&mut bodies, &page);
             let session = match store {
                 Some(store) => Some(store.storage().session().await?),
                 None => None,
@@ -177,12 +175,7 @@ impl Backup {
             let table = page.table;
             let target = store.zip(session.as_deref()).map(|(store, session)| Target { store, session });
             let rows = futures::stream::iter(page.rows).map(|(key, value)| async move {
-                if table == tables::BLOBS {
-                    self.read_blob(target, &key, &value).await
-                } else {
-                    let value = if table == tables::QUEUES { in_first_generation(&value)? } else { value };
-                    Ok(ReadRow { row: ImportedRow::Plain { table, key, value: Some(value) }, damage: None, gaps: Vec::new() })
-                }
+                if table == tables::BLOBS { self.read_blob(target, &key, &value).await } else { plain_row(table, key, value) }
             });
             let at_once = store.map_or(BLOB_CONCURRENCY, |store| store.config().replicator.copies_at_once);
             let mut rows = rows.buffered(at_once);
@@ -190,9 +183,11 @@ impl Backup {
             while let Some(row) = rows.next().await {
                 let ReadRow { row, damage: damaged, gaps } = row?;
                 missing.extend(gaps.into_iter().map(Data::Chunk));
-                match damaged {
-                    Some(error) if !skips_damage => return Err(error),
-                    damaged => damage.extend(damaged),
+                if let Some(error) = damaged {
+                    if !skips_damage {
+                        return Err(error);
+                    }
+                    damage.push(error);
                 }
                 if let ImportedRow::Blob { record: Some(record), .. } = &row {
                     bytes += record.content.length();
@@ -225,21 +220,36 @@ impl Backup {
         match self.directory.reader(self.manifest.store, &blob_name(id)).await {
             Ok(mut file) => {
                 for (ordinal, chunk) in (0..).zip(&record.content.chunks) {
-                    match (file.next_chunk(chunk.data_length).await, target) {
-                        (Ok(Some(data)), Some(Target { store, session })) => {
-                            write_chunk(store.storage().replicator(), session, &mut blob, ordinal, vec![data]).await?;
+                    match file.next_chunk(chunk.data_length).await {
+                        Ok(Some(data)) => {
+                            if let Some(Target { store, session }) = target {
+                                write_chunk(store.storage().replicator(), session, &mut blob, ordinal, vec![data]).await?;
+                            }
                         }
-                        (Ok(Some(_)), None) => {}
-                        (Ok(None), _) => gaps.push(ChunkId { blob: id, ordinal }),
-                        (Err(error), _) => damage = Some(error),
+                        Ok(None) => gaps.push(ChunkId { blob: id, ordinal }),
+                        Err(error) => damage = Some(error),
                     }
                 }
-                damage = damage.or(file.next_chunk(0).await.err()).or(file.damage());
+                // The file must end with an empty record.
+                let end_error = file.next_chunk(0).await.err();
+                damage = damage.or(end_error).or(file.damage());
             }
             Err(error) => damage = Some(error),
         }
         Ok(ReadRow { row: ImportedRow::Blob { id, record: Some(BlobRecord { content: blob.content, ..record }) }, damage, gaps })
     }
+}
+
+/// A row of any table other than that of the blobs.
+fn plain_row(table: Table, key: Bytes, value: Bytes) -> BackupResult<ReadRow> {
+    let value = if table == tables::QUEUES { in_first_generation(&value)? } else { value };
+    Ok(ReadRow { row: ImportedRow::Plain { table, key, value: Some(value) }, damage: None, gaps: Vec::new() })
+}
+
+/// The rows of the inline bodies that were in corrupt pages, and that the ETags of this page's versions prove.
+fn proved_bodies(bodies: &mut Bodies, page: &Page) -> Vec<ImportedRow> {
+    let proved = bodies.take_proved(page).into_iter();
+    proved.map(|(id, body)| ImportedRow::Plain { table: tables::INLINE, key: tables::inline_key(id), value: Some(body) }).collect()
 }
 
 /// Records what the backup lacks, so that the new store is healthy and can be backed up (B15).

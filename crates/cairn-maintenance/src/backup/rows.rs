@@ -66,6 +66,7 @@ impl<'a> RowWriter<'a> {
         let mut writer = Self { run, store, snapshot: Some(snapshot), file, bodies: Bodies::default(), may_retry: true, written };
         for table in copied_tables() {
             match writer.write_table(table).await {
+                // The bodies that this scan has missed are read one by one below.
                 Err(BackupError::Catalog(_)) if table == tables::INLINE && holds(Rule::S5Failover) => {}
                 result => result?,
             }
@@ -141,15 +142,18 @@ impl<'a> RowWriter<'a> {
         let mut unreadable = Vec::new();
         for ids in absent.chunks(BODIES_MAX) {
             let keys: Vec<Bytes> = ids.iter().map(|id| tables::inline_key(*id)).collect();
-            let found =
+            let lookups =
                 self.read(move |snapshot| keys.iter().map(|key| snapshot.get(tables::INLINE, key).ok()).collect::<Vec<_>>());
             let mut rows = Vec::new();
-            for (&id, found) in ids.iter().zip(found.await?) {
-                match found {
-                    Some(Some(body)) => rows.push((tables::inline_key(id), body)),
+            for (&id, lookup) in ids.iter().zip(lookups.await?) {
+                let Some(stored) = lookup else {
+                    unreadable.push(id);
+                    continue;
+                };
+                match stored {
+                    Some(body) => rows.push((tables::inline_key(id), body)),
                     // Only the acceptance of its loss deletes a referenced body (B15).
-                    Some(None) => self.written.shortfall.gaps.extend([(Data::Body(id), Gap::Accepted)]),
-                    None => unreadable.push(id),
+                    None => self.written.shortfall.gaps.extend([(Data::Body(id), Gap::Accepted)]),
                 }
             }
             self.append(tables::INLINE, rows).await?;
@@ -211,16 +215,22 @@ impl<'a> RowWriter<'a> {
                     Ok(None) | Err(BackupError::Damaged(..)) => break,
                     Err(error) => return Err(error),
                 };
-                let shortfall = &mut self.written.shortfall;
-                page.rows.retain(|(key, _)| {
-                    let data = tables::read_number(key).map(|id| Data::Body(InlineId(id)));
-                    data.is_ok_and(|data| shortfall.gaps.remove(&data).is_some() && shortfall.kept.insert(data))
-                });
+                page.rows.retain(|(key, _)| fill_gap(&mut self.written.shortfall, key));
                 self.append(tables::INLINE, page.rows).await?;
             }
         }
         Ok(())
     }
+}
+
+/// Records the inline body with this key as kept, if the store could not give it. Returns whether the backup needs its row.
+fn fill_gap(shortfall: &mut Shortfall, key: &[u8]) -> bool {
+    let Ok(id) = tables::read_number(key) else { return false };
+    let body = Data::Body(InlineId(id));
+    if shortfall.gaps.remove(&body).is_none() {
+        return false;
+    }
+    shortfall.kept.insert(body)
 }
 
 fn page_after(snapshot: &dyn Snapshot, table: Table, after: Option<&[u8]>) -> CatalogResult<Vec<(Bytes, Bytes)>> {

@@ -79,7 +79,10 @@ impl StoreMigration {
             source_row.map(|row| BlobRecord::decode(&row)).transpose()?.filter(|blob| blob.pending_deletion.is_none());
         let target_row = target_row.map(|row| BlobRecord::decode(&row)).transpose()?;
         let Some(record) = source_row else {
-            return Ok(target_row.map_or(Compared::Same, |_| Compared::Changed(ImportedRow::Blob { id, record: None })));
+            if target_row.is_none() {
+                return Ok(Compared::Same);
+            }
+            return Ok(Compared::Changed(ImportedRow::Blob { id, record: None }));
         };
         let incarnations = self.to.storage().replicator().incarnations();
         let is_copied = |BlobRecord { content, pending_deletion, .. }: &BlobRecord| {
