@@ -49,7 +49,8 @@ pub trait Record: Send {
         let Some(entry) = applied.get(field.name()) else { return Some(stored.to_owned()) };
         match entry.split_once('/') {
             Some((parts, _)) => Parts::parse(parts).removed_from(field, stored),
-            None => (!Self::covers(entry, Some(stored))).then(|| stored.to_owned()),
+            None if Self::covers(entry, Some(stored)) => None,
+            None => Some(stored.to_owned()),
         }
     }
 
@@ -68,6 +69,14 @@ pub const PENDING: &str = "pending-";
 /// The state before the first write. It identifies what the gateway had, which is not the operator's to remove.
 fn pending(before: Option<&str>) -> String {
     format!("{PENDING}{}", digest(&[before]))
+}
+
+/// The entry that is right whether or not the write of `wanted` succeeds. An entry of an earlier release stays without parts.
+fn entry_before_write(field: Field, entry: Option<String>, wanted: &str, stored: Option<&str>) -> String {
+    let entry = entry.unwrap_or_else(|| format!("/{}", pending(stored)));
+    let Some((parts, state)) = entry.split_once('/') else { return entry };
+    let parts = Parts::parse(parts).before_write(&Parts::of(field, Some(wanted)), &Parts::of(field, stored));
+    format!("{parts}/{state}")
 }
 
 /// The state after a write. The gateway normalizes documents, so the state covers both forms and changes with either.
@@ -150,12 +159,8 @@ impl Target<'_> {
             let message = format!("spec.{} is applied after versioning is enabled", field.name());
             return Err(Failure::Pending { reason: "VersioningPending", message });
         }
-        let entry = entry.unwrap_or_else(|| format!("/{}", pending(stored.as_deref())));
-        let claim = entry.split_once('/').map(|(parts, state)| {
-            let parts = Parts::parse(parts).before_write(&Parts::of(field, Some(wanted)), &Parts::of(field, stored.as_deref()));
-            format!("{parts}/{state}")
-        });
-        record.write(field.name(), claim.or(Some(entry))).await?;
+        let claim = entry_before_write(field, entry, wanted, stored.as_deref());
+        record.write(field.name(), Some(claim)).await?;
         let stored = match gateway.set_configuration(tenant, name, field, wanted).await {
             Err(GatewayError::Invalid(cause)) => {
                 return Err(Failure::Stalled {

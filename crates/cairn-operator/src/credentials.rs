@@ -109,11 +109,8 @@ pub fn plan(bucket: &str, permissions: &Permissions, held: Option<&Credentials>,
         is_held && !key.expires && key.grant.as_ref().is_some_and(|(name, grant)| name == bucket && grant == permissions)
     };
     let has_other_prefix = |key: &Key| key.grant.as_ref().is_some_and(|(_, grant)| grant.prefix != permissions.prefix);
-    let revoke = keys
-        .iter()
-        .filter(|key| !is_kept(key) && (!key.expires || held.is_none() || has_other_prefix(key)))
-        .map(|key| key.access_key_id.clone())
-        .collect();
+    let may_expire = |key: &Key| key.expires && held.is_some() && !has_other_prefix(key);
+    let revoke = keys.iter().filter(|key| !is_kept(key) && !may_expire(key)).map(|key| key.access_key_id.clone()).collect();
     Plan { revoke, keep: keys.iter().any(|key| is_kept(key)) }
 }
 

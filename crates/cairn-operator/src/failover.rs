@@ -87,6 +87,7 @@ impl Failover {
         let (cluster, pods) = futures::try_join!(self.clusters.get(&self.cluster), self.instances())?;
         if let Some(uid) = record.fence() {
             match pods.iter().find(|pod| pod.metadata.uid.as_deref() == Some(uid)) {
+                // The round that recorded the fence has not deleted the pod.
                 Some(pod) if pod.metadata.deletion_timestamp.is_none() => self.delete(pod, false).await?,
                 Some(pod) if cluster.data["status"]["currentPrimary"] == pod.name_any() => self.release_lease(uid).await?,
                 None if checks::has_primary(&cluster, &pods) => self.lift_fence(stored, &record, &cluster).await?,
@@ -96,21 +97,24 @@ impl Failover {
         }
         // Declined votes must not count when the obstacle is gone, because the primary may have returned by then.
         match checks::pod_to_fence(&record, &cluster, &pods) {
-            Ok(pod) => {
-                // A fence without a deletion would block a primary that returns.
-                if let Err(error) = self.delete(pod, true).await {
-                    self.store(stored, FailoverRecord::default()).await?;
-                    return Err(error);
-                }
-                let uid = pod.uid().unwrap_or_default();
-                self.store(stored, record.with_fence(&uid)).await?;
-                self.metrics.failovers.add(1);
-                tracing::warn!(pod = pod.name_any(), "gateways in two zones have lost the PostgreSQL primary; deleting its pod");
-                self.delete(pod, false).await?;
-                self.release_lease(&uid).await.map(|()| None)
-            }
+            Ok(pod) => self.fence(stored, record, pod).await.map(|()| None),
             Err(reason) => self.store(stored, FailoverRecord::default()).await.map(|()| Some(reason)),
         }
+    }
+
+    /// Records the fence, deletes the primary's pod and releases its Lease.
+    async fn fence(&self, stored: ConfigMap, record: FailoverRecord, pod: &Pod) -> Result<(), kube::Error> {
+        // A fence without a deletion would block a primary that returns, so a dry run comes first.
+        if let Err(error) = self.delete(pod, true).await {
+            self.store(stored, FailoverRecord::default()).await?;
+            return Err(error);
+        }
+        let uid = pod.uid().unwrap_or_default();
+        self.store(stored, record.with_fence(&uid)).await?;
+        self.metrics.failovers.add(1);
+        tracing::warn!(pod = pod.name_any(), "gateways in two zones have lost the PostgreSQL primary; deleting its pod");
+        self.delete(pod, false).await?;
+        self.release_lease(&uid).await
     }
 
     /// Keeps what the fence proves, because a diverged standby may not have been rewound yet (P13).

@@ -155,82 +155,97 @@ impl Operator {
             self.update_status(buckets, bucket, &updates, |status| status.conditions.len() == updates.len()).await?;
         }
         let mut report = None;
-        let outcome = async {
-            let namespace = self.namespace(bucket).await?;
-            if namespace.metadata.deletion_timestamp.is_some() {
-                let message = "the namespace is terminating".to_owned();
-                return Err(Failure::Pending { reason: "NamespaceEnds", message });
-            }
-            let name = bucket.name_any().parse().map_err(|error: InvalidBucketName| Failure::Stalled {
-                reason: "InvalidName",
-                message: format!("{error}; create a Bucket with another name"),
-            })?;
-            if self.reserves_cosi_names && has_cosi_name(bucket) {
-                let message = "names of the form bucket-UID are reserved for COSI; create a Bucket with another name".to_owned();
-                return Err(Failure::Stalled { reason: "InvalidName", message });
-            }
-            self.check_pool(bucket)?;
-            let tenant = self.tenants.provide(&self.gateway, &namespace).await?;
-            let suspension = suspension(&tenant);
-            match Reconcile::new(self, bucket, name, tenant.name).run(&mut report).await {
-                // The spec still applies to a suspended tenant, but the probes of its keys fail.
-                Err(failure) if failure.reason() != NOT_ANSWERING => Err(failure),
-                outcome => suspension.map_or(outcome, Err),
-            }
-        }
-        .await;
-        match outcome {
-            Ok((found, copy_failure)) => {
-                let copies = match &copy_failure {
-                    None => ConditionUpdate::new(COZYSTACK_SECRETS_READY, true, "Issued", ""),
-                    Some(failure) => ConditionUpdate::new(COZYSTACK_SECRETS_READY, false, failure.reason(), failure.to_string()),
-                };
-                let refusal = report.as_ref().filter(|report| report.is_stalled).map(|report| report.condition.clone());
-                let stalled = match &refusal {
-                    Some(refusal) => ConditionUpdate::new(STALLED, true, refusal.reason, &refusal.message),
-                    None => ConditionUpdate::new(STALLED, false, "Available", ""),
-                };
-                let remark = if bucket.spec.has_default_user() { "" } else { "; the default user is turned off" };
-                let mut updates = vec![
-                    ConditionUpdate::new(READY, true, "Available", "a request with the key in the Secret succeeded"),
-                    ConditionUpdate::new(
-                        CREDENTIALS_READY,
-                        true,
-                        "Issued",
-                        format!("every user has a Secret with a key{remark}"),
-                    ),
-                    stalled,
-                    status::quota_condition(&found),
-                    copies,
-                ];
-                updates.extend(report.iter().map(|report| report.condition.clone()));
-                let now = Timestamp::now();
-                let name = bucket.name_any();
-                let change = |status: &mut BucketStatus| {
-                    if let Some(report) = &report {
-                        report.fill(status);
-                    }
-                    status.endpoint = Some(self.endpoint.url());
-                    status.bucket_name = Some(name);
-                    status.usage = Some(status::usage(status.usage.as_ref(), &found, now));
-                    true
-                };
-                if self.update_status(buckets, bucket, &updates, change).await?
-                    && let Some(refusal) = &refusal
-                {
-                    self.publish_event(bucket, refusal.reason, refusal.message.clone()).await;
-                }
-                Ok(Action::requeue(match copy_failure {
-                    Some(Failure::Kubernetes(_)) => COPY_RETRY_INTERVAL,
-                    None if found.quota == Quota::default() && refusal.is_none() => RESYNC_INTERVAL,
-                    _ => SHORT_RESYNC_INTERVAL,
-                }))
-            }
+        match self.provision(bucket, &mut report).await {
+            Ok((found, copy_failure)) => self.report_success(buckets, bucket, &found, copy_failure.as_ref(), report.as_ref()).await,
             Err(failure) => {
                 self.report_failure(buckets, bucket, &failure, report.as_ref()).await;
                 Err(failure)
             }
         }
+    }
+
+    /// Validates the resource, provides its tenant and calls [`Reconcile::run`].
+    async fn provision(
+        &self,
+        bucket: &Bucket,
+        report: &mut Option<ConfigurationReport>,
+    ) -> Result<(BucketState, Option<Failure>), Failure> {
+        let namespace = self.namespace(bucket).await?;
+        if namespace.metadata.deletion_timestamp.is_some() {
+            let message = "the namespace is terminating".to_owned();
+            return Err(Failure::Pending { reason: "NamespaceEnds", message });
+        }
+        let name = bucket.name_any().parse().map_err(|error: InvalidBucketName| Failure::Stalled {
+            reason: "InvalidName",
+            message: format!("{error}; create a Bucket with another name"),
+        })?;
+        if self.reserves_cosi_names && has_cosi_name(bucket) {
+            let message = "names of the form bucket-UID are reserved for COSI; create a Bucket with another name".to_owned();
+            return Err(Failure::Stalled { reason: "InvalidName", message });
+        }
+        self.check_pool(bucket)?;
+        let tenant = self.tenants.provide(&self.gateway, &namespace).await?;
+        let suspension = suspension(&tenant);
+        match Reconcile::new(self, bucket, name, tenant.name).run(report).await {
+            // The spec still applies to a suspended tenant, but the probes of its keys fail.
+            Err(failure) if failure.reason() != NOT_ANSWERING => Err(failure),
+            outcome => suspension.map_or(outcome, Err),
+        }
+    }
+
+    /// Marks the resource as ready, and returns when to reconcile it again.
+    async fn report_success(
+        &self,
+        buckets: &Api<Bucket>,
+        bucket: &Bucket,
+        found: &BucketState,
+        copy_failure: Option<&Failure>,
+        report: Option<&ConfigurationReport>,
+    ) -> Result<Action, Failure> {
+        let copies = match copy_failure {
+            None => ConditionUpdate::new(COZYSTACK_SECRETS_READY, true, "Issued", ""),
+            Some(failure) => ConditionUpdate::new(COZYSTACK_SECRETS_READY, false, failure.reason(), failure.to_string()),
+        };
+        let refusal = report.filter(|report| report.is_stalled).map(|report| report.condition.clone());
+        let stalled = match &refusal {
+            Some(refusal) => ConditionUpdate::new(STALLED, true, refusal.reason, &refusal.message),
+            None => ConditionUpdate::new(STALLED, false, "Available", ""),
+        };
+        let remark = if bucket.spec.has_default_user() { "" } else { "; the default user is turned off" };
+        let mut updates = vec![
+            ConditionUpdate::new(READY, true, "Available", "a request with the key in the Secret succeeded"),
+            ConditionUpdate::new(
+                CREDENTIALS_READY,
+                true,
+                "Issued",
+                format!("every user has a Secret with a key{remark}"),
+            ),
+            stalled,
+            status::quota_condition(found),
+            copies,
+        ];
+        updates.extend(report.map(|report| report.condition.clone()));
+        let now = Timestamp::now();
+        let name = bucket.name_any();
+        let change = |status: &mut BucketStatus| {
+            if let Some(report) = report {
+                report.fill(status);
+            }
+            status.endpoint = Some(self.endpoint.url());
+            status.bucket_name = Some(name);
+            status.usage = Some(status::usage(status.usage.as_ref(), found, now));
+            true
+        };
+        if self.update_status(buckets, bucket, &updates, change).await?
+            && let Some(refusal) = &refusal
+        {
+            self.publish_event(bucket, refusal.reason, refusal.message.clone()).await;
+        }
+        Ok(Action::requeue(match copy_failure {
+            Some(Failure::Kubernetes(_)) => COPY_RETRY_INTERVAL,
+            None if found.quota == Quota::default() && refusal.is_none() => RESYNC_INTERVAL,
+            _ => SHORT_RESYNC_INTERVAL,
+        }))
     }
 
     /// Reports a failure in the status and, if the status changed, in an event.
@@ -485,7 +500,11 @@ impl<'a> Reconcile<'a> {
     async fn prune(&self, listed: &mut Listed, keys: &[Key], users: &Users<'_>) -> Result<(), Failure> {
         let is_wanted = |name: &str, found: &Secret| {
             let is_primary = secrets::is_primary_name(self.bucket, name);
-            cozystack::user_of_copy(found).map_or(is_primary, |user| !is_primary && users.contains_key(&Some(user)))
+            match cozystack::user_of_copy(found) {
+                // A copy gives up its name to a primary Secret.
+                Some(user) => !is_primary && users.contains_key(&Some(user)),
+                None => is_primary,
+            }
         };
         let unwanted: Vec<_> = listed.extract_if(.., |name, found| self.is_ours(found) && !is_wanted(name, found)).collect();
         for (_, found) in unwanted {

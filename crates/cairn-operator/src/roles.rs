@@ -100,9 +100,9 @@ pub async fn reconcile(
         Ok(())
     }
     .await;
-    let is_known = !outcome.as_ref().is_err_and(Failure::is_request);
+    let has_failed_request = outcome.as_ref().is_err_and(Failure::is_request);
     failures.extend(outcome.err());
-    is_known.then_some(arns)
+    if has_failed_request { None } else { Some(arns) }
 }
 
 /// Whether the Bucket lists this service account.

@@ -62,19 +62,21 @@ pub fn conditions(before: &[Condition], updates: &[ConditionUpdate], generation:
     let mut all: Vec<Condition> = before.to_vec();
     for ConditionUpdate { kind, status, reason, message } in updates {
         let status = status.map_or("Unknown", |status| if status { "True" } else { "False" });
-        let old = all.iter().position(|condition| condition.type_ == *kind);
-        let since = old.and_then(|at| all.get(at)).filter(|old| old.status == status).map(|old| old.last_transition_time.clone());
-        let condition = Condition {
+        let mut condition = Condition {
             type_: (*kind).to_owned(),
             status: status.to_owned(),
             reason: (*reason).to_owned(),
             message: message.clone(),
             observed_generation: generation,
-            last_transition_time: since.unwrap_or(Time(now)),
+            last_transition_time: Time(now),
         };
-        match old.and_then(|at| all.get_mut(at)) {
-            Some(old) => *old = condition,
-            None => all.push(condition),
+        if let Some(old) = all.iter_mut().find(|old| old.type_ == *kind) {
+            if old.status == status {
+                condition.last_transition_time = old.last_transition_time.clone();
+            }
+            *old = condition;
+        } else {
+            all.push(condition);
         }
     }
     all

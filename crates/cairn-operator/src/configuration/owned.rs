@@ -67,34 +67,54 @@ fn digest(part: &str) -> String {
 
 /// Passes the canonical text of each part to `keep`, and returns the document with those that it accepts.
 fn retain(field: Field, document: &str, keep: &mut dyn FnMut(&str) -> bool) -> Option<String> {
-    if field == Field::Public {
-        let mut prefixes: Vec<String> = serde_json::from_str(document).ok()?;
-        prefixes.retain(|prefix| keep(prefix));
-        return (!prefixes.is_empty()).then(|| serde_json::json!(prefixes).to_string());
+    match field {
+        Field::Public => retain_prefixes(document, keep),
+        Field::Lifecycle | Field::Cors | Field::Notifications | Field::Replication => retain_rules(field, document, keep),
+        Field::ObjectOwnership | Field::Website | Field::Encryption | Field::Logging => {
+            // The gateway appends a comment to a logging configuration whose target was deleted.
+            let without_comments = document.split("<!--").next()?;
+            let is_kept = keep(&canonical(field, without_comments)?);
+            is_kept.then(|| document.to_owned())
+        }
     }
-    if !matches!(field, Field::Lifecycle | Field::Cors | Field::Notifications | Field::Replication) {
-        // The gateway appends a comment to a logging configuration whose target was deleted.
-        let without_comments = document.split("<!--").next()?;
-        let is_kept = keep(&canonical(field, without_comments)?);
-        return is_kept.then(|| document.to_owned());
+}
+
+fn retain_prefixes(document: &str, keep: &mut dyn FnMut(&str) -> bool) -> Option<String> {
+    let mut prefixes: Vec<String> = serde_json::from_str(document).ok()?;
+    prefixes.retain(|prefix| keep(prefix));
+    if prefixes.is_empty() {
+        return None;
     }
-    let mut keep = |context: &str, element: &Element| {
+    Some(serde_json::json!(prefixes).to_string())
+}
+
+fn retain_rules(field: Field, document: &str, keep: &mut dyn FnMut(&str) -> bool) -> Option<String> {
+    // A part includes its context: the role of a replication rule, or the filter of a lifecycle action.
+    let mut keep_part = |context: &str, element: &Element| {
         canonical(field, &format!("<Part>{context}{}</Part>", element.to_compact())).is_none_or(|part| keep(&part))
     };
     let mut root = parse_any(document.as_bytes())?;
-    let role = root.child(ROLE).map(Element::to_compact).unwrap_or_default();
-    root.children.retain_mut(|rule| {
-        if field != Field::Lifecycle {
-            return rule.name == ROLE || keep(&role, rule);
-        }
+    if field == Field::Lifecycle {
         // `cairn admin lifecycle set` replaces one action of a rule, and keeps the others.
-        let is_filter = |child: &Element| FILTERS.contains(&child.name.as_str());
-        let is_action = |child: &Element| !is_filter(child) && !matches!(child.name.as_str(), "ID" | "Status");
-        let filter: String = rule.children.iter().filter(|child| is_filter(child)).map(Element::to_compact).collect();
-        rule.children.retain(|child| !is_action(child) || keep(&filter, child));
-        rule.children.iter().any(is_action)
-    });
-    root.children.iter().any(|child| child.name != ROLE).then(|| root.to_compact())
+        for rule in &mut root.children {
+            let filter: String = rule.children.iter().filter(|child| is_filter(child)).map(Element::to_compact).collect();
+            rule.children.retain(|child| !is_action(child) || keep_part(&filter, child));
+        }
+        root.children.retain(|rule| rule.children.iter().any(is_action));
+    } else {
+        let role = root.child(ROLE).map(Element::to_compact).unwrap_or_default();
+        root.children.retain(|rule| rule.name == ROLE || keep_part(&role, rule));
+    }
+    let has_rules = root.children.iter().any(|child| child.name != ROLE);
+    has_rules.then(|| root.to_compact())
+}
+
+fn is_filter(child: &Element) -> bool {
+    FILTERS.contains(&child.name.as_str())
+}
+
+fn is_action(child: &Element) -> bool {
+    !is_filter(child) && !matches!(child.name.as_str(), "ID" | "Status")
 }
 
 #[cfg(test)]

@@ -189,9 +189,11 @@ impl<'a> StatusRecord<'a> {
     /// bucket. The entry is written before the condition, so that a later reconcile can tell the two cases apart.
     async fn accept_empty_lists(&mut self) -> Result<bool, Failure> {
         let generation = self.bucket.metadata.generation;
-        let has_one = Field::ALL.into_iter().any(|field| document::is_empty_list(field, &self.bucket.spec));
-        let entry = has_one.then(|| generation.unwrap_or_default().to_string());
-        if has_one && self.configured >= generation && self.applied.get(EMPTY_LISTS) != entry.as_ref() {
+        let has_empty_list = Field::ALL.into_iter().any(|field| document::is_empty_list(field, &self.bucket.spec));
+        let entry = has_empty_list.then(|| generation.unwrap_or_default().to_string());
+        let is_configured = self.configured >= generation;
+        let was_accepted = self.applied.get(EMPTY_LISTS) == entry.as_ref();
+        if has_empty_list && is_configured && !was_accepted {
             return Ok(false);
         }
         self.write(EMPTY_LISTS, entry).await.map(|()| true)

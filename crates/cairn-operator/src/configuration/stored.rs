@@ -65,7 +65,11 @@ fn normalize(element: &mut Element) {
 
 /// The name of a bucket or a remote. MinIO's form has it before the type of the destination.
 fn name_in_arn(arn: &str) -> &str {
-    arn.rsplit([':', '/']).nth(usize::from(arn.starts_with("arn:minio:"))).unwrap_or(arn)
+    let mut from_end = arn.rsplit([':', '/']);
+    if arn.starts_with("arn:minio:") {
+        from_end.next();
+    }
+    from_end.next().unwrap_or(arn)
 }
 
 /// Reads the parts of a document that the field has, and ignores the others.

@@ -95,14 +95,15 @@ impl Driver {
         })?;
         let tenant = self.tenants.provide(&self.gateway, &namespace).await?.name;
         let found = provide_bucket(&self.gateway, &tenant, &id.name).await?;
-        match lock {
-            _ if lock == found.object_lock => {}
+        if lock != found.object_lock {
             // The bucket is new, or an earlier call stopped before this step.
-            Some(lock) if found.object_lock.is_none() && found.objects == 0 && found.bytes == 0 => {
+            let is_unfinished = found.object_lock.is_none() && found.objects == 0 && found.bytes == 0;
+            if is_unfinished && let Some(lock) = lock {
                 self.gateway.set_versioning(&tenant, &id.name, true).await?;
                 self.gateway.set_lock(&tenant, &id.name, &found, lock).await?;
+            } else {
+                return Err(Code::AlreadyExists.because(format!("the bucket {id} exists with other Object Lock settings")));
             }
-            _ => return Err(Code::AlreadyExists.because(format!("the bucket {id} exists with other Object Lock settings"))),
         }
         tracing::info!(bucket = %id, tenant, "provisioned a bucket");
         let s3 = wire::S3 { region: self.settings.endpoint.region.clone(), signature_version: wire::S3V4 };

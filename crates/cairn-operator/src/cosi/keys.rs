@@ -210,8 +210,11 @@ impl Driver {
     async fn clean_up(&self, grants: Result<Vec<Grant>, Status>) -> HashSet<Grant> {
         let mut revoked = HashSet::new();
         for grant in grants.inspect_err(|error| self.report(error)).unwrap_or_default() {
-            if self.revoke_key(&grant).await.inspect_err(|error| self.report(error)).is_ok() {
-                revoked.insert(grant);
+            match self.revoke_key(&grant).await {
+                Ok(()) => {
+                    revoked.insert(grant);
+                }
+                Err(error) => self.report(&error),
             }
         }
         revoked

@@ -60,15 +60,14 @@ impl Clients {
         let replaced = gateway.admin.call(endpoints::GetRootKeys()).await?.replaced;
         for key in gateway.working_keys(tenant).await? {
             let id = &key.access_key_id;
+            // Every store has the root keys of the gateways' configuration.
+            let has_store_grant = key.grants.iter().any(|grant| grant.scope == Scope::Store);
+            let is_root_key = has_store_grant && key.created_by.is_none() && !replaced.contains(id);
             if let Some(user) = &key.user {
                 users.entry(user.clone()).or_default().insert(format!("the key {id} of the user {user:?}"));
             } else if key.own_buckets {
                 clients.of_accounts.entry(key.account.clone()).or_default().push(id.clone());
-            } else if key.created_by.is_some()
-                || replaced.contains(id)
-                || key.grants.iter().all(|grant| grant.scope != Scope::Store)
-            {
-                // The other keys are the root keys of the gateways' configuration, which every store has.
+            } else if !is_root_key {
                 // A description that looks like a manifest's would mislead the reader.
                 let is_shown = |text: &&String| !text.is_empty() && !text.starts_with(DESCRIPTION_START);
                 let remark = key.person.as_ref().or(Some(&key.description)).filter(is_shown);
@@ -106,6 +105,7 @@ impl Clients {
 
     /// Follows the links from users to groups, and from both to managed policies.
     async fn read_policies(&mut self, gateway: &Gateway, tenant: &str, users: Members) -> GatewayResult<()> {
+        // Each level adds to the later ones: 0 has the users, 1 the groups and 2 the managed policies.
         let mut members = [users, Members::new(), Members::new()];
         let kinds = [("users", "an inline policy of"), ("groups", "an inline policy of the group"), ("policies", "the policy")];
         for (level, (kind, source)) in kinds.into_iter().enumerate() {
@@ -114,9 +114,9 @@ impl Clients {
             let entities: Vec<_> = stream::iter(reads).buffered(CONCURRENCY).try_collect().await?;
             for (entity, keys) in entities.into_iter().zip(named.values()) {
                 let Some(entity) = entity else { continue };
-                for (level, names) in [(1, entity.groups), (2, entity.policies)] {
+                for (linked_level, names) in [(1, entity.groups), (2, entity.policies)] {
                     for name in names {
-                        members[level].entry(name).or_default().extend(keys.iter().cloned());
+                        members[linked_level].entry(name).or_default().extend(keys.iter().cloned());
                     }
                 }
                 let keys = keys.iter().map(String::as_str).collect::<Vec<_>>().join(", ");

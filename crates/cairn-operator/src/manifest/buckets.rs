@@ -167,28 +167,31 @@ impl<'a> Plan<'a> {
         if self.only_adds && entry.is_some_and(|entry| !state_of(entry).starts_with(configuration::PENDING)) {
             return;
         }
-        match (&wanted, stored) {
-            // Only the entry is left to remove.
-            (None, None) if entry.is_some() => return self.fields.push(field),
-            (None, None) => return,
-            (None, Some(text)) => return self.reduce(field, text),
-            (Some(wanted), Some(text)) => {
-                let is_current = entry.is_some_and(|entry| state_of(entry) == StoreRecord::state(wanted, stored));
-                if is_current || stored::is_same(field, wanted, text) {
-                    return self.adopted.push((field, StoreRecord::entry(field, wanted, stored)));
-                }
+        let Some(wanted) = wanted else {
+            if let Some(text) = stored {
+                self.reduce(field, text);
+            } else if entry.is_some() {
+                // Only the entry is left to remove.
+                self.fields.push(field);
             }
-            (Some(_), None) => {}
+            return;
+        };
+        if let Some(text) = stored {
+            let is_current = entry.is_some_and(|entry| state_of(entry) == StoreRecord::state(&wanted, stored));
+            if is_current || stored::is_same(field, &wanted, text) {
+                self.adopted.push((field, StoreRecord::entry(field, &wanted, stored)));
+                return;
+            }
         }
         let from = stored.map(|text| stored::shown(field, text));
-        let to = wanted.as_ref().map(|_| json!(self.spec)[field.name()].take());
+        let to = Some(json!(self.spec)[field.name()].take());
         let mut change = Change::of_field(field.name(), from, to);
-        if field == Field::Lifecycle && wanted.is_some() && !self.is_new {
+        if field == Field::Lifecycle && !self.is_new {
             change = change.because("the rules also delete existing data");
         }
         self.changes.push(change);
         self.fields.push(field);
-        self.planned.documents.extend(field.kind().map(|kind| (kind.to_owned(), wanted)));
+        self.planned.documents.extend(field.kind().map(|kind| (kind.to_owned(), Some(wanted))));
     }
 
     /// Plans a field without a document. An empty list removes all of the configuration, and an omitted field its own parts.

@@ -162,8 +162,6 @@ impl Exporter<'_> {
         let name: BucketName = bucket.name.parse().map_err(|error| GatewayError::Other(format!("{error}")))?;
         let target = Target { gateway: self.gateway, tenant: &bucket.tenant, name: &name };
         let (mut spec, inexact) = self.fields(target).await?;
-        // With a digest, two exports differ if the setting does.
-        let with_digest = |what: &str, text: &str| format!("{what} (digest {})", digest(&[Some(text)]));
         let mut omitted = Vec::new();
         let mut not_exported: Vec<String> = inexact.iter().map(|(field, _)| field.name().to_owned()).collect();
         for (field, text) in &inexact {
@@ -183,27 +181,7 @@ impl Exporter<'_> {
         let policy = self.gateway.policy(&bucket.tenant, &name).await?;
         let level = api::BlockLevel { tenant: Some(bucket.tenant.clone()), bucket: Some(bucket.name.clone()) };
         let block = self.gateway.admin.call(endpoints::GetPublicAccessBlock(level)).await?.effective;
-        if bucket.object_lock.is_some() && retention.is_none() {
-            omitted.push("Object Lock without a default retention".to_owned());
-        }
-        if let Some(text) = &policy {
-            omitted.push(with_digest("the bucket policy", text));
-        }
-        if block != api::PublicAccessBlock::default() {
-            omitted.push(with_digest("Block Public Access", &json!(block).to_string()));
-        }
-        if state != api::TenantState::Active {
-            omitted.push(format!("the tenant's state {}", json!(state)));
-        }
-        if bucket.rate.is_some() {
-            omitted.push("rate limits".to_owned());
-        }
-        if bucket.owner != DEFAULT_ACCOUNT {
-            omitted.push("the owning account".to_owned());
-        }
-        if bucket.alias.as_ref().is_some_and(|alias| self.with_domain.contains(alias)) {
-            omitted.push("custom domains".to_owned());
-        }
+        omitted.extend(self.settings_without_field(bucket, state, policy.as_deref(), block));
         if spec.enables_acls() {
             omitted.extend(acl_grants(target).await?);
         }
@@ -237,6 +215,39 @@ impl Exporter<'_> {
         Ok(Resource { api_version: format!("{GROUP}/v1alpha1"), kind: "Bucket", metadata, spec, omitted })
     }
 
+    /// Describes the settings of a bucket that a spec has no field for.
+    fn settings_without_field(
+        &self,
+        bucket: &api::Bucket,
+        state: api::TenantState,
+        policy: Option<&str>,
+        block: api::PublicAccessBlock,
+    ) -> Vec<String> {
+        let mut omitted = Vec::new();
+        if bucket.object_lock.is_some_and(|lock| lock.default_retention.is_none()) {
+            omitted.push("Object Lock without a default retention".to_owned());
+        }
+        if let Some(text) = policy {
+            omitted.push(with_digest("the bucket policy", text));
+        }
+        if block != api::PublicAccessBlock::default() {
+            omitted.push(with_digest("Block Public Access", &json!(block).to_string()));
+        }
+        if state != api::TenantState::Active {
+            omitted.push(format!("the tenant's state {}", json!(state)));
+        }
+        if bucket.rate.is_some() {
+            omitted.push("rate limits".to_owned());
+        }
+        if bucket.owner != DEFAULT_ACCOUNT {
+            omitted.push("the owning account".to_owned());
+        }
+        if bucket.alias.as_ref().is_some_and(|alias| self.with_domain.contains(alias)) {
+            omitted.push("custom domains".to_owned());
+        }
+        omitted
+    }
+
     /// Returns a spec with the bucket's configurations, and the documents that no field can express.
     async fn fields(&self, target: Target<'_>) -> GatewayResult<(BucketSpec, Vec<(Field, String)>)> {
         let mut fields = json!({});
@@ -251,6 +262,11 @@ impl Exporter<'_> {
         }
         Ok((serde_json::from_value(fields).map_err(|error| GatewayError::Other(error.to_string()))?, inexact))
     }
+}
+
+/// With a digest, two exports differ if the setting does.
+fn with_digest(what: &str, text: &str) -> String {
+    format!("{what} (digest {})", digest(&[Some(text)]))
 }
 
 fn restricted(grant: &str, restriction: &str) -> String {
@@ -277,6 +293,16 @@ fn omit_restricted_fields(spec: &mut BucketSpec, restrictions: &Restrictions<'_>
     fields
 }
 
+/// The key's permissions on this bucket, if a manifest can give them to this user. The default user always reads and writes.
+fn reproducible_permissions<'a>(key: &'a Key, user: Option<&str>, bucket: &str) -> Option<&'a Permissions> {
+    let (granted_bucket, permissions) = key.grant.as_ref()?;
+    let suits_user = match user {
+        Some(name) => check_user_name(name).is_ok(),
+        None => *permissions == Permissions::new(false, None),
+    };
+    if granted_bucket == bucket && suits_user { Some(permissions) } else { None }
+}
+
 /// Adds the named user of each key that a manifest can reproduce. Returns whether the default user has such a key.
 fn add_users(spec: &mut BucketSpec, issued: &[Key], restrictions: &Restrictions<'_>, omitted: &mut Vec<String>) -> bool {
     let mut has_default_key = false;
@@ -285,22 +311,25 @@ fn add_users(spec: &mut BucketSpec, issued: &[Key], restrictions: &Restrictions<
         let id = &key.access_key_id;
         let subject = user.map_or_else(|| "the default user".to_owned(), |name| format!("the user {name:?}"));
         let subject = format!("the key {id} of {subject}");
-        let grant = key.grant.as_ref().filter(|(name, permissions)| {
-            name == restrictions.bucket
-                && user.map_or(*permissions == Permissions::new(false, None), |user| check_user_name(user).is_ok())
-        });
-        match grant {
-            _ if !key.enabled => omitted.push(format!("{subject}, which is disabled")),
-            _ if key.expires => omitted.push(format!("{subject}, which has an expiry")),
-            None => omitted.push(format!("{subject}, which was narrowed or has ended")),
-            Some((_, permissions)) => match (restrictions.of_key(id, permissions), user) {
-                (Some(restriction), _) => omitted.push(restricted(&subject, restriction)),
-                (None, None) => has_default_key = true,
-                (None, Some(name)) => {
-                    let prefix = permissions.prefix.clone().map(Prefix);
-                    spec.users.insert(name.to_owned(), User { readonly: permissions.access == Access::Read, prefix });
-                }
-            },
+        if !key.enabled {
+            omitted.push(format!("{subject}, which is disabled"));
+            continue;
+        }
+        if key.expires {
+            omitted.push(format!("{subject}, which has an expiry"));
+            continue;
+        }
+        let Some(permissions) = reproducible_permissions(key, user, restrictions.bucket) else {
+            omitted.push(format!("{subject}, which was narrowed or has ended"));
+            continue;
+        };
+        if let Some(restriction) = restrictions.of_key(id, permissions) {
+            omitted.push(restricted(&subject, restriction));
+        } else if let Some(name) = user {
+            let prefix = permissions.prefix.clone().map(Prefix);
+            spec.users.insert(name.to_owned(), User { readonly: permissions.access == Access::Read, prefix });
+        } else {
+            has_default_key = true;
         }
     }
     has_default_key

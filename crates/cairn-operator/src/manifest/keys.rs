@@ -145,17 +145,21 @@ impl User<'_> {
 
     /// Decides about a user without a Secret. `held` is the state of the key in the files.
     fn with_files(&self, held: Option<&Presence>) -> Need {
-        let current = self.keys.iter().find(|key| self.is_current(key));
-        let disabled = self.keys.iter().find(|key| !key.enabled);
-        match (held, current, disabled) {
-            (Some(Presence::Present { key, was_declared }), ..) if self.is_current(key) => {
-                Need::Keep { is_recorded: *was_declared }
-            }
-            (_, Some(key), _) => Need::KeepWithoutFiles(key.access_key_id.clone()),
-            (.., Some(key)) => Need::KeepDisabled(key.access_key_id.clone()),
-            (Some(Presence::New), ..) => Need::Import,
-            (None | Some(Presence::Deleted), ..) => Need::Generate,
-            (Some(Presence::Present { key, .. }), ..) if self.has(key) => Need::Generate,
+        if let Some(Presence::Present { key, was_declared }) = held
+            && self.is_current(key)
+        {
+            return Need::Keep { is_recorded: *was_declared };
+        }
+        if let Some(current) = self.keys.iter().find(|key| self.is_current(key)) {
+            return Need::KeepWithoutFiles(current.access_key_id.clone());
+        }
+        if let Some(disabled) = self.keys.iter().find(|key| !key.enabled) {
+            return Need::KeepDisabled(disabled.access_key_id.clone());
+        }
+        match held {
+            Some(Presence::New) => Need::Import,
+            None | Some(Presence::Deleted) => Need::Generate,
+            Some(Presence::Present { key, .. }) if self.has(key) => Need::Generate,
             _ => Need::Refuse("its files have a key that was not issued for this user. Move them away"),
         }
     }
@@ -313,11 +317,12 @@ impl Keys<'_> {
     ) -> Result<(), String> {
         if let Some(fixed) = self.manifest.fixed_key(user.name) {
             let provided = self.provide_fixed(user, fixed, subject, outcome).await;
-            if provided == Ok(true) {
+            let is_in_store = provided == Ok(true);
+            if is_in_store {
                 declared.add_holder(user.name);
             }
-            let reason = if provided == Ok(true) { "the Secret has another key" } else { OUTDATED };
-            self.revoke(user.obsolete(provided == Ok(true)).collect(), subject, reason, outcome).await?;
+            let reason = if is_in_store { "the Secret has another key" } else { OUTDATED };
+            self.revoke(user.obsolete(is_in_store).collect(), subject, reason, outcome).await?;
             return provided.map(drop);
         }
         // Its Secret is probably in a file that this run lacks, and a deletion would be final (K6).

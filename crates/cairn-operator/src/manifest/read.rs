@@ -467,8 +467,11 @@ impl Reader<'_> {
                 continue;
             };
             let key = match key {
-                Ok(key) => Ok(key),
-                Err(KeyError::Invalid(error)) => Err(error),
+                Ok(key) => key,
+                Err(KeyError::Invalid(error)) => {
+                    self.errors.push(error);
+                    continue;
+                }
                 Err(KeyError::Refused(error)) => {
                     self.refusals.push(error);
                     if let Some(bucket) = self.buckets.get_mut(&holder.bucket) {
@@ -477,19 +480,14 @@ impl Reader<'_> {
                     continue;
                 }
             };
-            let assigned = key.and_then(|key| {
-                if let Some(other) = positions.insert(key.access_key_id.clone(), position.clone()) {
-                    return Err(format!(
-                        "{position}: {other} has the same accessKeyID. Each user of each bucket needs their own"
-                    ));
-                }
-                let keys = self.buckets.get_mut(&holder.bucket).map(|bucket| &mut bucket.value.fixed_keys);
-                match keys.and_then(|keys| keys.insert(holder.user.clone(), key)) {
-                    Some(_) => Err(format!("{position}: the Secret {} is declared twice", name.name)),
-                    None => Ok(()),
-                }
-            });
-            self.errors.extend(assigned.err());
+            if let Some(other) = positions.insert(key.access_key_id.clone(), position.clone()) {
+                self.errors.push(format!("{position}: {other} has the same accessKeyID. Each user of each bucket needs their own"));
+                continue;
+            }
+            let Some(bucket) = self.buckets.get_mut(&holder.bucket) else { continue };
+            if bucket.value.fixed_keys.insert(holder.user.clone(), key).is_some() {
+                self.errors.push(format!("{position}: the Secret {} is declared twice", name.name));
+            }
         }
     }
 }

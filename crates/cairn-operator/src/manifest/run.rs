@@ -199,19 +199,11 @@ impl Run<'_> {
         let found = self.gateway.bucket(target.tenant, target.name).await?;
         let plan = Plan::new(target, manifest, found, self.mode).await?;
         if self.mode == Mode::CreateMissing && !plan.is_unfinished() {
-            let fields: Vec<_> = plan.changes.iter().map(|change| change.subject.as_str()).collect();
-            if manifest.list.is_some() {
-                if fields.contains(&Field::Public.name()) {
-                    report_other_access(manifest, outcome);
-                }
-            } else if !fields.is_empty() {
-                outcome.note(&format!(
-                    "the bucket differs from the manifest in {}. See `cairn admin apply -f FILE`",
-                    fields.join(", ")
-                ));
-            }
+            report_differences(&plan, manifest, outcome);
         } else {
-            plan.check(tenant.exists || self.mode != Mode::Preview, self.logging_depth(manifest) > 0).await?;
+            let has_tenant = tenant.exists || self.mode != Mode::Preview;
+            let creates_logging_target = self.logging_depth(manifest) > 0;
+            plan.check(has_tenant, creates_logging_target).await?;
             outcome.changes.extend(plan.changes.iter().cloned());
             if !plan.unnamed.is_empty() {
                 outcome.note(&format!("left as they are, because the manifest does not name them: {}", plan.unnamed.join(", ")));
@@ -248,6 +240,21 @@ impl Run<'_> {
             Ok(_) | Err(GatewayError::Exists(_)) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+}
+
+/// Reports how an existing bucket differs from its manifest, because a start does not change it.
+fn report_differences(plan: &Plan<'_>, manifest: &Manifest, outcome: &mut Outcome) {
+    let fields: Vec<_> = plan.changes.iter().map(|change| change.subject.as_str()).collect();
+    if manifest.list.is_some() {
+        if fields.contains(&Field::Public.name()) {
+            report_other_access(manifest, outcome);
+        }
+    } else if !fields.is_empty() {
+        outcome.note(&format!(
+            "the bucket differs from the manifest in {}. See `cairn admin apply -f FILE`",
+            fields.join(", ")
+        ));
     }
 }
 

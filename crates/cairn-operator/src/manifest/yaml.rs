@@ -130,11 +130,15 @@ pub fn parse(text: &str) -> impl Iterator<Item = Result<Node, SyntaxError>> {
     // It looks like a space, and the parser fails only on a later line.
     let no_break = (1..).zip(text.lines()).find(|(_, line)| line.contains(":\u{a0}") || line.starts_with('\u{a0}'));
     serde_saphyr::iter_from_str_with_options::<Node>(text, options).map(move |document| {
-        document.map_err(|error| match (syntax_error(&error), no_break) {
-            (found, Some((line, _))) if !found.was_accepted => {
-                SyntaxError { line, message: "the line has a no-break space. Replace it with a plain one".to_owned(), ..found }
+        document.map_err(|error| {
+            let mut error = syntax_error(&error);
+            if !error.was_accepted
+                && let Some((line, _)) = no_break
+            {
+                error.line = line;
+                "the line has a no-break space. Replace it with a plain one".clone_into(&mut error.message);
             }
-            (found, _) => found,
+            error
         })
     })
 }
