@@ -36,16 +36,20 @@ pub fn decide(request: &Request<'_>) -> Decision {
     // A4: policies can tell temporary credentials from their parent key, so the key must be allowed too. A role sends no request
     // of its own that could be compared.
     let temporary = request.identity.key().filter(|key| key.session.is_some() && key.role().is_none());
-    match (own, temporary) {
-        (Decision::Deny(reason), _) if reason.is_explicit_deny() => own,
-        (_, None) => own,
-        (_, Some(key)) => match decide(&Request { identity: Identity::Key(KeyFacts { session: None, ..*key }), ..*request }) {
-            // Callers tell an explicit Deny from other denials.
-            Decision::Deny(reason) if reason.is_explicit_deny() => Decision::Deny(reason),
-            of_parent if of_parent.is_allowed() || matches!(own, Decision::Deny(_)) => own,
-            of_parent => of_parent,
-        },
+    let Some(key) = temporary else { return own };
+    if is_explicit_deny(own) {
+        return own;
     }
+    let of_parent = decide(&Request { identity: Identity::Key(KeyFacts { session: None, ..*key }), ..*request });
+    // Callers tell an explicit Deny from other denials.
+    if is_explicit_deny(of_parent) {
+        return of_parent;
+    }
+    if of_parent.is_allowed() || matches!(own, Decision::Deny(_)) { own } else { of_parent }
+}
+
+fn is_explicit_deny(decision: Decision) -> bool {
+    matches!(decision, Decision::Deny(reason) if reason.is_explicit_deny())
 }
 
 /// Decides a user's call of the IAM API about their own keys (A6). The caller applies it to no other user.
@@ -94,36 +98,13 @@ fn evaluate(request: &Request<'_>, list_prefix: Option<&str>) -> Result<Decision
     let as_key = Input::of(request, key, object, list_prefix);
     let as_principal = Input { principal, ..as_key };
     let bucket_policy = bucket.map(BucketFacts::policy).transpose()?.flatten();
-    let narrowing = [
-        (PolicyKind::Key, key.and_then(|key| key.scope.policy.as_deref()), &as_key),
-        (PolicyKind::Session, key.and_then(KeyFacts::session_policy), &as_key),
-    ];
+    let needs_object = match search_denial(bucket_policy, &as_key, &as_principal) {
+        Search::Found(reason) => return Ok(Decision::Deny(reason)),
+        Search::NeedsObject => true,
+        Search::NotFound => false,
+    };
 
-    let mut needs_object = false;
-    for (kind, policy, input) in [(PolicyKind::Bucket, bucket_policy, &as_principal)].into_iter().chain(narrowing) {
-        match policy.map(|policy| policy.search(Effect::Deny, input)) {
-            Some(Search::Found(index)) => return Ok(Decision::Deny(Reason::DenyStatement(kind, index))),
-            Some(Search::NeedsObject) => needs_object = true,
-            Some(Search::NotFound) | None => {}
-        }
-    }
     let user = key.and_then(|key| key.user);
-    match user.map(|user| search_user(user, Effect::Deny, &as_key)) {
-        Some(Search::Found((policy, statement))) => return Ok(Decision::Deny(Reason::UserDeny(policy, statement))),
-        Some(Search::NeedsObject) => needs_object = true,
-        Some(Search::NotFound) | None => {}
-    }
-    if let Some(reason) = key.and_then(|key| scope_denial(key, &as_key)) {
-        return Ok(Decision::Deny(reason));
-    }
-    for (kind, policy, input) in narrowing {
-        match policy.map(|policy| policy.search(Effect::Allow, input)) {
-            Some(Search::NotFound) => return Ok(Decision::Deny(Reason::NotInPolicy(kind))),
-            Some(Search::NeedsObject) => needs_object = true,
-            Some(Search::Found(_)) | None => {}
-        }
-    }
-
     let decision = match (principal.map(|key| key.authority), bucket) {
         (Some(Authority::User), _) => match user {
             Some(user) if !user.is_imported => with_missing_key_rule(by_user(user, bucket, bucket_policy, &as_key), &as_key)?,
@@ -137,6 +118,41 @@ fn evaluate(request: &Request<'_>, list_prefix: Option<&str>) -> Result<Decision
         (_, Some(bucket)) => with_missing_key_rule(by_resource(bucket, bucket_policy, &as_principal)?, &as_principal)?,
     };
     Ok(if needs_object && decision.is_allowed() { Decision::NeedsObject } else { decision })
+}
+
+/// Searches for what overrides every allow: a `Deny`, the key's scope, or a key or session policy that lacks an `Allow`.
+fn search_denial<'a>(bucket_policy: Option<&Policy>, as_key: &Input<'a>, as_principal: &Input<'a>) -> Search<Reason> {
+    let key = as_key.principal;
+    let narrowing = [
+        (PolicyKind::Key, key.and_then(|key| key.scope.policy.as_deref()), as_key),
+        (PolicyKind::Session, key.and_then(KeyFacts::session_policy), as_key),
+    ];
+
+    let mut result = Search::NotFound;
+    for (kind, policy, input) in [(PolicyKind::Bucket, bucket_policy, as_principal)].into_iter().chain(narrowing) {
+        match policy.map(|policy| policy.search(Effect::Deny, input)) {
+            Some(Search::Found(index)) => return Search::Found(Reason::DenyStatement(kind, index)),
+            Some(Search::NeedsObject) => result = Search::NeedsObject,
+            Some(Search::NotFound) | None => {}
+        }
+    }
+    let user = key.and_then(|key| key.user);
+    match user.map(|user| search_user(user, Effect::Deny, as_key)) {
+        Some(Search::Found((policy, statement))) => return Search::Found(Reason::UserDeny(policy, statement)),
+        Some(Search::NeedsObject) => result = Search::NeedsObject,
+        Some(Search::NotFound) | None => {}
+    }
+    if let Some(reason) = key.and_then(|key| scope_denial(key, as_key)) {
+        return Search::Found(reason);
+    }
+    for (kind, policy, input) in narrowing {
+        match policy.map(|policy| policy.search(Effect::Allow, input)) {
+            Some(Search::NotFound) => return Search::Found(Reason::NotInPolicy(kind)),
+            Some(Search::NeedsObject) => result = Search::NeedsObject,
+            Some(Search::Found(_)) | None => {}
+        }
+    }
+    result
 }
 
 fn recovers_policy(key: &KeyFacts<'_>, bucket: &BucketFacts<'_>) -> bool {
@@ -194,15 +210,17 @@ fn by_user(user: &User, bucket: Option<&BucketFacts<'_>>, policy: Option<&Policy
         Search::NeedsObject => Decision::NeedsObject,
         Search::NotFound => Decision::Deny(Reason::NotInUserPolicies),
     };
+    let (Some(bucket), Some(policy)) = (bucket, policy) else { return otherwise };
     // As for an account key, these restrictions spare only the owner's account.
-    let applies = |(bucket, policy): &(&BucketFacts<'_>, &Policy)| {
-        let is_restricted = bucket.block.restrict_public_buckets && policy.is_public() || input.request.action.manages_policy();
-        !is_restricted || input.principal.is_some_and(|key| key.account == bucket.owner)
-    };
-    match bucket.zip(policy).filter(applies).map(|(_, policy)| policy.search(Effect::Allow, input)) {
-        Some(Search::Found(index)) => Decision::Allow(Reason::AllowStatement(index)),
-        Some(Search::NeedsObject) => Decision::NeedsObject,
-        Some(Search::NotFound) | None => otherwise,
+    let is_restricted = bucket.block.restrict_public_buckets && policy.is_public() || input.request.action.manages_policy();
+    let is_owner = input.principal.is_some_and(|key| key.account == bucket.owner);
+    if is_restricted && !is_owner {
+        return otherwise;
+    }
+    match policy.search(Effect::Allow, input) {
+        Search::Found(index) => Decision::Allow(Reason::AllowStatement(index)),
+        Search::NeedsObject => Decision::NeedsObject,
+        Search::NotFound => otherwise,
     }
 }
 

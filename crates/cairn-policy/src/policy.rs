@@ -93,6 +93,13 @@ pub(crate) enum Effect {
     Deny,
 }
 
+impl Effect {
+    /// Only a `Deny` applies if the result of a test cannot be computed.
+    fn applies_if(self, truth: Truth) -> bool {
+        truth == Truth::True || (truth == Truth::Unknown && self == Self::Deny)
+    }
+}
+
 #[derive(Debug, Clone, PartialEq)]
 struct Statement {
     sid: Option<String>,
@@ -262,7 +269,7 @@ impl Policy {
 
     fn search_within(&self, budget: &Budget, effect: Effect, input: &Input<'_>) -> Search {
         let action = input.request.action.bit();
-        let applies = |truth| truth == Truth::True || (truth == Truth::Unknown && effect == Effect::Deny);
+        let applies = |truth| effect.applies_if(truth);
         if input.own_key_action.is_none() && self.actions[effect as usize] & action == 0 {
             return Search::NotFound;
         }
@@ -286,17 +293,24 @@ impl Policy {
             if !is_candidate {
                 continue;
             }
-            let mut is_certain = true;
-            let may_apply = statement.conditions.iter().all(|condition| {
-                let takes_tenant_name = self.binding.is_some() || condition.narrows_by_matching(effect);
-                let holds = condition.holds(&Input { takes_tenant_name, ..*input }, budget);
-                is_certain &= holds.is_some();
-                holds.is_none_or(applies)
-            });
-            match (may_apply, is_certain) {
-                (true, true) => return Search::Found(index),
-                (true, false) => result = Search::NeedsObject,
-                (false, _) => {}
+            match self.test_conditions(statement, input, budget) {
+                Search::Found(()) => return Search::Found(index),
+                Search::NeedsObject => result = Search::NeedsObject,
+                Search::NotFound => {}
+            }
+        }
+        result
+    }
+
+    /// Returns `Found` if all conditions of the statement apply.
+    fn test_conditions(&self, statement: &Statement, input: &Input<'_>, budget: &Budget) -> Search<()> {
+        let mut result = Search::Found(());
+        for condition in &statement.conditions {
+            let takes_tenant_name = self.binding.is_some() || condition.narrows_by_matching(statement.effect);
+            match condition.holds(&Input { takes_tenant_name, ..*input }, budget) {
+                Some(truth) if statement.effect.applies_if(truth) => {}
+                Some(_) => return Search::NotFound,
+                None => result = Search::NeedsObject,
             }
         }
         result

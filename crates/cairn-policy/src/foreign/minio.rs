@@ -191,7 +191,9 @@ impl Export {
 
     /// MinIO tries a second action for a listing on both policies together, so the inline policy cannot be translated alone.
     fn key_of_user(&self, id: &str, account: &ServiceAccount) -> Option<ForeignUserKey> {
-        account.check_parent().ok().and(self.users.get(&account.parent))?;
+        if account.check_parent().is_err() || !self.users.contains_key(&account.parent) {
+            return None;
+        }
         let policy =
             if account.inherits() { None } else { Some(self.service_policy(id, account, None, &mut Notes::new()).ok()?) };
         Some(ForeignUserKey { policy, expires: account.expires().ok()?, enabled: account.is_enabled() })

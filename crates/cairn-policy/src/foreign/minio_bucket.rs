@@ -58,45 +58,7 @@ pub fn from_minio_bucket_policy(originals: &[Value], bucket: &str, may_be_other:
             }
             continue;
         }
-        let mut groups = BTreeMap::<Extent, BTreeSet<&str>>::new();
-        for &action in Action::ALL {
-            let name = action.name();
-            let is_covered = parsed.covers(action, effect);
-            let is_named = parsed.names_literally(name);
-            let applies = match effect {
-                Effect::Deny => is_covered || is_named,
-                Effect::Allow if is_plain || may_be_other || action == Action::DeleteObjectVersion => is_covered && is_named,
-                Effect::Allow => is_covered,
-            };
-            // MinIO falls back to `s3:ListBucket` for a listing of versions, and ignores the actions for a version.
-            let is_narrower = match effect {
-                Effect::Allow => !applies && (is_covered || action == Action::ListBucketVersions && parsed.names("ListBucket")),
-                Effect::Deny => is_named && name.contains("Version") && is_data_action(name),
-            };
-            if !is_data_action(name) {
-                if effect == Effect::Allow && is_covered {
-                    denied.insert("requests for configuration, ACLs and locks");
-                }
-                continue;
-            }
-            if is_narrower {
-                denied.insert(name);
-            }
-            if !applies {
-                continue;
-            }
-            let mut note = |cause: &str| {
-                denied.insert(name);
-                note(cause);
-            };
-            let conditions = match conditions(&parsed.condition, action, ANONYMOUS, &mut note) {
-                Translated::Exact(conditions) => conditions,
-                Translated::Partial(conditions) if effect == Effect::Deny => conditions,
-                Translated::Partial(_) | Translated::NeverHolds => continue,
-            };
-            let Some(extent) = extent(&parsed, bucket, action, effect, &mut note) else { continue };
-            groups.entry(Extent { conditions, ..extent }).or_default().insert(name);
-        }
+        let groups = group_actions(&parsed, effect, bucket, is_plain || may_be_other, &mut denied, &mut note);
         for (mut extent, actions) in groups {
             let anonymous = ("aws:PrincipalType".to_owned(), ["Anonymous".to_owned()].into());
             extent.conditions.entry("StringEquals".to_owned()).or_default().extend([anonymous]);
@@ -112,6 +74,59 @@ pub fn from_minio_bucket_policy(originals: &[Value], bucket: &str, may_be_other:
         notes.push(format!("Anonymous clients may lose this access, unless you add it to the bucket's policy: {kinds}"));
     }
     if keeps_text { originals.to_vec() } else { translated }
+}
+
+/// Groups the data actions of a statement by the requests that they apply to. `denied` receives what clients may lose.
+///
+/// With `is_literal`, an `Allow` keeps only the actions that AWS would read into it too.
+fn group_actions(
+    parsed: &Statement,
+    effect: Effect,
+    bucket: &str,
+    is_literal: bool,
+    denied: &mut BTreeSet<&'static str>,
+    note: &mut impl FnMut(&str),
+) -> BTreeMap<Extent, BTreeSet<&'static str>> {
+    let mut groups = BTreeMap::<Extent, BTreeSet<&'static str>>::new();
+    for &action in Action::ALL {
+        let name = action.name();
+        let is_covered = parsed.covers(action, effect);
+        if !is_data_action(name) {
+            if effect == Effect::Allow && is_covered {
+                denied.insert("requests for configuration, ACLs and locks");
+            }
+            continue;
+        }
+        let is_named = parsed.names_literally(name);
+        let applies = match effect {
+            Effect::Deny => is_covered || is_named,
+            Effect::Allow if is_literal || action == Action::DeleteObjectVersion => is_covered && is_named,
+            Effect::Allow => is_covered,
+        };
+        // MinIO falls back to `s3:ListBucket` for a listing of versions, and ignores the actions for a version.
+        let is_narrower = match effect {
+            Effect::Allow => !applies && (is_covered || action == Action::ListBucketVersions && parsed.names("ListBucket")),
+            Effect::Deny => is_named && name.contains("Version"),
+        };
+        if is_narrower {
+            denied.insert(name);
+        }
+        if !applies {
+            continue;
+        }
+        let mut note_loss = |cause: &str| {
+            denied.insert(name);
+            note(cause);
+        };
+        let conditions = match conditions(&parsed.condition, action, ANONYMOUS, &mut note_loss) {
+            Translated::Exact(conditions) => conditions,
+            Translated::Partial(conditions) if effect == Effect::Deny => conditions,
+            Translated::Partial(_) | Translated::NeverHolds => continue,
+        };
+        let Some(extent) = extent(parsed, bucket, action, effect, &mut note_loss) else { continue };
+        groups.entry(Extent { conditions, ..extent }).or_default().insert(name);
+    }
+    groups
 }
 
 /// Whether a statement only allows everyone some actions that both servers read alike, on the bucket or on its keys.

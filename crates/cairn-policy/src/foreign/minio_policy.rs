@@ -148,6 +148,8 @@ impl Statement {
 
     fn extents(&self, action: Action, effect: Effect, subject: Subject<'_>, note: &mut impl FnMut(&str)) -> Vec<Extent> {
         let is_negated = !self.not_resource.is_empty();
+        // In doubt, such patterns must match more, and the others less.
+        let restricts = (effect == Effect::Deny) != is_negated;
         let mut buckets = Extent { is_negated, ..Extent::default() };
         let mut objects = Extent { is_negated, ..Extent::default() };
         for resource in self.resource.iter().chain(&self.not_resource) {
@@ -159,7 +161,7 @@ impl Statement {
                 continue;
             }
             note(&format!("the resource {resource:?}"));
-            if (effect == Effect::Deny) != is_negated {
+            if restricts {
                 buckets.paths.insert("*".to_owned());
                 objects.paths.insert("*".to_owned());
             }
@@ -172,7 +174,7 @@ impl Statement {
             // MinIO authorizes an object's ACL on the bucket.
             ResourceType::Object if action.name().ends_with("Acl") => {
                 let is_exact = |bucket: &&String| !bucket.trim_end_matches('*').contains('*');
-                let kept = buckets.paths.iter().filter(|bucket| (effect == Effect::Deny) != is_negated || is_exact(bucket));
+                let kept = buckets.paths.iter().filter(|bucket| restricts || is_exact(bucket));
                 let paths = kept.map(|bucket| if bucket == "*" { bucket.clone() } else { format!("{bucket}/*") }).collect();
                 let in_buckets = Extent { paths, ..buckets };
                 if effect == Effect::Deny { vec![in_buckets, objects] } else { vec![in_buckets] }

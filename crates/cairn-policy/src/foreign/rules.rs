@@ -107,6 +107,7 @@ impl Rules {
         for (name, mut kept) in self.0 {
             let Some(mut limit) = other.0.remove(name) else { continue };
             let is_unlimited = |rules: &OfAction| rules.allowed.iter().any(Extent::is_everything);
+            // The limit should be the side that needs no `Deny`, or else the one whose paths alone can express it.
             if !is_unlimited(&limit) && (is_unlimited(&kept) || !limit.allowed.iter().all(Extent::is_plain)) {
                 std::mem::swap(&mut kept, &mut limit);
             }

@@ -278,23 +278,28 @@ impl Condition {
             (Test::Number(orderings, numbers), value) => compares(parse_number(value.into_text().trim()), orderings, numbers),
             (Test::Boolean(expected), value) => compares(parse_boolean(value.into_text().trim()), &[Equal], expected),
             (Test::Text(patterns) | Test::TextIgnoringCase(patterns), value) => {
-                if patterns.iter().filter_map(Pattern::literal).any(|text| self.key.names_key_of_user(text, input)) {
-                    return Truth::True;
-                }
-                let compare = if matches!(self.test, Test::Text(_)) { Pattern::matches } else { Pattern::equals_ignoring_case };
-                let value = value.into_text();
-                let object = if self.key == Key::Header(COPY_SOURCE) { spelling::without_version(&value) } else { None };
-                let other = self.key.other_spelling(&value, input);
-                let names_tenant = |name: &str| input.takes_tenant_name && self.arn_accounts.iter().any(|own| own == name);
-                let by_tenant =
-                    input.principal.filter(|key| names_tenant(key.tenant_name)).map(|key| key.arn_in(&key.tenant_name));
-                Truth::any([&*value].into_iter().chain(object).chain(other.as_deref()).chain(by_tenant.as_deref()).map(|value| {
-                    let text = Text::new(value, budget);
-                    Truth::any(patterns.iter().map(|pattern| compare(pattern, &text, input).into()))
-                }))
+                self.matches_text(patterns, value, input, budget)
             }
             (Test::Address(_) | Test::Null(_), _) => Truth::Unknown,
         }
+    }
+
+    /// Whether any pattern matches any spelling of the value.
+    fn matches_text(&self, patterns: &[Pattern], value: Value<'_>, input: &Input<'_>, budget: &Budget) -> Truth {
+        if patterns.iter().filter_map(Pattern::literal).any(|text| self.key.names_key_of_user(text, input)) {
+            return Truth::True;
+        }
+        let compare = if matches!(self.test, Test::Text(_)) { Pattern::matches } else { Pattern::equals_ignoring_case };
+        let value = value.into_text();
+        let unversioned = if self.key == Key::Header(COPY_SOURCE) { spelling::without_version(&value) } else { None };
+        let other = self.key.other_spelling(&value, input);
+        let names_tenant = |name: &str| input.takes_tenant_name && self.arn_accounts.iter().any(|own| own == name);
+        let tenant_arn = input.principal.filter(|key| names_tenant(key.tenant_name)).map(|key| key.arn_in(&key.tenant_name));
+        let spellings = [Some(&*value), unversioned, other.as_deref(), tenant_arn.as_deref()];
+        Truth::any(spellings.into_iter().flatten().map(|spelled| {
+            let text = Text::new(spelled, budget);
+            Truth::any(patterns.iter().map(|pattern| compare(pattern, &text, input).into()))
+        }))
     }
 
     /// Rejects a key that none of the actions in the set has.

@@ -44,34 +44,61 @@ impl Json {
     }
 }
 
+/// Follows the strings of a JSON text, one character at a time.
+#[derive(Default)]
+struct StringTracker {
+    is_in_string: bool,
+    is_escaped: bool,
+}
+
+impl StringTracker {
+    fn advance(&mut self, character: char) {
+        if self.is_escaped {
+            self.is_escaped = false;
+        } else if character == '"' {
+            self.is_in_string = !self.is_in_string;
+        } else if character == '\\' {
+            self.is_escaped = self.is_in_string;
+        }
+    }
+}
+
 /// The characters of a JSON text, without the white space outside its strings.
 pub(super) fn without_white_space(text: &str) -> impl Iterator<Item = char> {
-    let mut is_in_string = false;
-    let mut is_escaped = false;
+    let mut tracker = StringTracker::default();
     text.chars().filter(move |character| {
-        is_in_string ^= *character == '"' && !is_escaped;
-        is_escaped = is_in_string && *character == '\\' && !is_escaped;
-        is_in_string || !matches!(character, ' ' | '\t' | '\r' | '\n')
+        tracker.advance(*character);
+        tracker.is_in_string || !matches!(character, ' ' | '\t' | '\r' | '\n')
     })
+}
+
+/// The offset of each object that is directly inside the policy's own. These are its statements.
+fn statement_starts(text: &str) -> Vec<usize> {
+    let mut tracker = StringTracker::default();
+    let mut depth = 0_u32;
+    let mut starts = Vec::new();
+    for (offset, character) in text.char_indices() {
+        tracker.advance(character);
+        if tracker.is_in_string {
+            continue;
+        }
+        if character == '{' {
+            depth += 1;
+            if depth == 2 {
+                starts.push(offset);
+            }
+        } else if character == '}' {
+            depth -= 1;
+        }
+    }
+    starts
 }
 
 /// The line of a mistake in the statement with this index: that of the text which `problem` quotes, or else its first.
 pub(super) fn line_of(text: &str, statement: usize, problem: &str) -> Option<usize> {
-    let mut is_in_string = false;
-    let mut is_escaped = false;
-    let mut depth = 0_u32;
-    let mut starts = text.bytes().enumerate().filter(|(_, byte)| {
-        is_in_string ^= *byte == b'"' && !is_escaped;
-        is_escaped = is_in_string && *byte == b'\\' && !is_escaped;
-        match byte {
-            b'{' if !is_in_string => depth += 1,
-            b'}' if !is_in_string => depth -= 1,
-            _ => return false,
-        }
-        *byte == b'{' && depth == 2
-    });
-    let start = starts.nth(statement)?.0;
-    let end = starts.next().map_or(text.len(), |(next, _)| next);
+    let starts = statement_starts(text);
+    let start = *starts.get(statement)?;
+    let end = starts.get(statement + 1).copied().unwrap_or(text.len());
     let mut quoted = problem.split('"').skip(1).step_by(2);
     let offset = quoted.find_map(|quoted| text[start..end].find(&format!("\"{quoted}\""))).unwrap_or(0);
     Some(text[..start + offset].matches('\n').count() + 1)

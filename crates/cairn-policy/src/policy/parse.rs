@@ -10,6 +10,7 @@ use super::pattern::PatternParser;
 use super::principal::Principal;
 use super::resource::{self, Resource, split_arn};
 use super::{Effect, Policy, PolicyKind, Selection, Statement, actions, condition};
+use crate::Action;
 
 const STATEMENT_ELEMENTS: &[&str] =
     &["Sid", "Effect", "Principal", "NotPrincipal", "Action", "NotAction", "Resource", "NotResource", "Condition"];
@@ -95,15 +96,7 @@ fn statement(
         None => return Err("Effect is missing".into()),
     };
 
-    let principals = match (either(members, "Principal")?, kind) {
-        (None, PolicyKind::Bucket) => return Err("Principal is missing; use \"*\" for everyone".into()),
-        (None, _) => Selection { values: vec![Principal::Anyone], is_negated: false },
-        (Some((_, true)), PolicyKind::Bucket) if effect == Effect::Allow => {
-            return Err("NotPrincipal can be used only with \"Effect\": \"Deny\"".into());
-        }
-        (Some((json, is_negated)), PolicyKind::Bucket) => Selection { values: Principal::parse_all(json)?, is_negated },
-        (Some(_), _) => return Err(format!("a {kind} applies to its own credentials; remove Principal and NotPrincipal")),
-    };
+    let principals = parse_principals(members, kind, effect)?;
 
     let (json, is_negated) = either(members, "Action")?.ok_or("Action or NotAction is missing")?;
     let named = Selection { values: json.strings("Action")?, is_negated };
@@ -138,24 +131,44 @@ fn statement(
 
     let conditions = members.get("Condition").map(|json| condition::parse_all(json, patterns)).transpose()?.unwrap_or_default();
 
+    let statement = Statement { sid, effect, actions, principals, resources, own_keys, conditions, since };
+    check_can_apply(&statement, bucket)?;
+    Ok(statement)
+}
+
+fn parse_principals(members: &Members, kind: PolicyKind, effect: Effect) -> Result<Selection<Principal>, String> {
+    let element = either(members, "Principal")?;
+    if kind != PolicyKind::Bucket {
+        if element.is_some() {
+            return Err(format!("a {kind} applies to its own credentials; remove Principal and NotPrincipal"));
+        }
+        return Ok(Selection { values: vec![Principal::Anyone], is_negated: false });
+    }
+    let (json, is_negated) = element.ok_or("Principal is missing; use \"*\" for everyone")?;
+    if is_negated && effect == Effect::Allow {
+        return Err("NotPrincipal can be used only with \"Effect\": \"Deny\"".into());
+    }
+    Ok(Selection { values: Principal::parse_all(json)?, is_negated })
+}
+
+/// A statement that can never apply is a mistake, and a dangerous one in a Deny. AWS rejects these too.
+fn check_can_apply(statement: &Statement, bucket: Option<&str>) -> Result<(), String> {
     // Release 0.2.0 accepted S3 Control's actions with any resource and condition, and such policies must stay valid.
-    let is_checked = actions::without_control(actions) != 0;
-    // A statement that can never apply is a mistake, and a dangerous one in a Deny. AWS rejects these too.
+    if actions::without_control(statement.actions) == 0 {
+        return Ok(());
+    }
+    let resources = &statement.resources;
+    let has_resource = |action: Action| resources.values.iter().any(|resource| resource.has_type(action.resource_type()));
     if let Some(bucket) = bucket
-        && is_checked
         && !resources.is_negated
-        && !actions::members(actions)
-            .any(|action| resources.values.iter().any(|resource| resource.has_type(action.resource_type())))
+        && !actions::members(statement.actions).any(has_resource)
     {
         return Err(format!(
             "Action does not apply to any resource in the statement; actions on objects need \"arn:aws:s3:::{bucket}/*\", and \
              actions on the bucket need \"arn:aws:s3:::{bucket}\""
         ));
     }
-    if is_checked {
-        conditions.iter().try_for_each(|condition| condition.check_applies_to(actions))?;
-    }
-    Ok(Statement { sid, effect, actions, principals, resources, own_keys, conditions, since })
+    statement.conditions.iter().try_for_each(|condition| condition.check_applies_to(statement.actions))
 }
 
 /// The value of `element` or of its `Not` form, and whether it is the latter.

@@ -112,26 +112,31 @@ impl Principal {
             Credentials::All => binding.is_some_and(|binding| binding.names_whole_tenant),
             Credentials::Key(_) | Credentials::Role(..) => is_denied_to_it || binding.is_some(),
         };
-        (is_account || takes_tenant_name && account.name() == Some(key.tenant_name))
-            && match credentials {
-                Credentials::All => key.user.is_none() || is_denied_to_it,
-                Credentials::Key(id) => match (key.user, user_name(id)) {
-                    (None, _) => id == key.access_key_id,
-                    (Some(user), name) if is_denied_to_it => {
-                        id == key.access_key_id || user.names.has_had(&user.name, name, denied_since(binding, name))
-                    }
-                    (Some(user), name) => {
-                        // An imported key can have its user's name as its ID, and must not inherit by that.
-                        let has_had_id = || user.name == *id || user.names.former().any(|former| former == id);
-                        (id == key.access_key_id && !has_had_id())
-                            || user.names.is_first_with(&user.name, name, binding.map_or(0, |binding| binding.tick))
-                    }
-                },
-                Credentials::Role(role, name) => {
-                    key.role() == Some(role) && name.as_ref().is_none_or(|name| key.session.is_some_and(|own| own.name == *name))
-                }
+        let is_tenant = takes_tenant_name && account.name() == Some(key.tenant_name);
+        if !is_account && !is_tenant {
+            return false;
+        }
+        match credentials {
+            Credentials::All => key.user.is_none() || is_denied_to_it,
+            Credentials::Key(id) => names_key_or_user(id, key, is_denied_to_it, binding),
+            Credentials::Role(role, name) => {
+                key.role() == Some(role) && name.as_ref().is_none_or(|name| key.session.is_some_and(|own| own.name == *name))
             }
+        }
     }
+}
+
+/// Whether `id`, the part of an ARN after `user/`, stands for this key or its user (A7).
+fn names_key_or_user(id: &str, key: &KeyFacts<'_>, is_denied_to_it: bool, binding: Option<&PolicyBinding>) -> bool {
+    let is_key_id = id == key.access_key_id;
+    let Some(user) = key.user else { return is_key_id };
+    let name = user_name(id);
+    if is_denied_to_it {
+        return is_key_id || user.names.has_had(&user.name, name, denied_since(binding, name));
+    }
+    // An imported key can have its user's name as its ID, and must not inherit by that.
+    let has_had_id = || user.name == id || user.names.former().any(|former| former == id);
+    (is_key_id && !has_had_id()) || user.names.is_first_with(&user.name, name, binding.map_or(0, |binding| binding.tick))
 }
 
 /// Removes the path from the part of an ARN after `user/`.

@@ -100,17 +100,19 @@ impl Statement {
         };
         let applies = self.own_keys.as_ref().is_some_and(|own| own.can_match)
             || actions::members(self.actions).any(|action| has_resource(action.resource_type()));
-        match (applies, actions::members(self.actions).next(), &self.own_keys) {
-            (true, ..) if self.conditions.iter().any(Condition::never_holds) => {
-                Some("its condition needs a key that no request to Cairn has, such as one for MFA or a VPC")
-            }
-            (true, ..) => None,
-            (false, None, None) => Some("Cairn checks none of its actions"),
-            (false, None, Some(_)) => Some("actions on a user's own keys need the resource arn:aws:iam::*:user/${aws:username}"),
-            (false, Some(_), _) => Some(
+        if applies {
+            let never_holds = self.conditions.iter().any(Condition::never_holds);
+            return never_holds.then_some("its condition needs a key that no request to Cairn has, such as one for MFA or a VPC");
+        }
+        if actions::members(self.actions).next().is_some() {
+            Some(
                 "none of its actions applies to its resources. Actions on objects need arn:aws:s3:::BUCKET/*, actions on a bucket \
                  need arn:aws:s3:::BUCKET, and s3:ListAllMyBuckets needs *. BUCKET must be a valid name",
-            ),
+            )
+        } else if self.own_keys.is_some() {
+            Some("actions on a user's own keys need the resource arn:aws:iam::*:user/${aws:username}")
+        } else {
+            Some("Cairn checks none of its actions")
         }
     }
 }
