@@ -125,29 +125,12 @@ impl EtcdConfig {
             vec![host.to_owned()]
         } else {
             default_port = port.as_deref().unwrap_or(default_port);
-            match (document.list("etcd3.hosts")?, document.text("etcd3.host")?) {
-                (hosts, _) if !hosts.is_empty() => hosts,
-                // With `host`, the key `port` takes precedence.
-                (_, Some(host)) if port.is_some() => vec![format!("[{}]", split_port(&host).0)],
-                (_, Some(host)) => vec![host],
-                _ => {
-                    return Err("etcd3.hosts is missing. List etcd's members there: the gate does not look up SRV records".into());
-                }
-            }
+            listed_hosts(document, port.is_some())?
         };
         if !["http", "https"].contains(&protocol.as_str()) {
             return Err("the protocol in etcd3 must be http or https".to_owned());
         }
-        let mut addresses = Vec::new();
-        for host in &hosts {
-            let (host, port) = split_port(host);
-            let port = if port.is_empty() { default_port } else { port };
-            let is_host = !host.is_empty() && !host.contains(['/', '@', ' ']);
-            match port.parse::<u16>() {
-                Ok(port) if is_host => addresses.push((host, port)),
-                _ => return Err("each host in etcd3 must have the form HOST or HOST:PORT".to_owned()),
-            }
-        }
+        let mut addresses = hosts.iter().map(|host| host_and_port(host, default_port)).collect::<Result<Vec<_>, _>>()?;
         // A lost member at the start of the list would delay each promotion by a timeout.
         let own = document.text("postgresql.connect_address")?.unwrap_or_default();
         addresses.sort_by_key(|(host, _)| *host != split_port(&own).0);
@@ -165,6 +148,28 @@ impl EtcdConfig {
             tls: (protocol == "https").then_some(tls),
             user: user.map(|(name, password)| EtcdUser { name, password }),
         })
+    }
+}
+
+/// The members in `etcd3.hosts`, or else the one in `etcd3.host`.
+fn listed_hosts(document: &Document, has_port_key: bool) -> Result<Vec<String>, String> {
+    let hosts = document.list("etcd3.hosts")?;
+    let single = document.text("etcd3.host")?;
+    if !hosts.is_empty() {
+        return Ok(hosts);
+    }
+    let single = single.ok_or("etcd3.hosts is missing. List etcd's members there: the gate does not look up SRV records")?;
+    // With `host`, the key `port` takes precedence.
+    Ok(vec![if has_port_key { format!("[{}]", split_port(&single).0) } else { single }])
+}
+
+fn host_and_port<'a>(authority: &'a str, default_port: &str) -> Result<(&'a str, u16), String> {
+    let (host, port) = split_port(authority);
+    let port = if port.is_empty() { default_port } else { port };
+    let is_host = !host.is_empty() && !host.contains(['/', '@', ' ']);
+    match port.parse::<u16>() {
+        Ok(port) if is_host => Ok((host, port)),
+        _ => Err("each host in etcd3 must have the form HOST or HOST:PORT".to_owned()),
     }
 }
 

@@ -75,24 +75,29 @@ fn ready_leader(cluster: &Cluster) -> Result<&str, String> {
     let members = cluster.members();
     let settings = cluster.json(CONFIG);
     let is_synchronous = is_on(&settings["synchronous_mode"]) || settings["synchronous_mode"] == "quorum";
-    Err(if cluster.entry(OFF_KEY).is_some() {
-        "an administrator has disabled the gate. `cairn promotion-gate enable` undoes that".to_owned()
-    } else if cluster.is_paused() {
-        "Patroni is paused".to_owned()
-    } else if members.len() != SERVERS {
-        format!("the gate needs three members, and Patroni has {}", members.len())
-    } else if let Some(name) = members.iter().find(|name| !is_on(&cluster.member(name)["tags"][TAG])) {
-        format!("{name} lacks the Patroni tag {TAG}")
-    } else if !is_synchronous || !is_on(&settings["synchronous_mode_strict"]) {
-        "Patroni's synchronous_mode or synchronous_mode_strict is off".to_owned()
-    } else if let Some(setting) = REMOVALS.iter().find(|setting| is_on(&settings["postgresql"][**setting])) {
-        format!("Patroni's {setting} is on")
-    } else if let Some(name) = members.iter().find(|name| is_on(&cluster.member(name)["tags"]["clonefrom"])) {
-        format!("{name} has the Patroni tag clonefrom, and the gate permits only copies of the primary")
-    } else {
-        cluster.check_size()?;
-        return cluster.leader().ok_or_else(|| "no member holds the leader lock".to_owned());
-    })
+    if cluster.entry(OFF_KEY).is_some() {
+        return Err("an administrator has disabled the gate. `cairn promotion-gate enable` undoes that".to_owned());
+    }
+    if cluster.is_paused() {
+        return Err("Patroni is paused".to_owned());
+    }
+    if members.len() != SERVERS {
+        return Err(format!("the gate needs three members, and Patroni has {}", members.len()));
+    }
+    if let Some(name) = members.iter().find(|name| !is_on(&cluster.member(name)["tags"][TAG])) {
+        return Err(format!("{name} lacks the Patroni tag {TAG}"));
+    }
+    if !is_synchronous || !is_on(&settings["synchronous_mode_strict"]) {
+        return Err("Patroni's synchronous_mode or synchronous_mode_strict is off".to_owned());
+    }
+    if let Some(setting) = REMOVALS.iter().find(|setting| is_on(&settings["postgresql"][**setting])) {
+        return Err(format!("Patroni's {setting} is on"));
+    }
+    if let Some(name) = members.iter().find(|name| is_on(&cluster.member(name)["tags"]["clonefrom"])) {
+        return Err(format!("{name} has the Patroni tag clonefrom, and the gate permits only copies of the primary"));
+    }
+    cluster.check_size()?;
+    cluster.leader().ok_or_else(|| "no member holds the leader lock".to_owned())
 }
 
 async fn create(member: &Member, cluster: &Cluster, leader: &str) -> Result<(), String> {

@@ -75,10 +75,11 @@ async fn take_turn(member: &Member, cluster: &Cluster, record: &Record<String>) 
     }
     let Some(own) = own else { return Ok(false) };
     let report = member.report(cluster, source).await?;
+    if !report.is_primary || !record.permits(report.system, source, report.timeline) {
+        return Ok(false);
+    }
     let turn = Change::Put { key: TURN_KEY.to_owned(), value: member.name.clone(), lease: own.lease.clone() };
-    Ok(report.is_primary
-        && record.permits(report.system, source, report.timeline)
-        && member.keys.transact(cluster, &[RECORD_KEY, TURN_KEY], &[turn]).await?)
+    member.keys.transact(cluster, &[RECORD_KEY, TURN_KEY], &[turn]).await
 }
 
 async fn readmit(

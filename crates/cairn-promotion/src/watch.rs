@@ -110,15 +110,15 @@ impl Watcher {
         };
         let decision = survey.decide(record, candidate);
         let (problem, waits_for) = match &decision {
-            Decision::Refuse(refusal) => Some(explain(refusal, candidate, record, &survey)),
-            Decision::Restart(name) => {
-                Some((format!("{name} must restart before its approval can be withdrawn"), vec![name.clone()]))
+            Decision::Refuse(refusal) => {
+                let (reason, servers) = explain(refusal, candidate, record, &survey);
+                (Some(reason), servers)
             }
-            _ => None,
-        }
-        .unzip();
+            Decision::Restart(name) => (Some(format!("{name} must restart before its approval can be withdrawn")), vec![name.clone()]),
+            _ => (None, Vec::new()),
+        };
         let is_primary = survey.report(candidate).is_some_and(|report| report.is_primary);
-        let is_current = self.publish(member, cluster, survey, problem, waits_for.unwrap_or_default()).await?;
+        let is_current = self.publish(member, cluster, survey, problem, waits_for).await?;
         if !is_current || !may_act(cluster) {
             return Ok(());
         }
@@ -182,10 +182,10 @@ fn is_settled(cluster: &Cluster, record: &Record<String>) -> bool {
     let Some(leader) = cluster.leader() else { return false };
     let status = cluster.member(leader);
     let system = cluster.entry("initialize").and_then(|entry| entry.value.parse().ok()).map(u64::cast_signed);
-    (status["role"] == "primary" || status["role"] == "master")
-        && system
-            .zip(status["timeline"].as_i64())
-            .is_some_and(|(system, timeline)| record.permits(system, &leader.into(), timeline))
+    let Some(system) = system else { return false };
+    let Some(timeline) = status["timeline"].as_i64() else { return false };
+    let is_primary = status["role"] == "primary" || status["role"] == "master";
+    is_primary && record.permits(system, &leader.into(), timeline)
 }
 
 /// The member that is closest to an approval. Among equals, an earlier proposal stands, so that the watchers agree.

@@ -16,11 +16,14 @@ const REWIND_OPTION: &str = "--source-server";
 const SOURCE_OPTIONS: [&str; 3] = [REWIND_OPTION, "--dbname", "-d"];
 
 pub fn run(config: &Path, program: &Path, arguments: &[OsString]) -> Result<(), String> {
-    if !matches!(arguments, [only] if HARMLESS.iter().any(|harmless| only == harmless)) {
+    let is_harmless = matches!(arguments, [only] if HARMLESS.iter().any(|harmless| only == harmless));
+    if !is_harmless {
         let checked = Member::load(config).and_then(|member| crate::block_on(check(&member, arguments)));
         checked.map_err(|reason| format!("the promotion gate refuses to run {}: {reason}", program.display()))?;
     }
-    Err(format!("cannot run {}: {}", program.display(), Command::new(program).args(arguments).exec()))
+    // This returns only if the program cannot replace the process.
+    let error = Command::new(program).args(arguments).exec();
+    Err(format!("cannot run {}: {error}", program.display()))
 }
 
 async fn check(member: &Member, arguments: &[OsString]) -> Result<(), String> {
