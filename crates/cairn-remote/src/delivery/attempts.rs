@@ -154,8 +154,10 @@ impl Attempts {
         let failing = self.failing.get_mut(key)?;
         failing.strikes += 1;
         failing.delay = BACKOFF.after(failing.delay);
-        let reached = strikes_max(&failing.stalled.error).filter(|most| failing.strikes >= *most);
-        Some(reached.map_or(Turn::Retry, |most| Turn::Final(failing.stalled.at, most)))
+        match strikes_max(&failing.stalled.error) {
+            Some(most) if failing.strikes >= most => Some(Turn::Final(failing.stalled.at, most)),
+            _ => Some(Turn::Retry),
+        }
     }
 
     /// The failures that evidence would count against.

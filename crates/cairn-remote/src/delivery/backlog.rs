@@ -105,26 +105,30 @@ impl Worker {
         Ok(page.entries.len() as u64)
     }
 
-    /// Counts the queue, and drops at most one page. Returns whether it dropped any.
+    /// Counts the changes after the sequence number `head_end`.
     ///
     /// `pages` holds the first and last sequence number of each full page that was counted, so that each change is read once. A
     /// page that was partly delivered no longer counts, so the count is never too high.
+    async fn count_after(&self, head_end: u64, pages: &mut VecDeque<RangeInclusive<u64>>) -> RemoteResult<u64> {
+        pages.retain(|page| *page.start() > head_end);
+        loop {
+            let after = pages.back().map_or(head_end, |page| *page.end());
+            let changes = self.store.changes(self.queue, after, PAGE).await?.changes;
+            let Some(last_of_full_page) = changes.get(PAGE as usize - 1) else {
+                return Ok(pages.len() as u64 * u64::from(PAGE) + changes.len() as u64);
+            };
+            pages.push_back(changes[0].sequence..=last_of_full_page.sequence);
+        }
+    }
+
+    /// Counts the queue, and drops at most one page. Returns whether it dropped any. `pages` is as for [`Self::count_after`].
     async fn apply_limit(&self, pages: &mut VecDeque<RangeInclusive<u64>>, error: &Mutex<Option<String>>) -> RemoteResult<bool> {
         let head = self.store.changes(self.queue, 0, PAGE).await?;
         let oldest = head.oldest();
         let Some(queue) = head.queue else { return Ok(false) };
         let mut length = head.changes.len() as u64;
         if let Some(last) = head.changes.get(PAGE as usize - 1) {
-            pages.retain(|page| *page.start() > last.sequence);
-            let last_page_length = loop {
-                let after = pages.back().map_or(last.sequence, |page| *page.end());
-                let changes = self.store.changes(self.queue, after, PAGE).await?.changes;
-                match (changes.first(), changes.get(PAGE as usize - 1)) {
-                    (Some(first), Some(last)) => pages.push_back(first.sequence..=last.sequence),
-                    _ => break changes.len() as u64,
-                }
-            };
-            length += pages.len() as u64 * u64::from(PAGE) + last_page_length;
+            length += self.count_after(last.sequence, pages).await?;
         }
         // A remote that does not exist will receive nothing.
         let limit =

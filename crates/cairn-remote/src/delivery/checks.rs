@@ -88,23 +88,35 @@ impl Checks {
                 differences += verified.differences;
                 age = age.max(since_last);
             }
-            let late = checks.verify_every.and_then(|every| since_last.checked_sub(dated.map_or(0, |_| every)));
+            // `None` unless a verification is due. Without a dated one, it is due at once.
+            let late = match checks.verify_every {
+                Some(every) if dated.is_some() => since_last.checked_sub(every),
+                Some(_) => Some(since_last),
+                None => None,
+            };
             overdue = overdue.max(late.unwrap_or(0));
-            for (task, is_due) in
-                [(Task::Sample, checks.sample.is_some()), (Task::Verify, late.is_some() && !queue.state.needs_comparison())]
-            {
-                if is_due && !self.not_before.contains_key(&(id, task)) {
-                    self.not_before.insert((id, task), Instant::now() + REMOTE_INTERVAL);
-                    let worker = Worker { queue: id, ..template.clone() };
-                    let permits = self.verifications.clone();
-                    self.tasks.start((id, task), move || run(worker.clone(), queue.bucket, task, permits.clone()));
-                }
+            if checks.sample.is_some() {
+                self.start_unless_recent(template, id, queue.bucket, Task::Sample);
+            }
+            if late.is_some() && !queue.state.needs_comparison() {
+                self.start_unless_recent(template, id, queue.bucket, Task::Verify);
             }
         }
         for (gauge, value) in GAUGES.into_iter().zip([set_aside, rejected, differences, age, overdue, locks_unknown]) {
             self.context.set(gauge, value);
         }
         Ok(())
+    }
+
+    /// Starts a task of a queue, at most once in [`REMOTE_INTERVAL`].
+    fn start_unless_recent(&mut self, template: &Worker, queue: u64, bucket: BucketId, task: Task) {
+        if self.not_before.contains_key(&(queue, task)) {
+            return;
+        }
+        self.not_before.insert((queue, task), Instant::now() + REMOTE_INTERVAL);
+        let worker = Worker { queue, ..template.clone() };
+        let permits = self.verifications.clone();
+        self.tasks.start((queue, task), move || run(worker.clone(), bucket, task, permits.clone()));
     }
 }
 

@@ -82,6 +82,7 @@ impl Remotes {
         let ids: Vec<_> = page.entries.iter().map(|(id, _)| *id).collect();
         let buckets: Vec<_> = page.entries.iter().map(|(_, queue)| queue.bucket).collect();
         let (firsts, buckets) = futures::try_join!(store.queue_heads(&ids, 1), store.buckets_by_id(&buckets))?;
+        // Only a queue that has changes needs its whole first page. Those pages are read in batches, in the order of the loop.
         let waiting: Vec<_> = firsts.iter().filter(|(_, first)| !first.changes.is_empty()).map(|(id, _)| *id).collect();
         let mut batches = waiting.chunks(HEADS_AT_ONCE).peekable();
         let mut heads = BTreeMap::new();
@@ -198,7 +199,8 @@ impl Remotes {
         let mut discarded = Vec::new();
         for (id, queue) in self.queues_where(|queue| queue.remote == remote && queue.is_closed).await? {
             let head = self.store(queue.bucket.database())?.changes(id, 0, PAGE).await?.changes.len() as u64;
-            let count = if head < PAGE.into() { head } else { head.max(queue.state.backlog) } + queue.state.checks.set_aside;
+            let waiting = if head < PAGE.into() { head } else { head.max(queue.state.backlog) };
+            let count = waiting + queue.state.checks.set_aside;
             self.update_queue(queue.bucket, id, QueueUpdate::Abandon).await?;
             if count > 0 {
                 let noun = if count == 1 { "event" } else { "events" };

@@ -152,7 +152,10 @@ impl<'a> Notifier<'a> {
             }
             sent += batch.len();
         }
-        if let Some(cause) = error.as_ref().filter(|error| sent == 0 && turn.rejects(changes[0].sequence, error)) {
+        if sent == 0
+            && let Some(cause) = &error
+            && turn.rejects(changes[0].sequence, cause)
+        {
             error = self.worker.reject(self.queue.bucket, changes[0].clone(), cause).await.err();
         }
         outcomes(group, sent, error.as_ref())
@@ -212,7 +215,8 @@ fn object(change: &Change, sequencer: &str, version_id: Option<VersionId>) -> Va
     let key = percent::encode(change.record.key.as_str(), true).replace("%20", "+");
     let mut object = json!({ "key": key, "sequencer": sequencer });
     if let Some(etag) = change.record.etag {
-        (object["size"], object["eTag"]) = (change.record.length.into(), etag.to_string().into());
+        object["size"] = change.record.length.into();
+        object["eTag"] = etag.to_string().into();
     }
     if let Some(id) = version_id {
         object["versionId"] = id.to_string().into();

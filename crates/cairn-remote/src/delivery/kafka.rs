@@ -127,25 +127,29 @@ impl Kafka {
     /// Appends the events to a partition, which the caller chose among `count`.
     pub async fn send(&self, partition: usize, count: usize, events: &[Notification]) -> RemoteResult<()> {
         let leaders = self.leaders().await?;
-        let cause: Failure = match leaders.get(partition) {
-            Some(Some(leader)) if leaders.len() == count => {
-                match self.request(leader, self.batch(partition, events), |response| response.throttle_time_ms).await {
-                    Ok(response) => {
-                        match response.responses.first().and_then(|topic| topic.partition_responses.first()).map(|one| one.error)
-                        {
-                            Some(None) => return Ok(()),
-                            Some(Some(error)) => format!("the leader of partition {partition} answered {error:?}").into(),
-                            None => "the response lacks the partition".into(),
-                        }
-                    }
-                    Err(cause) => cause,
-                }
-            }
-            Some(None) if leaders.len() == count => format!("partition {partition} has no leader").into(),
-            _ => "the number of the topic's partitions has changed".into(),
-        };
+        let Err(cause) = self.produce(&leaders, partition, count, events).await else { return Ok(()) };
         *self.leaders.lock().await = None;
         Err(self.failed(&cause))
+    }
+
+    async fn produce(
+        &self,
+        leaders: &[Option<String>],
+        partition: usize,
+        count: usize,
+        events: &[Notification],
+    ) -> Result<(), Failure> {
+        if leaders.len() != count || partition >= count {
+            return Err("the number of the topic's partitions has changed".into());
+        }
+        let Some(leader) = &leaders[partition] else { return Err(format!("partition {partition} has no leader").into()) };
+        let response = self.request(leader, self.batch(partition, events), |response| response.throttle_time_ms).await?;
+        let of_partition = response.responses.first().and_then(|topic| topic.partition_responses.first());
+        let of_partition = of_partition.ok_or("the response lacks the partition")?;
+        match of_partition.error {
+            Some(error) => Err(format!("the leader of partition {partition} answered {error:?}").into()),
+            None => Ok(()),
+        }
     }
 
     fn batch(&self, partition: usize, events: &[Notification]) -> ProduceRequest {
