@@ -13,12 +13,18 @@ pub fn cell(text: &str) -> String {
     format!("\"{guard}{}\"", text.replace('"', "\"\""))
 }
 
+/// Whether a spreadsheet would read this lowercase text as something else than text.
 fn is_converted(text: &str) -> bool {
-    let is_in_a_value = |word: &str| {
-        ["", "e", "t", "z", "am", "pm"].contains(&word) || (word.len() >= 3 && MONTHS.iter().any(|month| month.starts_with(word)))
-    };
-    let is_value = text.contains(|c: char| c.is_ascii_digit()) && text.split(|c: char| !c.is_alphabetic()).all(is_in_a_value);
-    !text.starts_with(char::is_alphanumeric) || is_value || ["true", "false"].contains(&text)
+    let may_be_formula = !text.starts_with(char::is_alphanumeric);
+    let has_digit = text.contains(|c: char| c.is_ascii_digit());
+    let may_be_number_or_date = has_digit && text.split(|c: char| !c.is_alphabetic()).all(occurs_in_number_or_date);
+    may_be_formula || may_be_number_or_date || ["true", "false"].contains(&text)
+}
+
+/// Whether these letters can be an exponent, a month, or a part of a time. The empty word lies between two digits.
+fn occurs_in_number_or_date(word: &str) -> bool {
+    let is_month = word.len() >= 3 && MONTHS.iter().any(|month| month.starts_with(word));
+    is_month || ["", "e", "t", "z", "am", "pm"].contains(&word)
 }
 
 /// Joins the cells of a line.

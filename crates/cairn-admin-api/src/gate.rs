@@ -60,20 +60,21 @@ impl PromotionGate {
     #[must_use]
     pub fn wait(&self, database: Option<usize>) -> Option<String> {
         let option = database.map(|number| format!(" --database {number}")).unwrap_or_default();
-        let text = match (&self.blocked, self.waits_for.join(" or ")) {
-            (Some(reason), servers) => {
-                let wait = if servers.is_empty() { servers } else { format!(" The store waits for {servers}.") };
-                format!(
-                    "No PostgreSQL server can be approved as the primary: {reason}.{wait} If a server is lost for good, \
-                     `cairn admin catalog promote{option}` shows the choices."
-                )
-            }
-            (None, _) if self.excluded.is_empty() => return None,
-            (None, _) => format!(
+        let text = if let Some(reason) = &self.blocked {
+            let servers = self.waits_for.join(" or ");
+            let wait = if servers.is_empty() { String::new() } else { format!(" The store waits for {servers}.") };
+            format!(
+                "No PostgreSQL server can be approved as the primary: {reason}.{wait} If a server is lost for good, \
+                 `cairn admin catalog promote{option}` shows the choices."
+            )
+        } else if self.excluded.is_empty() {
+            return None;
+        } else {
+            format!(
                 "A server was promoted without proof, so Cairn must copy the primary to {}. Start them with their \
                  cluster manager, as in step 4 of docs/operations/failover.md#promote-a-server.",
                 self.excluded.join(" and ")
-            ),
+            )
         };
         Some(printable(&text))
     }

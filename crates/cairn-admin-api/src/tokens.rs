@@ -37,8 +37,7 @@ pub fn parse(text: &str) -> Result<Vec<Token>, String> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let comment = line.match_indices('#').map(|(at, _)| &line[..at]).find(|start| start.ends_with(char::is_whitespace));
-        let line = comment.map_or(line, str::trim_end);
+        let line = without_comment(line);
         if tokens.len() == TOKENS_MAX {
             return Err(wrong(&format!("there are more than {TOKENS_MAX} tokens")));
         }
@@ -62,6 +61,17 @@ pub fn parse(text: &str) -> Result<Vec<Token>, String> {
         return Err(format!("there is no token; {HOW_TO_MAKE}"));
     }
     Ok(tokens)
+}
+
+/// Removes the comment from the end of a line. It starts at the first `#` after white space.
+fn without_comment(line: &str) -> &str {
+    for (index, _) in line.match_indices('#') {
+        let before = &line[..index];
+        if before.ends_with(char::is_whitespace) {
+            return before.trim_end();
+        }
+    }
+    line
 }
 
 /// The tenant that the token with this name is confined to. `None` for a store administrator's.

@@ -65,7 +65,9 @@ impl UsageSummary {
         if total_bytes > self.largest.as_ref().map_or(0, |largest| largest.total_bytes) {
             self.largest = Some(fill());
         }
-        self.nearly_full.extend((quota_percent >= NEARLY_FULL).then(fill));
+        if quota_percent >= NEARLY_FULL {
+            self.nearly_full.push(fill());
+        }
     }
 
     /// Adds buckets whose usage is unknown.
