@@ -212,45 +212,56 @@ fn store_with_rows(status: &StoreStatus, row: impl Fn(&Zone) -> Vec<String>) -> 
     if let Some(coding) = &status.erasure_coding {
         let _ = writeln!(text, "{}", crate::commands::storage_class::protection(coding));
     }
-    for zone in &status.zones {
-        for notice in &zone.notices {
-            let _ = writeln!(text, "{}: {notice}.", zone.name);
-        }
-        for slow in slow_disks(zone) {
-            let _ = writeln!(text, "{}: {slow}", zone.name);
-        }
-        for progress in &zone.drains {
-            let state = match describe_outage(&status.unavailable_databases) {
-                None => drain(progress),
-                Some(outage) => format!("Whether {} is drained is unknown, because {outage}. Keep it running.", progress.server),
-            };
-            let _ = writeln!(text, "{}: {state}", zone.name);
-        }
-    }
-    for Zone { name, path, kept_aside, .. } in &status.zones {
-        let (diverged, retired): (Vec<&str>, Vec<&str>) =
-            kept_aside.iter().map(String::as_str).partition(|directory| directory.starts_with("diverged-"));
-        if !retired.is_empty() {
-            let _ = writeln!(
-                text,
-                "{name}: data from before the rebuild is kept in {} under {path}. It may hold last copies: do not delete \
-                 it. Cairn does so when no chunk is lost or lacks a copy.",
-                retired.join(", ")
-            );
-        }
-        if !diverged.is_empty() {
-            let _ = writeln!(
-                text,
-                "{name}: another history of the store is kept in {} under {path}. `cairn admin zone export DIR` lists its \
-                 objects. Delete it when `zone wait` succeeds and you do not need that history.",
-                diverged.join(", ")
-            );
-        }
-    }
+    text.extend(status.zones.iter().map(|zone| zone_findings(zone, status)));
+    text.extend(status.zones.iter().map(kept_directories));
     if let Some(notice) = catalog_time_notice(status) {
         let _ = writeln!(text, "{notice}");
     }
     text + &next::steps(status)
+}
+
+/// A line for each of a zone's notices, slow disks and drains.
+fn zone_findings(zone: &Zone, status: &StoreStatus) -> String {
+    let mut text = String::new();
+    for notice in &zone.notices {
+        let _ = writeln!(text, "{}: {notice}.", zone.name);
+    }
+    for slow in slow_disks(zone) {
+        let _ = writeln!(text, "{}: {slow}", zone.name);
+    }
+    for progress in &zone.drains {
+        let state = match describe_outage(&status.unavailable_databases) {
+            None => drain(progress),
+            Some(outage) => format!("Whether {} is drained is unknown, because {outage}. Keep it running.", progress.server),
+        };
+        let _ = writeln!(text, "{}: {state}", zone.name);
+    }
+    text
+}
+
+/// Describes the directories in which a zone keeps the data of earlier incarnations.
+fn kept_directories(zone: &Zone) -> String {
+    let Zone { name, path, kept_aside, .. } = zone;
+    let mut text = String::new();
+    let (diverged, retired): (Vec<&str>, Vec<&str>) =
+        kept_aside.iter().map(String::as_str).partition(|directory| directory.starts_with("diverged-"));
+    if !retired.is_empty() {
+        let _ = writeln!(
+            text,
+            "{name}: data from before the rebuild is kept in {} under {path}. It may hold last copies: do not delete \
+             it. Cairn does so when no chunk is lost or lacks a copy.",
+            retired.join(", ")
+        );
+    }
+    if !diverged.is_empty() {
+        let _ = writeln!(
+            text,
+            "{name}: another history of the store is kept in {} under {path}. `cairn admin zone export DIR` lists its \
+             objects. Delete it when `zone wait` succeeds and you do not need that history.",
+            diverged.join(", ")
+        );
+    }
+    text
 }
 
 /// Describes each slow disk of a zone, with the next step.
@@ -293,22 +304,7 @@ fn zone(zone: &Zone) -> Vec<String> {
     }
     let (state, message) = match &zone.phase {
         _ if zone.is_read_only => ("read-only", format!("its disk refuses writes ({})", zone.path)),
-        ZonePhase::Voting | ZonePhase::Serving => {
-            let name = zone.name.clone();
-            let incarnation = format!("incarnation {}", zone.incarnation);
-            let state = match zone.phase {
-                _ if zone.rebuild.is_some() => "rebuilding",
-                ZonePhase::Voting => "voting",
-                _ => "serving",
-            }
-            .to_owned();
-            if let Some(chunks) = &zone.chunks {
-                return vec![name, state, incarnation, self::chunks(*chunks, zone), zone.path.clone()];
-            }
-            let reason = zone.chunks_reason.as_deref().unwrap_or("no reason given");
-            let message = format!("chunk store unavailable: {reason} ({})", zone.path);
-            return vec![name, state, incarnation, message];
-        }
+        ZonePhase::Voting | ZonePhase::Serving => return online_zone(zone),
         ZonePhase::Opening => ("opening", zone.path.clone()),
         ZonePhase::CatchingUp { at, of } => {
             let behind = count(of.saturating_sub(*at), "batch", "batches");
@@ -323,6 +319,22 @@ fn zone(zone: &Zone) -> Vec<String> {
         ZonePhase::Unproven { reason } => ("unverified", format!("{reason} ({})", zone.path)),
     };
     vec![zone.name.clone(), state.to_owned(), message]
+}
+
+fn online_zone(zone: &Zone) -> Vec<String> {
+    let state = if zone.rebuild.is_some() {
+        "rebuilding"
+    } else if zone.phase == ZonePhase::Voting {
+        "voting"
+    } else {
+        "serving"
+    };
+    let incarnation = format!("incarnation {}", zone.incarnation);
+    let Some(held) = zone.chunks else {
+        let reason = zone.chunks_reason.as_deref().unwrap_or("no reason given");
+        return row([&zone.name, state, &incarnation, &format!("chunk store unavailable: {reason} ({})", zone.path)]);
+    };
+    row([&zone.name, state, &incarnation, &chunks(held, zone), &zone.path])
 }
 
 fn chunks(chunks: Chunks, zone: &Zone) -> String {

@@ -113,16 +113,7 @@ pub async fn run(client: &Client, output: Output, options: AuditOptions) -> Clie
     let mut audit =
         if options.show { client.call(endpoints::GetAudit()).await? } else { start(client, output, &options).await? };
     if !options.show && !options.no_wait {
-        output.remark("Reading all data. The audit continues after Ctrl-C; `cairn admin data-audit status` shows its progress.");
-        let size = store_size(client).await;
-        let mut display = Progress::new(output);
-        while is_running(audit.state) || !audit.unavailable_databases.is_empty() {
-            let size = if audit.state == AuditState::Copies && audit.bucket.is_none() { size } else { None };
-            display.show(&progress(&audit), size.and_then(|size| percent(audit.chunks, size.count)));
-            tokio::time::sleep(POLL_INTERVAL).await;
-            audit = client.call(endpoints::GetAudit()).await?;
-            check_scope(&audit, &options)?;
-        }
+        audit = follow(client, output, &options, audit).await?;
     }
     output.result(&audit, || text(&audit))?;
     let message = match audit.state {
@@ -151,6 +142,25 @@ async fn start(client: &Client, output: Output, options: &AuditOptions) -> Clien
         }
         response => response,
     }
+}
+
+/// Shows the progress until the audit has ended in every catalog database, and returns its result.
+async fn follow(client: &Client, output: Output, options: &AuditOptions, mut audit: Audit) -> ClientResult<Audit> {
+    output.remark("Reading all data. The audit continues after Ctrl-C; `cairn admin data-audit status` shows its progress.");
+    let size = store_size(client).await;
+    let mut display = Progress::new(output);
+    while is_running(audit.state) || !audit.unavailable_databases.is_empty() {
+        let reads_whole_store = audit.state == AuditState::Copies && audit.bucket.is_none();
+        let percent_done = match size {
+            Some(size) if reads_whole_store => percent(audit.chunks, size.count),
+            _ => None,
+        };
+        display.show(&progress(&audit), percent_done);
+        tokio::time::sleep(POLL_INTERVAL).await;
+        audit = client.call(endpoints::GetAudit()).await?;
+        check_scope(&audit, options)?;
+    }
+    Ok(audit)
 }
 
 /// Fails if another administrator's audit covers other data than these options ask for.
@@ -192,12 +202,16 @@ fn is_running(state: AuditState) -> bool {
 
 /// One line of progress.
 fn progress(audit: &Audit) -> String {
+    if audit.paused {
+        return "It waits until you run `cairn admin job resume audit`.".to_owned();
+    }
+    if !audit.unavailable_databases.is_empty() {
+        return format!("It waits for {}.", name_databases(&audit.unavailable_databases));
+    }
     let read: u64 = audit.zones.iter().map(|zone| zone.good_bytes).sum();
     let versions = count(audit.objects.versions, "object", "objects");
     let compared = audit.contents.map_or(0, |contents| contents.verified + contents.wrong + contents.unchecked.total());
     match audit.state {
-        _ if audit.paused => "It waits until you run `cairn admin job resume audit`.".to_owned(),
-        _ if !audit.unavailable_databases.is_empty() => format!("It waits for {}.", name_databases(&audit.unavailable_databases)),
         AuditState::Objects => format!("Checking objects: {versions} so far."),
         AuditState::Copies => {
             format!("Reading copies: {} read, {} so far.", bytes(read), count(audit.chunks, "chunk", "chunks"))
@@ -229,14 +243,13 @@ fn zone(zone: &AuditedZone, is_uncounted: bool) -> Vec<String> {
     ])
 }
 
-/// The verdict, the totals, a row per zone, and the findings.
-pub fn text(audit: &Audit) -> String {
-    let outage = describe_outage(&audit.unavailable_databases);
-    let mut text = match audit.state {
-        _ if outage.is_some() => {
-            format!("The result is unknown, because {}. These figures cover only the others.\n", outage.unwrap_or_default())
-        }
-        AuditState::Done if audit.whole && audit.contents.is_some_and(|contents| contents.unchecked.total() == 0) => {
+fn verdict(audit: &Audit) -> String {
+    if let Some(outage) = describe_outage(&audit.unavailable_databases) {
+        return format!("The result is unknown, because {outage}. These figures cover only the others.\n");
+    }
+    let has_compared_all = audit.contents.is_some_and(|contents| contents.unchecked.total() == 0);
+    match audit.state {
+        AuditState::Done if audit.whole && has_compared_all => {
             "Healthy: all objects are complete, and every chunk is intact in all three zones.\n".to_owned()
         }
         AuditState::Done if is_intact(audit) => "No problem was found in what the audit has checked.\n".to_owned(),
@@ -246,7 +259,12 @@ pub fn text(audit: &Audit) -> String {
             format!("The audit failed: {}.\n", audit.reason.as_deref().unwrap_or("no reason given"))
         }
         _ => format!("The audit is running. {} These results are provisional.\n", progress(audit)),
-    };
+    }
+}
+
+/// The verdict, the totals, a row per zone, and the findings.
+pub fn text(audit: &Audit) -> String {
+    let mut text = verdict(audit);
     if audit.bucket.is_some() {
         let _ = writeln!(text, "This audit covers {}, and says nothing about the rest of the store.", scope(audit));
     }

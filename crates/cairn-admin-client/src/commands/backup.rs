@@ -52,17 +52,8 @@ pub async fn run(client: &Client, output: Output, command: BackupCommand) -> Cli
         BackupCommand::Create { directory, hold, take_over, existing } => {
             let path = std::path::absolute(&directory).unwrap_or(directory);
             let directory = path.to_str().ok_or_else(|| Failure::invalid("the path is not valid UTF-8"))?.to_owned();
-            let request = NewBackup { directory: directory.clone(), hold_seconds: hold.map(|hold| hold.as_secs()), take_over };
-            let started = match client.call(endpoints::StartBackup(request)).await {
-                Err(failure) if existing.is_ignored && failure.code == FailureCode::Exists => {
-                    let running = client.call(endpoints::GetBackup()).await?;
-                    if running.directory != directory {
-                        return Err(failure);
-                    }
-                    running
-                }
-                outcome => outcome?,
-            };
+            let request = NewBackup { directory, hold_seconds: hold.map(|hold| hold.as_secs()), take_over };
+            let started = start(client, request, existing).await?;
             follow(client, output, started).await?
         }
         BackupCommand::Status => client.call(endpoints::GetBackup()).await?,
@@ -76,22 +67,39 @@ pub async fn run(client: &Client, output: Output, command: BackupCommand) -> Cli
             return output.result(&backup, || text.to_owned()).map(|()| ExitCode::SUCCESS);
         }
     };
-    let Backup { directory, problem, contents, .. } = &backup;
+    report(output, &backup)
+}
+
+/// Starts a backup. With `--ignore-existing`, it returns a backup that is already running to the same directory.
+async fn start(client: &Client, request: NewBackup, existing: Existing) -> ClientResult<Backup> {
+    let directory = request.directory.clone();
+    match client.call(endpoints::StartBackup(request)).await {
+        Err(failure) if existing.is_ignored && failure.code == FailureCode::Exists => {
+            let running = client.call(endpoints::GetBackup()).await?;
+            if running.directory == directory { Ok(running) } else { Err(failure) }
+        }
+        outcome => outcome,
+    }
+}
+
+/// Prints the state of a backup, and returns the exit status for it.
+fn report(output: Output, backup: &Backup) -> ClientResult<ExitCode> {
+    let Backup { directory, problem, contents, .. } = backup;
     if let Some(problem) = problem {
         return Err(Failure::new(FailureCode::Other, format!("The backup failed: {problem}.")));
     }
-    let lacking = match &contents {
+    let lacking = match contents {
         Some(contents) if backup.state == BackupState::Partial => contents.lacking_objects,
         _ => 0,
     };
-    output.result(&backup, || match contents {
+    output.result(backup, || match contents {
         Some(contents) if backup.state != BackupState::Running => {
             let outcome = if lacking == 0 { "complete" } else { "PARTIAL" };
             let details =
                 describe(contents) + &describe_lacking(contents, &backup.lacking) + &describe_preserved(&backup.preserved);
-            format!("The backup in {directory} is {outcome}. {}\n{details}", copied(&backup))
+            format!("The backup in {directory} is {outcome}. {}\n{details}", copied(backup))
         }
-        _ => format!("A backup to {directory} is running. {}\n", copied(&backup)),
+        _ => format!("A backup to {directory} is running. {}\n", copied(backup)),
     })?;
     Ok(exit_status(lacking))
 }
@@ -111,21 +119,20 @@ async fn follow(client: &Client, output: Output, mut backup: Backup) -> ClientRe
         progress.show(&message, percent(backup.bytes_copied + backup.bytes_reused, total));
         tokio::time::sleep(pause).await;
         pause = POLL_INTERVAL.min(pause * 2);
-        let reason = match client.call(endpoints::GetBackup()).await {
-            Ok(now) if now.id == backup.id => {
-                backup = now;
-                continue;
-            }
-            Ok(_) => "another backup has started".to_owned(),
-            Err(failure) => failure.message,
+        backup = match client.call(endpoints::GetBackup()).await {
+            Ok(latest) if latest.id == backup.id => latest,
+            Ok(_) => return Err(outcome_unknown(&backup, "another backup has started")),
+            Err(failure) => return Err(outcome_unknown(&backup, &failure.message)),
         };
-        let directory = cairn_config::command::quoted(&backup.directory);
-        let message = format!(
-            "The backup may be incomplete; `cairn backup verify {directory}` shows what the directory holds. Cause: {reason}"
-        );
-        return Err(Failure::new(FailureCode::OutcomeUnknown, message));
     }
     Ok(backup)
+}
+
+fn outcome_unknown(backup: &Backup, reason: &str) -> Failure {
+    let directory = cairn_config::command::quoted(&backup.directory);
+    let message =
+        format!("The backup may be incomplete; `cairn backup verify {directory}` shows what the directory holds. Cause: {reason}");
+    Failure::new(FailureCode::OutcomeUnknown, message)
 }
 
 fn copied(backup: &Backup) -> String {

@@ -121,20 +121,24 @@ async fn fetch(client: &Client, arguments: &BucketArguments, found: &Bucket, fac
 }
 
 async fn documents(client: &Client, bucket: &BucketArguments, facts: &mut Facts) -> BTreeMap<String, Option<String>> {
-    let mut all = BTreeMap::new();
+    let mut texts = BTreeMap::new();
+    let mut labels = Vec::new();
     for kind in DOCUMENTS {
-        let found = document(client, bucket, kind).await.map(|found| found.document);
+        let fetched = document(client, bucket, kind).await.map(|response| response.document);
         if kind == "lifecycle" {
-            facts.fetched("Lifecycle rules", found.clone(), |text| Rules::of(text.as_deref()).describe());
+            facts.fetched("Lifecycle rules", fetched.clone(), |text| Rules::of(text.as_deref()).describe());
         }
-        // A document that cannot be read is listed without its text.
-        if let Some(text) = found.transpose() {
-            all.insert(kind.to_owned(), text.ok());
-        }
+        let (text, label) = match fetched {
+            Ok(None) => continue,
+            Ok(Some(text)) => (Some(text), kind.to_owned()),
+            Err(_) => (None, format!("{kind} (unknown)")),
+        };
+        texts.insert(kind.to_owned(), text);
+        labels.push(label);
     }
-    let kinds = all.iter().map(|(kind, text)| Some(if text.is_some() { kind.clone() } else { format!("{kind} (unknown)") }));
-    facts.add("Documents", limits::summary(kinds) + if all.is_empty() { "" } else { "; --document KIND prints one" });
-    all
+    let hint = if texts.is_empty() { "" } else { "; --document KIND prints one" };
+    facts.add("Documents", limits::summary(labels.into_iter().map(Some)) + hint);
+    texts
 }
 
 pub async fn document(client: &Client, bucket: &BucketArguments, kind: &str) -> ClientResult<BucketConfigDocument> {

@@ -184,10 +184,14 @@ fn text_of(status: &CatalogStatus, number: Option<usize>) -> String {
     if let Some(reason) = &status.standby_reads_disabled {
         let _ = writeln!(text, "Standby reads and early failover are disabled: {reason}.");
     }
+    text + &review_text(status, number)
+}
+
+/// Whether the catalog needs a review or a takeover of its zones, and the command for that.
+fn review_text(status: &CatalogStatus, number: Option<usize>) -> String {
     let database = number.map_or_else(String::new, |number| format!(" --database {number}"));
     if status.zones_differ {
-        let _ = write!(
-            text,
+        return format!(
             "ATTENTION: a SeaweedFS cluster does not match this catalog, so no chunk is deleted. `cairn admin zone status` \
              shows which.\n\
              If one zone was restored or cloned, Cairn repairs it as soon as no other store writes to it.\n\
@@ -195,14 +199,13 @@ fn text_of(status: &CatalogStatus, number: Option<usize>) -> String {
              If it was restored and replaces the original, stop the original's gateways, and take over the clusters:\n\
              \n  cairn admin catalog restored{database}\n"
         );
-        return text;
     }
     if !status.may_lack {
-        text.push_str("The catalog needs no review.\n");
-        return text;
+        return "The catalog needs no review.\n".to_owned();
     }
     let timeline = status.unattested.map_or_else(String::new, |timeline| format!(" --timeline {timeline}"));
-    let (cause, check) = if status.servers.is_empty() && status.primary.is_none() {
+    let is_embedded = status.servers.is_empty() && status.primary.is_none();
+    let (cause, check) = if is_embedded {
         (
             "the store was copied, moved or restored",
             "Check that its settings are current (docs/operations/backup-and-restore.md#confirm-a-copy).",
@@ -214,16 +217,14 @@ fn text_of(status: &CatalogStatus, number: Option<usize>) -> String {
              (docs/operations/clustered-backup.md#3-review-what-was-lost).",
         )
     };
-    let _ = write!(
-        text,
+    format!(
         "ATTENTION: {cause}.\n\
          Garbage collection, lifecycle rules, the trash, terminations and replication wait. Disk usage may grow.\n\
          {check}\n\
          If this is the store to keep, confirm it:\n\
          \n  cairn admin catalog reviewed {}{timeline}{database}\n",
         status.generation
-    );
-    text
+    )
 }
 
 #[cfg(test)]

@@ -389,13 +389,19 @@ async fn change_group(
     for user in leaving.iter().chain(joining) {
         client.call(endpoints::GetEntity(USER.path.to_owned(), user.clone(), tenant.clone())).await?;
     }
-    let none = EntityChange::default;
-    let mut steps = super::Steps::default();
-    let leaving = leaving.iter().map(|user| (USER, user.as_str(), EntityChange { leave: vec![name.to_owned()], ..none() }));
-    let joining = joining.iter().map(|user| (USER, user.as_str(), EntityChange { join: vec![name.to_owned()], ..none() }));
-    let policies = if policies == none() { None } else { Some((GROUP, name, policies)) };
+    let mut requested = Vec::new();
+    for user in leaving {
+        requested.push((USER, user.as_str(), EntityChange { leave: vec![name.to_owned()], ..EntityChange::default() }));
+    }
+    if policies != EntityChange::default() {
+        requested.push((GROUP, name, policies));
+    }
+    for user in joining {
+        requested.push((USER, user.as_str(), EntityChange { join: vec![name.to_owned()], ..EntityChange::default() }));
+    }
+
     let mut changes: Vec<(Kind, &str, EntityChange)> = Vec::new();
-    for (kind, name, change) in leaving.chain(policies).chain(joining) {
+    for (kind, name, change) in requested {
         // A user who is named twice can leave only once.
         let is_repeated = changes.iter().any(|(_, other, earlier)| other.eq_ignore_ascii_case(name) && *earlier == change);
         if is_repeated {
@@ -405,6 +411,8 @@ async fn change_group(
         client.check(request).await?;
         changes.push((kind, name, change));
     }
+
+    let mut steps = super::Steps::default();
     for (Kind { path, noun }, name, change) in changes {
         let request = endpoints::ChangeEntity(path.to_owned(), name.to_owned(), tenant.clone(), change);
         steps.record(&format!("the {noun} {name}"), client.call(request).await)?;
@@ -455,18 +463,21 @@ pub async fn policy(client: &Client, output: Output, arguments: InOneTenant<Poli
 async fn send(client: &Client, output: Output, tenant: Option<String>, kind: Kind, request: Request) -> ClientResult<()> {
     let path = kind.path.to_owned();
     let noun = kind.noun;
-    let (entity, is_shown) = match request {
+    match request {
         Request::List => {
             let all = client.list(endpoints::ListEntities(path, BucketFilter::of(tenant))).await?;
-            return output.list(all, |all| table(kind, all));
+            output.list(all, |all| table(kind, all))
         }
         Request::Delete(name, with_keys) => {
             let removal = EntityRemoval { tenant, with_keys: with_keys.then(|| "true".to_owned()) };
             let done = client.call(endpoints::DeleteEntity(path, name.clone(), removal)).await?;
             let keys = if with_keys { ", and revoked its keys" } else { "" };
-            return output.result(&done, || format!("Deleted the {noun} {name}{keys}.\n"));
+            output.result(&done, || format!("Deleted the {noun} {name}{keys}.\n"))
         }
-        Request::Show(name) => (client.call(endpoints::GetEntity(path, name, InTenant { tenant })).await?, true),
+        Request::Show(name) => {
+            let entity = client.call(endpoints::GetEntity(path, name, InTenant { tenant })).await?;
+            output.result(&entity, || details(kind, &entity))
+        }
         Request::ShowInline { name, policy } => {
             let entity = client.call(endpoints::GetEntity(path, name, InTenant { tenant })).await?;
             let Some(inline) = entity.documents.iter().find(|inline| inline.name.eq_ignore_ascii_case(&policy)) else {
@@ -474,7 +485,7 @@ async fn send(client: &Client, output: Output, tenant: Option<String>, kind: Kin
                     format!("the {noun} has no inline policy {policy:?}; see `cairn admin {noun} show {}`", entity.name);
                 return Err(Failure::new(FailureCode::NotFound, message));
             };
-            return output.document(inline, inline.text.as_deref());
+            output.document(inline, inline.text.as_deref())
         }
         Request::Create(creation) => {
             let tenant = InTenant { tenant };
@@ -482,13 +493,13 @@ async fn send(client: &Client, output: Output, tenant: Option<String>, kind: Kin
             let Some(entity) = creation.existing.accept(client.call(request).await)? else {
                 return reuse(client, output, tenant, kind, creation).await;
             };
-            return output.result(&entity, || format!("Created the {noun} {}.\n{}", entity.name, sentence(kind, &entity)));
+            output.result(&entity, || format!("Created the {noun} {}.\n{}", entity.name, sentence(kind, &entity)))
         }
         Request::Change(name, change) => {
-            (client.call(endpoints::ChangeEntity(path, name, InTenant { tenant }, change)).await?, false)
+            let entity = client.call(endpoints::ChangeEntity(path, name, InTenant { tenant }, change)).await?;
+            output.result(&entity, || sentence(kind, &entity))
         }
-    };
-    output.result(&entity, || if is_shown { details(kind, &entity) } else { sentence(kind, &entity) })
+    }
 }
 
 /// An existing one gets no group and no policy, because an administrator may have taken them away.

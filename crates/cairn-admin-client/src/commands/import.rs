@@ -225,101 +225,137 @@ where
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: ImportCommand) -> ClientResult<()> {
-    let mut failures = Failures::default();
-    let mut done = Vec::<Import>::new();
-    let buckets = |imports: &[Import]| count(imports.len() as u64, "bucket", "buckets");
-    let text = match command {
-        ImportCommand::Users(arguments) => return import_users::run(client, output, arguments).await,
-        ImportCommand::Accept(arguments) => return findings::accept(client, output, arguments).await,
-        ImportCommand::CheckPolicies => return findings::check_policies(client, output).await,
+    match command {
+        ImportCommand::Users(arguments) => import_users::run(client, output, arguments).await,
+        ImportCommand::Accept(arguments) => findings::accept(client, output, arguments).await,
+        ImportCommand::CheckPolicies => findings::check_policies(client, output).await,
         ImportCommand::Plan { selection, check_all } | ImportCommand::Start { selection, dry_run: true, check_all, .. } => {
-            return plan(client, output, &selection, check_all).await;
+            plan(client, output, &selection, check_all).await
         }
-        ImportCommand::Switch { selection, force } => return switch(client, output, &selection, force).await,
-        ImportCommand::Wait { selection, timeout } => return wait(client, output, &selection, timeout.limit).await,
+        ImportCommand::Switch { selection, force } => switch(client, output, &selection, force).await,
+        ImportCommand::Wait { selection, timeout } => wait(client, output, &selection, timeout.limit).await,
         ImportCommand::Status { source, tenant, all_keys } => {
-            let selection = Selection { source: source.unwrap_or_default(), tenant };
-            let known = selection.known_imports(client).await?;
-            if !known.unavailable_databases.is_empty() {
-                return partial_status(client, output, known, all_keys).await;
-            }
-            let imports = if selection.source.is_empty() { known.items } else { selection.at_least_one(known.items)? };
-            let mut report = read_report(client, imports, all_keys).await?;
-            if report.source_can_be_turned_off {
-                findings::cover_remotes(client, &selection, &mut report).await;
-            }
-            return output.result(&report, || report.text());
+            status(client, output, &Selection { source: source.unwrap_or_default(), tenant }, all_keys).await
         }
         ImportCommand::Start { selection, bandwidth, ignore_etags, existing, .. } => {
-            // In the admin API, 0 removes the limit.
-            let bytes_per_second = bandwidth.map(|limit| limit.0.unwrap_or(0));
-            let known = selection.known_imports(client).await?;
-            // Without a tenant, an earlier import decides where a bucket goes.
-            let running = if selection.tenant.is_some() { known.items } else { known.complete()? };
-            let mut kept = Vec::new();
-            for bucket in selection.buckets(client).await? {
-                let earlier = running.iter().find(|import| import.bucket == bucket && import.phase != ImportPhase::Cancelled);
-                if existing.is_ignored
-                    && let Some(import) = earlier
-                {
-                    let mut found = Found::new("import of", &bucket);
-                    found.limit("--bandwidth", bandwidth, import.bytes_per_second, cairn_config::value::format_size);
-                    found.warn(output, &format!("import start {}/{bucket}", import.remote));
-                    kept.push(import.clone());
-                    continue;
-                }
-                // A repeated command must not make a second copy in the default tenant.
-                let tenant = running.iter().find(|import| import.bucket == bucket).map(|import| import.tenant.clone());
-                let remote = selection.parts().0.to_owned();
-                let tenant = selection.tenant.clone().or(tenant);
-                let request = NewImport { remote, bucket: bucket.clone(), tenant, bytes_per_second, ignore_etags };
-                done.extend(failures.keep(&bucket, client.call(endpoints::StartImport(request)).await));
-            }
-            let notes = report::notes(&done) + &report::warnings(&tenant::refusals(client, &done).await);
-            let started = match kept.as_slice() {
-                [] => buckets(&done),
-                _ => format!("{}, beside {} with an earlier import", buckets(&done), buckets(&kept)),
-            };
-            done.extend(kept);
-            format!("{notes}Importing {started}. Next: cairn admin import wait {}\n", selection.source)
+            start(client, output, &selection, bandwidth, ignore_etags, existing).await
         }
-        ImportCommand::Confirm { selection } => {
-            for import in selection.imports(client).await? {
-                done.extend(failures.keep(&import.bucket, client.call(endpoints::ConfirmImportSource(import.id)).await));
-            }
-            format!("Confirmed the source of {}. Next: cairn admin import wait {}\n", buckets(&done), selection.source)
-        }
-        ImportCommand::Stop { selection, force, purge } => {
-            for import in selection.imports(client).await? {
-                let request = endpoints::CancelImport(import.id, CancelImport { force, purge });
-                done.extend(failures.keep(&import.bucket, client.call(request).await));
-            }
-            let mut progress = Progress::new(output);
-            let is_deleted = |import: &Import| import.phase == ImportPhase::Cancelled && !import.blocked;
-            while let Some(import) = selection.known_imports(client).await?.items.into_iter().find(is_deleted) {
-                progress.show(&format!("Deleting the copy of {}. {}", import.bucket, import.error.unwrap_or_default()), None);
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-            let line = |import: &Import| match import.phase {
-                _ if import.trashed => {
-                    let undo = format!("`cairn admin trash restore {}`", import.bucket);
-                    let undo = cairn_config::command::complete_for(&import.tenant, &undo);
-                    format!(
-                        "Cancelled the import of {}, and moved the copy to the trash. {undo} brings it back.\n{}",
-                        import.bucket,
-                        report::notes([import])
-                    )
-                }
-                ImportPhase::Cancelled => format!("Cancelled the import of {}, and deleted the copy.\n", import.bucket),
-                _ => format!("Ended the import of {}. The bucket stays.\n", import.bucket),
-            };
-            done.iter().map(|import| line(import) + &report::kept_bucket(import)).collect()
-        }
-    };
+        ImportCommand::Confirm { selection } => confirm(client, output, &selection).await,
+        ImportCommand::Stop { selection, force, purge } => stop(client, output, &selection, CancelImport { force, purge }).await,
+    }
+}
+
+fn count_buckets(imports: &[Import]) -> String {
+    count(imports.len() as u64, "bucket", "buckets")
+}
+
+/// Prints the result for the imports that succeeded, if any, and then fails for the others.
+fn finish(output: Output, done: Vec<Import>, text: String, failures: Failures) -> ClientResult<()> {
     if !done.is_empty() {
         output.list(done, |_| text)?;
     }
     failures.into_result()
+}
+
+async fn start(
+    client: &Client,
+    output: Output,
+    selection: &Selection,
+    bandwidth: Option<OrNone<u64>>,
+    ignore_etags: bool,
+    existing: Existing,
+) -> ClientResult<()> {
+    // In the admin API, 0 removes the limit.
+    let bytes_per_second = bandwidth.map(|limit| limit.0.unwrap_or(0));
+    let known = selection.known_imports(client).await?;
+    // Without a tenant, an earlier import decides where a bucket goes.
+    let running = if selection.tenant.is_some() { known.items } else { known.complete()? };
+    let mut failures = Failures::default();
+    let mut done = Vec::<Import>::new();
+    let mut kept = Vec::new();
+    for bucket in selection.buckets(client).await? {
+        let earlier = running.iter().find(|import| import.bucket == bucket && import.phase != ImportPhase::Cancelled);
+        if existing.is_ignored
+            && let Some(import) = earlier
+        {
+            let mut found = Found::new("import of", &bucket);
+            found.limit("--bandwidth", bandwidth, import.bytes_per_second, cairn_config::value::format_size);
+            found.warn(output, &format!("import start {}/{bucket}", import.remote));
+            kept.push(import.clone());
+            continue;
+        }
+        // A repeated command must not make a second copy in the default tenant.
+        let earlier_tenant = running.iter().find(|import| import.bucket == bucket).map(|import| import.tenant.clone());
+        let tenant = selection.tenant.clone().or(earlier_tenant);
+        let remote = selection.parts().0.to_owned();
+        let request = NewImport { remote, bucket: bucket.clone(), tenant, bytes_per_second, ignore_etags };
+        done.extend(failures.keep(&bucket, client.call(endpoints::StartImport(request)).await));
+    }
+    let notes = report::notes(&done) + &report::warnings(&tenant::refusals(client, &done).await);
+    let started = match kept.as_slice() {
+        [] => count_buckets(&done),
+        _ => format!("{}, beside {} with an earlier import", count_buckets(&done), count_buckets(&kept)),
+    };
+    done.extend(kept);
+    let text = format!("{notes}Importing {started}. Next: cairn admin import wait {}\n", selection.source);
+    finish(output, done, text, failures)
+}
+
+async fn confirm(client: &Client, output: Output, selection: &Selection) -> ClientResult<()> {
+    let mut failures = Failures::default();
+    let mut done = Vec::<Import>::new();
+    for import in selection.imports(client).await? {
+        done.extend(failures.keep(&import.bucket, client.call(endpoints::ConfirmImportSource(import.id)).await));
+    }
+    let text = format!("Confirmed the source of {}. Next: cairn admin import wait {}\n", count_buckets(&done), selection.source);
+    finish(output, done, text, failures)
+}
+
+async fn stop(client: &Client, output: Output, selection: &Selection, options: CancelImport) -> ClientResult<()> {
+    let mut failures = Failures::default();
+    let mut done = Vec::<Import>::new();
+    for import in selection.imports(client).await? {
+        let request = endpoints::CancelImport(import.id, options);
+        done.extend(failures.keep(&import.bucket, client.call(request).await));
+    }
+    let mut progress = Progress::new(output);
+    let is_being_deleted = |import: &Import| import.phase == ImportPhase::Cancelled && !import.blocked;
+    while let Some(import) = selection.known_imports(client).await?.items.into_iter().find(is_being_deleted) {
+        progress.show(&format!("Deleting the copy of {}. {}", import.bucket, import.error.unwrap_or_default()), None);
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    drop(progress);
+    let text = done.iter().map(|import| describe_stopped(import) + &report::kept_bucket(import)).collect();
+    finish(output, done, text, failures)
+}
+
+fn describe_stopped(import: &Import) -> String {
+    if import.trashed {
+        let undo = format!("`cairn admin trash restore {}`", import.bucket);
+        let undo = cairn_config::command::complete_for(&import.tenant, &undo);
+        format!(
+            "Cancelled the import of {}, and moved the copy to the trash. {undo} brings it back.\n{}",
+            import.bucket,
+            report::notes([import])
+        )
+    } else if import.phase == ImportPhase::Cancelled {
+        format!("Cancelled the import of {}, and deleted the copy.\n", import.bucket)
+    } else {
+        format!("Ended the import of {}. The bucket stays.\n", import.bucket)
+    }
+}
+
+async fn status(client: &Client, output: Output, selection: &Selection, all_keys: bool) -> ClientResult<()> {
+    let known = selection.known_imports(client).await?;
+    if !known.unavailable_databases.is_empty() {
+        return partial_status(client, output, known, all_keys).await;
+    }
+    let imports = if selection.source.is_empty() { known.items } else { selection.at_least_one(known.items)? };
+    let mut report = read_report(client, imports, all_keys).await?;
+    if report.source_can_be_turned_off {
+        findings::cover_remotes(client, selection, &mut report).await;
+    }
+    output.result(&report, || report.text())
 }
 
 /// The status while a catalog database is unavailable. Its imports may still need any source.
@@ -364,7 +400,7 @@ async fn switch(client: &Client, output: Output, selection: &Selection, force: b
     };
     text += &report::warnings(&tenant::refusals(client, &done).await);
     let only = if done.len() < imports.len() { format!("only {} of ", done.len()) } else { String::new() };
-    let buckets = count(imports.len() as u64, "bucket", "buckets");
+    let buckets = count_buckets(&imports);
     output.list(done, |_| format!("{text}Switched {only}{buckets}. Point their clients at Cairn now.\n{next}\n"))?;
     failures.into_result()
 }
@@ -374,23 +410,12 @@ async fn plan(client: &Client, output: Output, selection: &Selection, checks_all
     let mut buckets = Vec::new();
     let mut progress = Progress::new(output);
     for bucket in selection.buckets(client).await? {
-        let mut total = Planned { bucket: bucket.clone(), plan: ImportPlan::default() };
-        loop {
-            let after = total.plan.next.take();
-            let check = Some((checks_all || after.is_none()).to_string());
-            let query = PlanPage { bucket: bucket.clone(), tenant: selection.tenant.clone(), after, check };
-            let page = client.call(endpoints::PlanImport(selection.parts().0.to_owned(), query)).await;
-            let Some(page) = failures.keep(&bucket, page) else { break };
-            total.add(page);
-            if total.plan.next.is_none() {
-                if let Some(problem) = &total.plan.problem {
-                    failures.0.push(Failure::new(FailureCode::InUse, format!("{bucket}: {problem}")));
-                }
-                buckets.push(total);
-                break;
-            }
-            progress.show(&format!("Counting {bucket}: {}.", count(total.plan.versions, "version", "versions")), None);
+        let planned = plan_bucket(client, selection, &bucket, checks_all, &mut progress).await;
+        let Some(planned) = failures.keep(&bucket, planned) else { continue };
+        if let Some(problem) = &planned.plan.problem {
+            failures.0.push(Failure::new(FailureCode::InUse, format!("{bucket}: {problem}")));
         }
+        buckets.push(planned);
     }
     drop(progress);
     if !buckets.is_empty() {
@@ -405,26 +430,53 @@ async fn plan(client: &Client, output: Output, selection: &Selection, checks_all
     failures.into_result()
 }
 
+/// Adds up the pages of one bucket's plan. The gateway checks the versions of the first page, or with `checks_all` of each.
+async fn plan_bucket(
+    client: &Client,
+    selection: &Selection,
+    bucket: &str,
+    checks_all: bool,
+    progress: &mut Progress,
+) -> ClientResult<Planned> {
+    let mut total = Planned { bucket: bucket.to_owned(), plan: ImportPlan::default() };
+    loop {
+        let after = total.plan.next.take();
+        let check = Some((checks_all || after.is_none()).to_string());
+        let query = PlanPage { bucket: bucket.to_owned(), tenant: selection.tenant.clone(), after, check };
+        let page = client.call(endpoints::PlanImport(selection.parts().0.to_owned(), query)).await?;
+        total.add(page);
+        if total.plan.next.is_none() {
+            return Ok(total);
+        }
+        progress.show(&format!("Counting {bucket}: {}.", count(total.plan.versions, "version", "versions")), None);
+    }
+}
+
+/// Requests a pass of each of these imports, and keeps only those whose request has failed.
+async fn request_passes(client: &Client, unrequested: &mut Vec<Import>) -> ClientResult<()> {
+    let responses = send_all(client, unrequested.as_slice(), endpoints::RequestImportPass).await;
+    let mut failures = Failures::default();
+    for (import, response) in std::mem::take(unrequested).into_iter().zip(responses) {
+        let has_failed = failures.keep(&import.bucket, response).is_none();
+        if has_failed {
+            unrequested.push(import);
+        }
+    }
+    // The error has the code of the first failure. One that a retry cannot fix goes first, so that it ends the command.
+    failures.0.sort_by_key(|failure| failure.code == FailureCode::Unavailable);
+    failures.into_result()
+}
+
 async fn wait(client: &Client, output: Output, selection: &Selection, timeout: Option<Duration>) -> ClientResult<()> {
     let until = timeout.map(|timeout| Instant::now() + timeout);
     let mut progress = Progress::new(output);
-    let mut unasked = selection.imports(client).await?;
+    let mut unrequested = selection.imports(client).await?;
     let imports = loop {
-        let polled = async {
-            let responses = send_all(client, &unasked, endpoints::RequestImportPass).await;
-            let mut failures = Failures::default();
-            for (import, response) in std::mem::take(&mut unasked).into_iter().zip(responses) {
-                let has_failed = failures.keep(&import.bucket, response).is_none();
-                if has_failed {
-                    unasked.push(import);
-                }
-            }
-            // A failure that a retry cannot fix ends the command.
-            failures.0.sort_by_key(|failure| failure.code == FailureCode::Unavailable);
-            failures.into_result()?;
-            selection.imports(client).await
+        let polled = match request_passes(client, &mut unrequested).await {
+            Ok(()) => selection.imports(client).await,
+            Err(failure) => Err(failure),
         };
-        match polled.await {
+        match polled {
             Ok(imports) if imports.iter().all(|import| import.up_to_date || import.blocked) => break imports,
             Ok(imports) => report::show(&mut progress, &imports),
             // The import survives a restart of the gateway and an outage of the source, and so does this command.

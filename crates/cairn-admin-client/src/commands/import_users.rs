@@ -109,22 +109,42 @@ fn unpack(bytes: &[u8]) -> Result<BTreeMap<String, Secret>, String> {
     Ok(files)
 }
 
-fn render(report: &IdentityImport) -> String {
-    // Names come from the file, and could hold terminal escape sequences.
-    let shown = |name: &str| name.escape_debug().to_string();
-    let either = |done, planned| if report.dry_run { planned } else { done };
-    let label = |outcome| match outcome {
-        Created => either("created", "to create"),
-        Unchanged => "unchanged",
-        Conflict => "in conflict",
-        Skipped => "skipped",
-        Updated => either("updated", "to update"),
-        Removed => either("removed", "to remove"),
+/// Names come from the file, and could hold terminal escape sequences.
+fn shown(name: &str) -> String {
+    name.escape_debug().to_string()
+}
+
+fn label(report: &IdentityImport, outcome: IdentityOutcome) -> &'static str {
+    let (done, planned) = match outcome {
+        Created => ("created", "to create"),
+        Updated => ("updated", "to update"),
+        Removed => ("removed", "to remove"),
+        Unchanged => return "unchanged",
+        Conflict => return "in conflict",
+        Skipped => return "skipped",
     };
+    if report.dry_run { planned } else { done }
+}
+
+/// Counts each outcome. Those that only a sync has are left out unless they occur.
+fn counts(report: &IdentityImport, outcomes: &[IdentityOutcome]) -> String {
+    let mut parts = Vec::new();
+    for outcome in [Created, Unchanged, Conflict, Skipped, Updated, Removed] {
+        let count = outcomes.iter().filter(|other| **other == outcome).count();
+        if count > 0 || !matches!(outcome, Updated | Removed) {
+            parts.push(format!("{count} {}", label(report, outcome)));
+        }
+    }
+    parts.join(", ")
+}
+
+fn render(report: &IdentityImport) -> String {
     let mut text = table_of(&report.entities, "", ["KIND", "NAME", "OUTCOME"], |entity| {
-        row([&entity.kind, &shown(&entity.name), label(entity.outcome)])
+        row([&entity.kind, &shown(&entity.name), label(report, entity.outcome)])
     });
-    text += if text.is_empty() { "" } else { "\n" };
+    if !text.is_empty() {
+        text.push('\n');
+    }
     text += &table_of(&report.identities, "The file has no users.\n", ["USER", "ACCESS KEY ID", "OUTCOME"], |identity| {
         let remark = match identity.outcome {
             Created | Unchanged | Updated if identity.disabled => ", disabled",
@@ -132,30 +152,21 @@ fn render(report: &IdentityImport) -> String {
             _ => "",
         };
         let id = shown(identity.access_key_id.as_deref().unwrap_or("-"));
-        row([&shown(&identity.user), &id, &format!("{}{remark}", label(identity.outcome))])
+        row([&shown(&identity.user), &id, &format!("{}{remark}", label(report, identity.outcome))])
     });
     let of_entities = report.entities.iter().map(|entity| (format!("{} {}", entity.kind, entity.name), &entity.notes));
     let of_keys = report.identities.iter().map(|key| (key.access_key_id.clone().unwrap_or_else(|| key.user.clone()), &key.notes));
     for (name, notes) in of_entities.chain(of_keys).filter(|(_, notes)| !notes.is_empty()) {
         let _ = writeln!(text, "\n{}:\n  {}", shown(&name), notes.join("\n  "));
     }
-    let counts = |outcomes: Vec<IdentityOutcome>| {
-        let mut parts = Vec::new();
-        for outcome in [Created, Unchanged, Conflict, Skipped, Updated, Removed] {
-            let count = outcomes.iter().filter(|other| **other == outcome).count();
-            if count > 0 || !matches!(outcome, Updated | Removed) {
-                parts.push(format!("{count} {}", label(outcome)));
-            }
-        }
-        parts.join(", ")
-    };
     text.push('\n');
     if let Some(source) = &report.source {
-        let entities = counts(report.entities.iter().map(|entity| entity.outcome).collect());
-        let _ = writeln!(text, "Users, groups and policies of the source {source}: {entities}.");
+        let outcomes: Vec<_> = report.entities.iter().map(|entity| entity.outcome).collect();
+        let _ = writeln!(text, "Users, groups and policies of the source {source}: {}.", counts(report, &outcomes));
     }
-    let keys = counts(report.identities.iter().map(|identity| identity.outcome).collect());
-    let _ = writeln!(text, "Tenant {}: {keys}.{}", report.tenant, either("", " This was a dry run; nothing was changed."));
+    let outcomes: Vec<_> = report.identities.iter().map(|identity| identity.outcome).collect();
+    let dry_run = if report.dry_run { " This was a dry run; nothing was changed." } else { "" };
+    let _ = writeln!(text, "Tenant {}: {}.{dry_run}", report.tenant, counts(report, &outcomes));
     text
 }
 

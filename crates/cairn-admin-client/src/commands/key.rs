@@ -285,31 +285,10 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
             if let Some((id, overlap)) = rotation.requested() {
                 return rotation::run(client, output, &id, overlap, options).await;
             }
-            let existing = options.existing;
-            let request = options.key(root, None)?;
-            let Some(made) = existing.accept(client.call(endpoints::CreateKey(request.clone())).await)? else {
-                let key = find_existing(client, request).await?;
-                // A script can append standard output to a file of credentials.
-                output.remark(&format!("{} It already exists, so its secret is not shown.", render::key_sentence(&key)));
-                return output.verbatim(&key, String::new);
-            };
-            output.remark(&format!("{} Its secret is shown only this once:", render::key_sentence(&made.key)));
-            output.result(&made, || render::credentials(&made))
+            create(client, output, options, root).await
         }
         KeyCommand::Import { options, access_key_id, secret_access_key } => {
-            let KeyOptions { permissions, own_buckets, user, manage_users, .. } = &options;
-            if permissions.buckets.is_empty() && user.is_none() && !(permissions.whole_tenant || *own_buckets || *manage_users) {
-                output.remark("Warning: without --bucket or --user, the key gets every bucket. Say so with --whole-tenant.");
-            }
-            let secret_access_key = secret_access_key.read(io::stdin())?;
-            let credentials = Credentials { access_key_id, secret_access_key };
-            let existing = options.existing;
-            let request = options.key(false, Some(credentials))?;
-            let Some(made) = existing.accept(client.call(endpoints::CreateKey(request.clone())).await)? else {
-                let key = find_existing(client, request).await?;
-                return Found::new("key", &key.access_key_id).print(output, &key);
-            };
-            output.result(&made, || format!("Imported. {}\n", render::key_sentence(&made.key)))
+            import(client, output, options, access_key_id, secret_access_key).await
         }
         KeyCommand::List { tenant, account, bucket, user } => {
             let filter = KeyFilter { tenant, account, bucket, user, ..KeyFilter::default() };
@@ -323,23 +302,67 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
         }
         KeyCommand::Disable(key) => set_state(client, output, key, false).await,
         KeyCommand::Enable(key) => set_state(client, output, key, true).await,
-        KeyCommand::Delete(key) => {
-            let owner = key.owner();
-            let access_key_id = key.id;
-            // A caller who may not list these keys may not revoke them either.
-            let of_root = KeyFilter { account: Some(ROOT.to_owned()), ..KeyFilter::default() };
-            let keys = client.list(endpoints::ListKeys(of_root)).await.unwrap_or_default();
-            let key = keys.iter().find(|key| key.access_key_id == access_key_id && key.description == ROOT);
-            // No start registers a replaced key again. The gateway reports it only while it works.
-            let is_replaced = key.is_some()
-                && client.call(endpoints::GetRootKeys()).await.is_ok_and(|found| found.replaced.contains(&access_key_id));
-            let done = client.call(endpoints::RevokeKey(access_key_id.clone(), owner)).await?;
-            if !is_replaced && let Some(key) = key {
-                warn_if_registered_at_start(output, key);
-            }
-            output.result(&done, || format!("Revoked the key {access_key_id}.\n"))
-        }
+        KeyCommand::Delete(key) => revoke(client, output, key).await,
     }
+}
+
+async fn create(client: &Client, output: Output, options: KeyOptions, root: bool) -> ClientResult<()> {
+    let existing = options.existing;
+    let request = options.key(root, None)?;
+    let Some(made) = existing.accept(client.call(endpoints::CreateKey(request.clone())).await)? else {
+        let key = find_existing(client, request).await?;
+        // A script can append standard output to a file of credentials.
+        output.remark(&format!("{} It already exists, so its secret is not shown.", render::key_sentence(&key)));
+        return output.verbatim(&key, String::new);
+    };
+    output.remark(&format!("{} Its secret is shown only this once:", render::key_sentence(&made.key)));
+    output.result(&made, || render::credentials(&made))
+}
+
+async fn import(
+    client: &Client,
+    output: Output,
+    options: KeyOptions,
+    access_key_id: String,
+    secret_access_key: SecretArgument,
+) -> ClientResult<()> {
+    let KeyOptions { permissions, own_buckets, user, manage_users, .. } = &options;
+    let has_named_access =
+        !permissions.buckets.is_empty() || permissions.whole_tenant || *own_buckets || *manage_users || user.is_some();
+    if !has_named_access {
+        output.remark("Warning: without --bucket or --user, the key gets every bucket. Say so with --whole-tenant.");
+    }
+    let secret_access_key = secret_access_key.read(io::stdin())?;
+    let credentials = Credentials { access_key_id, secret_access_key };
+    let existing = options.existing;
+    let request = options.key(false, Some(credentials))?;
+    let Some(made) = existing.accept(client.call(endpoints::CreateKey(request.clone())).await)? else {
+        let key = find_existing(client, request).await?;
+        return Found::new("key", &key.access_key_id).print(output, &key);
+    };
+    output.result(&made, || format!("Imported. {}\n", render::key_sentence(&made.key)))
+}
+
+async fn revoke(client: &Client, output: Output, key: KeyArguments) -> ClientResult<()> {
+    let owner = key.owner();
+    let access_key_id = key.id;
+    let root_key = find_current_root_key(client, &access_key_id).await;
+    let done = client.call(endpoints::RevokeKey(access_key_id.clone(), owner)).await?;
+    if let Some(root_key) = &root_key {
+        warn_if_registered_at_start(output, root_key);
+    }
+    output.result(&done, || format!("Revoked the key {access_key_id}.\n"))
+}
+
+/// Returns the key with this ID, if a gateway may have registered it at its start and no other has replaced it.
+async fn find_current_root_key(client: &Client, access_key_id: &str) -> Option<Key> {
+    // A caller who may not list these keys may not revoke them either.
+    let of_root = KeyFilter { account: Some(ROOT.to_owned()), ..KeyFilter::default() };
+    let keys = client.list(endpoints::ListKeys(of_root)).await.ok()?;
+    let key = keys.into_iter().find(|key| key.access_key_id == access_key_id && key.description == ROOT)?;
+    // No start registers a replaced key again. The gateway reports it only while it works.
+    let root_keys = client.call(endpoints::GetRootKeys()).await.unwrap_or_default();
+    if root_keys.replaced.contains(&key.access_key_id) { None } else { Some(key) }
 }
 
 /// Returns the key that the gateway has compared with a request.

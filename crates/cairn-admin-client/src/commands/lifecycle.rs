@@ -3,7 +3,7 @@
 mod now;
 pub(crate) mod rules;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use cairn_admin_api::{
     BucketConfigDocument, ExpireNow, Failure, LifecycleCounts, LifecyclePreview, LifecycleStatus, Page, PreviewLifecycle,
@@ -138,41 +138,80 @@ async fn set(client: &Client, output: Output, arguments: SetArguments) -> Client
         };
         return now::run(client, output, &bucket, request).await;
     }
-    let before = || bucket_show::document(client, &bucket, "lifecycle");
-    let mut replaced = None;
-    let mut revision = None;
-    let document = if let Some(OrNone(file)) = &file {
-        file.as_deref().map(read_document).transpose()?
-    } else {
-        let current = before().await?;
-        revision = Some(current.revision());
-        let mut rules = Rules::of(current.document.as_deref());
-        let old = rules.clone();
-        for (expiry, named) in ages {
-            if let Some(Age::Days(OrNone(days))) = named {
-                rules.set(expiry, prefix.as_deref().unwrap_or_default(), days)?;
-            }
-        }
-        replaced = old.replaced_in(&rules);
-        rules.document()
-    };
-    let changed = |label: &str, document: Option<&str>| {
-        Facts::default().optional("Replaces", replaced.as_ref()).add(label, Rules::of(document).describe()).text()
-    };
-    if confirmation.apply {
-        let kind = if file.is_none() && document.is_some() { "lifecycle-rules" } else { "lifecycle" };
-        let set = set_document_if(client, revision.as_ref(), &bucket, kind, document).await?;
-        let label = if set.warnings.is_empty() { "Rules in effect" } else { "Stored rules" };
-        return output.verbatim(&set, || changed(label, set.document.as_deref()) + &warned(&set.warnings));
+    match file {
+        Some(OrNone(file)) => replace_rules(client, output, &bucket, file.as_deref(), confirmation).await,
+        None => edit_rules(client, output, &bucket, ages, prefix.as_deref().unwrap_or_default(), confirmation).await,
     }
-    let rules = match file {
-        Some(_) => listed("Rules to be replaced", before().await?.document.as_deref()),
-        None => changed("Preview of the rules", document.as_deref()),
-    };
-    let total = if document.is_some() { examine(client, output, &bucket, document).await? } else { LifecyclePreview::default() };
+}
+
+/// Replaces all rules by those of a file, or without one deletes them.
+async fn replace_rules(
+    client: &Client,
+    output: Output,
+    bucket: &BucketArguments,
+    file: Option<&Path>,
+    confirmation: Confirmation,
+) -> ClientResult<()> {
+    let document = file.map(read_document).transpose()?;
+    if confirmation.apply {
+        let stored = set_document_if(client, None, bucket, "lifecycle", document).await?;
+        return print_stored(output, &stored, None);
+    }
+    let current = bucket_show::document(client, bucket, "lifecycle").await?;
+    let heading = listed("Rules to be replaced", current.document.as_deref());
+    print_preview(client, output, bucket, &heading, document).await
+}
+
+/// Sets the ages of one prefix, and keeps the other rules. It fails as outdated if the rules change meanwhile.
+async fn edit_rules(
+    client: &Client,
+    output: Output,
+    bucket: &BucketArguments,
+    ages: [(Expiry, Option<Age>); 3],
+    prefix: &str,
+    confirmation: Confirmation,
+) -> ClientResult<()> {
+    let current = bucket_show::document(client, bucket, "lifecycle").await?;
+    let old = Rules::of(current.document.as_deref());
+    let mut edited = old.clone();
+    for (expiry, named) in ages {
+        if let Some(Age::Days(OrNone(days))) = named {
+            edited.set(expiry, prefix, days)?;
+        }
+    }
+    let replaced = old.replaced_in(&edited);
+    let document = edited.document();
+    if confirmation.apply {
+        // `lifecycle-rules` keeps the minimum size of transitions.
+        let kind = if document.is_some() { "lifecycle-rules" } else { "lifecycle" };
+        let stored = set_document_if(client, Some(&current.revision()), bucket, kind, document).await?;
+        return print_stored(output, &stored, replaced.as_deref());
+    }
+    let heading = describe_change(replaced.as_deref(), "Preview of the rules", document.as_deref());
+    print_preview(client, output, bucket, &heading, document).await
+}
+
+fn describe_change(replaced: Option<&str>, label: &str, document: Option<&str>) -> String {
+    Facts::default().optional("Replaces", replaced).add(label, Rules::of(document).describe()).text()
+}
+
+fn print_stored(output: Output, stored: &BucketConfigDocument, replaced: Option<&str>) -> ClientResult<()> {
+    let label = if stored.warnings.is_empty() { "Rules in effect" } else { "Stored rules" };
+    output.verbatim(stored, || describe_change(replaced, label, stored.document.as_deref()) + &warned(&stored.warnings))
+}
+
+/// Prints the heading, and what the rules in `document` would do now.
+async fn print_preview(
+    client: &Client,
+    output: Output,
+    bucket: &BucketArguments,
+    heading: &str,
+    document: Option<String>,
+) -> ClientResult<()> {
+    let total = if document.is_some() { examine(client, output, bucket, document).await? } else { LifecyclePreview::default() };
     output.verbatim(&total, || {
         let warnings = warned(&total.warnings);
-        format!("{rules}{warnings}\n{}To proceed, repeat the command with --apply.\n", preview(&bucket.name, &total.counts))
+        format!("{heading}{warnings}\n{}To proceed, repeat the command with --apply.\n", preview(&bucket.name, &total.counts))
     })
 }
 

@@ -48,15 +48,18 @@ pub async fn run(client: &Client, output: Output, command: LossCommand) -> Clien
             result => break result?,
         }
     };
-    output.result(&result, || match (amount(result.lost), result.done) {
-        _ if result.lost.chunks == 0 => {
+    output.result(&result, || {
+        let lost = amount(result.lost);
+        if result.lost.chunks == 0 {
             "There is no new loss to accept. Data that only waits for an offline zone or server is not lost.\n".to_owned()
+        } else if result.done {
+            format!("Accepted the loss of {lost}. Its objects stay unreadable unless their chunks return.\n")
+        } else {
+            format!(
+                "Dry run: --apply accepts the loss of {lost}. `cairn admin loss list` names its objects. Cairn then discards the \
+                 data of a small object that is corrupt in all three catalogs. Nothing was changed.\n"
+            )
         }
-        (lost, true) => format!("Accepted the loss of {lost}. Its objects stay unreadable unless their chunks return.\n"),
-        (lost, false) => format!(
-            "Dry run: --apply accepts the loss of {lost}. `cairn admin loss list` names its objects. Cairn then discards the \
-             data of a small object that is corrupt in all three catalogs. Nothing was changed.\n"
-        ),
     })
 }
 

@@ -69,16 +69,18 @@ fn preview(promotion: &Promotion, name: &str) -> String {
 
 /// Positions on different timelines say nothing about each other.
 fn comparison(other: &PromotionCandidate, chosen: &PromotionCandidate) -> String {
-    match (other.timeline.zip(other.wal_end), chosen.timeline.zip(chosen.wal_end)) {
-        (Some((timeline, end)), Some((own_timeline, own_end))) if timeline == own_timeline => {
-            match u64::try_from(end - own_end) {
-                Ok(more @ 1..) => format!("has {} more WAL", bytes(more)),
-                _ => "has reported no more WAL".to_owned(),
-            }
-        }
-        (Some(_), Some(_)) => "is on another timeline, and may have such writes".to_owned(),
-        (Some(_), None) => format!("may have any number of them, because the position of {} is unknown", chosen.name),
-        (None, _) => "may have any number of them, because its position is unknown".to_owned(),
+    let Some((other_timeline, other_end)) = other.timeline.zip(other.wal_end) else {
+        return "may have any number of them, because its position is unknown".to_owned();
+    };
+    let Some((chosen_timeline, chosen_end)) = chosen.timeline.zip(chosen.wal_end) else {
+        return format!("may have any number of them, because the position of {} is unknown", chosen.name);
+    };
+    if other_timeline != chosen_timeline {
+        return "is on another timeline, and may have such writes".to_owned();
+    }
+    match u64::try_from(other_end - chosen_end) {
+        Ok(more @ 1..) => format!("has {} more WAL", bytes(more)),
+        _ => "has reported no more WAL".to_owned(),
     }
 }
 

@@ -222,6 +222,20 @@ fn coverage_cells(queue: &Queue, found: &VerificationCoverage) -> [String; 2] {
     [format!("{} of {}{scope}", number(found.versions), number(found.versions + found.left_out)), locks]
 }
 
+fn status_cells(queue: &Queue) -> Vec<String> {
+    let (time, differences) = match &queue.verified {
+        Some(last) => {
+            let extra = if last.extra > 0 { format!(" ({} extra)", number(last.extra)) } else { String::new() };
+            (minute(&last.time), number(last.differences) + &extra)
+        }
+        None => ("never".to_owned(), "unknown".to_owned()),
+    };
+    let every = queue.verify_every_seconds.map_or_else(|| "-".to_owned(), span);
+    let coverage = queue.verified.as_ref().and_then(|last| last.coverage.as_ref());
+    let [versions, locks] = coverage.map_or_else(|| ["unknown"; 2].map(str::to_owned), |found| coverage_cells(queue, found));
+    [columns(queue), row([&number(queue.failed), &time, &differences, &every, &versions, &locks])].concat()
+}
+
 fn status(queues: &[Queue]) -> String {
     let header = [
         "BUCKET",
@@ -237,20 +251,7 @@ fn status(queues: &[Queue]) -> String {
         "VERSIONS",
         "LOCKS",
     ];
-    let cells = |queue: &Queue| {
-        let (time, differences) = match &queue.verified {
-            Some(last) => {
-                let extra = if last.extra > 0 { format!(" ({} extra)", number(last.extra)) } else { String::new() };
-                (minute(&last.time), number(last.differences) + &extra)
-            }
-            None => ("never".to_owned(), "unknown".to_owned()),
-        };
-        let every = queue.verify_every_seconds.map_or_else(|| "-".to_owned(), span);
-        let coverage = queue.verified.as_ref().and_then(|last| last.coverage.as_ref());
-        let [versions, locks] = coverage.map_or_else(|| ["unknown"; 2].map(str::to_owned), |found| coverage_cells(queue, found));
-        [columns(queue), row([&number(queue.failed), &time, &differences, &every, &versions, &locks])].concat()
-    };
-    let mut text = table_of(queues, "No bucket is replicated.\n", header, cells) + &problems(queues);
+    let mut text = table_of(queues, "No bucket is replicated.\n", header, status_cells) + &problems(queues);
     for warning in queues.iter().filter_map(|queue| shared_destination(queue, queues)) {
         let _ = writeln!(text, "\n{warning}");
     }
@@ -372,6 +373,32 @@ struct Waited<'a> {
     report: Option<&'a VerificationReport>,
 }
 
+fn see(command: &str, bucket: &BucketArguments) -> String {
+    format!("see `cairn admin replication {command} {}`", bucket.words())
+}
+
+/// Fails with the next step if the replica lacks anything.
+fn check_complete(report: &VerificationReport, queue: &Queue, bucket: &BucketArguments) -> ClientResult<()> {
+    // An extra object takes nothing away.
+    let is_fault = |kind: DifferenceKind| kind != DifferenceKind::Extra;
+    let faults: Vec<DifferenceKind> = report.counts.keys().copied().filter(|kind| is_fault(*kind)).collect();
+    match faults.as_slice() {
+        [] if queue.set_aside == 0 => Ok(()),
+        [] => Err(failed(queue.set_aside, bucket)),
+        [DifferenceKind::Failed] => Err(failed(report.count(&[DifferenceKind::Failed]), bucket)),
+        [DifferenceKind::Unlocked] => {
+            let unlocked = number(report.count(&[DifferenceKind::Unlocked]));
+            let checked = number(report.checked.locks_checked);
+            let found = format!("{unlocked} of the {checked} replicas that were checked lack their retention or legal hold");
+            Err(incomplete(format!("the remote has the data, but {found}; {}", see("lock", bucket))))
+        }
+        _ => {
+            let command = if report.count(&[DifferenceKind::Unreadable]) > 0 { "verify --read-data" } else { "verify" };
+            Err(incomplete(format!("the replica differs: {}; {}", report.summary(is_fault), see(command, bucket))))
+        }
+    }
+}
+
 /// Without `data`, the replica is not verified.
 async fn wait(target: &Target<'_>, output: Output, data: Option<DataArguments>) -> ClientResult<()> {
     let Target { client, arguments, bucket: Bucket { name, .. } } = target;
@@ -381,7 +408,10 @@ async fn wait(target: &Target<'_>, output: Output, data: Option<DataArguments>) 
     }
     let report = match data {
         Some(data) => waiting::wait(target, output, data.per_million()).await?,
-        None => waiting::drain(target, output).await.map(|_| None)?,
+        None => {
+            waiting::drain(target, output).await?;
+            None
+        }
     };
     let (queue, _) = target.queue().await?;
     let result = Waited { queue: &queue, report: report.as_ref() };
@@ -391,24 +421,7 @@ async fn wait(target: &Target<'_>, output: Output, data: Option<DataArguments>) 
         let text = format!("No earlier change of {name} waits for the remote {remote}. The replica was not verified.\n");
         return if failures > 0 { Err(failed(failures, arguments)) } else { output.result(&result, || text) };
     };
-    // An extra object takes nothing away.
-    let is_fault = |kind| kind != DifferenceKind::Extra;
-    let next = |command: &str| format!("see `cairn admin replication {command} {}`", arguments.words());
-    match report.counts.keys().filter(|kind| is_fault(**kind)).collect::<Vec<_>>()[..] {
-        [] if queue.set_aside == 0 => {}
-        [] => return Err(failed(queue.set_aside, arguments)),
-        [DifferenceKind::Failed] => return Err(failed(report.count(&[DifferenceKind::Failed]), arguments)),
-        [DifferenceKind::Unlocked] => {
-            let unlocked = number(report.count(&[DifferenceKind::Unlocked]));
-            let checked = number(report.checked.locks_checked);
-            let found = format!("{unlocked} of the {checked} replicas that were checked lack their retention or legal hold");
-            return Err(incomplete(format!("the remote has the data, but {found}; {}", next("lock"))));
-        }
-        _ => {
-            let reading = if report.count(&[DifferenceKind::Unreadable]) > 0 { "verify --read-data" } else { "verify" };
-            return Err(incomplete(format!("the replica differs: {}; {}", report.summary(is_fault), next(reading))));
-        }
-    }
+    check_complete(report, &queue, arguments)?;
     output.result(&result, || {
         let mut text = if report.covers_all() {
             format!("The remote {remote} has every change of {name} that a rule covers. Verified {}.\n", report.share())
@@ -418,7 +431,7 @@ async fn wait(target: &Target<'_>, output: Output, data: Option<DataArguments>) 
         let extra = report.count(&[DifferenceKind::Extra]);
         if extra > 0 {
             let objects = count(extra, "object", "objects");
-            let _ = writeln!(text, "It also has {objects} that replication has not written; {}.", next("verify"));
+            let _ = writeln!(text, "It also has {objects} that replication has not written; {}.", see("verify", arguments));
         }
         text + &target.scope(&queue, "") + &report.limits(arguments)
     })

@@ -34,6 +34,45 @@ fn keys(rewind: &Rewind) -> u64 {
     rewind.unchanged + rewind.restored + rewind.removed + rewind.skipped
 }
 
+/// Adds the counts of a preview's step to those of the earlier steps.
+fn add_step(before: &Rewind, step: Rewind) -> Rewind {
+    Rewind {
+        unchanged: before.unchanged + step.unchanged,
+        restored: before.restored + step.restored,
+        removed: before.removed + step.removed,
+        skipped: before.skipped + step.skipped,
+        uncertain: before.uncertain + step.uncertain,
+        may_be_incomplete: before.may_be_incomplete || step.may_be_incomplete,
+        ..step
+    }
+}
+
+/// The counts, and the warnings about versions that may be gone.
+fn describe(bucket: &str, total: &Rewind) -> String {
+    let rows = [
+        row(["ACTION", "KEYS"]),
+        row(["Restore the earlier version", &number(total.restored)]),
+        row(["Hide behind a delete marker", &number(total.removed)]),
+        row(["Leave as it is", &number(total.unchanged)]),
+        row(["Skip: written since the start", &number(total.skipped)]),
+    ];
+    let mut text = format!("Rewind of {bucket} to {}:\n\n{}\n", total.to, table(&rows));
+    if let Some(since) = &total.complete_since {
+        let _ = writeln!(
+            text,
+            "Warning: the result may be incomplete. The bucket is known to have every version only since {since}. Before that, \
+             versioning was off, or versions were deleted permanently."
+        );
+    } else if total.may_be_incomplete {
+        text += "Warning: the result may be incomplete. A lifecycle rule may have expired versions of that time, or the store's \
+                 upgrade is not finalized, and it does not record the deletion of versions.\n";
+    }
+    if total.uncertain > 0 {
+        let _ = writeln!(text, "For {}, the version of that time may be gone.", count(total.uncertain, "key", "keys"));
+    }
+    text
+}
+
 pub(super) async fn run(client: &Client, output: Output, arguments: RewindArguments) -> ClientResult<()> {
     let RewindArguments { bucket, to, prefix, confirmation: Confirmation { apply, .. }, resume } = arguments;
     let mut request = RewindBucket { to, prefix: prefix.unwrap_or_default(), apply, after: None, restart: !resume };
@@ -43,28 +82,28 @@ pub(super) async fn run(client: &Client, output: Output, arguments: RewindArgume
     let mut total = Rewind::default();
     let mut progress = Progress::new(output);
     while !total.finished {
-        let step = client.call(bucket.change(endpoints::RewindBucket, request.clone())).await.map_err(|failure| {
-            let resume = format!("{}. To resume, run: {} --resume", failure.message.trim_end_matches('.'), command(&total.to));
-            if apply && !total.to.is_empty() { Failure { message: resume, ..failure } } else { failure }
-        })?;
-        if apply && total.to.is_empty() && !step.finished {
+        let is_first_step = total.to.is_empty();
+        let step = match client.call(bucket.change(endpoints::RewindBucket, request.clone())).await {
+            Ok(step) => step,
+            Err(failure) if apply && !is_first_step => {
+                let cause = failure.message.trim_end_matches('.');
+                let message = format!("{cause}. To resume, run: {} --resume", command(&total.to));
+                return Err(Failure { message, ..failure });
+            }
+            Err(failure) => return Err(failure),
+        };
+        if apply && is_first_step && !step.finished {
             output.remark(&format!("If this is interrupted, resume it with: {} --resume", command(&step.to)));
         }
         request.to.clone_from(&step.to);
         request.after.clone_from(&step.position);
         if apply {
+            // The gateway keeps the position, and reports totals.
             request.restart = false;
+            total = step;
+        } else {
+            total = add_step(&total, step);
         }
-        let before = if apply { Rewind::default() } else { total };
-        total = Rewind {
-            unchanged: before.unchanged + step.unchanged,
-            restored: before.restored + step.restored,
-            removed: before.removed + step.removed,
-            skipped: before.skipped + step.skipped,
-            uncertain: before.uncertain + step.uncertain,
-            may_be_incomplete: before.may_be_incomplete || step.may_be_incomplete,
-            ..step
-        };
         if keys(&total) > 0 && !total.finished {
             progress.show(&format!("Examined {} so far.", count(keys(&total), "key", "keys")), None);
         }
@@ -75,27 +114,7 @@ pub(super) async fn run(client: &Client, output: Output, arguments: RewindArgume
         return Err(Failure::invalid(format!("no key of {} starts with {:?}. {advice}", bucket.name, request.prefix)));
     }
     output.result(&total, || {
-        let rows = [
-            row(["ACTION", "KEYS"]),
-            row(["Restore the earlier version", &number(total.restored)]),
-            row(["Hide behind a delete marker", &number(total.removed)]),
-            row(["Leave as it is", &number(total.unchanged)]),
-            row(["Skip: written since the start", &number(total.skipped)]),
-        ];
-        let mut text = format!("Rewind of {} to {}:\n\n{}\n", bucket.name, total.to, table(&rows));
-        if let Some(since) = &total.complete_since {
-            let _ = writeln!(
-                text,
-                "Warning: the result may be incomplete. The bucket is known to have every version only since {since}. Before that, \
-                 versioning was off, or versions were deleted permanently."
-            );
-        } else if total.may_be_incomplete {
-            text += "Warning: the result may be incomplete. A lifecycle rule may have expired versions of that time, or the store's \
-                     upgrade is not finalized, and it does not record the deletion of versions.\n";
-        }
-        if total.uncertain > 0 {
-            let _ = writeln!(text, "For {}, the version of that time may be gone.", count(total.uncertain, "key", "keys"));
-        }
+        let mut text = describe(&bucket.name, &total);
         let _ = if total.restored + total.removed == 0 {
             writeln!(text, "There is nothing to change.")
         } else if apply {

@@ -68,6 +68,7 @@ pub async fn check_ready(client: &Client, output: Output) -> ClientResult<ExitCo
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
+    // Only a failure of `GetZones` ends the command. Any other part that fails is reported as unknown.
     let checks = async {
         Ok(tokio::join!(
             in_time(client.call(endpoints::GetWeakPoints())),
@@ -113,24 +114,37 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
         attention: attention.iter().map(|finding| cairn_config::command::complete(finding)).collect(),
     };
     output.result(&report, || format!("{}\n{}", facts.text(), findings(&report.attention)))?;
-    let status = &report.status;
-    if !status.ready || status.data_state() == DataState::Unreadable || status.repair.wrong_versions > 0 {
-        return Ok(ExitCode::FAILURE);
+    Ok(exit_status(&report.status))
+}
+
+fn exit_status(status: &StoreStatus) -> ExitCode {
+    let has_damaged_data = status.data_state() == DataState::Unreadable || status.repair.wrong_versions > 0;
+    if !status.ready || has_damaged_data {
+        ExitCode::FAILURE
+    } else if status.is_fully_replicated() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::from(3)
     }
-    Ok(if status.is_fully_replicated() { ExitCode::SUCCESS } else { ExitCode::from(3) })
 }
 
 fn safety(status: &StoreStatus, has_weak_points: Option<bool>, has_unknown_places: bool) -> String {
-    let summary = match (status.data_state(), has_weak_points) {
-        (state, _) if state != DataState::Unreadable && status.repair.wrong_versions > 0 => "some objects have WRONG BYTES",
-        (DataState::Healthy, _) if !status.is_fully_replicated() => "readable, but the store is not healthy",
-        (DataState::Healthy, Some(false)) if has_unknown_places => {
-            "intact; it survives the loss of any one zone, but zones or servers may share a datacentre"
+    let state = status.data_state();
+    let summary = if state != DataState::Unreadable && status.repair.wrong_versions > 0 {
+        "some objects have WRONG BYTES"
+    } else if state != DataState::Healthy {
+        verdict::state(state)
+    } else if status.is_fully_replicated() {
+        match has_weak_points {
+            Some(false) if has_unknown_places => {
+                "intact; it survives the loss of any one zone, but zones or servers may share a datacentre"
+            }
+            Some(false) => "safe: it survives the loss of any one zone",
+            Some(true) => "intact, but one failure could lose it or stop the store",
+            None => "intact; whether it survives the loss of a zone is unknown",
         }
-        (DataState::Healthy, Some(false)) => "safe: it survives the loss of any one zone",
-        (DataState::Healthy, Some(true)) => "intact, but one failure could lose it or stop the store",
-        (DataState::Healthy, None) => "intact; whether it survives the loss of a zone is unknown",
-        (state, _) => verdict::state(state),
+    } else {
+        "readable, but the store is not healthy"
     };
     let details = status.verdict.iter().flat_map(verdict::sentences);
     std::iter::once(summary.to_owned()).chain(details).collect::<Vec<_>>().join("\n")

@@ -104,6 +104,34 @@ async fn contents(client: &Client, tenant: &str) -> ClientResult<Vec<Contents>> 
     Ok(all)
 }
 
+/// A sentence for each kind of lock in a bucket. `liftable` is what happens to the versions whose lock can be lifted.
+fn locked_versions(bucket: &Contents, liftable: &str) -> Vec<String> {
+    let Locks { compliance, governance, legal_holds } = &bucket.locks;
+    let retention = |mode: &str, retained: &Retained| {
+        format!("a {mode} retention until {} UTC", minute(retained.until.as_deref().unwrap_or_default()))
+    };
+    let mut sentences = Vec::new();
+    for (versions, lock, fate) in [
+        (compliance.versions, retention("COMPLIANCE", compliance), "will be kept until then"),
+        (governance.versions, retention("GOVERNANCE", governance), liftable),
+        (*legal_holds, "a legal hold".to_owned(), liftable),
+    ] {
+        if versions > 0 {
+            sentences.push(format!("In {}, {} under {lock} {fate}.", bucket.name, count(versions, "version", "versions")));
+        }
+    }
+    sentences
+}
+
+/// The clause on when `--apply` would delete the tenant. It is empty if an earlier termination decides that.
+fn planned_deletion(earlier: Option<&Termination>, grace: Option<Duration>) -> String {
+    if earlier.is_some_and(|earlier| earlier.has_begun || grace.is_none()) {
+        return String::new();
+    }
+    let grace = grace.unwrap_or(NewTermination::GRACE_DEFAULT);
+    if grace.is_zero() { ", and is deleted at once".to_owned() } else { format!(", and is deleted after {}", format_duration(grace)) }
+}
+
 fn as_text(report: &TerminationReport, arguments: &TerminateArguments) -> String {
     let table = table_of(&report.buckets, "The tenant has no buckets.\n", ["BUCKET", "OBJECTS", "SIZE"], |bucket| {
         let name = if bucket.in_trash { format!("{} (in the trash)", bucket.name) } else { bucket.name.clone() };
@@ -118,46 +146,27 @@ fn as_text(report: &TerminationReport, arguments: &TerminateArguments) -> String
     } else {
         "will be kept, unless you add --lift-locks"
     };
-    for Contents { name, locks, .. } in &report.buckets {
-        let retained = |mode: &str, Retained { versions, until }: &Retained| {
-            (*versions, format!("a {mode} retention until {} UTC", minute(until.as_deref().unwrap_or_default())))
-        };
-        let held = (locks.legal_holds, "a legal hold".to_owned());
-        for ((versions, lock), fate) in [
-            (retained("COMPLIANCE", &locks.compliance), "will be kept until then"),
-            (retained("GOVERNANCE", &locks.governance), liftable),
-            (held, liftable),
-        ] {
-            if versions > 0 {
-                lines.push(format!("In {name}, {} under {lock} {fate}.", count(versions, "version", "versions")));
-            }
-        }
+    for bucket in &report.buckets {
+        lines.extend(locked_versions(bucket, liftable));
     }
     let tenant = &report.tenant;
-    lines.extend(report.termination.as_ref().map(|termination| match termination {
-        Termination { has_begun: true, .. } => {
+    if let Some(termination) = &report.termination {
+        lines.push(if termination.has_begun {
             format!("The deletion of {tenant} has begun. It ends when no locked version is left.")
-        }
-        _ if report.applied && arguments.grace == Some(Duration::ZERO) => format!("The deletion of {tenant} begins now."),
-        Termination { due, .. } => format!(
-            "The tenant {tenant} will be deleted after {} UTC. To undo this, run `cairn admin tenant resume {tenant}`.",
-            minute(due)
-        ),
-    }));
+        } else if report.applied && arguments.grace == Some(Duration::ZERO) {
+            format!("The deletion of {tenant} begins now.")
+        } else {
+            format!(
+                "The tenant {tenant} will be deleted after {} UTC. To undo this, run `cairn admin tenant resume {tenant}`.",
+                minute(&termination.due)
+            )
+        });
+    }
     let state = if arguments.read_only { "read-only" } else { "suspended" };
     if report.applied {
         lines.push(format!("The tenant is now {state}."));
     } else {
-        let grace = match arguments.grace {
-            None if report.termination.is_none() => Some(NewTermination::GRACE_DEFAULT),
-            given => given,
-        };
-        let when = match grace {
-            _ if report.termination.as_ref().is_some_and(|earlier| earlier.has_begun) => String::new(),
-            None => String::new(),
-            Some(Duration::ZERO) => ", and is deleted at once".to_owned(),
-            Some(grace) => format!(", and is deleted after {}", format_duration(grace)),
-        };
+        let when = planned_deletion(report.termination.as_ref(), arguments.grace);
         lines.push(format!("Nothing was changed. With --apply, the tenant is {state}{when}."));
     }
     lines.join("\n") + "\n"

@@ -45,16 +45,8 @@ pub fn step(zone: &Zone, status: &StoreStatus) -> Option<String> {
 pub fn step_with(zone: &Zone, status: &StoreStatus, shown: &str) -> Option<String> {
     let path = &zone.path;
     let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
-    let state = status.data_state();
-    let figures = status.verdict.and_then(|verdict| verdict.figures);
-    let is_needed = state == DataState::Unreadable;
-    let wait = match state {
-        DataState::Unreadable => "",
-        DataState::Unknown if status.verdict.is_some() => "",
-        DataState::AtRisk if figures.is_none() => "",
-        _ => " No action is needed.",
-    };
-    let hardware = if zone.phase == ZonePhase::Serving { "volume servers" } else { "disk" };
+    let may_hold_last_copies = status.data_state() == DataState::Unreadable;
+    let wait = reassurance(status);
     if zone.phase.is_online()
         && let Some(opening) = zone.opening
     {
@@ -82,7 +74,7 @@ pub fn step_with(zone: &Zone, status: &StoreStatus, shown: &str) -> Option<Strin
             // A rebuild needs two zones. With fewer, an empty disk would only take the place of data that is still needed.
             let if_lost = if online < 2 {
                 "Do not use an empty disk: Cairn needs two zones online to restore a third."
-            } else if is_needed {
+            } else if may_hold_last_copies {
                 "Keep its disk: it may hold the last copies of unreadable data."
             } else {
                 "If the disk is lost, mount an empty one there and Cairn rebuilds the zone."
@@ -96,7 +88,7 @@ pub fn step_with(zone: &Zone, status: &StoreStatus, shown: &str) -> Option<Strin
         ZonePhase::Unreachable { .. } => {
             let if_lost = if online < 2 {
                 "Keep its data: Cairn needs two zones online to restore a third.".to_owned()
-            } else if is_needed {
+            } else if may_hold_last_copies {
                 "Keep its data: it may hold the last copies of unreadable data.".to_owned()
             } else {
                 format!(
@@ -107,7 +99,7 @@ pub fn step_with(zone: &Zone, status: &StoreStatus, shown: &str) -> Option<Strin
             format!("is offline. Bring its cluster back ({path}), and Cairn copies the writes it missed.\n{if_lost}")
         }
         ZonePhase::Unproven { .. } => {
-            let if_lost = if online < 2 || is_needed {
+            let if_lost = if online < 2 || may_hold_last_copies {
                 String::new()
             } else {
                 format!("\nIf you have replaced its disks, run `cairn admin zone replace {} --missing`.", zone.name)
@@ -117,39 +109,57 @@ pub fn step_with(zone: &Zone, status: &StoreStatus, shown: &str) -> Option<Strin
                  Start all of its volume servers and check the master addresses (docs/operations/zones.md).{if_lost}"
             )
         }
-        ZonePhase::Voting if zone.is_full && state != DataState::Healthy && !zone.kept_aside.is_empty() => {
-            let needed = figures
-                .map_or_else(|| "more".to_owned(), |figures| format!("up to {} more", super::bytes(figures.degraded.bytes)));
-            format!(
-                "is full, and its rebuild has stopped. It needs {needed} space: enlarge its disk, or delete objects.\n\
-                 Cairn deletes only the retired files that are safe elsewhere. The others may hold last copies."
-            )
-        }
-        ZonePhase::Voting | ZonePhase::Serving if zone.is_full && !zone.takes_writes => {
-            "is full. Add space or delete objects, and Cairn copies the writes it missed.".to_owned()
-        }
-        ZonePhase::Voting | ZonePhase::Serving if zone.chunks.is_none() => {
-            format!("has an unavailable chunk store. Cairn keeps retrying. If this persists, check its {hardware}.")
-        }
-        ZonePhase::Voting | ZonePhase::Serving if !zone.takes_writes || !zone.takes_reads => {
-            format!("is slow or failing. Cairn uses it again when it recovers. If this persists, check its {hardware}.")
-        }
-        ZonePhase::Voting | ZonePhase::Serving if is_needed && zone.rebuild.is_some() => {
-            "is being rebuilt from the other zones. The rebuild cannot finish while data is unreadable.".to_owned()
-        }
-        ZonePhase::Voting if older_gateways::has_corrupt_catalog(zone) => {
-            "has a corrupt catalog. Cairn replaces it while both other zones are online and its disk has space for a second copy.\n\
-             If all three are corrupt, delete or accept what `cairn admin loss list` names."
-                .to_owned()
-        }
-        ZonePhase::Voting if zone.rebuild.is_none() && !zone.notices.is_empty() => {
-            "needs its shares of the master keys. Cairn checks them every few seconds. If this persists, check its disk."
-                .to_owned()
-        }
-        ZonePhase::Voting | ZonePhase::Serving => {
-            format!("is being rebuilt from the other zones: about {}% of its chunks are copied.{wait}", zone.rebuild?.percent)
-        }
+        ZonePhase::Voting | ZonePhase::Serving => return step_for_online(zone, status),
     })
+}
+
+/// Says that no action is needed, unless data may be unreadable.
+fn reassurance(status: &StoreStatus) -> &'static str {
+    let may_be_unreadable = match status.data_state() {
+        DataState::Unreadable => true,
+        DataState::Unknown => status.verdict.is_some(),
+        DataState::AtRisk => status.verdict.and_then(|verdict| verdict.figures).is_none(),
+        DataState::Healthy | DataState::Degraded => false,
+    };
+    if may_be_unreadable { "" } else { " No action is needed." }
+}
+
+/// The advice for a zone that is voting or serving. `None` if it needs none.
+fn step_for_online(zone: &Zone, status: &StoreStatus) -> Option<String> {
+    let state = status.data_state();
+    let is_embedded = zone.phase == ZonePhase::Voting;
+    let hardware = if is_embedded { "disk" } else { "volume servers" };
+    let has_stopped_rebuild = is_embedded && zone.is_full && state != DataState::Healthy && !zone.kept_aside.is_empty();
+    let advice = if has_stopped_rebuild {
+        let needed = match status.verdict.and_then(|verdict| verdict.figures) {
+            Some(figures) => format!("up to {} more", super::bytes(figures.degraded.bytes)),
+            None => "more".to_owned(),
+        };
+        format!(
+            "is full, and its rebuild has stopped. It needs {needed} space: enlarge its disk, or delete objects.\n\
+             Cairn deletes only the retired files that are safe elsewhere. The others may hold last copies."
+        )
+    } else if zone.is_full && !zone.takes_writes {
+        "is full. Add space or delete objects, and Cairn copies the writes it missed.".to_owned()
+    } else if zone.chunks.is_none() {
+        format!("has an unavailable chunk store. Cairn keeps retrying. If this persists, check its {hardware}.")
+    } else if !zone.takes_writes || !zone.takes_reads {
+        format!("is slow or failing. Cairn uses it again when it recovers. If this persists, check its {hardware}.")
+    } else if state == DataState::Unreadable && zone.rebuild.is_some() {
+        "is being rebuilt from the other zones. The rebuild cannot finish while data is unreadable.".to_owned()
+    } else if is_embedded && older_gateways::has_corrupt_catalog(zone) {
+        "has a corrupt catalog. Cairn replaces it while both other zones are online and its disk has space for a second copy.\n\
+         If all three are corrupt, delete or accept what `cairn admin loss list` names."
+            .to_owned()
+    } else if let Some(rebuild) = zone.rebuild {
+        let wait = reassurance(status);
+        format!("is being rebuilt from the other zones: about {}% of its chunks are copied.{wait}", rebuild.percent)
+    } else if is_embedded && !zone.notices.is_empty() {
+        "needs its shares of the master keys. Cairn checks them every few seconds. If this persists, check its disk.".to_owned()
+    } else {
+        return None;
+    };
+    Some(advice)
 }
 
 #[cfg(test)]

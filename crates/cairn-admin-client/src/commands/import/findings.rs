@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use cairn_admin_api::{AcceptFinding, Failure, FailureCode, Import, LeftOutBucket, Page, endpoints};
+use cairn_admin_api::{AcceptFinding, Failure, FailureCode, Import, ImportedKey, LeftOutBucket, Page, endpoints};
 use clap::Args;
 
 use super::Selection;
@@ -60,10 +60,6 @@ pub async fn cover_remotes(client: &Client, selection: &Selection, report: &mut 
 
 /// Reads an import's reported keys: all, or the most severe ones. The gateway lists them by name.
 pub async fn read_keys(client: &Client, import: Import, lists_all: bool) -> ClientResult<Reported> {
-    let passes = || [import.last_pass, import.pass].into_iter().flatten();
-    let failed = passes().map(|pass| pass.failed_keys).max().unwrap_or_default();
-    let open = passes().map(|pass| pass.failed_keys + pass.unreadable_keys + pass.changed_keys).max().unwrap_or_default();
-    let expected = [(Severity::Failed, failed), (Severity::Open, open), (Severity::Accepted, open + import.accepted_keys)];
     let mut keys = Vec::new();
     let mut after = None;
     let mut more_keys = false;
@@ -76,13 +72,23 @@ pub async fn read_keys(client: &Client, import: Import, lists_all: bool) -> Clie
             more_keys |= keys.len() > KEYS_SHOWN || after.is_some();
             keys.truncate(KEYS_SHOWN);
         }
-        let is_found = |&(severity, count): &(Severity, u64)| {
-            keys.iter().filter(|key| Severity::of(key) <= severity).count() as u64 >= count.min(KEYS_SHOWN as u64)
-        };
-        if after.is_none() || (!lists_all && expected.iter().all(is_found)) {
+        if after.is_none() || (!lists_all && has_most_severe(&import, &keys)) {
             return Ok(Reported { import, keys, more_keys, lists_all });
         }
     }
+}
+
+/// Whether further pages are needless: `keys` has as many of each severity as the import has counted, or as can be shown.
+fn has_most_severe(import: &Import, keys: &[ImportedKey]) -> bool {
+    let passes = || [import.last_pass, import.pass].into_iter().flatten();
+    let failed = passes().map(|pass| pass.failed_keys).max().unwrap_or_default();
+    let open = passes().map(|pass| pass.failed_keys + pass.unreadable_keys + pass.changed_keys).max().unwrap_or_default();
+    // Each count includes the more severe keys.
+    let counted = [(Severity::Failed, failed), (Severity::Open, open), (Severity::Accepted, open + import.accepted_keys)];
+    counted.into_iter().all(|(severity, expected)| {
+        let found = keys.iter().filter(|key| Severity::of(key) <= severity).count() as u64;
+        found >= expected.min(KEYS_SHOWN as u64)
+    })
 }
 
 pub async fn accept(client: &Client, output: Output, arguments: AcceptArguments) -> ClientResult<()> {

@@ -110,29 +110,34 @@ fn key_line(key: &ImportedKey) -> String {
 
 /// Shows the progress of some imports as one.
 pub fn show(progress: &mut Progress, imports: &[Import]) {
-    let total = imports.iter().map(|import| import.source_bytes).sum::<Option<u64>>();
-    let copied: u64 = imports.iter().map(|import| import.bytes.min(import.source_bytes.unwrap_or(u64::MAX))).sum();
-    let seen = |import: &Import| match import.last_pass {
-        Some(last) if import.up_to_date => last.versions,
-        _ => import.pass.unwrap_or_default().versions,
-    };
-    let compared = imports.iter().map(seen).sum();
-    let versions = imports.iter().map(|import| import.source_versions).sum::<Option<u64>>();
     let undecided = imports.iter().find(|import| !import.up_to_date && import.problem.is_some());
     if let Some(Import { bucket, problem: Some(problem), .. }) = undecided {
         return progress.show(&format!("{bucket}: {problem}."), None);
     }
-    match imports.iter().find_map(|import| import.error.as_ref().map(|error| (&import.bucket, error))) {
-        Some((bucket, error)) => progress.show(&format!("Retrying {bucket}: {error}"), None),
-        None if total.is_some_and(|total| copied >= total) => {
-            let message = format!("Comparing with the source: {}.", count(compared, "version", "versions"));
-            progress.show(&message, versions.and_then(|versions| percent(compared, versions)));
-        }
-        None => {
-            let of = total.map(|total| format!(" of {}", bytes(total))).unwrap_or_default();
-            progress.show(&format!("Copied {}{of}.", bytes(copied)), total.and_then(|total| percent(copied, total)));
-        }
+    if let Some(Import { bucket, error: Some(error), .. }) = imports.iter().find(|import| import.error.is_some()) {
+        return progress.show(&format!("Retrying {bucket}: {error}"), None);
     }
+    let total = imports.iter().map(|import| import.source_bytes).sum::<Option<u64>>();
+    let copied: u64 = imports.iter().map(|import| import.bytes.min(import.source_bytes.unwrap_or(u64::MAX))).sum();
+    match total {
+        None => progress.show(&format!("Copied {}.", bytes(copied)), None),
+        Some(total) if copied < total => {
+            progress.show(&format!("Copied {} of {}.", bytes(copied), bytes(total)), percent(copied, total));
+        }
+        Some(_) => show_comparison(progress, imports),
+    }
+}
+
+/// Shows how many versions the passes have seen, once all bytes are copied.
+fn show_comparison(progress: &mut Progress, imports: &[Import]) {
+    let seen = |import: &Import| match import.last_pass {
+        Some(last) if import.up_to_date => last.versions,
+        _ => import.pass.unwrap_or_default().versions,
+    };
+    let compared: u64 = imports.iter().map(seen).sum();
+    let versions = imports.iter().map(|import| import.source_versions).sum::<Option<u64>>();
+    let message = format!("Comparing with the source: {}.", count(compared, "version", "versions"));
+    progress.show(&message, versions.and_then(|versions| percent(compared, versions)));
 }
 
 /// How much a reported key matters, the most first.
@@ -262,15 +267,18 @@ impl Coverage {
 
     fn not_imported(&self) -> Option<String> {
         let remote = &self.remote;
-        match (&self.buckets, &self.error) {
-            (Some(buckets), _) if buckets.left_out.is_empty() => None,
-            (Some(RemoteBuckets { left_out, .. }), _) => Some(format!(
-                "These buckets of {remote} are not imported: {}. Import each with `cairn admin import start {remote}/BUCKET`, or \
-                 leave it out with `cairn admin import accept {remote}/BUCKET`.",
-                cairn_config::escape::line(&left_out.join(", "))
-            )),
-            (None, error) => Some(format!("It is unknown whether {remote} has other buckets: {}", error.as_deref()?)),
+        let Some(RemoteBuckets { left_out, .. }) = &self.buckets else {
+            let error = self.error.as_deref()?;
+            return Some(format!("It is unknown whether {remote} has other buckets: {error}"));
+        };
+        if left_out.is_empty() {
+            return None;
         }
+        Some(format!(
+            "These buckets of {remote} are not imported: {}. Import each with `cairn admin import start {remote}/BUCKET`, or \
+             leave it out with `cairn admin import accept {remote}/BUCKET`.",
+            cairn_config::escape::line(&left_out.join(", "))
+        ))
     }
 
     /// The lines on the buckets that the command does not cover, if there are any.

@@ -46,32 +46,16 @@ impl Rules {
             Expiry::Uploads => ("abort-uploads", "AbortIncompleteMultipartUpload", "DaysAfterInitiation"),
         };
         let id = format!("{name}({prefix})");
-        let mut is_replaced = false;
-        let mut kept_versions = None;
-        for rule in self.0.iter_mut().filter(|rule| selects_only(rule, prefix)) {
-            let is_active = text(rule, "Status").as_deref() == Some("Enabled") || text(rule, "ID").as_ref() == Some(&id);
-            let old = elements(rule, action).pop();
-            if is_active
-                && let Some(old) = old
-                && text(old, "ExpiredObjectDeleteMarker").is_none()
-            {
-                kept_versions = kept_versions.max(text(old, KEPT).and_then(|count| count.parse::<u32>().ok()));
-                *rule = rule.replace(&format!("<{action}>{old}</{action}>"), "");
-                is_replaced = true;
-            }
-        }
-        self.0.retain(|rule| ACTIONS.iter().any(|(element, _)| rule.contains(&format!("<{element}"))));
+        let removed = self.remove_action(action, prefix, &id);
         if let Some(days) = days {
-            let mut id = id;
-            // An earlier rule of this command stays if it was given another filter or action.
-            while self.0.iter().any(|rule| text(rule, "ID").as_ref() == Some(&id)) {
-                id.push('+');
-            }
+            let id = self.unused_id(id);
+            // The new rule keeps as many versions as any action that it replaces.
+            let kept_versions = removed.iter().filter_map(|old| text(old, KEPT)?.parse::<u32>().ok()).max();
             let kept = kept_versions.map(|count| format!("<{KEPT}>{count}</{KEPT}>")).unwrap_or_default();
             let action = format!("<{action}><{age}>{days}</{age}>{kept}</{action}>");
             let filter = format!("<Filter><Prefix>{}</Prefix></Filter>", escape(prefix));
             self.0.push(format!("<ID>{}</ID>{filter}<Status>Enabled</Status>{action}", escape(&id)));
-        } else if !is_replaced && !self.0.is_empty() {
+        } else if removed.is_empty() && !self.0.is_empty() {
             // The administrator must not believe that the deletions have stopped.
             let message = format!(
                 "there is no rule {id}. Check --prefix, or replace all rules with --rules. They are:\n{}",
@@ -80,6 +64,30 @@ impl Rules {
             return Err(Failure::new(FailureCode::NotFound, message));
         }
         Ok(())
+    }
+
+    /// Removes an action from the rules for exactly this prefix, and returns what its elements contained. A rule that has no
+    /// action left is removed too. Disabled rules stay as they are, except the one with `id`.
+    fn remove_action(&mut self, action: &str, prefix: &str, id: &str) -> Vec<String> {
+        let mut removed = Vec::new();
+        for rule in self.0.iter_mut().filter(|rule| selects_only(rule, prefix)) {
+            let is_active = text(rule, "Status").as_deref() == Some("Enabled") || text(rule, "ID").as_deref() == Some(id);
+            let Some(old) = elements(rule, action).pop().map(str::to_owned) else { continue };
+            if is_active && text(&old, "ExpiredObjectDeleteMarker").is_none() {
+                *rule = rule.replace(&format!("<{action}>{old}</{action}>"), "");
+                removed.push(old);
+            }
+        }
+        self.0.retain(|rule| ACTIONS.iter().any(|(element, _)| rule.contains(&format!("<{element}"))));
+        removed
+    }
+
+    /// Appends `+` while a rule has the ID. An earlier rule of this command stays if it was given another filter or action.
+    fn unused_id(&self, mut id: String) -> String {
+        while self.0.iter().any(|rule| text(rule, "ID").as_ref() == Some(&id)) {
+            id.push('+');
+        }
+        id
     }
 
     /// `None` if there is no rule.

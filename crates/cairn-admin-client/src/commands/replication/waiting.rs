@@ -69,6 +69,30 @@ pub async fn verify(bucket: &impl Replicated, output: Output, mut request: Verif
     }
 }
 
+/// The comparisons that [`drain`] waits for after the earlier changes have left the queue.
+#[derive(Default)]
+struct AwaitedComparisons {
+    /// The number of the last one.
+    last_request: u64,
+    /// How many changes had been dropped when the earlier changes had left.
+    dropped: Option<u64>,
+}
+
+impl AwaitedComparisons {
+    /// A comparison can request another, which counts. One that the drop of later changes has requested does not.
+    fn update(&mut self, position: &QueuePosition, dropped: u64) {
+        let has_dropped_more = self.dropped.is_some_and(|before| dropped > before);
+        if !has_dropped_more {
+            self.last_request = position.requested;
+            self.dropped = Some(dropped);
+        }
+    }
+
+    fn have_run(&self, position: &QueuePosition) -> bool {
+        position.compared >= position.requested.min(self.last_request)
+    }
+}
+
 /// Waits until the changes from before this call have left the queue, and the comparisons have run that can find them. Returns
 /// the position at the start.
 pub async fn drain(bucket: &impl Replicated, output: Output) -> ClientResult<Option<QueuePosition>> {
@@ -77,21 +101,21 @@ pub async fn drain(bucket: &impl Replicated, output: Output) -> ClientResult<Opt
     let mut backlog = bucket.backlog().await?;
     let mut waited = 0;
     let start = backlog.position.clone();
-    // The last comparison to wait for, and the number of dropped changes when the earlier changes had left.
-    let mut awaited: Option<(u64, u64)> = None;
+    let mut comparisons = AwaitedComparisons::default();
     loop {
-        let is_done = match (&start, &backlog.position) {
-            (Some(start), Some(now)) if now.oldest.is_some_and(|oldest| oldest <= start.sequence) => false,
-            (Some(_), Some(now)) => {
-                // A comparison can request another, which counts. One that later changes have requested does not.
-                let (request, dropped) = match awaited {
-                    Some((request, dropped)) if backlog.dropped > dropped => (request, dropped),
-                    _ => (now.requested, backlog.dropped),
-                };
-                awaited = Some((request, dropped));
-                now.compared >= now.requested.min(request)
+        let is_done = if let Some(start) = &start
+            && let Some(now) = &backlog.position
+        {
+            let has_earlier_changes = now.oldest.is_some_and(|oldest| oldest <= start.sequence);
+            if has_earlier_changes {
+                false
+            } else {
+                comparisons.update(now, backlog.dropped);
+                comparisons.have_run(now)
             }
-            _ => backlog.lag_seconds.is_none_or(|lag| lag < waited),
+        } else {
+            // Without positions, only the age of the oldest change shows that it came after this call.
+            backlog.lag_seconds.is_none_or(|lag| lag < waited)
         };
         if is_done {
             return Ok(start);

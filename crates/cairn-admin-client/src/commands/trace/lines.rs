@@ -31,7 +31,7 @@ pub(super) fn time(milliseconds: f64) -> String {
 
 /// One line for the request, and indented ones for its details.
 pub(super) fn text(request: &TracedRequest, shows_all_waits: bool) -> String {
-    let TracedRequest { operation, bucket, key, caller, http, .. } = request;
+    let TracedRequest { operation, bucket, key, http, .. } = request;
     let resource: Vec<&str> = bucket.iter().chain(key).map(String::as_str).collect();
     let resource = if resource.is_empty() { "/".to_owned() } else { word(&resource.join("/")) };
     let mut text = match http {
@@ -41,10 +41,27 @@ pub(super) fn text(request: &TracedRequest, shows_all_waits: bool) -> String {
         }
         None => format!("{} - {} {resource}", request.time, word(operation)),
     };
+    text += &fields(request);
+    text.push('\n');
+    for deletion in &request.deletions {
+        let version = deletion.version_id.as_ref().map(|id| format!(" version={}", word(id))).unwrap_or_default();
+        let result = deletion.error.as_ref().unwrap_or(&deletion.result);
+        let _ = writeln!(text, "    {}: {}{version}", printable(result), word(&deletion.key));
+    }
+    for detail in http.iter().flat_map(|http| details(http, shows_all_waits)) {
+        let _ = writeln!(text, "    {}", printable(&detail));
+    }
+    text
+}
+
+/// The fields that a request has, each as ` NAME=VALUE`. Those with their usual value are left out.
+fn fields(request: &TracedRequest) -> String {
+    let TracedRequest { operation, caller, http, .. } = request;
     let size =
         |of: fn(&TracedExchange) -> u64| http.as_ref().map(of).filter(|size| *size > 0).map(|size| bytes(size).replace(' ', ""));
     let of_caller = |of: fn(&TracedCaller) -> &Option<String>| caller.as_ref().and_then(|caller| of(caller).clone());
     let is_verified = caller.as_ref().is_some_and(|caller| caller.verified);
+    let mut text = String::new();
     for (name, value) in [
         ("received", size(|http| http.received_bytes)),
         ("sent", size(|http| http.sent_bytes)),
@@ -64,15 +81,6 @@ pub(super) fn text(request: &TracedRequest, shows_all_waits: bool) -> String {
         if let Some(value) = value {
             let _ = write!(text, " {name}={}", word(&value));
         }
-    }
-    text.push('\n');
-    for deletion in &request.deletions {
-        let version = deletion.version_id.as_ref().map(|id| format!(" version={}", word(id))).unwrap_or_default();
-        let result = deletion.error.as_ref().unwrap_or(&deletion.result);
-        let _ = writeln!(text, "    {}: {}{version}", printable(result), word(&deletion.key));
-    }
-    for detail in http.iter().flat_map(|http| details(http, shows_all_waits)) {
-        let _ = writeln!(text, "    {}", printable(&detail));
     }
     text
 }

@@ -27,22 +27,7 @@ pub async fn run(
     timeout: Option<Duration>,
 ) -> ClientResult<()> {
     let started = Instant::now();
-    let mut display = Progress::new(output);
-    let result = loop {
-        let response = client.call(endpoints::ReplaceMissing(name.to_owned(), request.clone())).await;
-        let step = match &response {
-            Ok(result) if request.confirm && !result.done => format!("Waiting. {}", printable(&result.waits_for.join(" "))),
-            Err(failure) if failure.reason == Some(FailureReason::StillCounting) => "Counting the affected data.".to_owned(),
-            _ => break response?,
-        };
-        let limit = if response.is_ok() { timeout.or(Some(SERVERS_WAIT_MAX)) } else { timeout };
-        if limit.is_some_and(|limit| started.elapsed() >= limit) {
-            break response?;
-        }
-        display.show(&step, None);
-        tokio::time::sleep(RETRY_INTERVAL).await;
-    };
-    drop(display);
+    let result = repeat_request(client, output, name, &request, started, timeout).await?;
     output.result(&result, || if result.done { outcome(&result) } else { preview(&result, request.confirm) })?;
     if !request.confirm {
         return Ok(());
@@ -65,6 +50,36 @@ pub async fn run(
     let message =
         "Timed out before the store was fully replicated. The rebuild continues, and `cairn admin zone wait` follows it.";
     Err(Failure::new(FailureCode::Unavailable, message))
+}
+
+/// Repeats the request while the gateway counts the affected data or waits for servers. At the timeout, it returns the last
+/// response.
+async fn repeat_request(
+    client: &Client,
+    output: Output,
+    name: &str,
+    request: &ReplaceMissing,
+    started: Instant,
+    timeout: Option<Duration>,
+) -> ClientResult<MissingReplacement> {
+    let mut display = Progress::new(output);
+    loop {
+        let response = client.call(endpoints::ReplaceMissing(name.to_owned(), request.clone())).await;
+        let (step, limit) = match &response {
+            Ok(result) if request.confirm && !result.done => {
+                (format!("Waiting. {}", printable(&result.waits_for.join(" "))), timeout.or(Some(SERVERS_WAIT_MAX)))
+            }
+            Err(failure) if failure.reason == Some(FailureReason::StillCounting) => {
+                ("Counting the affected data.".to_owned(), timeout)
+            }
+            _ => return response,
+        };
+        if limit.is_some_and(|limit| started.elapsed() >= limit) {
+            return response;
+        }
+        display.show(&step, None);
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
 }
 
 fn servers(result: &MissingReplacement) -> String {
