@@ -211,42 +211,15 @@ impl AuditEntry {
         let collection = operation.path.split('/').nth(2).unwrap_or_default();
         let mut inputs = Map::new();
         for (name, value) in [path, query, serde_json::from_value(body).unwrap_or_default()].into_iter().flatten() {
-            // `name` and `id` mean something else in each collection.
-            let name = match (collection, name.as_str()) {
-                ("zones", "name") => "zone",
-                ("jobs", "name") => "job",
-                ("tenants", "name") => "tenant",
-                ("kms-keys", "name") => "kmsKey",
-                ("remotes", "name") => "remote",
-                ("imports", "id") => "import",
-                ("roles", "name") => "role",
-                ("iam", "name") => "newName",
-                ("iam" | "keys", "enabled") => "state",
-                ("accounts", "name" | "id") => "account",
-                ("buckets" | "declared-buckets" | "trash", "name") => "bucket",
-                ("trash", "id") => "trashId",
-                (_, other) => other,
-            };
-            inputs.insert(name.to_owned(), value);
+            inputs.insert(logged_name(collection, &name).to_owned(), value);
         }
+        // These maps are logged as JSON text, because any other object is formatted as a grant.
         for name in ["claims", "inline"] {
             if let Some(map) = inputs.get_mut(name) {
                 *map = map.to_string().into();
             }
         }
-        // A URL with a password is rejected, but its request is logged too.
-        for name in ["s3", "vaultAddress"] {
-            if let Some(url) = inputs.get_mut(name)
-                && url.as_str().is_some_and(|text| text.contains(['@', '?']))
-            {
-                *url = "(invalid)".into();
-            }
-        }
-        // The path and the query of a webhook can hold a token.
-        if let Some(url) = inputs.get_mut("webhook").filter(|url| url.is_string()) {
-            let uri = url.as_str().and_then(|url| url.parse::<http::Uri>().ok());
-            *url = uri.as_ref().and_then(http::Uri::host).unwrap_or("(invalid)").into();
-        }
+        redact_urls(&mut inputs);
         let mut action = action;
         if let Some(mut credentials) = inputs.remove("credentials").filter(Value::is_object) {
             inputs.insert("accessKeyId".to_owned(), credentials["accessKeyId"].take());
@@ -263,6 +236,42 @@ impl AuditEntry {
             self.inputs["accessKeyId"] = id.clone();
         }
         self.emit(outcome.err());
+    }
+}
+
+/// The key of an input in [`AuditEntry::inputs`]. `name` and `id` mean something else in each collection.
+fn logged_name<'a>(collection: &str, name: &'a str) -> &'a str {
+    match (collection, name) {
+        ("zones", "name") => "zone",
+        ("jobs", "name") => "job",
+        ("tenants", "name") => "tenant",
+        ("kms-keys", "name") => "kmsKey",
+        ("remotes", "name") => "remote",
+        ("imports", "id") => "import",
+        ("roles", "name") => "role",
+        ("iam", "name") => "newName",
+        ("iam" | "keys", "enabled") => "state",
+        ("accounts", "name" | "id") => "account",
+        ("buckets" | "declared-buckets" | "trash", "name") => "bucket",
+        ("trash", "id") => "trashId",
+        _ => name,
+    }
+}
+
+/// Removes the parts of URLs that can hold a secret.
+fn redact_urls(inputs: &mut Map<String, Value>) {
+    // A URL with a password is rejected, but its request is logged too.
+    for name in ["s3", "vaultAddress"] {
+        if let Some(url) = inputs.get_mut(name)
+            && url.as_str().is_some_and(|text| text.contains(['@', '?']))
+        {
+            *url = "(invalid)".into();
+        }
+    }
+    // The path and the query of a webhook can hold a token.
+    if let Some(url) = inputs.get_mut("webhook").filter(|url| url.is_string()) {
+        let uri = url.as_str().and_then(|url| url.parse::<http::Uri>().ok());
+        *url = uri.as_ref().and_then(http::Uri::host).unwrap_or("(invalid)").into();
     }
 }
 

@@ -109,32 +109,28 @@ pub async fn serve<Handler, Responding>(
             None => std::future::pending().await,
         }
     };
-    let mut is_stopping = false;
     // `stop` is checked first, so that a response sent after it has `Connection: close`.
-    let outcome = tokio::select! {
+    let is_stopping = tokio::select! {
         biased;
-        () = stopped(&mut stop) => {
-            is_stopping = true;
-            None
-        }
-        () = aged => None,
-        outcome = connection.as_mut() => Some(outcome),
+        () = stopped(&mut stop) => true,
+        () = aged => false,
+        outcome = connection.as_mut() => return log_if_failed(outcome),
     };
-    let outcome = if let Some(outcome) = outcome {
-        outcome
-    } else {
-        connection.as_mut().graceful_shutdown();
-        let closing = async {
-            if !is_stopping {
-                stopped(&mut stop).await;
-            }
-            tokio::time::sleep(CLOSE_TIMEOUT).await;
-        };
-        tokio::select! {
-            outcome = connection => outcome,
-            () = closing => return,
+    connection.as_mut().graceful_shutdown();
+    // Only a shutdown limits the time of the last request.
+    let deadline = async {
+        if !is_stopping {
+            stopped(&mut stop).await;
         }
+        tokio::time::sleep(CLOSE_TIMEOUT).await;
     };
+    tokio::select! {
+        outcome = connection => log_if_failed(outcome),
+        () = deadline => {}
+    }
+}
+
+fn log_if_failed(outcome: hyper::Result<()>) {
     if let Err(error) = outcome {
         tracing::debug!(%error, "an admin connection ended with an error");
     }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use cairn_jobs::RunEnd;
 use cairn_maintenance::audit::{
-    AuditOptions, AuditReport, AuditStep, AuditedBucket, ContentFindings, DAMAGED_LISTED_MAX, JOB_NAME, Problem, ZoneFindings,
+    AuditOptions, AuditReport, AuditStep, AuditedBucket, ContentFindings, DAMAGED_LISTED_MAX, DamagedVersion, JOB_NAME,
+    Problem, ZoneFindings,
 };
 use cairn_store::directory::{TenantNames, find_tenant};
 use cairn_store::jobs::JobState;
@@ -32,6 +33,27 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 pub async fn start(admin: &Admin, first: &Database, request: &NewAudit) -> ApiResult<api::Audit> {
+    let config = options(first, request).await?;
+    let running = || ApiError::new(FailureCode::Exists, "an audit is already running; wait for it or stop it");
+    let (previous, _) = reports(first).await?;
+    if previous.iter().any(|report| report.end.is_none()) {
+        return Err(running());
+    }
+    if config.bucket.is_none() {
+        // The report names the buckets that this finds to be unreachable.
+        Box::pin(first.stores.reconcile()).await?;
+    }
+    let date = wall_time();
+    for database in first.databases() {
+        if !database.audits.start(config.clone(), date).await? {
+            return Err(running());
+        }
+    }
+    get(admin, first).await
+}
+
+/// Validates a request, and returns the options for the audit of each catalog database.
+async fn options(first: &Database, request: &NewAudit) -> ApiResult<AuditOptions> {
     let mut config = AuditOptions::default();
     match request.bytes_per_second {
         Some(0) => return Err(ApiError::invalid("bytesPerSecond must be at least 1")),
@@ -61,22 +83,7 @@ pub async fn start(admin: &Admin, first: &Database, request: &NewAudit) -> ApiRe
             config.bytes_per_second = (config.bytes_per_second / database_count).max(1);
         }
     }
-    let running = || ApiError::new(FailureCode::Exists, "an audit is already running; wait for it or stop it");
-    let (previous, _) = reports(first).await?;
-    if previous.iter().any(|report| report.end.is_none()) {
-        return Err(running());
-    }
-    if config.bucket.is_none() {
-        // The report names the buckets that this finds to be unreachable.
-        Box::pin(first.stores.reconcile()).await?;
-    }
-    let date = wall_time();
-    for database in first.databases() {
-        if !database.audits.start(config.clone(), date).await? {
-            return Err(running());
-        }
-    }
-    get(admin, first).await
+    Ok(config)
 }
 
 /// The reports of the catalog databases that have one, and the databases that are unavailable.
@@ -108,19 +115,10 @@ pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
     for additional in summaries {
         merge(&mut all, additional);
     }
-    let cause = api::describe_outage(&unavailable);
-    let is_done = all.state == AuditState::Done;
-    let missed_a_database = is_done && reports.len() < database.databases().count();
-    if cause.is_some() || missed_a_database {
-        if is_done {
-            let reason = cause.unwrap_or_else(|| "it did not cover every catalog database. Run it again".to_owned());
-            all.state = AuditState::Failed;
-            all.reason = Some(reason);
-        }
-        all.whole = false;
-        if let Some(bucket) = &mut all.bucket {
-            bucket.intact = false;
-        }
+    if let Some(outage) = api::describe_outage(&unavailable) {
+        mark_incomplete(&mut all, outage);
+    } else if all.state == AuditState::Done && reports.len() < database.databases().count() {
+        mark_incomplete(&mut all, "it did not cover every catalog database. Run it again".to_owned());
     }
     all.unavailable_databases = unavailable;
     if all.bucket.is_none() {
@@ -131,14 +129,34 @@ pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
     all.paused = reports.iter().any(|report| report.end.is_none())
         && database.store.jobs().statuses().iter().any(|job| job.name == JOB_NAME && job.state == JobState::Paused);
     let listed: Vec<_> = reports.into_iter().flat_map(|report| report.damaged).take(DAMAGED_LISTED_MAX).collect();
+    all.damaged_objects = damaged_objects(database, listed).await;
+    all.damaged_objects_truncated |= all.damaged_object_count > all.damaged_objects.len() as u64;
+    Ok(all)
+}
+
+/// An audit that lacks a catalog database cannot show that the data is intact. If it is done, it counts as failed.
+fn mark_incomplete(audit: &mut api::Audit, reason: String) {
+    if audit.state == AuditState::Done {
+        audit.state = AuditState::Failed;
+        audit.reason = Some(reason);
+    }
+    audit.whole = false;
+    if let Some(bucket) = &mut audit.bucket {
+        bucket.intact = false;
+    }
+}
+
+/// Adds the names of the tenants, and sorts the versions.
+async fn damaged_objects(database: &Database, listed: Vec<DamagedVersion>) -> Vec<api::DamagedObject> {
     let tenants = TenantNames::read(&database.store, listed.iter().map(|damaged| TenantId(damaged.tenant)));
     // The report must stay readable while the catalog is unavailable.
     let tenants = match tokio::time::timeout(NAMES_TIMEOUT, tenants).await {
         Ok(Ok(names)) => names,
         _ => TenantNames::default(),
     };
+    let mut objects = Vec::new();
     for damaged in listed {
-        all.damaged_objects.push(api::DamagedObject {
+        objects.push(api::DamagedObject {
             tenant: tenants.known(TenantId(damaged.tenant)),
             bucket: damaged.bucket,
             trash_id: damaged.trash_id,
@@ -147,9 +165,8 @@ pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
             problem: damaged.problem,
         });
     }
-    all.damaged_objects.sort();
-    all.damaged_objects_truncated |= all.damaged_object_count > all.damaged_objects.len() as u64;
-    Ok(all)
+    objects.sort();
+    objects
 }
 
 /// Adds the report of an additional database. The combined audit is done only when every database's audit is done.

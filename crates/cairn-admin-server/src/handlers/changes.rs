@@ -110,37 +110,39 @@ async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> 
         }
     }
     let tenants = TenantNames::read(&first.store, found.iter().map(|queue| queue.record.tenant)).await?;
-    let mut items = Vec::new();
-    for QueueStatus { record, lag, is_in_trash, destination, prefixes, rejected, position, verified } in found {
-        let state = &record.state;
-        let checks = &record.state.checks;
-        let replicates = record.purpose == Purpose::Replication;
-        let (markers, events) = if replicates { (checks.set_aside, 0) } else { (0, checks.set_aside) };
-        let rejected =
-            if hides_causes { Vec::new() } else { rejected.into_iter().map(|change| rejected_view(&record, change)).collect() };
-        items.push(Queue {
-            tenant: tenants.known(record.tenant),
-            bucket: record.bucket_name.to_string(),
-            remote: record.remote.clone(),
-            replicates,
-            pending: state.backlog + events,
-            lag_seconds: lag.map(|lag| lag.as_secs()),
-            dropped: state.dropped,
-            failed: state.failed + markers,
-            comparing: state.needs_comparison(),
-            error: state.error.clone().map(|cause| if hides_causes { HIDDEN_CAUSE.to_owned() } else { cause }),
-            set_aside: checks.set_aside,
-            rejected,
-            in_trash: is_in_trash,
-            destination: if hides_causes { None } else { destination },
-            prefixes,
-            verify_every_seconds: checks.verify_every,
-            verified,
-            // The sequence numbers show the activity of other tenants.
-            position: if hides_causes { None } else { Some(position) },
-        });
-    }
+    let items = found.into_iter().map(|status| queue_view(status, &tenants, hides_causes)).collect();
     Ok(List::new(items, next.map(|(database, queue)| format!("{database}:{queue}"))).without(unavailable))
+}
+
+fn queue_view(status: QueueStatus, tenants: &TenantNames, hides_causes: bool) -> Queue {
+    let QueueStatus { record, lag, is_in_trash, destination, prefixes, rejected, position, verified } = status;
+    let state = &record.state;
+    let checks = &record.state.checks;
+    let replicates = record.purpose == Purpose::Replication;
+    let (markers, events) = if replicates { (checks.set_aside, 0) } else { (0, checks.set_aside) };
+    let rejected =
+        if hides_causes { Vec::new() } else { rejected.into_iter().map(|change| rejected_view(&record, change)).collect() };
+    Queue {
+        tenant: tenants.known(record.tenant),
+        bucket: record.bucket_name.to_string(),
+        remote: record.remote.clone(),
+        replicates,
+        pending: state.backlog + events,
+        lag_seconds: lag.map(|lag| lag.as_secs()),
+        dropped: state.dropped,
+        failed: state.failed + markers,
+        comparing: state.needs_comparison(),
+        error: state.error.clone().map(|cause| if hides_causes { HIDDEN_CAUSE.to_owned() } else { cause }),
+        set_aside: checks.set_aside,
+        rejected,
+        in_trash: is_in_trash,
+        destination: if hides_causes { None } else { destination },
+        prefixes,
+        verify_every_seconds: checks.verify_every,
+        verified,
+        // The sequence numbers show the activity of other tenants.
+        position: if hides_causes { None } else { Some(position) },
+    }
 }
 
 async fn failures(database: &Database, bucket: &Bucket, after: Option<&str>) -> ApiResult<List<ReplicationFailure>> {

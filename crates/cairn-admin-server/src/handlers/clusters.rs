@@ -84,23 +84,26 @@ async fn catalog_of(database: &Database, number: Option<usize>) -> ApiResult<Cat
             }
         }
     };
-    let status = tokio::select! {
+    tokio::select! {
         biased;
-        status = query_status(database) => Some(status?),
-        () = no_primary => None,
-    };
-    let servers = servers_of(catalog.machine());
-    let Some(status) = status else {
-        let outage = database.store.outage().map(|cause| cause + "\n").unwrap_or_default();
-        let lines: Vec<_> = servers.iter().map(ToString::to_string).collect();
-        let wait = gate::of(database).and_then(|gate| gate.wait(number)).map(|wait| wait + "\n").unwrap_or_default();
-        return Err(ApiError::unavailable(format!(
-            "{outage}this gateway has no usable PostgreSQL primary. It last saw:\n  {}\n{wait}Writes need a primary, one of its \
-             standbys, and a majority of etcd or the Kubernetes API (docs/operations/runbooks.md)",
-            lines.join("\n  ")
-        )));
-    };
-    Ok(CatalogStatus { servers, ..status })
+        status = query_status(database) => {
+            let status = status?;
+            Ok(CatalogStatus { servers: servers_of(catalog.machine()), ..status })
+        }
+        () = no_primary => Err(no_usable_primary(database, catalog.machine(), number)),
+    }
+}
+
+/// The error that takes the place of the status. It names each server, and what the store waits for.
+fn no_usable_primary(database: &Database, machine: &PostgresMachine, number: Option<usize>) -> ApiError {
+    let lines: Vec<_> = servers_of(machine).iter().map(ToString::to_string).collect();
+    let outage = database.store.outage().map(|cause| cause + "\n").unwrap_or_default();
+    let wait = gate::of(database).and_then(|gate| gate.wait(number)).map(|wait| wait + "\n").unwrap_or_default();
+    ApiError::unavailable(format!(
+        "{outage}this gateway has no usable PostgreSQL primary. It last saw:\n  {}\n{wait}Writes need a primary, one of its \
+         standbys, and a majority of etcd or the Kubernetes API (docs/operations/runbooks.md)",
+        lines.join("\n  ")
+    ))
 }
 
 fn servers_of(machine: &PostgresMachine) -> Vec<api::CatalogServer> {

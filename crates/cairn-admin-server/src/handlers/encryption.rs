@@ -9,6 +9,7 @@ use cairn_store::administration::Tenant;
 use cairn_store::api::{Author, StoreSettings};
 use cairn_store::directory::find_tenant;
 use cairn_store::encryption::{NamedKey, StoreEncryptionRecord};
+use cairn_store::secrets::MasterKeyId;
 
 use super::vault;
 use crate::error::{ApiError, ApiResult};
@@ -119,42 +120,8 @@ async fn rotate(author: &Author, admin: &Admin) -> ApiResult<EncryptionStatus> {
     vault::verify(admin).await?;
     let first_database = admin.database()?;
     let store = &first_database.store;
-    let file = &first_database.backend.file_keys;
     store.check_rotation().await?;
-    let keys = store.master_keys().await?;
-    let is_unfinished = keys.in_use.keys().any(|id| keys.retired.contains(id));
-    // Once Vault wraps a key, a rotation never selects or generates one that is on a disk in the clear (K1).
-    let is_eligible = |id| file.is_wrapped(id) || !file.has_wrapped();
-    let spare = keys.held.iter().rfind(|id| **id != keys.current && !keys.retired.contains(id) && is_eligible(**id));
-    let to = match (&first_database.backend.key_shares, spare) {
-        _ if is_unfinished => keys.current,
-        // A spare key of an embedded store may be left from a crash, and lack a share (C4).
-        (Some(shares), _) if !file.has_wrapped() => {
-            shares.add_key(store).await.map_err(|error| ApiError::unavailable(error.0))?
-        }
-        (Some(_), _) if store.format_status().await?.format < WRAPPED_SINCE => {
-            let message = "the previous release cannot start an embedded store whose master key Vault wraps. Run `cairn admin \
-                           upgrade finalize-format --apply` first. Nothing was changed.";
-            return Err(ApiError::new(FailureCode::InUse, message));
-        }
-        (Some(shares), Some(spare)) => {
-            shares.ensure_copies(*spare).await.map_err(|error| ApiError::unavailable(error.0))?;
-            *spare
-        }
-        (None, Some(spare)) => *spare,
-        (_, None) if file.has_wrapped() => {
-            return Err(ApiError::invalid(
-                "this gateway's master key file has no new wrapped key. Run `cairn master-key-file add FILE`, restart every gateway \
-                 with that file, and rotate again. Nothing was changed.",
-            ));
-        }
-        (_, None) => {
-            return Err(ApiError::invalid(
-                "this gateway's master key file has no new key. Add a line with one (openssl rand -hex 32) to the file of every \
-                 gateway, restart them all, and rotate again. Nothing was changed.",
-            ));
-        }
-    };
+    let to = prepare_next_key(first_database).await?;
     let incomplete = |mut error: ApiError| {
         error.message += " The rotation may be incomplete: run `cairn admin master-key rotate` again.";
         error
@@ -167,6 +134,44 @@ async fn rotate(author: &Author, admin: &Admin) -> ApiResult<EncryptionStatus> {
     }
     store.rotate_master_key(author, to).await.map_err(|error| incomplete(error.into()))?;
     status(admin).await
+}
+
+/// Returns the master key that a rotation switches to. An embedded store generates it, or makes sure that it has its copies.
+async fn prepare_next_key(database: &Database) -> ApiResult<MasterKeyId> {
+    let store = &database.store;
+    let file = &database.backend.file_keys;
+    let keys = store.master_keys().await?;
+    let is_unfinished = keys.in_use.keys().any(|id| keys.retired.contains(id));
+    if is_unfinished {
+        return Ok(keys.current);
+    }
+    if let Some(shares) = &database.backend.key_shares {
+        if !file.has_wrapped() {
+            // A spare key of an embedded store may be left from a crash, and lack a share (C4).
+            return shares.add_key(store).await.map_err(|error| ApiError::unavailable(error.0));
+        }
+        if store.format_status().await?.format < WRAPPED_SINCE {
+            let message = "the previous release cannot start an embedded store whose master key Vault wraps. Run `cairn admin \
+                           upgrade finalize-format --apply` first. Nothing was changed.";
+            return Err(ApiError::new(FailureCode::InUse, message));
+        }
+    }
+    // Once Vault wraps a key, a rotation never selects or generates one that is on a disk in the clear (K1).
+    let is_eligible = |id| file.is_wrapped(id) || !file.has_wrapped();
+    let spare = keys.held.iter().rfind(|id| **id != keys.current && !keys.retired.contains(id) && is_eligible(**id));
+    let Some(&spare) = spare else {
+        return Err(ApiError::invalid(if file.has_wrapped() {
+            "this gateway's master key file has no new wrapped key. Run `cairn master-key-file add FILE`, restart every gateway \
+             with that file, and rotate again. Nothing was changed."
+        } else {
+            "this gateway's master key file has no new key. Add a line with one (openssl rand -hex 32) to the file of every \
+             gateway, restart them all, and rotate again. Nothing was changed."
+        }));
+    };
+    if let Some(shares) = &database.backend.key_shares {
+        shares.ensure_copies(spare).await.map_err(|error| ApiError::unavailable(error.0))?;
+    }
+    Ok(spare)
 }
 
 async fn destroy(admin: &Admin, id: &str) -> ApiResult<EncryptionStatus> {

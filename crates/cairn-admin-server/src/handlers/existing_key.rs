@@ -81,30 +81,32 @@ async fn difference(
         return Ok(Some("has another secret"));
     }
     let mut grants = Vec::new();
-    // Without a named account, a key gets that of its user, of one of its buckets, or `root`.
-    let mut has_account = key.user.is_some() || key.account_name == "root";
+    let mut owns_granted_bucket = false;
     for grant in &request.grants {
         let scope = match &grant.scope {
             NamedScope::Store => GrantScope::Store,
             NamedScope::Tenant => GrantScope::Tenant,
             NamedScope::Bucket(name) => {
                 let bucket = find_bucket(&database.store, tenant, name).await?;
-                has_account |= bucket.owner == key.account;
+                owns_granted_bucket |= bucket.owner == key.account;
                 GrantScope::Bucket(bucket.id)
             }
         };
         grants.push(Grant { scope, access: grant.access });
     }
-    if let Some(account) = &request.account {
-        has_account = find_account(&database.store, tenant, account).await?.id == key.account;
-    }
+    let has_account = match &request.account {
+        Some(account) => find_account(&database.store, tenant, account).await?.id == key.account,
+        // Without a named account, a key gets that of its user, of one of its buckets, or `root`.
+        None => key.user.is_some() || owns_granted_bucket || key.account_name == "root",
+    };
     let lower = |name: Option<&str>| name.map(str::to_ascii_lowercase);
+    let has_user = lower(key.user.as_deref()) == lower(request.user.as_deref());
     let has_permissions = grants.iter().all(|grant| key.grants.contains(grant))
         && key.grants.iter().all(|grant| grants.contains(grant))
         && key.details.own_buckets == request.own_buckets
         && key.details.origin.manages_users == request.manages_users
         && is_same_scope(&key.details.scope, &request.scope);
-    Ok(if !has_account || lower(key.user.as_deref()) != lower(request.user.as_deref()) {
+    Ok(if !has_account || !has_user {
         Some("has another owner")
     } else if !has_permissions {
         Some("has other permissions")

@@ -82,18 +82,26 @@ fn action(query: &AccessQuery) -> ApiResult<Action> {
         })?,
     };
     let action = if query.version_id.is_some() { action.on_version() } else { action };
-    let problem = match (action.resource_type(), &query.bucket, &query.key) {
-        (ResourceType::Service, None, None) | (ResourceType::Bucket, Some(_), None) => return Ok(action),
-        (ResourceType::Bucket, Some(_), Some(_)) if action.is_listing() => return Ok(action),
-        (ResourceType::Object, Some(_), Some(key)) => match key.parse::<ObjectKey>() {
-            Ok(_) => return Ok(action),
-            Err(error) => return Err(ApiError::invalid(error.to_string())),
+    check_resource(action, query)?;
+    Ok(action)
+}
+
+/// Fails unless the query names what the action applies to. In a listing, the key is the prefix.
+fn check_resource(action: Action, query: &AccessQuery) -> ApiResult<()> {
+    let has_bucket = query.bucket.is_some();
+    let has_key = query.key.is_some();
+    let refusal = |problem: &str| ApiError::invalid(format!("{action} {problem}"));
+    match action.resource_type() {
+        ResourceType::Service if has_bucket || has_key => Err(refusal("takes no bucket")),
+        ResourceType::Bucket if !has_bucket || (has_key && !action.is_listing()) => {
+            Err(refusal("applies to a bucket; name only the BUCKET"))
+        }
+        ResourceType::Service | ResourceType::Bucket => Ok(()),
+        ResourceType::Object => match &query.key {
+            Some(key) if has_bucket => key.parse::<ObjectKey>().map(drop).map_err(|error| ApiError::invalid(error.to_string())),
+            _ => Err(refusal("applies to an object; name it as BUCKET/KEY")),
         },
-        (ResourceType::Service, ..) => "takes no bucket",
-        (ResourceType::Bucket, ..) => "applies to a bucket; name only the BUCKET",
-        (ResourceType::Object, ..) => "applies to an object; name it as BUCKET/KEY",
-    };
-    Err(ApiError::invalid(format!("{action} {problem}")))
+    }
 }
 
 fn client(query: &AccessQuery) -> ApiResult<Client> {

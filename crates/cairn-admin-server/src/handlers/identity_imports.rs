@@ -133,37 +133,45 @@ impl<'a> Import<'a> {
         }
         let of_entities = self.entities.values().filter_map(|entity| entity.record.source.as_deref());
         let known: BTreeSet<_> = self.keys.values().filter_map(source_of).chain(of_entities).collect();
-        // Two servers can share a few keys.
-        let is_same_server = |source: &&str| {
-            let own: Vec<_> =
-                self.keys.values().filter(|key| source_of(key) == Some(source) && self.is_of_product(key)).collect();
-            let shared = own.iter().filter(|key| self.shared_keys.contains(&key.access_key_id)).count();
-            shared > 0 && (shared * 2 >= own.len() || shared == export.identities.len())
-        };
-        let by_secret: BTreeSet<_> = known.iter().copied().filter(is_same_server).collect();
-        // An import that was interrupted has created entities, and no key yet.
-        let has_keys: BTreeSet<_> = self.keys.values().filter_map(source_of).collect();
-        let existing = export.entities.iter().filter_map(|entity| self.entities.get(&entity_name(entity.kind, &entity.name)));
-        let by_name = existing.filter_map(|entity| entity.record.source.as_deref()).filter(|source| !has_keys.contains(source));
-        let candidates = if by_secret.is_empty() { by_name.collect() } else { by_secret };
-        let product = self.product.to_ascii_lowercase();
-        match Vec::from_iter(candidates)[..] {
+        let mut candidates: Vec<&str> = known.iter().copied().filter(|source| self.is_same_server(source, export)).collect();
+        if candidates.is_empty() {
+            candidates.extend(self.interrupted_sources(export));
+        }
+        match candidates[..] {
             [only] => Ok(only.to_owned()),
-            [] if !self.sync || known.is_empty() => {
-                let mut name = product.clone();
-                let mut number = 1;
-                while known.contains(name.as_str()) {
-                    number += 1;
-                    name = format!("{product}-{number}");
-                }
-                Ok(name)
-            }
+            [] if !self.sync || known.is_empty() => Ok(self.new_source_name(&known)),
             _ => Err(ApiError::invalid(format!(
                 "the export's keys do not show which source it is from. Pass --source with one of {}, or with a new name. Nothing \
                  was changed.",
                 Vec::from_iter(known).join(", ")
             ))),
         }
+    }
+
+    /// Two servers can share a few keys. So the export must have half of the source's keys, or only keys of the source.
+    fn is_same_server(&self, source: &str, export: &ForeignExport) -> bool {
+        let own: Vec<_> = self.keys.values().filter(|key| source_of(key) == Some(source) && self.is_of_product(key)).collect();
+        let shared = own.iter().filter(|key| self.shared_keys.contains(&key.access_key_id)).count();
+        shared > 0 && (shared * 2 >= own.len() || shared == export.identities.len())
+    }
+
+    /// The sources whose import was interrupted: it has created some of the export's entities, and no key yet.
+    fn interrupted_sources(&self, export: &ForeignExport) -> BTreeSet<&str> {
+        let with_keys: BTreeSet<_> = self.keys.values().filter_map(source_of).collect();
+        let existing = export.entities.iter().filter_map(|entity| self.entities.get(&entity_name(entity.kind, &entity.name)));
+        existing.filter_map(|entity| entity.record.source.as_deref()).filter(|source| !with_keys.contains(source)).collect()
+    }
+
+    /// The product's name in lower case, with a number if a source has that name.
+    fn new_source_name(&self, known: &BTreeSet<&str>) -> String {
+        let product = self.product.to_ascii_lowercase();
+        let mut name = product.clone();
+        let mut number = 1;
+        while known.contains(name.as_str()) {
+            number += 1;
+            name = format!("{product}-{number}");
+        }
+        name
     }
 
     /// Whether a key is from an import of this product before store format 4.

@@ -9,7 +9,7 @@ use cairn_store::api::StoreResult;
 
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
-use crate::{Admin, Mode};
+use crate::{Admin, Database, Mode};
 
 /// The deadline for the servers of one catalog database.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(8);
@@ -28,28 +28,32 @@ async fn can_stop(admin: &Arc<Admin>, name: &str) -> ApiResult<StopVerdict> {
     let site = |(other, masters): (&Zone, &Vec<String>)| Site { stops: other.name == zone.name, masters: masters.clone() };
     let sites: Vec<_> = status.zones.iter().zip(admin.masters.get().into_iter().flatten()).map(site).collect();
     for (number, database) in admin.database()?.databases().enumerate() {
-        let Mode::Clusters { catalog, .. } = &database.backend.form else { continue };
-        let catalog_name = if number == 0 { "the catalog".to_owned() } else { format!("catalog database {number}") };
-        let quorums = async { StoreResult::Ok(tokio::time::timeout(CATALOG_TIMEOUT, catalog.machine().quorums()).await) };
-        let Ok(quorums) = database.store.if_available(Box::pin(quorums)).await else {
-            reasons.push(format!("The servers of {catalog_name} are unknown, because it is unavailable."));
-            continue;
-        };
-        match quorums {
-            Ok(Ok(quorums)) => {
-                for Quorum { kind, needed, working, .. } in &quorums {
-                    let left = left_without(&sites, working);
-                    if left < *needed {
-                        reasons
-                            .push(format!("Only {left} of the {kind} of {catalog_name} would be left, and it needs {needed}."));
-                    }
-                }
-            }
-            Ok(Err(error)) => reasons.push(format!("The servers of {catalog_name} are unknown: {error}.")),
-            Err(_) => reasons.push(format!("The servers of {catalog_name} did not respond in time.")),
-        }
+        reasons.extend(of_catalog(database, number, &sites).await);
     }
     Ok(StopVerdict { can_stop: reasons.is_empty(), reasons })
+}
+
+/// Why one catalog database might lack a quorum without the zone that stops.
+async fn of_catalog(database: &Database, number: usize, sites: &[Site]) -> Vec<String> {
+    let Mode::Clusters { catalog, .. } = &database.backend.form else { return Vec::new() };
+    let catalog_name = if number == 0 { "the catalog".to_owned() } else { format!("catalog database {number}") };
+    let reading = async { StoreResult::Ok(tokio::time::timeout(CATALOG_TIMEOUT, catalog.machine().quorums()).await) };
+    let Ok(in_time) = database.store.if_available(Box::pin(reading)).await else {
+        return vec![format!("The servers of {catalog_name} are unknown, because it is unavailable.")];
+    };
+    let quorums = match in_time {
+        Ok(Ok(quorums)) => quorums,
+        Ok(Err(error)) => return vec![format!("The servers of {catalog_name} are unknown: {error}.")],
+        Err(_) => return vec![format!("The servers of {catalog_name} did not respond in time.")],
+    };
+    let mut reasons = Vec::new();
+    for Quorum { kind, needed, working, .. } in &quorums {
+        let left = left_without(sites, working);
+        if left < *needed {
+            reasons.push(format!("Only {left} of the {kind} of {catalog_name} would be left, and it needs {needed}."));
+        }
+    }
+    reasons
 }
 
 /// Why the other zones might not serve every object, or take every write.

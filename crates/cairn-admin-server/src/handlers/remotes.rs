@@ -3,7 +3,7 @@
 use cairn_admin_api::{
     AddedRemote, FailureCode, KafkaTopic, List, NewRemote, Remote, RemoteChange, RemoteGrant, RemovedRemote, Secret, endpoints,
 };
-use cairn_remote::{Added, Definition, VIRTUAL_HOST};
+use cairn_remote::{Added, Definition, StoredRemote, VIRTUAL_HOST};
 use cairn_store::api::{Author, retry_on_conflict};
 use cairn_store::directory::{TenantNames, find_tenant};
 use cairn_types::records::{self, RemoteRecord, RemoteService};
@@ -78,12 +78,7 @@ async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiRes
         }
         (None, Some(url), None, None) if region.is_none() => {
             let events_per_request = check_batch(events_per_request.unwrap_or(1))?;
-            let secret = match &stored {
-                Some(old) if secret.is_none() && matches!(old.record.service, RemoteService::Webhook { .. }) => {
-                    Some(remotes.definition(&name, old).await?.secret)
-                }
-                _ => secret,
-            };
+            let secret = if secret.is_some() { secret } else { stored_signing_secret(database, &name, stored.as_ref()).await? };
             let secret = if let Some(secret) = secret {
                 secret
             } else {
@@ -93,17 +88,8 @@ async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiRes
             };
             (RemoteService::Webhook { url: url.trim().to_owned(), events_per_request }, secret)
         }
-        (None, None, Some(KafkaTopic { brokers, topic, tls, sasl, username }), None)
-            if region.is_none() && events_per_request.is_none() =>
-        {
-            if sasl.is_some() != username.is_some() || sasl.is_some() != secret.is_some() {
-                return Err(ApiError::invalid(
-                    "SASL needs a mechanism, a user and a password: --sasl, --username and --secret-file",
-                ));
-            }
-            let brokers = broker_list(&brokers);
-            let sasl = sasl.map(|name| name.trim().to_ascii_uppercase().replace('_', "-")).zip(username);
-            (RemoteService::Kafka { brokers, topic, uses_tls: tls || ca.is_some(), sasl }, secret.unwrap_or_default())
+        (None, None, Some(kafka), None) if region.is_none() && events_per_request.is_none() => {
+            (kafka_service(kafka, secret.as_deref(), ca.as_deref())?, secret.unwrap_or_default())
         }
         _ => {
             return Err(ApiError::invalid(
@@ -117,10 +103,7 @@ async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiRes
         return Err(ApiError::invalid("only an S3 remote can omit tags"));
     }
     // A request that names no tenant means the default one. That must not give it a remote that belongs to others.
-    if let Some(old) = stored.as_ref().map(|old| &old.record)
-        && !(is_s3 && old.grants.is_empty())
-        && !old.grants.iter().any(|grant| grant.tenant.is_none_or(|tenant| tenant == TenantId::DEFAULT))
-    {
+    if stored.as_ref().is_some_and(|old| belongs_to_other_tenants(&old.record, is_s3)) {
         allow.retain(|grant| grant.tenant.is_some());
     }
     let grants = grants(database, allow, is_s3).await?;
@@ -130,6 +113,32 @@ async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiRes
     }
     let Some(added) = remotes.put(author, &name, stored, definition, replace, true).await? else { return Ok(None) };
     Ok(Some(AddedRemote { secret: generated, ..added_view(database, name, added).await? }))
+}
+
+/// The secret of the remote that a request replaces, if that is a webhook.
+async fn stored_signing_secret(database: &Database, name: &str, stored: Option<&StoredRemote>) -> ApiResult<Option<String>> {
+    match stored {
+        Some(old) if matches!(old.record.service, RemoteService::Webhook { .. }) => {
+            Ok(Some(database.imports.remotes().definition(name, old).await?.secret))
+        }
+        _ => Ok(None),
+    }
+}
+
+fn kafka_service(kafka: KafkaTopic, password: Option<&str>, ca: Option<&str>) -> ApiResult<RemoteService> {
+    let KafkaTopic { brokers, topic, tls, sasl, username } = kafka;
+    if sasl.is_some() != username.is_some() || sasl.is_some() != password.is_some() {
+        return Err(ApiError::invalid("SASL needs a mechanism, a user and a password: --sasl, --username and --secret-file"));
+    }
+    let sasl = sasl.map(|name| name.trim().to_ascii_uppercase().replace('_', "-")).zip(username);
+    Ok(RemoteService::Kafka { brokers: broker_list(&brokers), topic, uses_tls: tls || ca.is_some(), sasl })
+}
+
+/// An S3 remote without grants belongs to no tenant.
+fn belongs_to_other_tenants(old: &RemoteRecord, is_s3: bool) -> bool {
+    let is_unowned = is_s3 && old.grants.is_empty();
+    let allows_default_tenant = old.grants.iter().any(|grant| grant.tenant.is_none_or(|tenant| tenant == TenantId::DEFAULT));
+    !is_unowned && !allows_default_tenant
 }
 
 /// Compares what decides where the changes go. A client can compare the grants and the limits itself.
@@ -161,6 +170,33 @@ async fn change(author: &Author, database: &Database, name: String, mut request:
     let stored = remotes.current(&name).await?.ok_or_else(missing)?;
     let old = remotes.definition(&name, &stored).await?;
     let mut new = old.clone();
+    change_connection(&mut new, &mut request)?;
+    new.backlog_max = check_backlog(request.backlog_limit.take().unwrap_or(new.backlog_max))?;
+    let is_s3 = matches!(new.service, RemoteService::S3 { .. });
+    let removed = grants_to_remove(database, std::mem::take(&mut request.disallow), is_s3).await?;
+    let added = grants(database, std::mem::take(&mut request.allow), is_s3).await?;
+    // Each option that applies has been taken out of the request.
+    if request != RemoteChange::default() {
+        return Err(ApiError::invalid(format!(
+            "an option does not apply to the kind of the remote {name}. Nothing was changed."
+        )));
+    }
+    if removed.iter().any(|grant| !new.grants.contains(grant)) {
+        return Err(ApiError::not_found("the remote has no such grant; see `cairn admin remote list`. Nothing was changed."));
+    }
+    new.grants.retain(|grant| !removed.contains(grant) && !added.contains(grant));
+    new.grants.extend(added);
+    if new.grants.len() > GRANTS_MAX {
+        return Err(too_many_grants());
+    }
+    // A change of only the grants or the limit also works while the remote is down.
+    let connects = old.service != new.service || old.ca != new.ca || old.secret != new.secret;
+    let Some(added) = remotes.put(author, &name, Some(stored), new, true, connects).await? else { return Ok(None) };
+    added_view(database, name, added).await.map(Some)
+}
+
+/// Applies the options for the service, the secret and the CA that fit this kind of remote, and takes them out of the request.
+fn change_connection(new: &mut Definition, request: &mut RemoteChange) -> ApiResult<()> {
     let trimmed = |text: String| text.trim().to_owned();
     let mut secret = None;
     match &mut new.service {
@@ -196,33 +232,17 @@ async fn change(author: &Author, database: &Database, name: String, mut request:
     if let Some(secret) = secret {
         new.secret = trimmed(secret.0);
     }
-    new.ca = request.ca.take().or(new.ca).filter(|ca| !ca.is_empty());
-    new.backlog_max = check_backlog(request.backlog_limit.take().unwrap_or(new.backlog_max))?;
-    let is_s3 = matches!(new.service, RemoteService::S3 { .. });
-    // A tenant that an earlier release has deleted left its grants behind.
+    new.ca = request.ca.take().or(new.ca.take()).filter(|ca| !ca.is_empty());
+    Ok(())
+}
+
+/// Like [`grants`], but a tenant can also be given by its ID. One that an earlier release has deleted left its grants behind.
+async fn grants_to_remove(database: &Database, disallow: Vec<RemoteGrant>, is_s3: bool) -> ApiResult<Vec<records::RemoteGrant>> {
     let deleted = |grant: &RemoteGrant| TenantNames::parse_unknown(grant.tenant.as_deref()?);
-    let (by_id, by_name): (Vec<_>, _) =
-        std::mem::take(&mut request.disallow).into_iter().partition(|grant| deleted(grant).is_some());
+    let (by_id, by_name): (Vec<_>, _) = disallow.into_iter().partition(|grant| deleted(grant).is_some());
     let mut removed = grants(database, by_name, is_s3).await?;
     removed.extend(by_id.into_iter().map(|grant| records::RemoteGrant { tenant: deleted(&grant), bucket: grant.bucket }));
-    let added = grants(database, std::mem::take(&mut request.allow), is_s3).await?;
-    // Each option that applies has been taken out of the request.
-    if request != RemoteChange::default() {
-        return Err(ApiError::invalid(format!(
-            "an option does not apply to the kind of the remote {name}. Nothing was changed."
-        )));
-    } else if removed.iter().any(|grant| !new.grants.contains(grant)) {
-        return Err(ApiError::not_found("the remote has no such grant; see `cairn admin remote list`. Nothing was changed."));
-    }
-    new.grants.retain(|grant| !removed.contains(grant) && !added.contains(grant));
-    new.grants.extend(added);
-    if new.grants.len() > GRANTS_MAX {
-        return Err(too_many_grants());
-    }
-    // A change of only the grants or the limit also works while the remote is down.
-    let connects = old.service != new.service || old.ca != new.ca || old.secret != new.secret;
-    let Some(added) = remotes.put(author, &name, Some(stored), new, true, connects).await? else { return Ok(None) };
-    added_view(database, name, added).await.map(Some)
+    Ok(removed)
 }
 
 async fn added_view(database: &Database, name: String, Added { record, problem, warnings }: Added) -> ApiResult<AddedRemote> {

@@ -1,6 +1,7 @@
 //! Applies the plan of an import. At no moment does a key have more access than both before and after it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use cairn_admin_api::IdentityOutcome::{Conflict, Created, Removed, Updated};
@@ -18,6 +19,13 @@ use super::{CREATOR, EntityName, Import, entity_name};
 use crate::error::ApiResult;
 use crate::lookup::{now, wall_time};
 
+/// The positions of a user's keys. The keys are sorted by user.
+fn keys_of_user(keys: &[KeyPlan], user: &str) -> Range<usize> {
+    let start = keys.partition_point(|plan| plan.report.user.as_str() < user);
+    let count = keys[start..].iter().take_while(|plan| plan.report.user == user).count();
+    start..start + count
+}
+
 impl Import<'_> {
     fn entities(&self) -> Entities<'_> {
         self.database.store.entities_of(self.tenant.id)
@@ -28,6 +36,7 @@ impl Import<'_> {
             let Some(id) = &plan.report.access_key_id else { return false };
             self.keys.get(id).is_some_and(|stored| stored.user.is_some())
         };
+        // Keys lose their access first. One that moves to a user waits until that user is written.
         for plan in keys.iter_mut().filter(|plan| plan.creates.is_none() || has_user(plan)) {
             self.withdraw(author, plan).await?;
         }
@@ -40,21 +49,27 @@ impl Import<'_> {
             if !matches!(report.outcome, Created | Updated) && !paused.contains(name) {
                 continue;
             }
-            // The keys are sorted by user. A key that moves to this user is out of service only while the user is written.
-            let start = keys.partition_point(|plan| plan.report.user < wanted.name);
-            let count = if name.0 == EntityKind::User {
-                keys[start..].iter().take_while(|plan| plan.report.user == wanted.name).count()
-            } else {
-                0
-            };
-            for plan in &mut keys[start..start + count] {
+            // A key that moves to this user is out of service only while the user is written.
+            let own = if name.0 == EntityKind::User { keys_of_user(keys, &wanted.name) } else { 0..0 };
+            for plan in &mut keys[own.clone()] {
                 self.withdraw(author, plan).await?;
             }
             self.write(author, wanted, report.outcome == Created).await?;
-            for plan in &mut keys[start..start + count] {
+            for plan in &mut keys[own] {
                 self.provide(author, plan).await?;
             }
         }
+        self.remove_entities(author, entities).await?;
+        // A key without a user can have the name of one that was just removed.
+        for plan in keys {
+            self.withdraw(author, plan).await?;
+            self.provide(author, plan).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes each entity before those that it links to. One that is still in use stays, and is reported as a conflict.
+    async fn remove_entities(&self, author: &Author, entities: &mut EntityPlans) -> ApiResult<()> {
         for ((kind, name), plan) in entities.iter_mut().rev().filter(|(_, plan)| plan.report.outcome == Removed) {
             let stored = self.entities().find(*kind, name).await?;
             match self.entities().replace(author, &stored, None).await {
@@ -64,11 +79,6 @@ impl Import<'_> {
                 }
                 outcome => outcome.map(|()| self.log(kind.noun(), name, "removed"))?,
             }
-        }
-        // A key without a user can have the name of one that was just removed.
-        for plan in keys {
-            self.withdraw(author, plan).await?;
-            self.provide(author, plan).await?;
         }
         Ok(())
     }

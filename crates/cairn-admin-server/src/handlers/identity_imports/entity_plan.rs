@@ -30,6 +30,43 @@ pub(super) fn inline_policies(wanted: &ForeignEntity, now: WallTime) -> Vec<Poli
     wanted.documents.iter().map(document).collect()
 }
 
+/// The names and the counts that an entity of the export must fit in with.
+struct Census<'a> {
+    /// The IDs of the export's keys that differ from the name of their user.
+    key_ids: BTreeSet<&'a String>,
+    /// The number of each user's keys in the export.
+    keys: BTreeMap<&'a str, u64>,
+    /// The number of the tenant's entities of each kind, with those that the plan creates.
+    entities: BTreeMap<EntityKind, u64>,
+}
+
+impl<'a> Census<'a> {
+    fn new(export: &'a ForeignExport, stored: &BTreeMap<EntityName, Entity>) -> Self {
+        let mut census = Self { key_ids: BTreeSet::new(), keys: BTreeMap::new(), entities: BTreeMap::new() };
+        for identity in &export.identities {
+            census.key_ids.extend(identity.access_key_id.as_ref().filter(|id| **id != identity.user));
+            *census.keys.entry(identity.user.as_str()).or_default() += 1;
+        }
+        for entity in stored.values() {
+            *census.entities.entry(entity.record.kind).or_default() += u64::from(!entity.id.is_built_in());
+        }
+        census
+    }
+
+    fn problem(&self, wanted: &ForeignEntity, existing: Option<&Entity>) -> Option<String> {
+        let is_user = wanted.kind == EntityKind::User;
+        if is_user && self.key_ids.contains(&wanted.name) {
+            Some("Its name is the ID of another user's key.".to_owned())
+        } else if is_user && self.keys.get(&*wanted.name).is_some_and(|count| *count > USER_KEYS_MAX) {
+            Some(format!("A user can have {USER_KEYS_MAX} keys."))
+        } else if existing.is_none() && self.entities.get(&wanted.kind).is_some_and(|count| *count >= wanted.kind.count_max()) {
+            Some(format!("A tenant can have {} of this kind.", wanted.kind.count_max()))
+        } else {
+            None
+        }
+    }
+}
+
 impl Import<'_> {
     pub(super) fn plan_entities(&self, export: &ForeignExport) -> EntityPlans {
         let mut plans = EntityPlans::new();
@@ -41,50 +78,30 @@ impl Import<'_> {
             by_name.entry(entity_name(entity.kind, &entity.name)).or_default().push(entity);
         }
         let names: BTreeMap<EntityId, &EntityName> = self.entities.iter().map(|(name, entity)| (entity.id, name)).collect();
-        let others_keys: BTreeSet<_> =
-            export.identities.iter().filter_map(|key| key.access_key_id.as_ref().filter(|id| **id != key.user)).collect();
-        let mut counts = BTreeMap::<EntityKind, u64>::new();
-        let mut key_counts = BTreeMap::<&str, u64>::new();
-        for entity in self.entities.values() {
-            *counts.entry(entity.record.kind).or_default() += u64::from(!entity.id.is_built_in());
-        }
-        for identity in &export.identities {
-            *key_counts.entry(&identity.user).or_default() += 1;
-        }
+        let mut census = Census::new(export, &self.entities);
         for (name, namesakes) in by_name {
             let wanted = namesakes[0];
             let existing = self.entities.get(&name);
-            let is_user = wanted.kind == EntityKind::User;
             let problem = if namesakes.len() > 1 {
                 Some("Several names differ only in letter case, or not at all.".to_owned())
-            } else if is_user && others_keys.contains(&wanted.name) {
-                Some("Its name is the ID of another user's key.".to_owned())
-            } else if is_user && key_counts.get(&*wanted.name).is_some_and(|count| *count > USER_KEYS_MAX) {
-                Some(format!("A user can have {USER_KEYS_MAX} keys."))
-            } else if existing.is_none() && counts.get(&wanted.kind).is_some_and(|count| *count >= wanted.kind.count_max()) {
-                Some(format!("A tenant can have {} of this kind.", wanted.kind.count_max()))
             } else {
-                self.problem(wanted, existing, &plans)
+                census.problem(wanted, existing).or_else(|| self.problem(wanted, existing, &plans))
             };
-            let (outcome, note) = match (existing, problem) {
-                (Some(existing), _) if existing.record.source != self.source => {
-                    (IdentityOutcome::Conflict, Some("One with this name exists, and is not from this source.".to_owned()))
-                }
-                (Some(_), Some(problem)) => (self.outcome_of_change(IdentityOutcome::Removed), Some(problem)),
-                (None, Some(problem)) => (IdentityOutcome::Skipped, Some(problem)),
-                (None, None) => (IdentityOutcome::Created, None),
-                (Some(existing), None) => match difference(&existing.record, wanted, &names) {
-                    None => (IdentityOutcome::Unchanged, None),
-                    note => (self.outcome_of_change(IdentityOutcome::Updated), note.map(str::to_owned)),
-                },
+            let (outcome, note) = match existing {
+                Some(existing) => self.outcome_for_existing(&existing.record, wanted, problem, &names),
+                None if problem.is_some() => (IdentityOutcome::Skipped, problem),
+                None => (IdentityOutcome::Created, None),
             };
-            *counts.entry(wanted.kind).or_default() += u64::from(outcome == IdentityOutcome::Created);
-            let matches = matches!(outcome, IdentityOutcome::Created | IdentityOutcome::Unchanged | IdentityOutcome::Updated);
+            if outcome == IdentityOutcome::Created {
+                *census.entities.entry(wanted.kind).or_default() += 1;
+            }
+            let matches_export = matches!(outcome, IdentityOutcome::Created | IdentityOutcome::Unchanged | IdentityOutcome::Updated);
             let notes = note.into_iter().chain(wanted.notes.iter().cloned()).collect();
             let report = ImportedEntity { kind: wanted.kind.to_string(), name: wanted.name.clone(), outcome, notes };
-            let wanted = if matches { Some(wanted.clone()) } else { None };
+            let wanted = if matches_export { Some(wanted.clone()) } else { None };
             plans.insert(name, EntityPlan { report, wanted });
         }
+        // An entity of this source that has no plan yet is not in the export.
         for (name, Entity { record, .. }) in self.entities.iter().filter(|(_, entity)| entity.record.source == self.source) {
             let outcome = self.outcome_of_change(IdentityOutcome::Removed);
             let notes = vec!["The source does not have it.".to_owned()];
@@ -92,6 +109,26 @@ impl Import<'_> {
             plans.entry(name.clone()).or_insert(EntityPlan { report, wanted: None });
         }
         plans
+    }
+
+    /// The outcome for an entity of the export whose name the tenant has, with a note that gives the reason.
+    fn outcome_for_existing(
+        &self,
+        stored: &EntityRecord,
+        wanted: &ForeignEntity,
+        problem: Option<String>,
+        names: &BTreeMap<EntityId, &EntityName>,
+    ) -> (IdentityOutcome, Option<String>) {
+        if stored.source != self.source {
+            return (IdentityOutcome::Conflict, Some("One with this name exists, and is not from this source.".to_owned()));
+        }
+        if problem.is_some() {
+            return (self.outcome_of_change(IdentityOutcome::Removed), problem);
+        }
+        match difference(stored, wanted, names) {
+            Some(note) => (self.outcome_of_change(IdentityOutcome::Updated), Some(note.to_owned())),
+            None => (IdentityOutcome::Unchanged, None),
+        }
     }
 
     fn outcome_of_change(&self, outcome: IdentityOutcome) -> IdentityOutcome {

@@ -82,6 +82,10 @@ fn wanted(identity: &ForeignIdentity, has_user: bool) -> Result<WantedKey, Strin
     Ok(WantedKey { credentials, user, policy, expires, enabled })
 }
 
+fn conflict(difference: &str) -> String {
+    format!("A key with this ID exists {difference}.")
+}
+
 fn works(key: &AccessKeyInfo) -> bool {
     key.enabled && !key.is_user_disabled && key.details.expires_wall.is_none_or(|ends| ends > wall_time())
 }
@@ -167,25 +171,26 @@ impl Import<'_> {
         plan.report.policy = identity.key.as_ref().ok().map(|key| key.policy.clone());
         plan.report.expires = wanted.expires.map(|ends| iso8601(ends.0));
         plan.report.disabled = !wanted.enabled || user.is_some_and(|user| !user.enabled);
-        let conflict = |difference: &str| format!("A key with this ID exists {difference}.");
-        let Some(stored) = stored else {
-            if self.database.directory.has_key(id).await? {
-                plan.conclude(IdentityOutcome::Conflict, conflict("in another tenant"));
-            } else if wanted.enabled {
-                plan.report.outcome = IdentityOutcome::Created;
-                plan.creates = Some(wanted);
-            }
-            return Ok(plan);
-        };
+        if let Some(stored) = stored {
+            self.plan_change(&mut plan, wanted, stored);
+        } else if self.database.directory.has_key(id).await? {
+            plan.conclude(IdentityOutcome::Conflict, conflict("in another tenant"));
+        } else if wanted.enabled {
+            plan.report.outcome = IdentityOutcome::Created;
+            plan.creates = Some(wanted);
+        }
+        Ok(plan)
+    }
+
+    /// Plans for a key that both the export and the tenant have.
+    fn plan_change(&self, plan: &mut KeyPlan, wanted: WantedKey, stored: &AccessKeyInfo) {
+        let has_secret = self.shared_keys.contains(&stored.access_key_id);
         let difference = if has_secret { wanted.difference(stored) } else { Some("with another secret") };
         if difference.is_none() && stored.enabled == wanted.enabled {
             plan.report.outcome = IdentityOutcome::Unchanged;
         } else if !self.may_change(stored) {
-            let cause = match difference {
-                _ if plan.report.disabled && has_secret && works(stored) => NOT_ALLOWED.to_owned(),
-                Some(difference) => conflict(difference),
-                None => conflict("and is disabled"),
-            };
+            let works_only_here = plan.report.disabled && has_secret && works(stored);
+            let cause = if works_only_here { NOT_ALLOWED.to_owned() } else { conflict(difference.unwrap_or("and is disabled")) };
             plan.conclude(IdentityOutcome::Conflict, format!("{cause} {}", self.advice(stored, "revoke it and import again")));
         } else if difference.is_none() {
             plan.report.outcome = IdentityOutcome::Updated;
@@ -195,6 +200,5 @@ impl Import<'_> {
             plan.revokes = true;
             plan.creates = if wanted.enabled { Some(wanted) } else { None };
         }
-        Ok(plan)
     }
 }

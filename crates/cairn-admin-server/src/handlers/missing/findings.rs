@@ -22,30 +22,8 @@ pub struct Findings {
 impl Findings {
     /// Fails if a name in `lost_servers` looks like a mistake.
     pub fn of(volumes: &[RecordedVolume], lost_servers: &[String]) -> Result<Self, String> {
-        let mut evidence: BTreeMap<&str, Evidence> = BTreeMap::new();
-        for (address, found) in volumes.iter().filter(|volume| !volume.is_served).flat_map(|volume| &volume.servers) {
-            let worst = evidence.entry(address).or_insert(*found);
-            *worst = (*worst).max(*found);
-        }
-        let state = |address: &str, evidence: Evidence| match evidence {
-            Evidence::Lacks => VolumeServerState::Emptied,
-            Evidence::Holds => VolumeServerState::Unverified,
-            Evidence::Unregistered => VolumeServerState::Unregistered,
-            Evidence::Silent if lost_servers.iter().any(|name| names(name, address)) => VolumeServerState::DeclaredLost,
-            Evidence::Silent => VolumeServerState::Silent,
-        };
-        let states: BTreeMap<&str, VolumeServerState> =
-            evidence.into_iter().map(|(address, evidence)| (address, state(address, evidence))).collect();
-
-        // After its volumes are abandoned, a server is in no record. The same request must still succeed then.
-        let silent: Vec<&str> =
-            states.iter().filter(|(_, state)| **state == VolumeServerState::Silent).map(|(address, _)| *address).collect();
-        let is_known = |name: &str| volumes.iter().flat_map(|volume| &volume.servers).any(|(address, _)| names(name, address));
-        if !silent.is_empty()
-            && let Some(name) = lost_servers.iter().find(|name| !is_known(name))
-        {
-            return Err(format!("the zone has no volume server {name:?}. These do not respond: {}", silent.join(", ")));
-        }
+        let states = server_states(volumes, lost_servers);
+        check_names(volumes, &states, lost_servers)?;
 
         // The administrator replaces a whole disk, including the volumes that it still serves.
         let is_in_question = |address: &str| states.get(address).is_some_and(|state| wait(address, *state).is_some());
@@ -65,6 +43,41 @@ impl Findings {
         });
         Ok(Self { servers: servers.collect(), waits_for, affected: affected.iter().map(|volume| volume.number).collect() })
     }
+}
+
+/// The state of each server that has an unserved volume, by the worst evidence among those volumes.
+fn server_states<'a>(volumes: &'a [RecordedVolume], lost_servers: &[String]) -> BTreeMap<&'a str, VolumeServerState> {
+    let mut evidence: BTreeMap<&str, Evidence> = BTreeMap::new();
+    for (address, found) in volumes.iter().filter(|volume| !volume.is_served).flat_map(|volume| &volume.servers) {
+        let worst = evidence.entry(address).or_insert(*found);
+        *worst = (*worst).max(*found);
+    }
+    let state = |address: &str, evidence: Evidence| match evidence {
+        Evidence::Lacks => VolumeServerState::Emptied,
+        Evidence::Holds => VolumeServerState::Unverified,
+        Evidence::Unregistered => VolumeServerState::Unregistered,
+        Evidence::Silent if lost_servers.iter().any(|name| names(name, address)) => VolumeServerState::DeclaredLost,
+        Evidence::Silent => VolumeServerState::Silent,
+    };
+    evidence.into_iter().map(|(address, evidence)| (address, state(address, evidence))).collect()
+}
+
+/// Rejects an unknown name only while a server is silent. After its volumes are abandoned, a server is in no record, and the same
+/// request must still succeed then.
+fn check_names(
+    volumes: &[RecordedVolume],
+    states: &BTreeMap<&str, VolumeServerState>,
+    lost_servers: &[String],
+) -> Result<(), String> {
+    let silent: Vec<&str> =
+        states.iter().filter(|(_, state)| **state == VolumeServerState::Silent).map(|(address, _)| *address).collect();
+    let is_known = |name: &str| volumes.iter().flat_map(|volume| &volume.servers).any(|(address, _)| names(name, address));
+    if !silent.is_empty()
+        && let Some(name) = lost_servers.iter().find(|name| !is_known(name))
+    {
+        return Err(format!("the zone has no volume server {name:?}. These do not respond: {}", silent.join(", ")));
+    }
+    Ok(())
 }
 
 /// Whether `name` is the address, its host, or the first label of its host name, which is the pod's name on Kubernetes.
