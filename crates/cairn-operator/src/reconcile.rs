@@ -156,7 +156,9 @@ impl Operator {
         }
         let mut report = None;
         match self.provision(bucket, &mut report).await {
-            Ok((found, copy_failure)) => self.report_success(buckets, bucket, &found, copy_failure.as_ref(), report.as_ref()).await,
+            Ok((found, copy_failure)) => {
+                self.report_success(buckets, bucket, &found, copy_failure.as_ref(), report.as_ref()).await
+            }
             Err(failure) => {
                 self.report_failure(buckets, bucket, &failure, report.as_ref()).await;
                 Err(failure)
@@ -214,12 +216,7 @@ impl Operator {
         let remark = if bucket.spec.has_default_user() { "" } else { "; the default user is turned off" };
         let mut updates = vec![
             ConditionUpdate::new(READY, true, "Available", "a request with the key in the Secret succeeded"),
-            ConditionUpdate::new(
-                CREDENTIALS_READY,
-                true,
-                "Issued",
-                format!("every user has a Secret with a key{remark}"),
-            ),
+            ConditionUpdate::new(CREDENTIALS_READY, true, "Issued", format!("every user has a Secret with a key{remark}")),
             stalled,
             status::quota_condition(found),
             copies,

@@ -114,7 +114,9 @@ impl Watcher {
                 let (reason, servers) = explain(refusal, candidate, record, &survey);
                 (Some(reason), servers)
             }
-            Decision::Restart(name) => (Some(format!("{name} must restart before its approval can be withdrawn")), vec![name.clone()]),
+            Decision::Restart(name) => {
+                (Some(format!("{name} must restart before its approval can be withdrawn")), vec![name.clone()])
+            }
             _ => (None, Vec::new()),
         };
         let is_primary = survey.report(candidate).is_some_and(|report| report.is_primary);

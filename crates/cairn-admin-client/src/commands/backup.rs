@@ -130,8 +130,9 @@ async fn follow(client: &Client, output: Output, mut backup: Backup) -> ClientRe
 
 fn outcome_unknown(backup: &Backup, reason: &str) -> Failure {
     let directory = cairn_config::command::quoted(&backup.directory);
-    let message =
-        format!("The backup may be incomplete; `cairn backup verify {directory}` shows what the directory holds. Cause: {reason}");
+    let message = format!(
+        "The backup may be incomplete; `cairn backup verify {directory}` shows what the directory holds. Cause: {reason}"
+    );
     Failure::new(FailureCode::OutcomeUnknown, message)
 }
 

@@ -129,7 +129,11 @@ fn planned_deletion(earlier: Option<&Termination>, grace: Option<Duration>) -> S
         return String::new();
     }
     let grace = grace.unwrap_or(NewTermination::GRACE_DEFAULT);
-    if grace.is_zero() { ", and is deleted at once".to_owned() } else { format!(", and is deleted after {}", format_duration(grace)) }
+    if grace.is_zero() {
+        ", and is deleted at once".to_owned()
+    } else {
+        format!(", and is deleted after {}", format_duration(grace))
+    }
 }
 
 fn as_text(report: &TerminationReport, arguments: &TerminateArguments) -> String {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use cairn_jobs::RunEnd;
 use cairn_maintenance::audit::{
-    AuditOptions, AuditReport, AuditStep, AuditedBucket, ContentFindings, DAMAGED_LISTED_MAX, DamagedVersion, JOB_NAME,
-    Problem, ZoneFindings,
+    AuditOptions, AuditReport, AuditStep, AuditedBucket, ContentFindings, DAMAGED_LISTED_MAX, DamagedVersion, JOB_NAME, Problem,
+    ZoneFindings,
 };
 use cairn_store::directory::{TenantNames, find_tenant};
 use cairn_store::jobs::JobState;

@@ -112,11 +112,7 @@ impl Ownership {
         let unchecked = before.iter().flat_map(|before| &before.volumes).filter(|volume| probe.unknown.contains_key(volume));
         let volumes: BTreeSet<u32> =
             unchecked.chain(&probe.unsealed).filter(|volume| !probe.quarantined_volumes.contains(volume)).copied().collect();
-        if volumes.is_empty() {
-            self.record_match(probe, others)
-        } else {
-            self.record_mismatch(probe, others, before, volumes)
-        }
+        if volumes.is_empty() { self.record_match(probe, others) } else { self.record_mismatch(probe, others, before, volumes) }
     }
 
     fn record_match(&mut self, probe: &ProbeResult, others: &[Seals]) -> Decision {

@@ -249,7 +249,9 @@ fn plain_row(table: Table, key: Bytes, value: Bytes) -> BackupResult<ReadRow> {
 /// The rows of the inline bodies that were in corrupt pages, and that the ETags of this page's versions prove.
 fn proved_bodies(bodies: &mut Bodies, page: &Page) -> Vec<ImportedRow> {
     let proved = bodies.take_proved(page).into_iter();
-    proved.map(|(id, body)| ImportedRow::Plain { table: tables::INLINE, key: tables::inline_key(id), value: Some(body) }).collect()
+    proved
+        .map(|(id, body)| ImportedRow::Plain { table: tables::INLINE, key: tables::inline_key(id), value: Some(body) })
+        .collect()
 }
 
 /// Records what the backup lacks, so that the new store is healthy and can be backed up (B15).

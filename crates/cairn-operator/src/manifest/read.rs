@@ -481,7 +481,8 @@ impl Reader<'_> {
                 }
             };
             if let Some(other) = positions.insert(key.access_key_id.clone(), position.clone()) {
-                self.errors.push(format!("{position}: {other} has the same accessKeyID. Each user of each bucket needs their own"));
+                self.errors
+                    .push(format!("{position}: {other} has the same accessKeyID. Each user of each bucket needs their own"));
                 continue;
             }
             let Some(bucket) = self.buckets.get_mut(&holder.bucket) else { continue };

@@ -251,10 +251,7 @@ fn report_differences(plan: &Plan<'_>, manifest: &Manifest, outcome: &mut Outcom
             report_other_access(manifest, outcome);
         }
     } else if !fields.is_empty() {
-        outcome.note(&format!(
-            "the bucket differs from the manifest in {}. See `cairn admin apply -f FILE`",
-            fields.join(", ")
-        ));
+        outcome.note(&format!("the bucket differs from the manifest in {}. See `cairn admin apply -f FILE`", fields.join(", ")));
     }
 }
 

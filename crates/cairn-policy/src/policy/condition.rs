@@ -277,9 +277,7 @@ impl Condition {
             (Test::Date(orderings, times), value) => compares(parse_time(value.into_text().trim()), orderings, times),
             (Test::Number(orderings, numbers), value) => compares(parse_number(value.into_text().trim()), orderings, numbers),
             (Test::Boolean(expected), value) => compares(parse_boolean(value.into_text().trim()), &[Equal], expected),
-            (Test::Text(patterns) | Test::TextIgnoringCase(patterns), value) => {
-                self.matches_text(patterns, value, input, budget)
-            }
+            (Test::Text(patterns) | Test::TextIgnoringCase(patterns), value) => self.matches_text(patterns, value, input, budget),
             (Test::Address(_) | Test::Null(_), _) => Truth::Unknown,
         }
     }

@@ -139,7 +139,11 @@ impl SourceBucket {
         let own = self.subresource("publicAccessBlock").await?;
         let own = own.map_or(PublicAccessBlock::NONE, |text| parse_public_access_block(text.as_bytes()).unwrap_or(everything));
         let digest = xxh3_128(format!("{own:?}").as_bytes()).to_be_bytes();
-        config.settings.push(Setting { name: "public-access-block", digest, change: BucketSetting::PublicAccessBlock(Some(own)) });
+        config.settings.push(Setting {
+            name: "public-access-block",
+            digest,
+            change: BucketSetting::PublicAccessBlock(Some(own)),
+        });
 
         let blocks_policy = own.restrict_public_buckets || inherited.block_public_policy;
         let text = self.subresource("policy").await?;
@@ -151,13 +155,17 @@ impl SourceBucket {
     }
 
     /// Reads the bucket's Object Ownership and its ACL. With `blocks_acls`, Block Public Access leaves a public ACL no effect.
-    async fn read_acl(&self, config: &mut Configuration, owner: AccountId, blocks_acls: bool, software: Software) -> RemoteResult<()> {
+    async fn read_acl(
+        &self,
+        config: &mut Configuration,
+        owner: AccountId,
+        blocks_acls: bool,
+        software: Software,
+    ) -> RemoteResult<()> {
         let ownership =
             self.subresource("ownershipControls").await?.and_then(|text| parse_ownership_controls(text.as_bytes()).ok());
         // MinIO has no ACLs. SeaweedFS stores those of objects, but enforces only a bucket's public READ.
-        let has_acls = software != Software::Minio
-            && ownership != Some(ObjectOwnership::BucketOwnerEnforced)
-            && !blocks_acls;
+        let has_acls = software != Software::Minio && ownership != Some(ObjectOwnership::BucketOwnerEnforced) && !blocks_acls;
         config.reads_acls = has_acls && software != Software::Seaweedfs;
         let text = if has_acls { self.subresource("acl").await? } else { None };
         let (mut acl, is_narrowed) = match text {

@@ -68,7 +68,8 @@ impl Salvage {
             }
             needed.insert(id);
             let of_chunk = orphans.iter().filter(|found| chunk_of(found) == id);
-            let listed = of_chunk.map(|found| ((found.id.ordinal, zone), Replica { incarnation, locator: found.locator.clone() }));
+            let listed =
+                of_chunk.map(|found| ((found.id.ordinal, zone), Replica { incarnation, locator: found.locator.clone() }));
             let latest = self.remember(id, listed);
             let Some(good) = good else { continue };
             let is_proved = id.blob.is_unique() || !holds(Rule::B13);

@@ -117,9 +117,7 @@ impl Core {
         }
         let has_changed = marks.iter().any(|mark| *mark != known.mark);
         // First seals are never deleted, so a record that has no others cannot be outdated by a missing seal (P8).
-        if has_changed
-            && self.record_cache.seen().record.expected().all(|(_, known)| known.seal == known.first_seal)
-        {
+        if has_changed && self.record_cache.seen().record.expected().all(|(_, known)| known.seal == known.first_seal) {
             match self.has_newer_seals(volume).await {
                 Ok(true) => return VolumeResult::Ahead,
                 Ok(false) => {}

@@ -95,7 +95,8 @@ impl Import<'_> {
             if outcome == IdentityOutcome::Created {
                 *census.entities.entry(wanted.kind).or_default() += 1;
             }
-            let matches_export = matches!(outcome, IdentityOutcome::Created | IdentityOutcome::Unchanged | IdentityOutcome::Updated);
+            let matches_export =
+                matches!(outcome, IdentityOutcome::Created | IdentityOutcome::Unchanged | IdentityOutcome::Updated);
             let notes = note.into_iter().chain(wanted.notes.iter().cloned()).collect();
             let report = ImportedEntity { kind: wanted.kind.to_string(), name: wanted.name.clone(), outcome, notes };
             let wanted = if matches_export { Some(wanted.clone()) } else { None };

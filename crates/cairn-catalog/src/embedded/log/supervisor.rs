@@ -508,14 +508,8 @@ impl<M: Machine> Supervisor<M> {
                 () = making_spares => Ok(Ended::Offline(String::new())),
             }
         };
-        mounts::recording(
-            directory,
-            known,
-            self.shared.format.subscribe(),
-            self.shared.is_in_place.subscribe(),
-            participation,
-        )
-        .await
+        mounts::recording(directory, known, self.shared.format.subscribe(), self.shared.is_in_place.subscribe(), participation)
+            .await
     }
 
     /// Copies batches from the linked zones until the zone's log reaches those that the sequencer has in memory (L3).

@@ -120,9 +120,7 @@ fn note_result(monitor: &PrimaryMonitor, endpoint: &Endpoint, result: &ProbeResu
         Ok(Ok((row, _))) if ServerInstance::of(row).is_primary() => Ok(ServerRole::Primary),
         Ok(Ok(_)) => Ok(ServerRole::Standby),
         Ok(Err(error)) => Err(ProbeFailure { error: describe(error), is_restart: was_shut_down || announces_restart(error) }),
-        Err(_) => {
-            Err(ProbeFailure { error: format!("no response within {} s", LEASE_DURATION.as_secs()), is_restart: false })
-        }
+        Err(_) => Err(ProbeFailure { error: format!("no response within {} s", LEASE_DURATION.as_secs()), is_restart: false }),
     };
     let sighting = match result {
         Ok(Ok((row, link))) => {

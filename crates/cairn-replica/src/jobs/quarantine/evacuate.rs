@@ -39,8 +39,9 @@ impl Quarantine {
         }
         let closed = ZoneIndex::ALL.map(|zone| self.replicator.zones.quarantined_volumes(zone));
         // Unless the others survive one more loss, repair must read them before the record forgets where this one was.
-        let may_clear =
-            |copy: &FoundCopy| tracker.task(copy.volume) == Some(VolumeTask::Replace) && self.others_survive_a_loss(copy, &closed);
+        let may_clear = |copy: &FoundCopy| {
+            tracker.task(copy.volume) == Some(VolumeTask::Replace) && self.others_survive_a_loss(copy, &closed)
+        };
         let (lost, mut rest): (Vec<_>, Vec<_>) = others.into_iter().partition(may_clear);
         for some in lost.chunks(CHANGES_MAX) {
             let clearance = |copy: &FoundCopy| {

@@ -82,9 +82,7 @@ impl GateDriver {
         let status = self.api.status_within_lease().await?;
         let view = match lease.record() {
             None if lease.has_record() => return self.delete_record(&lease, "it has missed a promotion").await,
-            None if upkeep.had_policy != Some(true) => {
-                Some(problem("the admission policy has just been installed".to_owned()))
-            }
+            None if upkeep.had_policy != Some(true) => Some(problem("the admission policy has just been installed".to_owned())),
             None => self.create_record(&lease, &status).await.err().map(problem),
             Some(_) if status.current_primary.is_empty() => return self.delete_record(&lease, "the Cluster is new").await,
             // An excluded instance must not win an election without the gate.
