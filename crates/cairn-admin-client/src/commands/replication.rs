@@ -406,12 +406,11 @@ async fn wait(target: &Target<'_>, output: Output, data: Option<DataArguments>) 
     if let Some(warning) = warning {
         output.remark(&warning);
     }
-    let report = match data {
-        Some(data) => waiting::wait(target, output, data.per_million()).await?,
-        None => {
-            waiting::drain(target, output).await?;
-            None
-        }
+    let report = if let Some(data) = data {
+        waiting::wait(target, output, data.per_million()).await?
+    } else {
+        waiting::drain(target, output).await?;
+        None
     };
     let (queue, _) = target.queue().await?;
     let result = Waited { queue: &queue, report: report.as_ref() };

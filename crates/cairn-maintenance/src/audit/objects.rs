@@ -253,10 +253,10 @@ impl VersionScan<'_> {
             let _ = self.query(|catalog| catalog.inline_body(id)).await;
         }
         let length = found.version.summary.length;
+        let is_plaintext = found.version.details.metadata.attributes.get::<ObjectEncryptionRecord>() == Ok(None);
         // A manifest's parts are compared with their ciphertext one by one.
-        let is_ciphertext = !matches!(found.content, Some(FoundContent::Manifest(..)))
-            && found.version.details.metadata.attributes.get::<ObjectEncryptionRecord>() != Ok(None);
-        let expected = if is_ciphertext { encrypted_length(length) } else { length };
+        let has_manifest = matches!(found.content, Some(FoundContent::Manifest(..)));
+        let expected = if is_plaintext || has_manifest { length } else { encrypted_length(length) };
         let mut loss = None;
         let stored_bytes = match found.content {
             None => Ok(0),
@@ -273,7 +273,9 @@ impl VersionScan<'_> {
                 Err(error) => return Err(error),
             },
         };
-        if self.lost.is_empty() {
+        // The scan for the owners of lost chunks reads the versions a second time.
+        let is_first_scan = self.lost.is_empty();
+        if is_first_scan {
             let objects = &mut self.findings.lock().counts;
             objects.versions += 1;
             objects.bytes += length;

@@ -154,7 +154,7 @@ impl SourceBucket {
         self.read_acl(config, owner, blocks_acls, software).await
     }
 
-    /// Reads the bucket's Object Ownership and its ACL. With `blocks_acls`, Block Public Access leaves a public ACL no effect.
+    /// Reads the bucket's Object Ownership and its ACL. With `blocks_acls`, Block Public Access ignores or refuses a public ACL.
     async fn read_acl(
         &self,
         config: &mut Configuration,

@@ -369,7 +369,7 @@ impl Import {
     }
 
     /// Skips the versions from `start` on that the source cannot serve, and reports them. Returns the index of the first other
-    /// version, or `end`.
+    /// version, or else the greater of `start` and `end`.
     async fn skip_unreadable(
         &self,
         steps: &mut Steps<'_>,

@@ -97,7 +97,7 @@ pub fn translate(
     })
 }
 
-/// Rewrites the statements so that they mean here what they mean on MinIO, and notes a change.
+/// Rewrites the statements so that they allow nothing that MinIO denies, and notes a change.
 fn read_as_minio(statements: &[Value], bucket: &str, software: Software, notes: &mut Vec<String>) -> Vec<Value> {
     let is_minio = software == Software::Minio;
     let translated = from_minio_bucket_policy(statements, bucket, !is_minio, notes);

@@ -552,9 +552,9 @@ type PendingReads<'a> = FuturesUnordered<BoxFuture<'a, (ZoneIndex, Result<Vec<By
 /// What one round has found wrong with the copies of a chunk.
 #[derive(Default)]
 struct Damage {
-    /// The referenced copies that their zones do not have. They are not reported yet, because they may have moved.
+    /// The copies and shards that are missing or unreadable. They are not reported yet, because they may have moved.
     missing: Vec<CorruptionReport>,
-    /// Whether a copy has failed verification. That is reported at once.
+    /// Whether a full copy has failed verification, or its read was refused. That is reported at once.
     has_bad_frame: bool,
 }
 

@@ -88,7 +88,7 @@ impl Job for Indexer {
 fn next_gap(progress: &IndexProgress, view: &SessionView) -> Option<Span> {
     let indexed = progress.coverage();
     let mut after = None;
-    // A gap ends before an open session, or before the session that will be opened next.
+    // A gap ends at the latest before an open session, or before the session that will be opened next.
     for session in view.open_ids().filter(|open| *open <= view.newest).chain([SessionId(view.newest.0 + 1)]) {
         after = indexed.skip(after);
         if let Some(last) = predecessor(BlobId { session, counter: 0 }).filter(|last| Some(*last) > after) {

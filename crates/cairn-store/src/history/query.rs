@@ -156,7 +156,8 @@ impl History {
         Ok(Coverage { since, gaps })
     }
 
-    /// The summaries of the entries that the size limit has removed in the query's period. An empty `bucket` is the whole tenant.
+    /// The summaries of the entries that the size limit has removed in the query's period. An empty `bucket` selects the
+    /// tenant's summaries that name no bucket.
     async fn dropped_since(&self, query: &HistoryQuery, bucket: &str) -> StoreResult<Vec<DroppedRecord>> {
         let prefix = rows::prefix(query.tenant, bucket, Section::Dropped);
         let mut summaries = Vec::new();

@@ -93,25 +93,39 @@ impl Census {
             return Ok(false);
         }
         let known = KnownLosses { rows, losses: self.reader.losses().await? };
-        if checks_all || !known.losses.is_empty() || !known.rows.bodies.is_empty() {
+        let has_losses = !known.losses.is_empty() || !known.rows.bodies.is_empty();
+        if checks_all || has_losses {
             let is_unfinished = self.work(&known, checks_all).await?;
             if is_unfinished {
                 self.busy += began.elapsed();
                 self.next = began;
                 return Ok(true);
             }
-        } else if !self.checkpoint.is_loaded() || self.progress != CensusProgress::default() {
-            // Nothing is lost, so any saved progress is obsolete.
+        } else {
+            self.clear_progress().await?;
+        }
+        self.pause(began, checks_all);
+        Ok(false)
+    }
+
+    /// Clears the saved progress, which is obsolete once nothing is lost.
+    async fn clear_progress(&mut self) -> CatalogResult<()> {
+        let is_known_to_be_clear = self.checkpoint.is_loaded() && self.progress == CensusProgress::default();
+        if !is_known_to_be_clear {
             let stored = self.load().await?;
             self.progress = CensusProgress::default();
             self.save(&stored).await;
         }
+        Ok(())
+    }
+
+    /// Delays the next census in proportion to the work of the one whose last round `began` then.
+    fn pause(&mut self, began: Instant, has_checked_all: bool) {
         let busy = std::mem::take(&mut self.busy) + began.elapsed();
         self.next = Instant::now() + (busy * PAUSE_FACTOR).max(PAUSE_MIN);
-        if checks_all {
+        if has_checked_all {
             self.next_check = self.next;
         }
-        Ok(false)
     }
 
     /// Returns the saved progress, and continues from it if another gateway has saved it.
@@ -128,7 +142,8 @@ impl Census {
         Ok(stored)
     }
 
-    /// Returns whether the note needed no change, or was saved.
+    /// Saves the progress, or empties the note if the progress is too large for it. Returns false only if a needed write has
+    /// failed. A note that is corrupt, and was therefore not loaded, needs none.
     async fn save(&mut self, stored: &CensusProgress) -> bool {
         let empty = CensusProgress::default();
         let fits = serde_json::to_vec(&self.progress).is_ok_and(|text| text.len() <= SAVED_BYTES_MAX);
@@ -181,8 +196,9 @@ impl Census {
         }
         self.progress.owners = std::mem::take(&mut finished.outcome.owners);
         let is_saved = self.save(stored).await;
-        // A census that stays in the note would settle its suspicions a second time.
-        if is_saved || stored.running.is_none() {
+        let stays_in_note = stored.running.is_some() && !is_saved;
+        // A census that stays in the note is resumed, and would settle its suspicions a second time.
+        if !stays_in_note {
             self.apply(finished, &known.rows).await?;
         }
         Ok(())

@@ -101,14 +101,8 @@ impl Job for Recovery {
 impl Recovery {
     async fn step(&mut self) -> Result<bool, JobError> {
         let Some(store) = self.store.upgrade() else { return Ok(false) };
-        let notes = store.core.notes();
-        let is_first = self.last.is_none();
-        if self.running.is_none() && self.is_due(&store).await {
-            let bookmark = if is_first { self.checkpoint.load(notes).await?.value.flatten() } else { None };
-            let cursor = bookmark.map(|Bookmark { stage, after }| Cursor { stage, after: after.map(Bytes::from) });
-            self.running = Some(RunningPass { cursor: cursor.unwrap_or_default(), losses: store.replicator().losses().await? });
-            self.checkpoint.restart_interval();
-            self.has_failed = false;
+        if self.running.is_none() {
+            self.start_if_due(&store).await?;
         }
         let Some(RunningPass { cursor, losses }) = &self.running else { return Ok(false) };
         let (versions, next) = store.unreadable_versions(cursor.clone(), losses).await?;
@@ -125,17 +119,36 @@ impl Recovery {
             (Some(running), Some(next)) => running.cursor = next,
             _ => self.running = None,
         }
-        if bookmark.is_none() || self.checkpoint.is_due() {
-            self.checkpoint
-                .update(notes, move |stored| if stored.flatten() == bookmark { None } else { Some(bookmark.clone()) })
-                .await?;
+        if self.running.is_none() || self.checkpoint.is_due() {
+            let replace_if_changed = move |stored: Option<Option<Bookmark>>| {
+                let is_unchanged = stored.flatten() == bookmark;
+                if is_unchanged { None } else { Some(bookmark.clone()) }
+            };
+            self.checkpoint.update(store.core.notes(), replace_if_changed).await?;
         }
         Ok(self.running.is_some())
     }
 
-    /// A pass is due if there are candidates and unreadable chunks, and either has changed or the pause has ended. For
-    /// accepted losses, the repetitions end when the pause has reached its limit.
-    async fn is_due(&mut self, store: &Store) -> bool {
+    /// Starts a pass if one is due. The first pass of this gateway continues at the saved position.
+    async fn start_if_due(&mut self, store: &Store) -> Result<(), JobError> {
+        let is_first_pass = self.last.is_none();
+        if !self.schedule_pass(store).await {
+            return Ok(());
+        }
+        let mut cursor = Cursor::default();
+        if is_first_pass && let Some(bookmark) = self.checkpoint.load(store.core.notes()).await?.value.flatten() {
+            cursor = Cursor { stage: bookmark.stage, after: bookmark.after.map(Bytes::from) };
+        }
+        self.running = Some(RunningPass { cursor, losses: store.replicator().losses().await? });
+        self.checkpoint.restart_interval();
+        self.has_failed = false;
+        Ok(())
+    }
+
+    /// Returns whether a pass is due, and if so sets the time of the next. One is due if there are candidates and unreadable
+    /// chunks, and either has changed or the pause has ended. For accepted losses, the repetitions end when the pause has
+    /// reached its limit.
+    async fn schedule_pass(&mut self, store: &Store) -> bool {
         let Some(candidates) = store.replicator().candidates_signature() else { return false };
         let verdict = store.replicator().verdict().await;
         let Figures { unreadable, accepted, .. } = verdict.figures.unwrap_or_default();

@@ -36,7 +36,7 @@ impl Import<'_> {
             let Some(id) = &plan.report.access_key_id else { return false };
             self.keys.get(id).is_some_and(|stored| stored.user.is_some())
         };
-        // Keys lose their access first. One that moves to a user waits until that user is written.
+        // Keys lose their access first. A replaced key without a user keeps it until just before its replacement is written.
         for plan in keys.iter_mut().filter(|plan| plan.creates.is_none() || has_user(plan)) {
             self.withdraw(author, plan).await?;
         }

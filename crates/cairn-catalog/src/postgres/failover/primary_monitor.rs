@@ -458,7 +458,7 @@ impl PrimaryMonitor {
             return Some("a server awaits a new copy of the primary after `cairn admin catalog promote`".to_owned());
         }
         let Some(membership) = beat.membership else {
-            return Some("the store has format 1; run `cairn admin upgrade finalize`".to_owned());
+            return Some("the store has format 1; run `cairn admin upgrade finalize-format --apply`".to_owned());
         };
         // A standby that was first seen after the last heartbeat counts from the next one on.
         let heartbeat = if beat.has_lease() { Instant::now() } else { beat.sent };

@@ -65,7 +65,10 @@ impl Mark {
     /// Whether the primary had shown a row with this `xmin`, which has 32 bits and wraps. A standby shows only the transactions
     /// before `next`, so a newer row has one of the IDs in between. A very old row can have one too, and then only waits.
     pub(super) fn covers(self, xmin: i64, next: i64) -> bool {
-        next > self.oldest_running && (xmin - self.oldest_running).rem_euclid(1 << 32) >= next - self.oldest_running
+        let newer_ids = next - self.oldest_running;
+        // An older row wraps to a large distance.
+        let distance_of_row = (xmin - self.oldest_running).rem_euclid(1 << 32);
+        newer_ids > 0 && distance_of_row >= newer_ids
     }
 }
 

@@ -95,7 +95,7 @@ pub async fn apply(bucket: &InBucket<'_>, destination: &InBucket<'_>, tasks: &[T
 
 /// Repeats the moves that a quota has refused, one at a time, because each needs its room only until its original is deleted.
 async fn repeat_refused_moves(bucket: &InBucket<'_>, destination: &InBucket<'_>, tasks: &[Task], outcomes: &mut [Outcome<()>]) {
-    // The smallest size that the quota has refused again. Larger moves are not repeated.
+    // The smallest size that the quota has refused again. Moves of that size or more are not repeated.
     let mut too_large = u64::MAX;
     // Only a move that succeeds frees space, so waiting is useless after a refusal.
     let mut was_last_refused = false;

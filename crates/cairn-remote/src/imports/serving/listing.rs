@@ -1,6 +1,6 @@
 //! Lists a switched bucket: settled keys from the catalog, and all others from the source (I3, R2).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashSet};
 
 use cairn_store::api::{
     ListEntry, ListObjects, ListPosition, ListScope, ListVersions, ListedObject, ListedRow, ListedVersion, ObjectPage, Page,
@@ -29,10 +29,41 @@ struct Listing {
     is_current: bool,
 }
 
-fn name(entry: &Listed) -> &str {
+/// The keys of a window, by the side that has their current state.
+#[derive(Default)]
+struct ClassifiedKeys {
+    /// The catalog has it.
+    settled: HashSet<String>,
+    /// The source has it.
+    unsettled: HashSet<String>,
+}
+
+fn name_of(entry: &Listed) -> &str {
     match entry {
         ListEntry::Item(version) => version.key.as_str(),
         ListEntry::Prefix(prefix) => prefix,
+    }
+}
+
+/// The last name of a page after which more follows.
+fn truncated_at(page: &VersionPage) -> Option<String> {
+    if page.is_truncated { page.entries.last().map(|last| name_of(last).to_owned()) } else { None }
+}
+
+/// Replaces the source's entries of settled keys with the catalog's, and adds the catalog's common prefixes.
+fn merge_local(names: &mut BTreeMap<String, Vec<Listed>>, local: VersionPage, settled: &HashSet<String>) {
+    for (name, entries) in &mut *names {
+        if settled.contains(name) {
+            entries.retain(|entry| matches!(entry, ListEntry::Prefix(_)));
+        }
+    }
+    for entry in local.entries {
+        let entries = names.entry(name_of(&entry).to_owned()).or_default();
+        match entry {
+            ListEntry::Prefix(_) => *entries = vec![entry],
+            ListEntry::Item(_) if settled.contains(name_of(&entry)) => entries.push(entry),
+            ListEntry::Item(_) => {}
+        }
     }
 }
 
@@ -80,6 +111,11 @@ impl Listing {
         let delimiter = self.scope.delimiter.as_deref().filter(|delimiter| !delimiter.is_empty())?;
         let offset = name.strip_prefix(&self.scope.prefix)?.find(delimiter)?;
         name.get(..self.scope.prefix.len() + offset + delimiter.len())
+    }
+
+    /// Whether the listing shows all versions of this key, and does not group it into a common prefix.
+    fn shows_versions_of(&self, key: &ObjectKey) -> bool {
+        !self.is_current && key.as_str().starts_with(&self.scope.prefix) && self.folder(key.as_str()).is_none()
     }
 
     /// The source's marker for a position.
@@ -184,10 +220,9 @@ impl Import {
         let delimiter = delimiter.as_deref().filter(|delimiter| !delimiter.is_empty());
         let page = self.source.page(prefix, delimiter, marker.as_deref(), *limit).await?;
         let mut names = BTreeMap::new();
+        // The source's page starts after the marker's key, so the rest of that key's versions needs its own request.
         if let Some(VersionPosition::Version(key, id)) = after
-            && !listing.is_current
-            && key.as_str().starts_with(prefix)
-            && listing.folder(key.as_str()).is_none()
+            && listing.shows_versions_of(key)
         {
             let versions = self.source.lookup(key).await?;
             if is_unlisted(&versions) {
@@ -197,19 +232,22 @@ impl Import {
             names.insert(key.as_str().to_owned(), rows(key, versions, skipped, false));
         }
         for entry in page.entries {
-            match (listing.folder(entry.name()).map(str::to_owned), entry) {
-                (None, Entry::Key((key, versions))) => {
-                    names.insert(key.as_str().to_owned(), rows(&key, versions, 0, listing.is_current))
-                }
-                (Some(folder), _) | (None, Entry::Prefix(folder)) => {
-                    names.insert(folder.clone(), vec![ListEntry::Prefix(folder)])
-                }
+            let folder = match listing.folder(entry.name()) {
+                Some(folder) => folder.to_owned(),
+                None => match entry {
+                    Entry::Prefix(folder) => folder,
+                    Entry::Key((key, versions)) => {
+                        names.insert(key.as_str().to_owned(), rows(&key, versions, 0, listing.is_current));
+                        continue;
+                    }
+                },
             };
+            names.insert(folder.clone(), vec![ListEntry::Prefix(folder)]);
         }
         // The source may repeat the common prefix that contains the marker.
-        names.retain(|name, entries| {
-            !matches!(entries.first(), Some(ListEntry::Prefix(_))) || marker.as_ref().is_none_or(|marker| name > marker)
-        });
+        if let Some(marker) = &marker {
+            names.retain(|name, entries| name > marker || !matches!(entries.first(), Some(ListEntry::Prefix(_))));
+        }
         Ok((names, page.through))
     }
 
@@ -221,42 +259,30 @@ impl Import {
     ) -> RemoteResult<(Vec<Listed>, Option<VersionPosition>)> {
         let (mut names, source_end) = self.remote(listing, after.as_ref()).await?;
         let first = self.local(listing, after.as_ref()).await?;
-        let mut keys: Vec<ObjectKey> =
-            first.entries.iter().map(name).chain(names.keys().map(String::as_str)).filter_map(|name| name.parse().ok()).collect();
-        keys.sort();
-        keys.dedup();
-        let marks = self.store.imported_keys(self.bucket.id, &keys).await?;
-        // A closed import deletes its marks, and all its keys are local.
-        let is_local = marks
-            .records
-            .iter()
-            .map(|record| marks.phase != ImportPhase::Switched || record.as_ref().is_some_and(|record| record.is_settled));
-        let is_settled: HashMap<&str, bool> = keys.iter().map(ObjectKey::as_str).zip(is_local).collect();
+        let keys = self.classify_keys(&first, &names).await?;
         // Only a listing that is newer than a mark shows that key's state. A key that appears only here is newer than this
         // request.
         let second = self.local(listing, after.as_ref()).await?;
 
-        let local_end = |page: &VersionPage| {
-            if page.is_truncated { page.entries.last().map(|last| name(last).to_owned()) } else { None }
-        };
-        let end = [source_end, local_end(&first), local_end(&second)].into_iter().flatten().min();
+        let end = [source_end, truncated_at(&first), truncated_at(&second)].into_iter().flatten().min();
         let is_within = |name: &str| end.as_deref().is_none_or(|end| name <= end);
         let mut next = end.clone().map(|end| VersionPosition::Name(ListPosition::Key(end)));
-        let settled = |name: &str| is_settled.get(name).copied();
         // A settled key at the end of the local page may have more versions, so the next window continues inside it.
         if second.is_truncated
             && let Some(last) = second.entries.last()
-            && end.as_deref() == Some(name(last))
-            && settled(name(last)) == Some(true)
+            && end.as_deref() == Some(name_of(last))
+            && keys.settled.contains(name_of(last))
         {
             next = Some(position(last));
         }
 
         // The source must confirm the deletion of each unsettled key that only the copy lists.
         let mut absent = Vec::new();
-        for entry in first.entries.iter().filter(|entry| is_within(name(entry)) && !names.contains_key(name(entry))) {
+        for entry in &first.entries {
             if let ListEntry::Item(ListedVersion { key, is_latest: true, row: ListedRow::Version(_) }) = entry
-                && settled(key.as_str()) == Some(false)
+                && is_within(key.as_str())
+                && keys.unsettled.contains(key.as_str())
+                && !names.contains_key(key.as_str())
             {
                 absent.push(self.confirm_absent(key));
             }
@@ -266,19 +292,28 @@ impl Import {
         }
         stream::iter(absent).buffer_unordered(CHECKS_AT_ONCE).try_collect::<()>().await?;
 
-        // The catalog replaces the source for settled keys, and adds its common prefixes.
-        for (name, entries) in &mut names {
-            entries.retain(|entry| matches!(entry, ListEntry::Prefix(_)) || settled(name) != Some(true));
-        }
-        for entry in second.entries {
-            let entries = names.entry(name(&entry).to_owned()).or_default();
-            match entry {
-                ListEntry::Prefix(_) => *entries = vec![entry],
-                ListEntry::Item(_) if settled(name(&entry)) == Some(true) => entries.push(entry),
-                ListEntry::Item(_) => {}
+        merge_local(&mut names, second, &keys.settled);
+        Ok((names.into_iter().filter(|(name, _)| is_within(name)).flat_map(|(_, entries)| entries).collect(), next))
+    }
+
+    /// Reads the marks of the keys that either side lists.
+    async fn classify_keys(&self, local: &VersionPage, remote: &BTreeMap<String, Vec<Listed>>) -> RemoteResult<ClassifiedKeys> {
+        let mut keys: Vec<ObjectKey> = local.entries.iter().filter_map(|entry| name_of(entry).parse().ok()).collect();
+        keys.extend(remote.keys().filter_map(|name| name.parse::<ObjectKey>().ok()));
+        keys.sort();
+        keys.dedup();
+        let marks = self.store.imported_keys(self.bucket.id, &keys).await?;
+        // A closed import deletes its marks, and all its keys are local.
+        let is_closed = marks.phase != ImportPhase::Switched;
+        let mut classified = ClassifiedKeys::default();
+        for (key, record) in keys.iter().zip(&marks.records) {
+            if is_closed || record.as_ref().is_some_and(|record| record.is_settled) {
+                classified.settled.insert(key.as_str().to_owned());
+            } else {
+                classified.unsettled.insert(key.as_str().to_owned());
             }
         }
-        Ok((names.into_iter().filter(|(name, _)| is_within(name)).flat_map(|(_, entries)| entries).collect(), next))
+        Ok(classified)
     }
 
     /// Fails if the source still has an object that an earlier pass copied and its listing now lacks (I3).
