@@ -23,7 +23,7 @@ COUNTS = [int(count) for count in os.environ.get("CAIRN_VOLUMES", "200 20000").s
 VOLUMES_PER_SERVER = min(5000, resource.getrlimit(resource.RLIMIT_NOFILE)[1] // 3)
 IDLE_SECONDS = 60
 TRAFFIC_RATIO_MAX = 1.5
-# Twice what docs/reference/performance.md states: the memory with few volumes, and that of each additional one.
+# Twice the measured memory with few volumes, and of each additional one. docs/reference/performance.md states these bounds.
 BASE_MIB_MAX, VOLUME_KIB_MAX = 182, 4
 NOTE = b"cluster 0 1"
 

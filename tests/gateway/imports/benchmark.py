@@ -9,7 +9,7 @@ from gateway.imports.sources import Importing
 from harness import Minio
 
 ROUNDS = 3
-# Twice what docs/reference/performance.md states.
+# Twice the measured peak.
 PEAK_MIB_MAX = 166
 # How much the peak may grow with ten times the objects.
 GROWTH_MAX = 1.25

@@ -20,7 +20,7 @@ FAIRNESS_ROUNDS, COST_ROUNDS = 9, 61
 ADMIN_CLIENTS = 8
 # How far the accepted rate may be from its limit.
 TOLERANCE = 0.1
-# A quarter more than docs/reference/performance.md states.
+# A quarter more than the measured sizes. docs/reference/performance.md states these bounds.
 MEGABYTES_MAX = {"hours": 304, "days": 70}
 
 
