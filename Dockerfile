@@ -2,7 +2,7 @@
 # The file uses no feature of BuildKit, so that Docker's older builder can read it too. Containerfile is a link to it.
 
 # Any image with Rust, gcc, a static glibc and CA certificates. The version is that of rust-toolchain.toml.
-ARG BASE_IMAGE=rust:1.95.0-slim-bookworm
+ARG BASE_IMAGE=rust:1.100.1-slim-bookworm
 
 # `cargo xtask image` supplies these files itself, with `--build-context files=DIRECTORY`.
 FROM ${BASE_IMAGE} AS files

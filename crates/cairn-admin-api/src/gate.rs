@@ -59,7 +59,7 @@ impl PromotionGate {
     /// What the store waits for, and the next step. `database` is its number if the store has several.
     #[must_use]
     pub fn wait(&self, database: Option<usize>) -> Option<String> {
-        let option = database.map(|number| format!(" --database {number}")).unwrap_or_default();
+        let option = database.map_or_default(|number| format!(" --database {number}"));
         let text = if let Some(reason) = &self.blocked {
             let servers = self.waits_for.join(" or ");
             let wait = if servers.is_empty() { String::new() } else { format!(" The store waits for {servers}.") };
@@ -83,7 +83,7 @@ impl PromotionGate {
     #[must_use]
     pub fn findings(&self, database: Option<usize>) -> Vec<String> {
         let is_notable = matches!(self.state, PromotionGateState::Unprotected | PromotionGateState::Unknown);
-        let prefix = database.map(|number| format!("Catalog database {number}. ")).unwrap_or_default();
+        let prefix = database.map_or_default(|number| format!("Catalog database {number}. "));
         let mut findings = Vec::from_iter(self.wait(database));
         if is_notable {
             findings.push(self.summary());

@@ -39,7 +39,7 @@ impl UnreachableBucket {
                 format!("Keep it with {restore}, or delete it with `cairn admin trash purge {id}`.")
             }
         };
-        let tenant = tenant.as_ref().map(|tenant| format!(" of the tenant {tenant}")).unwrap_or_default();
+        let tenant = tenant.as_ref().map_or_default(|tenant| format!(" of the tenant {tenant}"));
         format!("The bucket {name}{tenant} in catalog database {database} is unreachable, because {cause}. {step}")
     }
 }

@@ -38,7 +38,7 @@ impl Output {
 
     /// Prints a JSON or an XML document, if there is one, in a form that a command can read again.
     pub fn document(self, value: &impl Serialize, document: Option<&str>) -> Result<(), Failure> {
-        self.print(value, || document.map(|text| format!("{}\n", escape::document(text.trim_end()))).unwrap_or_default())
+        self.print(value, || document.map_or_default(|text| format!("{}\n", escape::document(text.trim_end()))))
     }
 
     fn print(self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), Failure> {

@@ -340,7 +340,7 @@ fn online_zone(zone: &Zone) -> Vec<String> {
 fn chunks(chunks: Chunks, zone: &Zone) -> String {
     let free = chunks.free_bytes.map_or_else(String::new, |free| format!(", {} free", bytes(free)));
     let of_total = |rebuild: Rebuild| format!(" of {} copied ({}%)", bytes(rebuild.total_bytes), rebuild.percent);
-    let progress = zone.rebuild.map(of_total).unwrap_or_default();
+    let progress = zone.rebuild.map_or_default(of_total);
     let held = format!("{}, {}{progress}{free}", count(chunks.count, "chunk", "chunks"), bytes(chunks.bytes));
     match (zone.takes_writes, zone.takes_reads) {
         (true, true) => held,
@@ -497,7 +497,7 @@ pub fn key_permissions(key: &Key) -> String {
 /// Describes a key's access in one sentence.
 pub fn key_sentence(key: &Key) -> String {
     let access = permissions_of(key, usize::MAX);
-    let until = key.expires.as_deref().map(|ends| format!(" until {} UTC", minute(ends))).unwrap_or_default();
+    let until = key.expires.as_deref().map_or_default(|ends| format!(" until {} UTC", minute(ends)));
     format!("The key {} has access to {access} in the tenant {}{until}.", key.access_key_id, key.tenant)
 }
 
@@ -530,7 +530,7 @@ pub fn roles(roles: &[Role]) -> String {
 
 /// Formats a key as lines of an AWS credentials file.
 pub fn credentials(made: &CreatedKey) -> String {
-    let secret = made.secret_access_key.as_ref().map(|secret| secret.0.as_str()).unwrap_or_default();
+    let secret = made.secret_access_key.as_ref().map_or_default(|secret| secret.0.as_str());
     format!("aws_access_key_id = {}\naws_secret_access_key = {secret}\n", made.key.access_key_id)
 }
 

@@ -248,7 +248,7 @@ impl Backend {
     /// The zone's volume servers that are being drained.
     pub fn drains(&self, zone: ZoneIndex) -> Vec<api::Drain> {
         let Mode::Clusters { states, .. } = &self.form else { return Vec::new() };
-        let drains = states[zone.get()].zone().map(|zone| zone.drains()).unwrap_or_default();
+        let drains = states[zone.get()].zone().map_or_default(|zone| zone.drains());
         let convert =
             |Drain { server, volumes_left, bytes_left }| api::Drain { server, volumes_left, bytes_left, done: volumes_left == 0 };
         drains.into_iter().map(convert).collect()

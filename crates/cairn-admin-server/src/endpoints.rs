@@ -41,7 +41,7 @@ impl PublicUrl {
 
     /// The URL of another host behind the same listener.
     fn with_host(&self, host: &str) -> String {
-        let port = self.port.map(|port| format!(":{port}")).unwrap_or_default();
+        let port = self.port.map_or_default(|port| format!(":{port}"));
         format!("{}://{host}{port}/", if self.is_https { "https" } else { "http" })
     }
 }

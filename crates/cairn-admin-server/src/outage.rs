@@ -60,7 +60,7 @@ impl OutageScope {
             Self::Database(number) => vec![*number],
             Self::Bucket { tenant, name } => {
                 let Ok(tenant) = find_tenant(&first.store, tenant.as_deref()).await else { return Vec::new() };
-                find_bucket(&first.store, &tenant, name).await.map(|bucket| vec![bucket.id.database()]).unwrap_or_default()
+                find_bucket(&first.store, &tenant, name).await.map_or_default(|bucket| vec![bucket.id.database()])
             }
         }
     }

@@ -174,7 +174,7 @@ fn split(line: &str, start: usize) -> Found<'_> {
     let mut word = start;
     let mut is_quoted = false;
     let mut is_escaped = false;
-    for (at, byte) in line.bytes().chain([b'\n']).enumerate().skip(start) {
+    for (at, byte) in line.bytes().chain(*b"\n").enumerate().skip(start) {
         match byte {
             _ if is_escaped => is_escaped = false,
             b'\'' => is_quoted = !is_quoted,

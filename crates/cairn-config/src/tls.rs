@@ -2,10 +2,13 @@
 
 use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
 
+use tokio_rustls::rustls::client::WantsClientCert;
+use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 
 use crate::file::{FileError, read_pem};
 
@@ -51,8 +54,7 @@ pub fn client_config(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> Res
         // One bad certificate in the system's store must not disable the others.
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     }
-    select_provider();
-    let builder = ClientConfig::builder().with_root_certificates(roots);
+    let builder = client_builder(roots);
     let Some((certificate_file, key_file)) = identity else { return Ok(builder.with_no_client_auth()) };
     let chain = certificates(Role::Certificate, certificate_file)?;
     let pem = read_pem(key_file).map_err(|error| Role::Key.unreadable(&error))?;
@@ -66,10 +68,20 @@ pub fn client_config(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> Res
     })
 }
 
-/// Makes AWS-LC the cryptography of rustls in this process. Call it before any builder of rustls, which otherwise panics,
-/// because the Kafka client links a second provider.
-pub fn select_provider() {
-    let _ = tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default();
+/// Makes AWS-LC the cryptography of rustls in this process, and returns it. Call it before any builder of rustls that takes no
+/// provider. Such a builder otherwise panics, because the Kafka client links a second provider.
+pub fn select_provider() -> Arc<CryptoProvider> {
+    let provider = aws_lc_rs::default_provider();
+    let _ = provider.clone().install_default();
+    Arc::new(provider)
+}
+
+/// Starts a configuration that trusts `roots`.
+pub fn client_builder(roots: RootCertStore) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+    ClientConfig::builder_with_provider(select_provider())
+        .with_safe_default_protocol_versions()
+        .expect("AWS-LC supports the default versions of TLS")
+        .with_root_certificates(roots)
 }
 
 /// Returns a configuration that trusts the CAs in a PEM text, or the system's if there is none. The error is the cause.
@@ -79,8 +91,7 @@ pub fn trusting(pem: Option<&str>) -> Result<ClientConfig, String> {
     for certificate in parse_certificates(pem)? {
         roots.add(certificate).map_err(|error| error.to_string())?;
     }
-    select_provider();
-    Ok(ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
+    Ok(client_builder(roots).with_no_client_auth())
 }
 
 fn certificates(role: Role, file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {

@@ -127,7 +127,7 @@ pub fn lifetime(text: &str, now: Duration) -> Result<Duration, InvalidValue> {
             return None;
         }
         let span: Span = text.to_ascii_lowercase().parse().ok()?;
-        Some(now.to_zoned(TimeZone::UTC).checked_add(span).ok()?.timestamp())
+        Some(now.to_zoned_datetime(TimeZone::UTC).checked_add(span).ok()?.timestamp())
     };
     let ends = after().or_else(|| timestamp(text)).ok_or_else(|| {
         expected("a duration such as 12h, 90d or 1y, or a date in UTC such as 2027-01-31 or \"2027-01-31 18:00\"")

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use rand::Rng;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
 
 use crate::Disk;
 use crate::blocking_queue::BlockingQueue;
@@ -104,7 +104,7 @@ impl SystemRandom {
     #[must_use]
     #[allow(clippy::disallowed_methods, reason = "this is the one place where ambient randomness is read")]
     pub fn new() -> Self {
-        Self { generator: Mutex::new(StdRng::from_os_rng()) }
+        Self { generator: Mutex::new(rand::make_rng()) }
     }
 }
 

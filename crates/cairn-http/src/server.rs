@@ -33,8 +33,7 @@ impl Proxy {
         let mut stream = TcpStream::connect((self.origin.host.as_str(), self.origin.port)).await?;
         let target =
             if to.host.contains(':') { format!("[{}]:{}", to.host, to.port) } else { format!("{}:{}", to.host, to.port) };
-        let credentials =
-            self.authorization.as_ref().map(|value| format!("Proxy-Authorization: {value}\r\n")).unwrap_or_default();
+        let credentials = self.authorization.as_ref().map_or_default(|value| format!("Proxy-Authorization: {value}\r\n"));
         stream.write_all(format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{credentials}\r\n").as_bytes()).await?;
         // Everything after the head belongs to the server, so this must not read ahead.
         let mut head = Vec::new();

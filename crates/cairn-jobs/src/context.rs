@@ -210,7 +210,7 @@ impl Context {
             has_lease: self.lease.as_ref().zip(self.leaseholder.get()).is_some_and(|(lease, holder)| lease.is_held(&**holder)),
             progress: progress.map(|counter| counter.0.to_owned()),
             counts: Counts(activity.counters.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect()),
-            stalled_for: activity.stalled_since.map(|since| since.elapsed()).unwrap_or_default(),
+            stalled_for: activity.stalled_since.map_or_default(|since| since.elapsed()),
             errors: activity.errors,
             panics: activity.panics,
             last_error: activity.last_error.as_ref().map(|(error, at)| (error.clone(), at.elapsed())),

@@ -60,7 +60,7 @@ impl Owner {
     #[must_use]
     pub fn description(&self, user: Option<&str>) -> String {
         let Self { namespace, name, uid } = self;
-        let user = user.map(|user| format!(", user {user}")).unwrap_or_default();
+        let user = user.map_or_default(|user| format!(", user {user}"));
         format!("Kubernetes {namespace}/{name} ({uid}){user}")
     }
 

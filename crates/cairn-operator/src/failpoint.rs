@@ -17,7 +17,7 @@ impl Failpoint {
     /// Call before each write to the gateway or the API server.
     pub fn before_write(&self) {
         let Some(left) = &self.0 else { return };
-        if left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_err() {
+        if left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_err() {
             // Like `kill -9`: no cleanup and no log line.
             std::process::abort();
         }

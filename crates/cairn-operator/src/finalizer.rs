@@ -54,7 +54,7 @@ impl Cleanup {
     /// Describes the cleanup of a Bucket in the namespace with this UID.
     #[must_use]
     pub fn of(bucket: &Bucket, namespace_uid: String) -> Self {
-        let applied = bucket.status.as_ref().map(|status| status.applied.clone()).unwrap_or_default();
+        let applied = bucket.status.as_ref().map_or_default(|status| status.applied.clone());
         Self { owner: Owner::of(bucket), namespace_uid, policy: bucket.spec.deletion_policy.unwrap_or_default(), applied }
     }
 

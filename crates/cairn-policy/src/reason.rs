@@ -118,7 +118,7 @@ impl Reason {
     /// The `Display` text, followed by the statement's `Sid` or the prefix. `request` is the one that was decided.
     pub fn describe(self, request: &Request<'_>) -> String {
         if let (Some(own), Some(index)) = (self.user_policy(request), self.statement()) {
-            let sid = own.policy.sid(index).map(|sid| format!(" (Sid {sid:?})")).unwrap_or_default();
+            let sid = own.policy.sid(index).map_or_default(|sid| format!(" (Sid {sid:?})"));
             return format!(
                 "statement {} of {own} {} it{sid}",
                 index + 1,

@@ -96,7 +96,7 @@ impl Member {
         {
             request = request.header(AUTHORIZATION, format!("Basic {}", encode(user)));
         }
-        let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
+        let body = body.map_or_default(|body| Bytes::from(body.to_string()));
         let request = request.method(method).body(body).map_err(|error| failed(error.to_string()))?;
         let client = Client::new(Server::tcp(&origin, tls.map(Arc::new)), API_LIMITS);
         let response = client.send(request).await.map_err(|error| failed(error.to_string()))?;

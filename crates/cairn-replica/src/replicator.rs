@@ -447,13 +447,13 @@ impl Replicator {
     pub(crate) fn earn_hedge(&self) {
         let most = HEDGE_COST * HEDGES_SAVED;
         let earned = i64::try_from(self.config.hedge.per_hundred).unwrap_or(HEDGE_COST).min(HEDGE_COST);
-        let _ = self.hedge_credit.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |credit| Some((credit + earned).min(most)));
+        let _ = self.hedge_credit.try_update(Ordering::Relaxed, Ordering::Relaxed, |credit| Some((credit + earned).min(most)));
     }
 
     /// Takes one hedged read from the budget, if it allows one.
     pub(crate) fn spend_hedge(&self) -> bool {
         self.hedge_credit
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |credit| (credit >= HEDGE_COST).then_some(credit - HEDGE_COST))
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |credit| (credit >= HEDGE_COST).then_some(credit - HEDGE_COST))
             .is_ok()
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use cairn_disk::{Clock, Environment, Executor, Random};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::task::AbortHandle;
 

@@ -52,7 +52,7 @@ pub fn run(options: &CheckOptions) -> ExitCode {
         return Output::Text.failure(&failure);
     }
     for error in &errors {
-        Output::Text.failure(&Failure::invalid(error));
+        let _ = Output::Text.failure(&Failure::invalid(error));
     }
     if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(2) }
 }

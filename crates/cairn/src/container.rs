@@ -19,7 +19,7 @@ pub fn store_variables(arguments: &[OsString]) -> Vec<(OsString, OsString)> {
     if !needs_store(arguments) || Path::new(DEFAULT_PATH).exists() {
         return Vec::new();
     }
-    let variables = std::fs::read("/proc/1/cmdline").map(|line| of_gateway(&line)).unwrap_or_default();
+    let variables = std::fs::read("/proc/1/cmdline").map_or_default(|line| of_gateway(&line));
     // The gateway's flags override the container's own variables, but not one that was set for this command.
     let is_own = |name| cairn_config::variable(name).is_some_and(|value| !is_inherited(name, &value));
     if variables.is_empty() || SELECTORS.iter().any(|(_, name)| is_own(name)) { Vec::new() } else { variables }

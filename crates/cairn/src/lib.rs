@@ -49,7 +49,6 @@ use crate::config::Invocation;
 use crate::logging::LogFormat;
 
 /// Runs the subcommand on the process's command line. `--version` shows `commit`.
-#[must_use]
 pub fn run(commit: &str) -> ExitCode {
     memory::suspend_huge_pages();
     let Invocation { cli, log_format, warnings, target } = Invocation::of_process();

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use cairn_admin_server::network::{ClientCas, ClientCertificate, PlainHttpResponse, fingerprint, require_tls};
 use cairn_config::file::read_pem;
+use cairn_config::tls::select_provider;
 use cairn_jobs::Registration;
 use cairn_metrics::Counter;
 use cairn_s3::{Handshake, HandshakeResult, Protocol, TlsSession, TlsVersion};
@@ -218,7 +219,7 @@ impl ClientCas for Certificates {
         let verifies = |ca: &&CertificateDer<'static>| {
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates([CertificateDer::clone(ca)]);
-            let verifier = WebPkiClientVerifier::builder(Arc::new(roots)).build();
+            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), select_provider()).build();
             verifier.is_ok_and(|verifier| verifier.verify_client_cert(own, intermediates, now).is_ok())
         };
         let ca = cas.iter().find(verifies)?;
@@ -349,11 +350,12 @@ impl Contents {
         let validity = chain.first().and_then(|first| certificate::validity(first));
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|error| unusable(&files.key, &format!("it contains no unencrypted PEM private key ({error})")))?;
-        cairn_config::tls::select_provider();
+        let builder = ServerConfig::builder_with_provider(select_provider());
         let builder = match purpose {
-            Purpose::S3 { .. } => ServerConfig::builder(),
-            Purpose::Administration => ServerConfig::builder_with_protocol_versions(&[&version::TLS13]),
+            Purpose::S3 { .. } => builder.with_safe_default_protocol_versions(),
+            Purpose::Administration => builder.with_protocol_versions(&[&version::TLS13]),
         };
+        let builder = builder.map_err(|error| error.to_string())?;
         let mut client_cas = Vec::new();
         let builder = match (ca, &files.client_ca) {
             ([ca], Some(file)) => {
@@ -363,7 +365,9 @@ impl Contents {
                     roots.add(certificate.clone()).map_err(|error| unusable(file, &error))?;
                 }
                 // A client without a certificate may send a token, or else gets an HTTP error.
-                let verifier = WebPkiClientVerifier::builder(Arc::new(roots)).allow_unauthenticated().build();
+                let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), select_provider())
+                    .allow_unauthenticated()
+                    .build();
                 builder.with_client_cert_verifier(verifier.map_err(|error| unusable(file, &error))?)
             }
             _ => builder.with_no_client_auth(),

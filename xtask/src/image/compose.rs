@@ -44,7 +44,7 @@ pub fn run_arguments(service: &Value) -> anyhow::Result<Vec<String>> {
             ),
             "volumes" => arguments.extend(items(value).map(|volume| {
                 let mode = if volume["read_only"] == true { "ro" } else { "rw" };
-                let label = volume["bind"]["selinux"].as_str().map(|label| format!(",{label}")).unwrap_or_default();
+                let label = volume["bind"]["selinux"].as_str().map_or_default(|label| format!(",{label}"));
                 format!("--volume={}:{}:{mode}{label}", text(&volume["source"]), text(&volume["target"]))
             })),
             "read_only" => arguments.push(format!("--read-only={value}")),

@@ -349,7 +349,7 @@ fn damaged_objects(audit: &Audit) -> String {
     }
     let mut rows = vec![row(["TENANT", "BUCKET", "KEY", "VERSION", "PROBLEM"])];
     rows.extend(audit.damaged_objects.iter().map(|object| {
-        let trash = object.trash_id.as_ref().map(|id| format!(" ({id})")).unwrap_or_default();
+        let trash = object.trash_id.as_ref().map_or_default(|id| format!(" ({id})"));
         row([&object.tenant, &(object.bucket.clone() + &trash), &printable(&object.key), &object.version_id, &object.problem])
     }));
     let damaged = count(audit.damaged_object_count, "object version", "object versions");

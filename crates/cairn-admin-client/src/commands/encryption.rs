@@ -199,7 +199,7 @@ fn master_keys(status: &EncryptionStatus) -> String {
     } else if let Some(step) = status.step_after_rotation() {
         text = text + "\nWARNING: a recovery of this store or of a new backup needs the new key.\n" + step + "\n";
     }
-    text + &status.vault.as_ref().map(vault).unwrap_or_default()
+    text + &status.vault.as_ref().map_or_default(vault)
 }
 
 fn vault(check: &VaultCheck) -> String {

@@ -106,7 +106,7 @@ pub async fn run(client: &Client, output: Output, command: LifecycleCommand) -> 
             let BucketConfigDocument { document, warnings } = bucket_show::document(client, &bucket, "lifecycle").await?;
             let counts = if document.is_some() { Some(examine(client, output, &bucket, None).await?.counts) } else { None };
             output.verbatim(&serde_json::json!({ "document": document, "counts": counts, "warnings": warnings }), || {
-                let effect = counts.map(|counts| format!("\n{}", preview(&bucket.name, &counts))).unwrap_or_default();
+                let effect = counts.map_or_default(|counts| format!("\n{}", preview(&bucket.name, &counts)));
                 listed("Rules", document.as_deref()) + &warned(&warnings) + &effect
             })
         }
@@ -283,7 +283,7 @@ fn status(items: &[LifecycleStatus]) -> String {
             item.lag_seconds.map_or_else(|| "-".to_owned(), |seconds| format!("{}h{:02}m", seconds / 3600, seconds / 60 % 60));
         let pass = item.running.as_ref().or(item.finished.as_ref());
         let started = pass.map_or_else(|| "-".to_owned(), |pass| minute(&pass.started));
-        let counts = pass.map(|pass| pass.counts).unwrap_or_default();
+        let counts = pass.map_or_default(|pass| pass.counts);
         let [examined, deleted, hidden] = [counts.examined, counts.deleted, counts.hidden].map(number);
         row([&item.bucket, &item.tenant, state, &lag, &started, &examined, &deleted, &bytes(counts.deleted_bytes), &hidden])
     }));

@@ -71,7 +71,7 @@ fn objects(items: &[LostObject]) -> String {
             LossState::Lost => "lost",
             LossState::Accepted => "accepted",
         };
-        let bucket = object.bucket.clone() + &object.trash_id.as_ref().map(|id| format!(" ({id})")).unwrap_or_default();
+        let bucket = object.bucket.clone() + &object.trash_id.as_ref().map_or_default(|id| format!(" ({id})"));
         let version = object.upload_id.as_ref().map_or_else(|| object.version_id.clone(), |id| format!("upload {id}"));
         row([&object.tenant, &bucket, &printable(&object.key), &version, &bytes(object.bytes), state])
     });

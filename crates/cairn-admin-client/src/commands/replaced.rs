@@ -153,7 +153,7 @@ pub async fn bucket(client: &Client, output: Output, command: OfBucket) -> Clien
         OfBucket::Restore(arguments) => trash::run(client, output, TrashCommand::Restore(arguments)).await,
         OfBucket::Purge(bucket) => trash::purge_by_id(client, output, bucket).await,
         OfBucket::SetQuota { bucket, quota } => {
-            let before = client.call(bucket.request(endpoints::GetBucket)).await.map(|found| found.quota).unwrap_or_default();
+            let before = client.call(bucket.request(endpoints::GetBucket)).await.map_or_default(|found| found.quota);
             let set = client.call(bucket.change(endpoints::SetQuota, quota.applied_to(Quota::default()))).await?;
             removals(&bucket).warn("--size", quota.size, before.bytes.map(value::format_size));
             removals(&bucket).warn("--objects", quota.objects, before.objects.map(render::number));
@@ -203,7 +203,7 @@ pub async fn tenant(client: &Client, output: Output, command: OfTenant) -> Clien
             });
         }
         OfTenant::SetLimit { name, limits } => {
-            let before = client.call(endpoints::GetTenantLimits(name.clone())).await.map(|found| found.rate).unwrap_or_default();
+            let before = client.call(endpoints::GetTenantLimits(name.clone())).await.map_or_default(|found| found.rate);
             let set = client.call(endpoints::SetTenantLimits(name, limits.rates.applied_to(RateLimit::default()))).await?;
             removals(&set.tenant).warn_of_rates(limits, before);
             set

@@ -120,7 +120,7 @@ pub fn protection(coding: &ErasureCoding) -> String {
     } else if coding.shared_disk_bytes == 0 && coding.unscanned_bytes > 0 {
         format!("{all} were erasure-coded at the last scan.")
     } else if coding.shared_disk_bytes == 0 {
-        let age = coding.age_seconds.map(|seconds| format!(" about {} ago", crate::render::span(seconds))).unwrap_or_default();
+        let age = coding.age_seconds.map_or_default(|seconds| format!(" about {} ago", crate::render::span(seconds)));
         format!("{all} are erasure-coded, with each shard of a chunk on its own disk at the last scan{age}.")
     } else {
         format!(

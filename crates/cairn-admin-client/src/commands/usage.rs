@@ -167,7 +167,7 @@ pub fn text(report: &UsageReport) -> String {
         }
     }
     let unknown = unknown(report.tenants.iter().flat_map(|tenant| &tenant.buckets));
-    let rest = describe_outage(&report.unavailable_databases).map(|outage| rest_unknown(&outage)).unwrap_or_default();
+    let rest = describe_outage(&report.unavailable_databases).map_or_default(|outage| rest_unknown(&outage));
     let at_least = if unknown.is_empty() { "" } else { "At least " };
     let trash = match report.trash.len() {
         0 => String::new(),

@@ -94,9 +94,12 @@ async fn a_ca_certificate_on_the_server_is_rejected_with_advice() {
         let file = root.path().join("certificate.pem");
         std::fs::write(&file, certificate.pem()).unwrap();
         let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-        cairn_config::tls::select_provider();
-        let config =
-            ServerConfig::builder().with_no_client_auth().with_single_cert(vec![certificate.der().clone()], key).unwrap();
+        let config = ServerConfig::builder_with_provider(cairn_config::tls::select_provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(vec![certificate.der().clone()], key)
+            .unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("https://{}", listener.local_addr().unwrap());
         let serving = tokio::spawn(async move {

@@ -330,8 +330,8 @@ fn describe(
         created: iso8601(found.created_ms),
         suggested_policy: cairn_remote::suggested_policy(found),
         warnings: Vec::new(),
-        usage: usage.map(usage_view).unwrap_or_default(),
-        urls: alias.as_ref().map(|alias| database.endpoints.urls(alias, has_website)).unwrap_or_default(),
+        usage: usage.map_or_default(usage_view),
+        urls: alias.as_ref().map_or_default(|alias| database.endpoints.urls(alias, has_website)),
         alias,
         problem,
     }

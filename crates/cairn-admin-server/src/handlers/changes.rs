@@ -181,7 +181,7 @@ async fn rejected(
         return Ok(List::new(Vec::new(), None));
     };
     let (queue, change) = page.next;
-    let position_in_queue = change.map(|(key, sequence)| format!("{key}:{sequence}")).unwrap_or_default();
+    let position_in_queue = change.map_or_default(|(key, sequence)| format!("{key}:{sequence}"));
     let next = format!("{position_in_queue}:{queue}");
     let items = page.changes.into_iter().map(|change| rejected_view(&page.queue, change)).collect();
     Ok(List::new(items, Some(next)))

@@ -97,8 +97,8 @@ async fn catalog_of(database: &Database, number: Option<usize>) -> ApiResult<Cat
 /// The error that takes the place of the status. It names each server, and what the store waits for.
 fn no_usable_primary(database: &Database, machine: &PostgresMachine, number: Option<usize>) -> ApiError {
     let lines: Vec<_> = servers_of(machine).iter().map(ToString::to_string).collect();
-    let outage = database.store.outage().map(|cause| cause + "\n").unwrap_or_default();
-    let wait = gate::of(database).and_then(|gate| gate.wait(number)).map(|wait| wait + "\n").unwrap_or_default();
+    let outage = database.store.outage().map_or_default(|cause| cause + "\n");
+    let wait = gate::of(database).and_then(|gate| gate.wait(number)).map_or_default(|wait| wait + "\n");
     ApiError::unavailable(format!(
         "{outage}this gateway has no usable PostgreSQL primary. It last saw:\n  {}\n{wait}Writes need a primary, one of its \
          standbys, and a majority of etcd or the Kubernetes API (docs/operations/runbooks.md)",

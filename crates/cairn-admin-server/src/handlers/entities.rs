@@ -117,7 +117,7 @@ async fn views(entities: Entities<'_>, found: Vec<Entity>, with_texts: bool) -> 
 }
 
 fn statement_warnings(text: &str) -> Vec<String> {
-    Policy::parse(text, PolicyKind::Identity).map(|policy| policy.statement_warnings()).unwrap_or_default()
+    Policy::parse(text, PolicyKind::Identity).map_or_default(|policy| policy.statement_warnings())
 }
 
 async fn detailed(database: &Database, entities: Entities<'_>, found: Entity) -> ApiResult<api::Entity> {

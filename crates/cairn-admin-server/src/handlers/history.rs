@@ -123,8 +123,8 @@ fn describe(detail: Detail) -> Option<String> {
 fn gap(gap: Gap, is_confined: bool) -> HistoryGap {
     let dropped = |DroppedRecord { caller, count, first, last }, place: &str| {
         let Caller { name, access_key_id, address, .. } = visible(caller, is_confined);
-        let key = access_key_id.map(|id| format!(" with the key {id}")).unwrap_or_default();
-        let from = address.map(|address| format!(", the last one from {address}")).unwrap_or_default();
+        let key = access_key_id.map_or_default(|id| format!(" with the key {id}"));
+        let from = address.map_or_default(|address| format!(", the last one from {address}"));
         let first = iso8601(first.0);
         let last = iso8601(last.0);
         format!("the size limit has removed changes that {name} made{place}{key}: {count} between {first} and {last}{from}")

@@ -21,7 +21,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::GetWeakPoints()| {
             let check = context.admin.weak_points.get().ok_or_else(|| ApiError::unavailable("the gateway is starting"))?;
-            let unavailable = context.database().map(|database| database.stores.unavailable()).unwrap_or_default();
+            let unavailable = context.database().map_or_default(|database| database.stores.unavailable());
             Ok(check(&unavailable).await)
         })
         .on(async |context, endpoints::ListLosses(query)| list(context.database()?, query.after.as_deref(), query.limit.0).await)

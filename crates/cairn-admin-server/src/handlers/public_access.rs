@@ -41,7 +41,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 pub async fn prefixes(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<PublicPrefixes> {
     let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
     let record = bucket.config.get::<PublicPrefixesRecord>().map_err(StoreError::from)?;
-    Ok(PublicPrefixes { prefixes: record.map(|record| record.prefixes.clone()).unwrap_or_default() })
+    Ok(PublicPrefixes { prefixes: record.map_or_default(|record| record.prefixes.clone()) })
 }
 
 /// Replaces the public prefixes. An empty list deletes them.
@@ -59,7 +59,7 @@ async fn set_prefixes(
     let wanted = &prefixes;
     let derive = |bucket: Bucket| async move {
         let stored = bucket.config.get::<PublicPrefixesRecord>().ok().flatten();
-        let before = PublicPrefixes { prefixes: stored.map(|record| record.prefixes.clone()).unwrap_or_default() };
+        let before = PublicPrefixes { prefixes: stored.map_or_default(|record| record.prefixes.clone()) };
         context.precondition.check(&before.revision())?;
         // A block never prevents the removal of a public prefix.
         if wanted.iter().any(|prefix| !before.prefixes.contains(prefix)) {

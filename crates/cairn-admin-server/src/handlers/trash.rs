@@ -119,5 +119,5 @@ fn view(names: &TenantNames, found: Found, usage: &UsageRecord) -> TrashedBucket
 
 /// Returns an empty name if the tenant was deleted.
 async fn tenant_name(database: &Database, id: TenantId) -> ApiResult<String> {
-    Ok(database.directory.tenant(id).await?.map(|tenant| tenant.name.to_string()).unwrap_or_default())
+    Ok(database.directory.tenant(id).await?.map_or_default(|tenant| tenant.name.to_string()))
 }

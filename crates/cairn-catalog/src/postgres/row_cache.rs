@@ -147,7 +147,7 @@ impl RowCache {
         }
         for owner in self.abandoned_owners()? {
             referenced_rows.insert((tables::MANIFESTS, tables::owner_key(owner)));
-            let parts = self.ranges.get(&parts_of(owner)).map(|fetched| fetched.rows.as_slice()).unwrap_or_default();
+            let parts = self.ranges.get(&parts_of(owner)).map_or_default(|fetched| fetched.rows.as_slice());
             for (_, value) in parts {
                 referenced_rows.extend(blobs_in(&PartRecord::decode(value)?.extents));
             }

@@ -162,7 +162,7 @@ pub(super) fn account(reader: &(impl StateReader + ?Sized), id: AccountId) -> Ca
 }
 
 fn account_name(reader: &(impl StateReader + ?Sized), id: AccountId) -> CatalogResult<String> {
-    Ok(account(reader, id)?.map(|account| account.record.name).unwrap_or_default())
+    Ok(account(reader, id)?.map_or_default(|account| account.record.name))
 }
 
 fn tenant_account_key(tenant: TenantId, account: AccountId) -> Bytes {
@@ -253,7 +253,7 @@ fn read_access_key(reader: &(impl StateReader + ?Sized), id: &str, with_policies
 }
 
 fn tenant_name(reader: &(impl StateReader + ?Sized), id: TenantId) -> CatalogResult<String> {
-    Ok(tenant(reader, id)?.map(|tenant| tenant.record.name.to_string()).unwrap_or_default())
+    Ok(tenant(reader, id)?.map_or_default(|tenant| tenant.record.name.to_string()))
 }
 
 pub(super) fn list_access_keys(

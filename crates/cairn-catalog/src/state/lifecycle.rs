@@ -116,7 +116,7 @@ pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) 
     for target in targets {
         if transaction.own_bytes() > WRITES_SOFT_MAX {
             // The next scan starts at the same position and finds the rest.
-            next = Some(expected.running.as_ref().map(|(_, cursor)| cursor.clone()).unwrap_or_default());
+            next = Some(expected.running.as_ref().map_or_default(|(_, cursor)| cursor.clone()));
             batch.counts.examined = 0;
             batch.counts.locked = 0;
             break;

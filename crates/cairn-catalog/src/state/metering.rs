@@ -60,7 +60,7 @@ fn update(
         *found = record(transaction, METERS, key)?.unwrap_or_default();
         bucket.name.as_str().clone_into(&mut found.bucket);
         if found.tenant.is_empty() {
-            found.tenant = tenant(transaction, bucket.tenant)?.map(|tenant| tenant.record.name.to_string()).unwrap_or_default();
+            found.tenant = tenant(transaction, bucket.tenant)?.map_or_default(|tenant| tenant.record.name.to_string());
         }
     }
     let [hours, day] = &mut records;
@@ -119,7 +119,7 @@ fn add_size(hours: &mut MeterRecord, day: &mut MeterRecord, sample: &SizeSample,
 /// After a clock was wrong, an hour can have a count whose sample is no longer known. The count is then the hour's mean size.
 fn replaced_size(hours: &MeterRecord, sample: &SizeSample, now: Now) -> Option<SizeSample> {
     let hour = Hour::of(sample.time);
-    let counted = hours.periods.iter().find(|(own, _)| *own == hour.of_day()).map(|(_, meter)| *meter).unwrap_or_default();
+    let counted = hours.periods.iter().find(|(own, _)| *own == hour.of_day()).map_or_default(|(_, meter)| *meter);
     let mean = SizeSample { bytes: counted.byte_hours, other: counted.other_byte_hours, ..SizeSample::default() };
     if let Some(previous) = hours.sample {
         if previous.time > sample.time {

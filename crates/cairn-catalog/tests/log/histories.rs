@@ -11,7 +11,7 @@ use cairn_catalog::embedded::log::supervisor::ZonePhase;
 use cairn_disk::zone_directory::{ZoneDirectory, diverged};
 use cairn_mutation::Rule;
 use cairn_testkit::sim_environment::{environment, simulate};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::drills::with_and_without;
 use crate::faults::{identity_of, new_store, recovers, some_appends, start, start_voting};

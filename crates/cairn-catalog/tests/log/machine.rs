@@ -25,11 +25,11 @@ pub struct PendingWrites {
 }
 
 pub fn decode(value: &[u8]) -> Vec<u32> {
-    value.chunks_exact(4).map(|number| u32::from_le_bytes(number.try_into().unwrap())).collect()
+    value.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect()
 }
 
 pub fn read(state: &dyn KeyValue, list: u8) -> Result<Vec<u32>, KeyValueError> {
-    Ok(state.get(LISTS, &[list])?.map(|value| decode(&value)).unwrap_or_default())
+    Ok(state.get(LISTS, &[list])?.map_or_default(|value| decode(&value)))
 }
 
 impl Machine for Lists {

@@ -19,7 +19,7 @@ use cairn_testkit::sim_engine::SimEngine;
 use cairn_testkit::sim_environment::{SimClock, SimExecutor, environment_with, simulate};
 use cairn_types::Incarnation;
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::machine::{Append, LISTS, Lists, decode, read};

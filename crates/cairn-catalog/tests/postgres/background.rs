@@ -123,7 +123,7 @@ fn the_work_of_a_dead_gateway_is_taken_over() {
         for writer in 0..8 {
             let catalog = catalog.clone();
             tokio::spawn(async move {
-                for number in 0.. {
+                for number in 0..u32::MAX {
                     let request = put(bucket, session, &format!("{writer}/{number}"), 1, WriteCondition::None);
                     let _ = catalog.commits().put_version(request).await;
                 }

@@ -19,7 +19,7 @@ use cairn_types::records::{
 };
 use cairn_types::{BucketId, SessionId, StoreFormat};
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::common::{OnPostgres, WAIT, new_upload, target};

@@ -47,7 +47,7 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
     let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).cloned().collect();
     let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
     // What all zones report appears once.
-    let mut shared_notices = status.zones.first().map(|zone| zone.notices.clone()).unwrap_or_default();
+    let mut shared_notices = status.zones.first().map_or_default(|zone| zone.notices.clone());
     shared_notices.retain(|notice| status.zones.iter().all(|zone| zone.notices.contains(notice)));
     let describe = |zone: &Zone| {
         let advice = cairn_admin_client::zone_advice(zone, &status);
@@ -62,7 +62,7 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
         figures: status.verdict.as_ref().map(cairn_admin_client::verdict_sentences),
         root_keys: root_keys.as_ref().map(cairn_admin_client::root_key_warnings),
         gate_findings: status.gate_findings(),
-        name_findings: catalog.as_ref().map(CatalogStatus::name_findings).unwrap_or_default(),
+        name_findings: catalog.as_ref().map_or_default(CatalogStatus::name_findings),
         outage: cairn_admin_api::describe_outage(&status.unavailable_databases),
         time_notice: cairn_admin_client::catalog_time_notice(&status),
         upgrade, version: env!("CARGO_PKG_VERSION"),

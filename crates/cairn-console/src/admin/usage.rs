@@ -48,7 +48,7 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let mut classes = Vec::new();
     if administrator.authority == Authority::Store {
         // An offline catalog database must not hide the buckets of the others.
-        classes = administrator.call(endpoints::GetStorageClasses()).await.map(|list| list.items).unwrap_or_default();
+        classes = administrator.call(endpoints::GetStorageClasses()).await.map_or_default(|list| list.items);
         classes.retain(|class| class.usage.is_some_and(|usage| usage.versions > 0));
     }
     administrator.with_tenants(values! { rows, is_partial, classes, ..administrator.pager(next) }).await
@@ -81,6 +81,6 @@ fn line(Bucket { tenant, name, owner, public, usage, quota, .. }: &Bucket) -> St
     let current = [usage.objects, usage.object_bytes];
     let other = [usage.noncurrent_versions, usage.noncurrent_bytes, usage.uploads, usage.part_bytes, usage.total_bytes];
     cells.extend(current.iter().chain(&other).map(u64::to_string));
-    cells.extend([quota.objects, quota.bytes].map(|limit| limit.map(|limit| limit.to_string()).unwrap_or_default()));
+    cells.extend([quota.objects, quota.bytes].map(|limit| limit.map_or_default(|limit| limit.to_string())));
     csv::line(&cells)
 }

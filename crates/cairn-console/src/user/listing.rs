@@ -33,7 +33,7 @@ impl Position {
     }
 
     pub fn query(&self) -> String {
-        let version = self.version.as_ref().map(|id| format!("&after_version={}", encode(id))).unwrap_or_default();
+        let version = self.version.as_ref().map_or_default(|id| format!("&after_version={}", encode(id)));
         format!("after={}{version}", encode(&self.after))
     }
 }

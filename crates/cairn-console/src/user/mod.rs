@@ -277,7 +277,7 @@ impl InBucket<'_> {
             return Ok(());
         }
         let current = optional(read.parse(root).await)?;
-        revision::check(self.fields, &current.as_ref().map(Element::to_indented).unwrap_or_default())
+        revision::check(self.fields, &current.as_ref().map_or_default(Element::to_indented))
     }
 }
 

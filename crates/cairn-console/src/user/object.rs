@@ -81,7 +81,7 @@ async fn describe(bucket: &InBucket<'_>, headers: &HeaderMap) -> impl Values + u
     values! {
         size, headers: all, modified: header("last-modified").and_then(date::parse_http).map(iso8601),
         media: media.and_then(|media| media.split('/').next()), text, text_max: TEXT_BYTES_MAX,
-        tags_revision: tags.as_ref().map(|tags| revision::of(&tags.to_indented())).unwrap_or_default(),
+        tags_revision: tags.as_ref().map_or_default(|tags| revision::of(&tags.to_indented())),
         tagging: tags.ok().as_ref().map(xml::to_value),
     }
 }

@@ -29,7 +29,7 @@ pub fn child<'a>(parent: &'a mut Element, name: &str) -> &'a mut Element {
 /// Sets the text of a descendant. `None` removes it, and the elements on the path that become empty.
 pub fn set(parent: &mut Element, path: &[&str], text: Option<impl std::fmt::Display>) {
     let Some((name, rest)) = path.split_first() else {
-        parent.text = text.map(|text| text.to_string()).unwrap_or_default();
+        parent.text = text.map_or_default(|text| text.to_string());
         return;
     };
     let removes = text.is_none();

@@ -131,7 +131,7 @@ struct Member {
 impl Member {
     /// The error for a database that has joined, and holds no store.
     fn empty_error(&self) -> ServeError {
-        let held = self.listed_store.map(|store| store.to_string()).unwrap_or_default();
+        let held = self.listed_store.map_or_default(|store| store.to_string());
         ServeError(format!(
             "additional catalog database {} is empty, but it held store {held}. Nothing was changed. Restore it, or correct its \
              connection string.",

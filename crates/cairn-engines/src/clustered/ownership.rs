@@ -85,7 +85,7 @@ impl Ownership {
 
     /// The volumes that lack their recorded seal.
     pub fn unsealed(&self) -> BTreeSet<u32> {
-        self.mismatch.as_ref().map(|mismatch| mismatch.volumes.clone()).unwrap_or_default()
+        self.mismatch.as_ref().map_or_default(|mismatch| mismatch.volumes.clone())
     }
 
     /// Whether the seals differ and no other catalog has written to the cluster for [`OBSERVATION_PERIOD`].

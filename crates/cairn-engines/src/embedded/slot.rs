@@ -100,7 +100,7 @@ impl Zone for ZoneSlot {
     }
 
     fn disks(&self) -> Vec<String> {
-        self.get().map(|zone| zone.disks()).unwrap_or_default()
+        self.get().map_or_default(|zone| zone.disks())
     }
 
     fn disk_of(&self, locator: &Locator) -> Option<String> {
@@ -192,7 +192,7 @@ impl Zone for ZoneSlot {
     }
 
     fn quarantined_volumes(&self) -> BTreeSet<u32> {
-        self.get().map(|zone| zone.quarantined_volumes()).unwrap_or_default()
+        self.get().map_or_default(|zone| zone.quarantined_volumes())
     }
 
     fn volume_finder(&self) -> Option<VolumeFinder> {

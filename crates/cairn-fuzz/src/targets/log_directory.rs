@@ -97,7 +97,7 @@ async fn make() -> Pristine {
     let files = disk.backup(Path::new(ZONE));
     let last_file = files.keys().rfind(|name| is_log(name)).cloned().unwrap_or_default();
     let content = files.get(&last_file).cloned().unwrap_or_default();
-    let batch = batches.last().map(|batch| batch.encoded().clone()).unwrap_or_default();
+    let batch = batches.last().map_or_default(|batch| batch.encoded().clone());
     let last_frame = content.windows(batch.len()).position(|window| *window == batch[..]);
     let last_frame = last_frame.unwrap_or_else(|| panic!("the last batch is in the newest file")) - FRAME_HEADER_LENGTH;
     Pristine { files, earlier, last_synced_index: batches.len() as u64 - 1, batches, last_file, last_frame, trimmed }

@@ -58,7 +58,7 @@ impl Notes<'_> {
             if latest.as_ref().is_some_and(|(run, _)| run.is_running()) {
                 return Ok(false);
             }
-            let earlier = latest.map(|(run, _)| run.wrong_versions()).unwrap_or_default();
+            let earlier = latest.map_or_default(|(run, _)| run.wrong_versions());
             let now = self.0.with_retries(|catalog| catalog.time()).await?;
             let view = self.0.with_retries(|catalog| catalog.sessions()).await?;
             if self.save(revision, &Run::new(revision + 1, options.clone(), date, now, &view, earlier)).await? {
@@ -83,7 +83,7 @@ impl Notes<'_> {
 
     async fn list<T: Send + 'static>(&self, note: fn() -> List<T>, run: u64) -> CatalogResult<BTreeSet<T>> {
         let list = self.0.with_retries(|catalog| note().load(catalog)).await?.1;
-        Ok(list.filter(|(id, _)| *id == run).map(|(_, entries)| entries).unwrap_or_default())
+        Ok(list.filter(|(id, _)| *id == run).map_or_default(|(_, entries)| entries))
     }
 
     /// Adds entries to a run's list. It keeps at most `count_max`, and as many as fit in a note.

@@ -162,7 +162,7 @@ impl Run {
     }
 
     fn first_position(&self) -> AuditPosition {
-        self.only().map(AuditPosition::before).unwrap_or_default()
+        self.only().map_or_default(AuditPosition::before)
     }
 
     pub fn has_lost_chunks(&self) -> bool {
@@ -182,7 +182,7 @@ impl Run {
     /// The wrong versions that this audit and the earlier ones have found, and that no later one has missed.
     pub fn wrong_versions(&self) -> WrongVersions {
         let united = |comparing: &Comparing| comparing.earlier.clone().united(&comparing.findings.wrong);
-        self.comparing.as_ref().map(united).unwrap_or_default()
+        self.comparing.as_ref().map_or_default(united)
     }
 
     /// Moves to the next stage, and returns its work. `None` at the end of the audit.

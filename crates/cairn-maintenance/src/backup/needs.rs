@@ -92,7 +92,7 @@ impl Bodies {
                     }
                     continue;
                 }
-                tables::PARTS => PartRecord::decode(value).map(|part| part.extents).unwrap_or_default(),
+                tables::PARTS => PartRecord::decode(value).map_or_default(|part| part.extents),
                 tables::CURRENT | tables::NONCURRENT => match VersionRow::decode(value) {
                     Ok(VersionRow::Version(version)) => extents_of(version.details.body, version.summary.length),
                     _ => continue,

@@ -102,7 +102,7 @@ fn retain_rules(field: Field, document: &str, keep: &mut dyn FnMut(&str) -> bool
         }
         root.children.retain(|rule| rule.children.iter().any(is_action));
     } else {
-        let role = root.child(ROLE).map(Element::to_compact).unwrap_or_default();
+        let role = root.child(ROLE).map_or_default(Element::to_compact);
         root.children.retain(|rule| rule.name == ROLE || keep_part(&role, rule));
     }
     let has_rules = root.children.iter().any(|child| child.name != ROLE);

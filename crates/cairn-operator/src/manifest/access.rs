@@ -71,7 +71,7 @@ impl Clients {
                 // A description that looks like a manifest's would mislead the reader.
                 let is_shown = |text: &&String| !text.is_empty() && !text.starts_with(DESCRIPTION_START);
                 let remark = key.person.as_ref().or(Some(&key.description)).filter(is_shown);
-                let remark = remark.map(|text| format!(" ({text:?})")).unwrap_or_default();
+                let remark = remark.map_or_default(|text| format!(" ({text:?})"));
                 clients.add(id, &format!("the key {id}{remark}"), &key.grants, &key.scope);
             }
         }
@@ -87,7 +87,7 @@ impl Clients {
     }
 
     fn add(&mut self, id: &str, holder: &str, grants: &[api::Grant], scope: &api::KeyScope) {
-        let prefix = scope.prefix.as_ref().map(|prefix| format!(" under {prefix:?}")).unwrap_or_default();
+        let prefix = scope.prefix.as_ref().map_or_default(|prefix| format!(" under {prefix:?}"));
         for grant in grants {
             let verb = match grant.access {
                 Access::Read => "read",
@@ -186,7 +186,7 @@ impl Clients {
             }
         }
         if !plan.is_new {
-            outcome.undeclared.extend(gateway.policy(tenant, name).await?.as_deref().map(allowed_by).unwrap_or_default());
+            outcome.undeclared.extend(gateway.policy(tenant, name).await?.as_deref().map_or_default(allowed_by));
             if has_acls {
                 outcome.undeclared.extend(acl_grants(plan.target).await?);
             }

@@ -277,7 +277,7 @@ fn restricted(grant: &str, restriction: &str) -> String {
 fn omit_restricted_fields(spec: &mut BucketSpec, restrictions: &Restrictions<'_>, omitted: &mut Vec<String>) -> Vec<Field> {
     let mut fields = Vec::new();
     // A part of the list would say that the bucket has no other prefixes.
-    let prefixes = spec.public.as_ref().map(|public| public.prefixes.as_slice()).unwrap_or_default();
+    let prefixes = spec.public.as_ref().map_or_default(|public| public.prefixes.as_slice());
     if let Some(restriction) = prefixes.iter().find_map(|Prefix(prefix)| restrictions.of_public_prefix(prefix)) {
         omitted.push(restricted(&format!("public {}", json!(prefixes)), restriction));
         spec.public = None;

@@ -36,7 +36,7 @@ pub struct Holder<'a> {
 impl Holder<'_> {
     /// The key's description. It is a stored format, which [`holder`] parses.
     fn description(self) -> String {
-        let user = self.user.map(|user| format!(", user {user}")).unwrap_or_default();
+        let user = self.user.map_or_default(|user| format!(", user {user}"));
         format!("{DESCRIPTION_START}{}){user}{}", self.bucket, if self.is_fixed { FIXED } else { "" })
     }
 }
@@ -447,7 +447,7 @@ impl Keys<'_> {
             declared.add_holder(user.name);
         }
         if !matches!(need, Need::Keep { .. }) {
-            let place = files.map(|files| format!(", in {}", files.path.display())).unwrap_or_default();
+            let place = files.map_or_default(|files| format!(", in {}", files.path.display()));
             outcome.changes.push(Change::new(Action::Create, subject).because(describe(user.permissions) + &place));
         }
         Ok(())

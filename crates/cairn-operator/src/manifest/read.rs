@@ -257,7 +257,7 @@ impl Reader<'_> {
     }
 
     fn document(&mut self, file: &str, node: &Node) {
-        let kind = node.get("kind").map(Node::to_json).unwrap_or_default();
+        let kind = node.get("kind").map_or_default(Node::to_json);
         // `kubectl get` writes a List, and jq an array.
         if kind == "List" || kind == "BucketList" || !node.items().is_empty() {
             return node.get("items").unwrap_or(node).items().iter().for_each(|item| self.document(file, item));

@@ -45,7 +45,7 @@ impl Policy {
     /// Clients change a policy by reading its text and setting it again, and that must not free a user who has been renamed.
     #[must_use]
     pub fn bound(self, tick: u64, names_whole_tenant: bool, replaced: Option<&Self>) -> Self {
-        let before = replaced.map(Self::denied_names).unwrap_or_default();
+        let before = replaced.map_or_default(Self::denied_names);
         let denied = self.denied_names();
         let denied_since = before.into_iter().filter(|(name, since)| *since < tick && denied.contains_key(name)).collect();
         Self { binding: Some(PolicyBinding { tick, denied_since, names_whole_tenant }), ..self }

@@ -38,7 +38,7 @@ pub(super) fn statements(text: &str, kind: PolicyKind, bucket: Option<&str>) -> 
             return Err(in_document(format!("Version must be \"2012-10-17\" or \"2008-10-17\", not {}", quote(other))));
         }
     };
-    let items = document.get("Statement").map(Json::items).unwrap_or_default();
+    let items = document.get("Statement").map_or_default(Json::items);
     if items.is_empty() {
         return Err("The policy must have at least one Statement".into());
     }
@@ -47,7 +47,7 @@ pub(super) fn statements(text: &str, kind: PolicyKind, bucket: Option<&str>) -> 
         let Json::Object(members) = item else { return Err(format!("Statement {} must be a JSON object", index + 1)) };
         statement(members, kind, bucket, &mut patterns).map_err(|problem| {
             let line = json::line_of(text, index, &problem).filter(|line| *line > 1);
-            let line = line.map(|line| format!(" (line {line})")).unwrap_or_default();
+            let line = line.map_or_default(|line| format!(" (line {line})"));
             match optional_string(members, "Sid") {
                 Ok(Some(sid)) if !sid.is_empty() => format!("Statement {} (Sid {}): {problem}{line}", index + 1, quote(sid)),
                 _ => format!("Statement {}: {problem}{line}", index + 1),

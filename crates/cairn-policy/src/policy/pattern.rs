@@ -253,7 +253,7 @@ fn strip_suffix<'t>(segment: &[Piece<'_>], text: &'t str) -> Option<&'t str> {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

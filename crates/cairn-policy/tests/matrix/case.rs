@@ -2,7 +2,7 @@
 
 use cairn_policy::{Access, Action};
 use cairn_types::records::{ObjectOwnership, Permission};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom as _;
 
 pub const BUCKET: &str = "assets";
@@ -89,16 +89,16 @@ pub enum Condition {
     ListsImages,
 }
 
-fn pick<T: Copy>(random: &mut impl Rng, choices: &[T]) -> T {
+fn pick<T: Copy>(random: &mut impl RngExt, choices: &[T]) -> T {
     *choices.choose(random).unwrap()
 }
 
-fn maybe<R: Rng, T>(random: &mut R, probability: f64, make: impl FnOnce(&mut R) -> T) -> Option<T> {
+fn maybe<R: RngExt, T>(random: &mut R, probability: f64, make: impl FnOnce(&mut R) -> T) -> Option<T> {
     random.random_bool(probability).then(|| make(random))
 }
 
 impl Case {
-    pub fn generate(random: &mut impl Rng) -> Self {
+    pub fn generate(random: &mut impl RngExt) -> Self {
         use Action::{DeleteObject, GetObject, GetObjectAcl, ListBucket, PutObject, PutObjectAcl};
         use ObjectOwnership::{BucketOwnerEnforced, BucketOwnerPreferred, ObjectWriter};
         // Half of the cases use the actions that ACLs and public prefixes can grant.
@@ -122,7 +122,7 @@ impl Case {
     }
 }
 
-fn key(random: &mut impl Rng, action: Action) -> Key {
+fn key(random: &mut impl RngExt, action: Action) -> Key {
     let is_of_other_tenant = random.random_bool(0.15);
     let level = pick(random, &[None, Some(Access::Read), Some(Access::Write), Some(Access::Administer)]);
     Key {
@@ -137,23 +137,23 @@ fn key(random: &mut impl Rng, action: Action) -> Key {
     }
 }
 
-fn grants(random: &mut impl Rng) -> Vec<Grant> {
+fn grants(random: &mut impl RngExt) -> Vec<Grant> {
     let grantees = [Who::Everyone, Who::Authenticated, Who::Account(OWNER), Who::Account(1), Who::Account(2), Who::Account(3)];
     (0..random.random_range(0..4)).map(|_| (pick(random, &grantees), pick(random, &Permission::ALL))).collect()
 }
 
-fn policy(random: &mut impl Rng, action: Action, probability: f64) -> Vec<Statement> {
+fn policy(random: &mut impl RngExt, action: Action, probability: f64) -> Vec<Statement> {
     let count = maybe(random, probability, |random| random.random_range(1..4)).unwrap_or(0);
     (0..count).map(|_| statement(random, action)).collect()
 }
 
-fn statement(random: &mut impl Rng, action: Action) -> Statement {
+fn statement(random: &mut impl RngExt, action: Action) -> Statement {
     use Condition::{FromOffice, ListsImages, NotFromOffice, NotTaggedPublic, Secure, TaggedPublic};
     let is_deny = random.random_bool(0.3);
     let account = random.random_range(0..4);
     let others = if is_deny { Who::AllBut(account) } else { Who::Everyone };
     let actions = [action.name(), action.name(), "s3:*", "*", "s3:Get*", "S3:put*", "s3:*Object", "s3:List?ucket", "s3:*Acl"];
-    let mut actions: Vec<String> = actions.choose_multiple(random, 2).map(|&pattern| pattern.to_owned()).collect();
+    let mut actions: Vec<String> = actions.sample(random, 2).map(|&pattern| pattern.to_owned()).collect();
     let objects = pick(random, &["*", "*", "img/*", "img*", "*.png", "img/?.png", "private/d.txt"]);
     // A statement must have a resource for its actions, so it has both types.
     let resources = vec![format!("arn:aws:s3:::{BUCKET}"), format!("arn:aws:s3:::{BUCKET}/{objects}")];

@@ -29,7 +29,7 @@ impl Document {
             let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins, strict_booleans: true };
             let parsed: Value =
                 serde_saphyr::from_str_with_options(text.trim_start_matches('\u{feff}'), options).map_err(|error| {
-                    let line = error.location().map(|location| format!(" in line {}", location.line())).unwrap_or_default();
+                    let line = error.location().map_or_default(|location| format!(" in line {}", location.line()));
                     format!("{} has invalid YAML{line}. Check it with `patroni --validate-config`", file.display())
                 })?;
             if !parsed.is_object() {

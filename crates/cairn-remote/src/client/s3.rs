@@ -181,7 +181,7 @@ impl S3Client {
     }
 
     fn host(&self, bucket: Option<String>) -> RemoteResult<Arc<Host>> {
-        let prefix = bucket.as_ref().map(|bucket| format!("{bucket}.")).unwrap_or_default();
+        let prefix = bucket.as_ref().map_or_default(|bucket| format!("{bucket}."));
         let name = format!("{prefix}{}", self.origin.authority.to_str().unwrap_or_default());
         let authority = name.parse().map_err(|_| RemoteError::Invalid(format!("{name:?} is not a host name")))?;
         let connect = || {

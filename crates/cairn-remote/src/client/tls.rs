@@ -19,7 +19,9 @@ pub fn trusting(ca: Option<&str>) -> RemoteResult<Arc<ClientConfig>> {
         let trusted: Vec<_> = CertificateDer::pem_slice_iter(ca.as_bytes()).flatten().collect();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
-        let standard = WebPkiServerVerifier::builder(roots.into()).build().map_err(|error| unusable(error.to_string()))?;
+        let standard = WebPkiServerVerifier::builder_with_provider(roots.into(), cairn_config::tls::select_provider())
+            .build()
+            .map_err(|error| unusable(error.to_string()))?;
         config.dangerous().set_certificate_verifier(Arc::new(Verifier { standard, trusted }));
     }
     Ok(Arc::new(config))

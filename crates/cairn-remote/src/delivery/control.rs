@@ -170,7 +170,7 @@ impl Remotes {
             if old.allows(queue.tenant, destination.as_deref()) && !new.allows(queue.tenant, destination.as_deref()) {
                 let purpose = destination.map_or("send events".to_owned(), |bucket| format!("replicate to {bucket}"));
                 let tenant = tenant_by_id(self.store(0)?, queue.tenant).await.ok().flatten();
-                let tenant = tenant.map(|tenant| format!(" of the tenant {}", tenant.name)).unwrap_or_default();
+                let tenant = tenant.map_or_default(|tenant| format!(" of the tenant {}", tenant.name));
                 lost.push(format!("the bucket {}{tenant} may no longer {purpose}", queue.bucket_name));
             }
         }

@@ -118,8 +118,7 @@ impl Imports {
         let block = self.objects.inherited_block(to.tenant).await?;
         let mut configuration = Box::pin(source.configuration(to.name.as_str(), to.owner, block)).await?;
         if let Some(DefaultEncryption::Kms(key)) = &configuration.default_encryption {
-            let key =
-                key.as_ref().map(|key| format!(" It needs the KMS key {key}: see `cairn admin kms list`")).unwrap_or_default();
+            let key = key.as_ref().map_or_default(|key| format!(" It needs the KMS key {key}: see `cairn admin kms list`"));
             configuration.notes.push(format!("The bucket uses SSE-KMS, so its objects get new ETags.{key}"));
         }
         configuration.notes.truncate(NOTES_MAX);

@@ -295,7 +295,7 @@ impl Imports {
             id: id.0.to_string(),
             remote: record.remote,
             bucket: record.source_bucket,
-            tenant: tenant.map(|tenant| tenant.name.to_string()).unwrap_or_default(),
+            tenant: tenant.map_or_default(|tenant| tenant.name.to_string()),
             phase: match record.phase {
                 ImportPhase::Copying => api::ImportPhase::Copying,
                 ImportPhase::Switched => api::ImportPhase::Switched,

@@ -604,7 +604,7 @@ async fn fetch_round(
             ReadStep::Send(zone) | ReadStep::Hedge(zone) => {
                 attempt.sent(zones.now());
                 let bytes = span.stored_length();
-                let next = attempt.upcoming().map(|next| zones.with_read_latency(next, bytes, Clone::clone)).unwrap_or_default();
+                let next = attempt.upcoming().map_or_default(|next| zones.with_read_latency(next, bytes, Clone::clone));
                 hedge_after = zones.with_read_latency(zone, bytes, |current| delay(config, current, &next));
                 if let Some(read) = adopted.take_if(|read| read.ranked.first() == Some(&zone)) {
                     Counters::add(&replicator.counters.hinted_reads_used, 1);

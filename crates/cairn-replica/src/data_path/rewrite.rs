@@ -33,7 +33,7 @@ pub(crate) fn frame(id: ChunkId, shape: ChunkShape, data: Vec<Bytes>) -> Vec<Byt
     for mut piece in data {
         encoder.push(&mut piece);
     }
-    encoder.finish().map(|chunk| chunk.pieces).unwrap_or_default()
+    encoder.finish().map_or_default(|chunk| chunk.pieces)
 }
 
 /// Encodes a chunk, and proves that its parity gives the data back (B9).

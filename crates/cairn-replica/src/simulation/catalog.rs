@@ -22,7 +22,7 @@ use cairn_types::records::{BlobRecord, Body, Extent, ObjectOwnership, UsageRecor
 use cairn_types::{AccountId, BlobId, BucketId, Incarnation, ObjectKey, SessionId, StoreFormat, ZoneIndex};
 use futures::FutureExt;
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::link::Link;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cairn_jobs::Manual;
 use cairn_mutation::{Rule, disable_rule};
 use cairn_zone::CopyState;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::sleep;
 

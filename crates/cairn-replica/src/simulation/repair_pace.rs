@@ -12,7 +12,7 @@ use cairn_jobs::Runner;
 use cairn_types::ZoneIndex;
 use cairn_zone::Zone;
 use futures::future::join_all;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::{Instant, sleep};
 

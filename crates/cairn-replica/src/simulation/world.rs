@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cairn_catalog::CatalogError;
 use cairn_types::{Incarnation, ZoneIndex};
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::Instant;
 

@@ -9,7 +9,7 @@ use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
 use cairn_zone::{Capabilities, CopyState, Found, Page, Placed, ReadSize, Usage, VolumeFaults, VolumeTask, Zone, ZoneError};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;

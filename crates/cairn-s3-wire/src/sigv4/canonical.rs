@@ -65,7 +65,7 @@ impl Variant {
         if !request.headers.contains_key("expect") && signed_headers.split(';').any(|name| name == "expect") {
             all.extend(all.clone().into_iter().map(|base| Self { absent_expect: "100-continue", ..base }));
         }
-        let host = request.headers.get(HOST).map(HeaderValue::as_bytes).unwrap_or_default();
+        let host = request.headers.get(HOST).map_or_default(HeaderValue::as_bytes);
         let ports: &[&str] = if without_default_port(host) != host {
             &[""]
         } else if host.ends_with(b"]") || !host.contains(&b':') {

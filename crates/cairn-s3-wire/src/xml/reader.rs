@@ -98,7 +98,6 @@ pub fn describe_error(document: &str) -> String {
 
 /// Parses a document. Returns `None` if it is invalid or exceeds a limit.
 pub fn parse_any(document: &[u8]) -> Option<Element> {
-    // quick-xml does not validate UTF-8.
     let document = std::str::from_utf8(document).ok()?;
     let document = document.strip_prefix('\u{feff}').unwrap_or(document);
     let mut reader = Reader::from_str(document);
@@ -126,8 +125,8 @@ pub fn parse_any(document: &[u8]) -> Option<Element> {
                 let element = open.pop()?;
                 end(element, &mut open, &mut root);
             }
-            Event::Text(text) => add_text(&text.decode().ok()?, &mut open)?,
-            Event::CData(text) => add_text(&text.decode().ok()?, &mut open)?,
+            Event::Text(text) => add_text(&text, &mut open)?,
+            Event::CData(text) => add_text(&text, &mut open)?,
             Event::GeneralRef(reference) => {
                 let mut buffer = [0; 4];
                 add_text(resolve(&reference)?.encode_utf8(&mut buffer), &mut open)?;
@@ -146,11 +145,11 @@ fn begin(start: &BytesStart<'_>) -> Option<Element> {
             return None;
         }
         let name = attribute.ok()?.key.into_inner();
-        if plain.is_none() && name != b"xmlns" && !name.contains(&b':') {
-            plain = Some(String::from_utf8_lossy(name).into_owned());
+        if plain.is_none() && name != "xmlns" && !name.contains(':') {
+            plain = Some(name.to_owned());
         }
     }
-    let name = std::str::from_utf8(start.local_name().into_inner()).ok()?.to_owned();
+    let name = start.local_name().into_inner().to_owned();
     Some(Element { name, attribute: plain, ..Element::default() })
 }
 
@@ -178,11 +177,11 @@ fn resolve(reference: &BytesRef<'_>) -> Option<char> {
         return Some(character);
     }
     match &**reference {
-        b"amp" => Some('&'),
-        b"lt" => Some('<'),
-        b"gt" => Some('>'),
-        b"quot" => Some('"'),
-        b"apos" => Some('\''),
+        "amp" => Some('&'),
+        "lt" => Some('<'),
+        "gt" => Some('>'),
+        "quot" => Some('"'),
+        "apos" => Some('\''),
         _ => None,
     }
 }

@@ -105,7 +105,7 @@ impl Buf for Batch {
     }
 
     fn chunk(&self) -> &[u8] {
-        self.buffers.front().map(AsRef::as_ref).unwrap_or_default()
+        self.buffers.front().map_or_default(AsRef::as_ref)
     }
 
     fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {

@@ -86,7 +86,7 @@ impl BucketTable {
     fn try_reserve(&self) -> bool {
         let more = |taken: usize| (taken < self.buckets_max).then_some(taken + 1);
         self.taken.load(Ordering::Relaxed) < self.buckets_max
-            && self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
+            && self.taken.try_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
     }
 
     /// Returns the counters of a slot.

@@ -114,7 +114,7 @@ impl Described<'_> {
         // Behind a proxy, the connection's session says nothing about the client's.
         let tls = if info.client.tls_version.is_some() { parts.extensions.get::<crate::TlsSession>() } else { None };
         Exchange {
-            request_id: info.request_id.map(|id| id.as_str().to_owned()).unwrap_or_default(),
+            request_id: info.request_id.map_or_default(|id| id.as_str().to_owned()),
             host_id: shared.request_ids.host_id().to_str().unwrap_or_default().to_owned(),
             peer: info.peer,
             method: parts.method.as_str().to_owned(),

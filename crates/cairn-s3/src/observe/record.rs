@@ -241,7 +241,7 @@ impl SendingRequest {
 
 impl Drop for SendingRequest {
     fn drop(&mut self) {
-        let waits = self.stopwatch.as_mut().map(Stopwatch::read).unwrap_or_default();
+        let waits = self.stopwatch.as_mut().map_or_default(Stopwatch::read);
         let duration = self.shared.clock.monotonic().saturating_sub(self.started);
         let metrics = &self.shared.metrics;
         metrics.count(&RequestSummary { duration, ..self.sum });

@@ -89,7 +89,7 @@ pub(crate) fn parse(document: &[u8]) -> S3Result<Option<LoggingRecord>> {
     }
     let name = enabled.child("TargetBucket").map(Element::word).ok_or_else(|| invalid("LoggingEnabled needs a TargetBucket"))?;
     let target = name.parse().map_err(|_| invalid_target(name, "The TargetBucket must be a valid bucket name, not an ARN."))?;
-    let prefix = enabled.child("TargetPrefix").map(|prefix| prefix.text.clone()).unwrap_or_default();
+    let prefix = enabled.child("TargetPrefix").map_or_default(|prefix| prefix.text.clone());
     if prefix.len() > PREFIX_BYTES_MAX || prefix.contains(char::is_control) {
         let message = format!("The TargetPrefix must have at most {PREFIX_BYTES_MAX} bytes, and no control character.");
         return Err(S3Error::with_message(&code::INVALID_ARGUMENT, message).field("ArgumentName", "TargetPrefix"));

@@ -88,7 +88,7 @@ fn parse_rule(rule: &Element) -> S3Result<NotificationRule> {
     let Some((element, (_, destination))) = (0..).zip(ELEMENTS).find(|(_, (name, _))| *name == rule.name) else {
         return Err(S3Error::not_implemented("EventBridgeConfiguration", &feature::OTHER_DESTINATIONS));
     };
-    let arn = rule.child(destination).map(Element::word).unwrap_or_default();
+    let arn = rule.child(destination).map_or_default(Element::word);
     let remote = match arn.split(':').collect::<Vec<_>>()[..] {
         // MinIO's form has the name before the type of the destination.
         ["arn", "minio", _, _, name, _] | ["arn", _, _, _, _, name] | ["arn", _, "lambda", _, _, "function", name]
@@ -103,7 +103,7 @@ fn parse_rule(rule: &Element) -> S3Result<NotificationRule> {
     };
     let events = parse_events(rule)?;
     let (prefix, suffix) = parse_filter(rule)?;
-    let id = rule.child("Id").map(|id| id.text.clone()).unwrap_or_default();
+    let id = rule.child("Id").map_or_default(|id| id.text.clone());
     Ok(NotificationRule { id, element, arn: arn.to_owned(), remote, events, prefix, suffix })
 }
 
@@ -133,13 +133,13 @@ fn parse_filter(rule: &Element) -> S3Result<(Option<String>, Option<String>)> {
     let mut prefix = None;
     let mut suffix = None;
     for filter in rule.child("Filter").and_then(|filter| filter.child("S3Key")).into_iter().flat_map(|key| &key.children) {
-        let name = filter.child("Name").map(Element::word).unwrap_or_default();
+        let name = filter.child("Name").map_or_default(Element::word);
         let slot = match name.to_ascii_lowercase().as_str() {
             "prefix" if prefix.is_none() => &mut prefix,
             "suffix" if suffix.is_none() => &mut suffix,
             _ => return Err(S3Error::invalid_argument("Name", name, "A filter can have one prefix rule and one suffix rule")),
         };
-        let value = filter.child("Value").map(|value| value.text.clone()).unwrap_or_default();
+        let value = filter.child("Value").map_or_default(|value| value.text.clone());
         if value.contains('*') || value.len() > ObjectKey::LENGTH_MAX {
             let message = "A filter is the literal start or end of a key: write img/ or .jpg, not img/* or *.jpg";
             return Err(S3Error::invalid_argument("Value", value, message));

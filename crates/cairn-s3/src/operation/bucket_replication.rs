@@ -94,7 +94,7 @@ pub(super) fn set_status(headers: &mut HeaderMap, bucket: &Bucket, key: &ObjectK
 
 fn parse(document: &[u8]) -> S3Result<ReplicationRecord> {
     let root = documents::REPLICATION.parse(document)?;
-    let role = root.child("Role").map(Element::word).unwrap_or_default();
+    let role = root.child("Role").map_or_default(Element::word);
     let remote = role.rsplit_once(":role/").map_or(role, |(_, name)| name);
     if remote.is_empty() || remote.contains([':', '/']) || role.len() > NAME_BYTES_MAX {
         let message = "The Role must be arn:aws:iam:::role/NAME, where NAME is a remote that an administrator has defined";
@@ -156,7 +156,7 @@ fn check_supported(rule: &Element, destination: &Element) -> S3Result<()> {
 fn parse_rule(rule: &Element) -> S3Result<(ReplicationRule, &str)> {
     let destination = rule.child("Destination").ok_or_else(|| invalid("A Rule needs a Destination"))?;
     check_supported(rule, destination)?;
-    let arn = destination.child("Bucket").map(Element::word).unwrap_or_default();
+    let arn = destination.child("Bucket").map_or_default(Element::word);
     let bucket = arn.strip_prefix("arn:aws:s3:::").unwrap_or(arn);
     if !BucketName::is_valid(bucket) {
         return Err(S3Error::invalid_argument("Bucket", arn, "The destination must be arn:aws:s3:::BUCKET"));
@@ -180,7 +180,7 @@ fn parse_rule(rule: &Element) -> S3Result<(ReplicationRule, &str)> {
     }
     let priority = word(Some(rule), "Priority").map(|text| text.parse()).transpose();
     let parsed = ReplicationRule {
-        id: rule.child("ID").map(|id| id.text.clone()).unwrap_or_default(),
+        id: rule.child("ID").map_or_default(|id| id.text.clone()),
         priority: priority.map_err(|_| invalid("Priority must be a nonnegative integer"))?,
         is_enabled: is_enabled(rule)?,
         filter,

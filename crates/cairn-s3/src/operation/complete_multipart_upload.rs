@@ -306,7 +306,7 @@ fn parse_object_checksum(algorithm: ChecksumAlgorithm, value: &[u8]) -> Option<(
 }
 
 fn build_response(call: &S3Call<'_>, bucket: &Bucket, written: &Written, encryption: &Encryption) -> S3Response {
-    let key = call.key.as_ref().map(cairn_types::ObjectKey::as_str).unwrap_or_default();
+    let key = call.key.as_ref().map_or_default(cairn_types::ObjectKey::as_str);
 
     let mut writer = XmlWriter::new(640 + key.len() * 2);
     writer.open_root("CompleteMultipartUploadResult");

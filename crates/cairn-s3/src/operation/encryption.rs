@@ -406,7 +406,7 @@ impl Encryption {
     /// Adds the key's ARN to a new version or upload. Store format 2 has this record, and its gateways skip the entry (U1).
     pub(super) fn keep_key_arn(&self, metadata: &mut ObjectMetadata) -> StoreResult<()> {
         let Some(arn) = &self.key_arn else { return Ok(()) };
-        let mut headers = metadata.attributes.get::<UploadHeadersRecord>()?.map(|kept| kept.headers.clone()).unwrap_or_default();
+        let mut headers = metadata.attributes.get::<UploadHeadersRecord>()?.map_or_default(|kept| kept.headers.clone());
         headers.retain(|(name, _)| name != KEY_ARN_ENTRY);
         headers.push((KEY_ARN_ENTRY.to_owned(), arn.clone()));
         metadata.attributes.apply(AttributeChange::put(&UploadHeadersRecord { headers }));

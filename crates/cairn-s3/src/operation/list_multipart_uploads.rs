@@ -51,8 +51,8 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
         }
         _ => {
             let last = items(&page).next_back().map(|upload| &upload.name);
-            writer.text("NextKeyMarker", &last.map(|name| listing.show(name.key.as_str())).unwrap_or_default());
-            writer.text("NextUploadIdMarker", &last.map(|name| name.upload_id.to_string()).unwrap_or_default());
+            writer.text("NextKeyMarker", &last.map_or_default(|name| listing.show(name.key.as_str())));
+            writer.text("NextUploadIdMarker", &last.map_or_default(|name| name.upload_id.to_string()));
         }
     }
     if !listing.prefix.is_empty() {

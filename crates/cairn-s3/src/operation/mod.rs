@@ -381,7 +381,7 @@ impl<'a> S3Call<'a> {
 
     /// Adds the fields that AWS includes with this error code.
     fn add_error_fields(&self, error: S3Error) -> S3Error {
-        let key = || self.key.as_ref().map(ToString::to_string).unwrap_or_default();
+        let key = || self.key.as_ref().map_or_default(ToString::to_string);
         let resource_type = match (error.delete_marker(), &self.key) {
             (Some(_), _) => "DeleteMarker",
             (None, Some(_)) => "OBJECT",

@@ -272,7 +272,7 @@ impl<'a> Line<'a> {
         };
         self.push_requester(record, out);
         push_plain(out, request.map(|request| request.request_id.as_str()));
-        for (separator, part) in [b' ', b'.', b'.'].into_iter().zip(self.operation) {
+        for (separator, part) in b" ..".iter().copied().zip(self.operation) {
             out.push(separator);
             push_text(out, part, 32, IN_WORD);
         }

@@ -226,7 +226,7 @@ impl History {
 
     async fn search(&self, query: &HistoryQuery) -> StoreResult<HistoryPage> {
         let prefix = rows::prefix(query.tenant, query.bucket.as_str(), Section::Changes);
-        let first = query.from.map(|position| position.key(&prefix)).unwrap_or_default();
+        let first = query.from.map_or_default(|position| position.key(&prefix));
         let until = Instant::now() + SEARCH_TIME;
         let mut changes = Vec::new();
         let mut from = Some(first.clone());

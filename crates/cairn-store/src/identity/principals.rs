@@ -67,7 +67,7 @@ impl Entities<'_> {
 
     pub(super) async fn tenant_name(&self) -> StoreResult<String> {
         let found = self.store.core.query(|catalog| catalog.tenant(self.tenant)).await?;
-        Ok(found.map(|found| found.record.name.to_string()).unwrap_or_default())
+        Ok(found.map_or_default(|found| found.record.name.to_string()))
     }
 
     /// Returns a sentence for each principal of a bucket's policy that matches no client, or a user who has been renamed.

@@ -270,7 +270,7 @@ fn changed_sizes(saved: &mut Saved, sizes: &[BucketSize], offline: &[usize], now
     let mut current: BTreeMap<_, _> = known.map(|(id, (bucket, _))| (*id, (bucket.clone(), Default::default()))).collect();
     current.extend(sizes.iter().map(|size| (size.bucket.id, (size.bucket.clone(), (size.bytes, size.other)))));
     for (id, (bucket, (bytes, other))) in current {
-        let last_size = saved.get(&id).map(|(_, sample)| (sample.bytes, sample.other)).unwrap_or_default();
+        let last_size = saved.get(&id).map_or_default(|(_, sample)| (sample.bytes, sample.other));
         if last_size != (bytes, other) {
             // The catalog ignores a sample that is older than another of its hour.
             let time = saved.get(&id).map_or(now, |(_, last)| last.time.max(now));

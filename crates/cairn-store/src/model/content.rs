@@ -34,7 +34,6 @@ pub trait EncryptedContent: Send {
 
 impl ObjectContent {
     /// Streams a byte range. It fails for encrypted data.
-    #[must_use]
     pub fn stream(self, range: Range<u64>) -> BoxStream<'static, StoreResult<Bytes>> {
         match self {
             Self::Inline(bytes) => {

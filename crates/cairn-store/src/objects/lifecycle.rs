@@ -261,7 +261,7 @@ impl Lifecycle {
         let LifecycleConfig { day, rows_max, actions_max: targets_max, .. } = self.config;
         let settings = Arc::new(Bucket::from(found));
         for _ in 0..BATCHES_PER_TURN {
-            let from = progress.running.as_ref().map(|(_, cursor)| cursor.clone()).unwrap_or_default();
+            let from = progress.running.as_ref().map_or_default(|(_, cursor)| cursor.clone());
             let request = ScanLifecycle { bucket, rules: Arc::clone(&rules), day, wall: None, from, rows_max, targets_max };
             let scan = with_timeout(self.deadline, self.catalog.scan_lifecycle(request)).await?;
             let cost = 1 + scan.targets.len() as u64 + scan.counts.examined / ROWS_PER_ACTION;

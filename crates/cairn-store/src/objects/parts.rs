@@ -211,7 +211,7 @@ impl<Open: Fn(Arc<Part>, Range<u64>, Option<Delivered>) -> BoxFuture<'static, St
         self.starts.push_front(Start { offset: self.last_opened, at: Instant::now() });
         self.starts.truncate(3);
         let since = |start: &Start| Delivered { bytes: self.last_opened - start.offset, elapsed: start.at.elapsed() };
-        self.starts.back().map(since).unwrap_or_default()
+        self.starts.back().map_or_default(since)
     }
 
     /// Opens what a part holds of the range, and removes that from the range.

@@ -263,7 +263,7 @@ impl Databases {
         let change = |all: Option<BTreeMap<usize, Reconciliation>>| {
             let mut all = all.unwrap_or_default();
             let before = all.remove(&number);
-            let earlier = || before.as_ref().map(|before| before.unreachable.clone()).unwrap_or_default();
+            let earlier = || before.as_ref().map_or_default(|before| before.unreachable.clone());
             let unreachable = unreachable.clone().unwrap_or_else(earlier);
             let after = Reconciliation { generation: first.now, timeline: first.unattested, unreachable };
             // A slow pass must not undo the record of a later one.
@@ -308,7 +308,7 @@ impl Databases {
         let own = generations(store).await?;
         let before = self.recorded().await?.remove(&number);
         let has_lost_names = first.has_unreviewed_loss() || !covers(before.as_ref(), first);
-        let reported = before.map(|before| before.unreachable).unwrap_or_default();
+        let reported = before.map_or_default(|before| before.unreachable);
         let Mismatches { mut bodiless, nameless, trashed } = self.mismatches(number, store).await?;
         let mut reconciled = Reconciled::default();
         let mut unreachable = Vec::new();

@@ -46,7 +46,7 @@ impl BucketTally {
         let key = |bucket| Key::of(&[u8::from(is_noncurrent)]).then_number(bucket).bytes();
         let end = key(next.unwrap_or(u64::MAX));
         let (Some(revision), stored) = read(core, key(first), &end).await? else { return Ok(()) };
-        let open = next.map(|next| self.counted.split_off(&next)).unwrap_or_default();
+        let open = next.map_or_default(|next| self.counted.split_off(&next));
         let mut changes: BTreeMap<Bytes, Option<Bytes>> = stored.keys().map(|key| (key.clone(), None)).collect();
         let finished = std::mem::replace(&mut self.counted, open);
         changes.extend(finished.into_iter().map(|(bucket, bytes)| (key(bucket), Some(ByClass(bytes).encode()))));
@@ -105,7 +105,7 @@ impl Store {
                 *sum += bytes;
             }
         }
-        Ok(BucketClasses { scanned, usage: self.recent_class_report().1.map(|report| report.usage).unwrap_or_default() })
+        Ok(BucketClasses { scanned, usage: self.recent_class_report().1.map_or_default(|report| report.usage) })
     }
 }
 

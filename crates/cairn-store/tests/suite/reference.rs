@@ -246,7 +246,7 @@ impl Run {
                 self.model.uploads.remove(open);
             }
             Step::List { prefix, delimiter, limit } => {
-                let prefix = NAMES.get(prefix).and_then(|name| name.chars().next()).map(String::from).unwrap_or_default();
+                let prefix = NAMES.get(prefix).and_then(|name| name.chars().next()).map_or_default(String::from);
                 let scope = self.world.scope(&prefix, delimiter.then_some("/"), limit);
                 self.list_objects(&scope).await;
                 self.list_versions(&scope).await;

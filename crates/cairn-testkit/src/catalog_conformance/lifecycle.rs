@@ -89,7 +89,7 @@ async fn stored_rules(world: &World<'_>) -> LifecycleRecord {
 /// Scans from the stored cursor, as the worker does.
 async fn propose(world: &World<'_>, rows_max: u32) -> ApplyLifecycle {
     let expected = progress(world).await.unwrap();
-    let from = expected.running.clone().map(|(_, cursor)| cursor).unwrap_or_default();
+    let from = expected.running.clone().map_or_default(|(_, cursor)| cursor);
     let scan = scan(world, stored_rules(world).await, day(), from, rows_max).await;
     ApplyLifecycle { bucket: world.bucket, day: day(), expected, once: None, scan }
 }

@@ -398,7 +398,7 @@ pub async fn lists_uploads_and_parts(world: &World<'_>) {
         let request = ListUploads { scope: world.scope(prefix, delimiter, limit), after };
         let page = world.catalog.list_uploads(request).await.unwrap();
         let position = |upload: &cairn_catalog::FoundUpload| {
-            uploads.iter().position(|name| *name == upload.name).map(|position| position.to_string()).unwrap_or_default()
+            uploads.iter().position(|name| *name == upload.name).map_or_default(|position| position.to_string())
         };
         (super::names(&page.entries, position).join(" "), page.is_truncated)
     };

@@ -197,8 +197,7 @@ pub(super) fn signed(client: &S3Client, request: &S3Request) -> Vec<u8> {
     if let BodyMode::ChunkedSignedTrailer(_, checksum) | BodyMode::ChunkedUnsignedTrailer(_, checksum) = request.mode {
         add("x-amz-trailer", checksum.header().to_owned());
     }
-    let payload =
-        headers.iter().find(|(name, _)| name == "x-amz-content-sha256").map(|(_, value)| value.clone()).unwrap_or_default();
+    let payload = headers.iter().find(|(name, _)| name == "x-amz-content-sha256").map_or_default(|(_, value)| value.clone());
     let unsigned = ["content-length", "transfer-encoding", "connection"];
     let to_sign: Vec<_> = headers.iter().filter(|(name, _)| !unsigned.contains(&name.as_str())).cloned().collect();
     let (seed, names) = seed_signature(&signing_time, request, &request.query, &to_sign, &payload);

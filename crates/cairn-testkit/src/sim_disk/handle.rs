@@ -9,7 +9,7 @@ use bytes::Bytes;
 use cairn_disk::{Disk, EntryKind, File, LockGuard, Metadata, OpenMode};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 use super::state::Inode;
 use super::{FaultKind, Machine, Operation, SimDisk, dead};

@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf};
 
 use bytes::Bytes;
 use cairn_disk::SECTOR_BYTES;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 pub(super) type Inode = u64;
@@ -498,7 +498,7 @@ impl DiskState {
         if let Ok((parent, _)) = self.parent_of(path)
             && let Some(directory) = self.directories.get_mut(&parent)
         {
-            let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+            let name = path.file_name().map_or_default(|name| name.to_string_lossy().into_owned());
             directory.settle(&name);
         }
     }

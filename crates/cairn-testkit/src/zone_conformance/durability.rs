@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use cairn_types::{ChunkId, Locator, SessionId};
 use cairn_zone::ZoneError;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::{Subject, chunk_id, delete, expect, payload, put, scan};

@@ -18,7 +18,7 @@ use cairn_types::{BlobId, ChunkId, Incarnation, Locator, SessionId};
 use cairn_zone::memory::MemoryZone;
 use cairn_zone::{Found, Zone, ZoneError};
 use futures::future::BoxFuture;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 pub use basics::*;

@@ -72,7 +72,7 @@ pub(super) async fn inspect_all(
     let mut slots: BTreeSet<u32> = names.iter().filter_map(|name| slot_of(name)).filter(|slot| Some(*slot) != guard).collect();
     progress.begin(slots.len());
     let mut assumed = Vec::new();
-    for sealed in summary.map(|summary| summary.segments).unwrap_or_default() {
+    for sealed in summary.map_or_default(|summary| summary.segments) {
         if slots.remove(&sealed.slot) {
             assumed.push(super::summary::assume(&sealed, owner));
         }

@@ -148,7 +148,7 @@ async fn decide(
     }
 
     if slot_max.is_some_and(|slot| slot > SLOT_MAX) || generation_max > COUNT_MAX {
-        let last = slot_max.map(file_name).unwrap_or_default();
+        let last = slot_max.map_or_default(file_name);
         return Err(OpenError::Refused(format!("implausible file number or generation: {last}, generation {generation_max}")));
     }
     let recovered = recover(&candidates, opening.recorded_position, !unreadable.is_empty(), settings.chunk_bytes_max).await?;

@@ -76,7 +76,7 @@ impl Connector {
         let port = uri.port_u16().ok_or_else(|| invalid("an address without a port"))?;
         // A URI puts an IPv6 address in brackets, but the resolver does not accept them.
         let bare = host.trim_start_matches('[').trim_end_matches(']');
-        let address = uri.authority().map(ToString::to_string).unwrap_or_default();
+        let address = uri.authority().map_or_default(ToString::to_string);
         let connecting = async {
             let tcp = TcpStream::connect((bare, port)).await?;
             tcp.set_nodelay(true)?;

@@ -225,7 +225,7 @@ fn status_of(headers: &HeaderMap) -> Option<Result<(), CallError>> {
     match status.to_str().ok().and_then(|status| status.parse().ok()) {
         Some(0) => Some(Ok(())),
         code => {
-            let message = headers.get("grpc-message").map(|message| percent_decoded(message.as_bytes())).unwrap_or_default();
+            let message = headers.get("grpc-message").map_or_default(|message| percent_decoded(message.as_bytes()));
             // 2 is "unknown".
             Some(Err(CallError::Status { code: code.unwrap_or(2), message }))
         }

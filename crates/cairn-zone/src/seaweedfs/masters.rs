@@ -451,7 +451,7 @@ pub(super) fn listing(response: VolumeListResponse, collection: &str) -> Listing
     let volume_bytes_max = response.volume_size_limit_mb.saturating_mul(1 << 20);
     let mut listing = Listing { volume_bytes_max, ..Listing::default() };
     let zone_prefix = collection.trim_end_matches(|letter: char| letter.is_ascii_digit());
-    let centers = response.topology_info.map(|topology| topology.data_center_infos).unwrap_or_default();
+    let centers = response.topology_info.map_or_default(|topology| topology.data_center_infos);
     let nodes = centers.into_iter().flat_map(|center| center.rack_infos).flat_map(|rack| rack.data_node_infos);
     for node in nodes {
         let Some(server) = server_of(&node) else { continue };

@@ -121,7 +121,7 @@ impl Core {
         let mut servers = found.servers.clone();
         if servers.is_empty() && found.erasure_coded {
             let located = self.volumes.look_up(volume).await;
-            servers = located.map(|servers| servers.to_vec()).unwrap_or_default();
+            servers = located.map_or_default(|servers| servers.to_vec());
         }
         match self.sealed(volume, &servers, &known.first_seal).await {
             Sealed::Everywhere => true,

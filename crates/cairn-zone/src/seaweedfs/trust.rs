@@ -72,7 +72,7 @@ impl Trust {
 
     /// This process's latest chunks in a volume since its latest seal.
     pub fn fresh(&self, volume: u32) -> Vec<Fid> {
-        self.fresh.lock().get(&volume).map(|fids| fids.iter().copied().collect()).unwrap_or_default()
+        self.fresh.lock().get(&volume).map_or_default(|fids| fids.iter().copied().collect())
     }
 
     /// Stops tracking chunks that a seal covers or that were deleted.

@@ -14,7 +14,7 @@ use cairn_zone::embedded::format::RecordAddress;
 use cairn_zone::embedded::{EmbeddedZone, Opened, Settings};
 use cairn_zone::{Zone, ZoneError};
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 /// What the client knows about one write.

@@ -363,8 +363,9 @@ async fn masters_and_volume_servers_are_reached_over_tls() {
 
     let mut roots = RootCertStore::empty();
     roots.add(authority.der().clone()).expect("a root");
-    let _ = tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default();
-    let trusting = || ClientConfig::builder().with_root_certificates(roots.clone());
+    let provider = Arc::new(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().expect("versions");
+    let trusting = || builder.clone().with_root_certificates(roots.clone());
     let (cert, key) = certificate(&issuer);
     let chain = vec![CertificateDer::from_pem_slice(cert.as_bytes()).expect("a certificate")];
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).expect("a key");

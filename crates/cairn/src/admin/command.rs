@@ -284,7 +284,7 @@ pub fn run(options: AdminOptions) -> ExitCode {
     let invalid_format =
         if output == Output::Csv && !is_history { Some("only `cairn admin usage --from DATE` writes CSV") } else { None };
     if let Some(problem) = options.invalid_value.as_deref().or(invalid_format) {
-        output.failure(&Failure::invalid(format!("{problem}. No request was sent.")));
+        let _ = output.failure(&Failure::invalid(format!("{problem}. No request was sent.")));
         return ExitCode::from(2);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -59,7 +59,7 @@ impl InstalledCluster {
         let has_backup_passphrase = layout.backup.is_some() || previous.is_some_and(|previous| previous.has_backup_passphrase);
         let hosts = layout.hosts.iter().map(known).collect();
         let has_proxy_protocol = !layout.load_balancers.is_empty();
-        let rotation = previous.map(|previous| previous.rotation).unwrap_or_default();
+        let rotation = previous.map_or_default(|previous| previous.rotation);
         Ok(Self { tls: layout.tls, hosts, has_backup_passphrase, has_proxy_protocol, rotation })
     }
 

@@ -21,7 +21,7 @@ fn options_of(subcommand: &str) -> Vec<Arg> {
 fn row(arg: &Arg, key: Option<&str>) -> String {
     let names = [arg.get_long().map(|long| format!("--{long}")), arg.get_env().map(|name| name.display().to_string())];
     let names: Vec<_> = names.into_iter().flatten().chain(key.map(str::to_owned)).map(|name| format!("`{name}`")).collect();
-    let default = arg.get_default_values().first().map(|value| format!(" Default: `{}`.", value.display())).unwrap_or_default();
+    let default = arg.get_default_values().first().map_or_default(|value| format!(" Default: `{}`.", value.display()));
     let help = arg.get_long_help().or(arg.get_help()).unwrap().to_string();
     let paragraphs: Vec<_> = help.split("\n\n").map(|paragraph| paragraph.trim_end_matches('.')).collect();
     format!("| {} | {}.{default} |\n", names.join("<br>"), paragraphs.join(". "))

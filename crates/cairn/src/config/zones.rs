@@ -94,7 +94,7 @@ pub fn settings(value: &Value<'_>, offset: usize, directory: &Path) -> Result<Ve
                 format!("only one of {} and {} has masters: either all three zones have masters, or none", other.name, zone.name),
             );
         }
-        let masters = |zone: &ZoneSettings| zone.cluster.as_ref().map(|cluster| cluster.masters.clone()).unwrap_or_default();
+        let masters = |zone: &ZoneSettings| zone.cluster.as_ref().map_or_default(|cluster| cluster.masters.clone());
         for other in &zones {
             if let Some(master) = masters(&zone).into_iter().find(|master| masters(other).contains(master)) {
                 let message =

@@ -8,7 +8,7 @@ use super::finding::Finding;
 /// Returns no findings for another cluster manager.
 pub async fn all(settings: &PostgresSettings) -> Vec<Finding> {
     let Some(witness) = &settings.witness else { return Vec::new() };
-    witness.cloudnativepg().await.as_ref().map(findings).unwrap_or_default()
+    witness.cloudnativepg().await.as_ref().map_or_default(findings)
 }
 
 fn findings(state: &CloudNativePgState) -> Vec<Finding> {

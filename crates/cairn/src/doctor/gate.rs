@@ -35,7 +35,7 @@ pub async fn until_blocked(settings: &PostgresSettings) {
 }
 
 fn finding(gate: &PromotionGate, database: Option<usize>) -> Finding {
-    let prefix = database.map(|number| format!("Catalog database {number}. ")).unwrap_or_default();
+    let prefix = database.map_or_default(|number| format!("Catalog database {number}. "));
     let found = prefix + &gate.wait(database).unwrap_or_else(|| gate.summary());
     match gate.state {
         _ if gate.blocked.is_some() => Finding::problem(CHECK, found, "Writes wait, and then fail.", GUIDE),

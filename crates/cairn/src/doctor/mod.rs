@@ -90,9 +90,9 @@ pub fn run(options: &DoctorOptions) -> ExitCode {
     let worst = findings.iter().map(|finding| finding.level).max().unwrap_or(Level::Good);
     let printed = if options.json {
         let report = DoctorReport { level: worst, findings: &findings, hardware: hardware.as_ref() };
-        serde_json::to_string_pretty(&report).map(|text| text + "\n").unwrap_or_default()
+        serde_json::to_string_pretty(&report).map_or_default(|text| text + "\n")
     } else {
-        hardware.as_ref().map(hardware::Results::tables).unwrap_or_default() + &cairn_config::command::complete(&text(&findings))
+        hardware.as_ref().map_or_default(hardware::Results::tables) + &cairn_config::command::complete(&text(&findings))
     };
     let printed = if options.json { cairn_config::escape::json(&printed) } else { cairn_config::escape::lines(&printed) };
     // A closed pipe (`| head`) is not a failure.

@@ -10,7 +10,7 @@ const UNLIMITED_LAG: i64 = 1 << 40;
 /// Returns no findings for another cluster manager.
 pub async fn all(settings: &PostgresSettings) -> Vec<Finding> {
     let Some(witness) = &settings.witness else { return Vec::new() };
-    witness.election_settings().await.map(findings).unwrap_or_default()
+    witness.election_settings().await.map_or_default(findings)
 }
 
 fn findings(settings: ElectionSettings) -> Vec<Finding> {

@@ -44,7 +44,7 @@ pub fn weak_points(environment: &Environment, foundation: &Foundation, places: O
         Box::pin(async move {
             let locating = async { Some(places.as_ref()?.run(GATEWAY_TIMEOUT).await) };
             let (of_standbys, found) = tokio::join!(checks, locating);
-            let shared = found.as_ref().map(placement).unwrap_or_default();
+            let shared = found.as_ref().map_or_default(placement);
             WeakPoints { reasons: of_standbys.into_iter().flatten().chain(reasons(&shared)).collect(), placement: found }
         })
     })
@@ -75,7 +75,7 @@ pub(super) fn placement(found: &Placement) -> Vec<Finding> {
 
 /// The verdict on the stored data (B16).
 pub(super) fn data(status: &StoreStatus) -> Finding {
-    let figures = status.verdict.as_ref().map(cairn_admin_client::verdict_sentences).unwrap_or_default();
+    let figures = status.verdict.as_ref().map_or_default(cairn_admin_client::verdict_sentences);
     let found = |summary: &str| [&[summary.to_owned()][..], &figures].concat().join(" ");
     let wait = "Do not take a zone offline until `cairn admin zone wait` succeeds.";
     match status.data_state() {

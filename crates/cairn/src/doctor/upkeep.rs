@@ -75,7 +75,7 @@ fn snapshot(upkeep: &Upkeep) -> Finding {
     let Some(HeldSnapshot { holder, transactions, seconds }) = upkeep.held_snapshot.as_ref().filter(is_old) else {
         return Finding::good(check, "No old snapshot holds vacuum back.");
     };
-    let time = seconds.map(|seconds| format!(" and {} minutes", seconds / 60)).unwrap_or_default();
+    let time = seconds.map_or_default(|seconds| format!(" and {} minutes", seconds / 60));
     Finding::warning(
         check,
         format!("PostgreSQL's {holder} has held a snapshot for {transactions} transactions{time}."),

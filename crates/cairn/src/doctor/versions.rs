@@ -35,7 +35,7 @@ pub fn of_database(postgresql: &str) -> Option<Finding> {
 /// Finds nothing on a machine that `install.sh` has not set up.
 pub fn of_host() -> Vec<Finding> {
     let postgresql = installed("postgresql/postgres", "--version").and_then(|version| numbers(&version).first().copied());
-    let case = postgresql.map(|major| format!("PostgreSQL {major}")).unwrap_or_default();
+    let case = postgresql.map_or_default(|major| format!("PostgreSQL {major}"));
     let check = |program: &str, file: &str, argument: &str| {
         let finding = match installed(file, argument) {
             Some(version) => objection(program, &version, &case)

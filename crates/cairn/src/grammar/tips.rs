@@ -45,7 +45,7 @@ pub fn improve(mut error: Error, root: &Command, words: &[OsString]) -> Error {
             return Error::raw(ErrorKind::MissingSubcommand, format!("name a command\n\n{help}"));
         }
         ErrorKind::InvalidSubcommand => {
-            let unknown = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string).unwrap_or_default();
+            let unknown = error.get(ContextKind::InvalidSubcommand).map_or_default(ToString::to_string);
             let rest = words.iter().filter_map(|word| word.to_str()).skip_while(|word| *word != unknown);
             let before = &words[..words.iter().position(|word| *word == *unknown).unwrap_or(words.len())];
             let (command, path) = invoked(root, before);
@@ -54,7 +54,7 @@ pub fn improve(mut error: Error, root: &Command, words: &[OsString]) -> Error {
             vec![for_command(command, &path, &rest.collect::<Vec<_>>().join(" ").to_lowercase())]
         }
         ErrorKind::UnknownArgument => {
-            let unknown = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+            let unknown = error.get(ContextKind::InvalidArg).map_or_default(ToString::to_string);
             let tip = for_option(command, &unknown);
             if tip.is_some() {
                 error.remove(ContextKind::SuggestedArg);

@@ -88,7 +88,7 @@ pub async fn apply(client: Client, output: Output, options: ApplyOptions, data: 
     let manifests = match manifest::read(&options.files, options.tenant.as_deref(), CHECKS) {
         Ok(manifests) => manifests,
         Err(errors) => {
-            output.failure(&Failure::invalid(format!("{}\nNo request was sent.", errors.join("\n"))));
+            let _ = output.failure(&Failure::invalid(format!("{}\nNo request was sent.", errors.join("\n"))));
             return Ok(ExitCode::from(2));
         }
     };

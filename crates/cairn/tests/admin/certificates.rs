@@ -12,9 +12,9 @@ use rcgen::{
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 /// A CA that writes its certificates to a directory.
 pub struct Ca {
@@ -95,8 +95,7 @@ pub async fn connect(
 ) -> io::Result<TlsStream<TcpStream>> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
-    cairn_config::tls::select_provider();
-    let builder = ClientConfig::builder().with_root_certificates(roots);
+    let builder = cairn_config::tls::client_builder(roots);
     let mut config = match client {
         None => builder.with_no_client_auth(),
         Some(files) => {

@@ -8,7 +8,7 @@ use cairn_disk::zone_directory::diverged;
 use cairn_engines::embedded::Engines;
 use cairn_mutation::{Rule, disable_rule};
 use cairn_testkit::sim_environment::simulate;
-use rand::Rng;
+use rand::RngExt;
 
 use crate::settings::{self, locations, path};
 use crate::world::World;

@@ -31,7 +31,7 @@ use cairn_types::records::{
 };
 use cairn_types::{AccountId, BucketId, CatalogTime, Now, StoreFormat, VersionId, WallTime};
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};

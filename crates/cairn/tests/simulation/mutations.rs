@@ -25,7 +25,7 @@ fn file_name(path: &Path) -> &str {
 }
 
 fn parent_name(path: &Path) -> &str {
-    path.parent().map(file_name).unwrap_or_default()
+    path.parent().map_or_default(file_name)
 }
 
 fn is_zone(path: &Path) -> bool {

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use cairn_mutation::Rule;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use self::faults::Fault::{self, *};

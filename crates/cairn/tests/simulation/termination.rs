@@ -30,7 +30,7 @@ use cairn_types::{CatalogTime, Now, StoreFormat, WallTime};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::{Instant, sleep};
 

@@ -16,7 +16,7 @@ use cairn_testkit::sim_disk::SimDisk;
 use cairn_types::{AccountId, BucketId, ETag, ObjectKey, ObjectMetadata, VersionId};
 use futures::StreamExt;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use crate::body::Body;

@@ -17,7 +17,7 @@ use cairn_testkit::sim_engine::SimEngine;
 use cairn_testkit::sim_environment::{SimClock, SimExecutor, environment_with, simulate};
 use cairn_types::{AccountId, BucketId, TenantId};
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::healing;

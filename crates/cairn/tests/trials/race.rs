@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, path};
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 

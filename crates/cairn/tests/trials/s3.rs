@@ -2,7 +2,7 @@
 
 use cairn_testkit::s3_client::{BodyMode, Checksum, S3Client, S3Request, TestResponse, path};
 use md5::{Digest, Md5};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::common::{create_bucket, create_versioned_bucket};
 use crate::seed::{self, Random};

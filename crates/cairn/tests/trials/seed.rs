@@ -1,7 +1,7 @@
 //! Derives a test's choices and bodies from one printed seed, so that a run can be repeated.
 
 pub use cairn_testkit::seeds::size;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 /// A deterministic random number generator.

@@ -20,7 +20,7 @@ impl Table {
         let rows = self.rows.iter().map(|row| {
             let rate = median(row.cairn.clone());
             let own = if has_requests { vec![rate, row.p99_ms] } else { vec![rate.map(f64::recip)] };
-            let ratios = self.ratios(row).map(|ratio| ratio.map(|ratio| ratio.to_string()).unwrap_or_default());
+            let ratios = self.ratios(row).map(|ratio| ratio.map_or_default(|ratio| ratio.to_string()));
             std::iter::once(row.title.clone()).chain(own.into_iter().map(shown)).chain(ratios).collect()
         });
         let mut text = grid(&head.collect::<Vec<_>>(), rows);

@@ -31,7 +31,7 @@ fn report(bucket: &str, request: &ExpireNow, counts: &LifecycleCounts) -> String
     if request.uploads {
         rows.push(row(["Incomplete uploads, also running ones", &number(counts.uploads_aborted), "-"]));
     }
-    let place = request.prefix.as_ref().map(|prefix| format!(" under \"{}\"", printable(prefix))).unwrap_or_default();
+    let place = request.prefix.as_ref().map_or_default(|prefix| format!(" under \"{}\"", printable(prefix)));
     let verb = if request.apply { "Permanently deleted" } else { "This would permanently delete" };
     let kept = [
         (counts.locked, "Kept because of Object Lock"),

@@ -51,7 +51,7 @@ impl Rules {
             let id = self.unused_id(id);
             // The new rule keeps as many versions as any action that it replaces.
             let kept_versions = removed.iter().filter_map(|old| text(old, KEPT)?.parse::<u32>().ok()).max();
-            let kept = kept_versions.map(|count| format!("<{KEPT}>{count}</{KEPT}>")).unwrap_or_default();
+            let kept = kept_versions.map_or_default(|count| format!("<{KEPT}>{count}</{KEPT}>"));
             let action = format!("<{action}><{age}>{days}</{age}>{kept}</{action}>");
             let filter = format!("<Filter><Prefix>{}</Prefix></Filter>", escape(prefix));
             self.0.push(format!("<ID>{}</ID>{filter}<Status>Enabled</Status>{action}", escape(&id)));

@@ -93,7 +93,7 @@ impl Summary {
             if self.applied { "Locked" } else { "Would lock" },
             number(self.unlocked - self.failed),
             replicas(self.total()),
-            self.until.as_deref().map(|until| format!(", until {} UTC at the latest", minute(until))).unwrap_or_default(),
+            self.until.as_deref().map_or_default(|until| format!(", until {} UTC at the latest", minute(until))),
             number(self.locked),
             number(self.exempt),
             number(self.missing),

@@ -92,7 +92,7 @@ pub fn of_overload(all: TraceCounts, totals: &[TraceTotal]) -> Option<String> {
         }
     }
     let most = tenants.into_iter().max_by_key(|(_, slowed_down)| *slowed_down);
-    let whose = most.map(|(tenant, slowed_down)| format!(" The tenant {tenant} sent {slowed_down} of them.")).unwrap_or_default();
+    let whose = most.map_or_default(|(tenant, slowed_down)| format!(" The tenant {tenant} sent {slowed_down} of them."));
     Some(format!(
         "{} in the sample got SlowDown, because of overload or a rate limit.{whose} See `cairn admin trace --status 503`.",
         count(all.slowed_down, "request", "requests")

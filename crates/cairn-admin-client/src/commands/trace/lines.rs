@@ -44,7 +44,7 @@ pub(super) fn text(request: &TracedRequest, shows_all_waits: bool) -> String {
     text += &fields(request);
     text.push('\n');
     for deletion in &request.deletions {
-        let version = deletion.version_id.as_ref().map(|id| format!(" version={}", word(id))).unwrap_or_default();
+        let version = deletion.version_id.as_ref().map_or_default(|id| format!(" version={}", word(id)));
         let result = deletion.error.as_ref().unwrap_or(&deletion.result);
         let _ = writeln!(text, "    {}: {}{version}", printable(result), word(&deletion.key));
     }

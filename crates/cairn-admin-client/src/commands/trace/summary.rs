@@ -59,7 +59,7 @@ impl Summary {
 }
 
 fn text(totals: &[TraceTotal], period: Duration) -> String {
-    let all = totals.iter().find(|total| total.kind == Kind::All).map(|total| total.counts).unwrap_or_default();
+    let all = totals.iter().find(|total| total.kind == Kind::All).map_or_default(|total| total.counts);
     let requests = count(all.requests, "request", "requests");
     let errors = count(all.errors, "error", "errors");
     let mut text = format!("{requests} in {:.1} s, with {errors}.\n", period.as_secs_f64());

@@ -265,7 +265,7 @@ impl LsmTreeStore {
         let malformed = || KeyValueError::corrupt(&tree_directory, "the position row is malformed");
         let applied = applied.map(|position| Position::decode(&position).ok_or_else(malformed)).transpose()?;
         sequence.set(visible);
-        // The library does not sync the blob directory when it creates it or files in it.
+        // The library does not sync the blob directory when it creates it.
         sync_directory(&tree_directory)?;
         sync_directory(directory)?;
 
@@ -427,7 +427,7 @@ impl StoreInner {
             self.tree.flush(&lock, self.released())
         })?;
         if flushed.is_some() {
-            // The library syncs blob files but not their directory.
+            // Cairn does not rely on the library to sync the directory of the blob files.
             sync_directory(&self.directory.join("blobs"))?;
             self.show_newest();
         }

@@ -342,7 +342,7 @@ impl ZoneLog {
 
     /// The last trimmed batch.
     pub fn base(&self) -> Position {
-        self.files.front().map(|file| file.header.base).unwrap_or_default()
+        self.files.front().map_or_default(|file| file.header.base)
     }
 
     /// The index of the last trimmed batch.

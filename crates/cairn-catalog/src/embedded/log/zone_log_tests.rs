@@ -9,7 +9,7 @@ use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::simulate;
 use cairn_testkit::zone_identity::identity;
 use cairn_types::StoreId;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::super::batch::{Batch, Marks, Position};

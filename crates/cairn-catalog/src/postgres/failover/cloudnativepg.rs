@@ -175,7 +175,7 @@ impl CloudNativePg {
         let functions = self.receivers.functions().await;
         let has = |names: &[&str]| functions.as_ref().map(|functions| names.iter().all(|name| functions.contains(*name)));
         CloudNativePgState {
-            report: stored.map(|stored| ManagerReport::read(&stored.annotations())).unwrap_or_default(),
+            report: stored.map_or_default(|stored| ManagerReport::read(&stored.annotations())),
             can_restart_receivers: has(&["restart_wal_receiver"]),
             can_repair_standbys: has(&["forks", "keeps_wal", "renew_slot", "request_rewind"]),
         }

@@ -180,7 +180,7 @@ impl Heartbeats {
 
     fn opened(&mut self, (index, opened): Opened) {
         self.opening.remove(&index);
-        let host = self.hosts.get(index).map(address).unwrap_or_default();
+        let host = self.hosts.get(index).map_or_default(address);
         match opened {
             Ok(connection) => {
                 self.monitor.connection_errors.lock().remove(&host);

@@ -45,7 +45,7 @@ pub(in crate::postgres) async fn quorums(pool: &Pool) -> CatalogResult<Vec<Quoru
     if pool.monitor().verified_primary().is_none_or(|now| now.instance != primary.instance) {
         return Err(unknown("the primary has just changed"));
     }
-    working.push(primary.endpoint.address.map(|address| address.ip().to_string()).unwrap_or_default());
+    working.push(primary.endpoint.address.map_or_default(|address| address.ip().to_string()));
     let servers = Quorum { kind: "PostgreSQL servers", needed: 2, working };
     Ok(std::iter::once(servers).chain(witness.quorum().await.map_err(CatalogError::Unavailable)?).collect())
 }

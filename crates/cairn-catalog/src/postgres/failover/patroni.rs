@@ -337,7 +337,7 @@ pub fn key_prefix(namespace: &str, scope: &str) -> String {
 /// The entries that one request of a transaction has found.
 fn rows(response: &Value, index: usize) -> &[Value] {
     let found = response.pointer(&format!("/responses/{index}/response_range/kvs"));
-    found.and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
+    found.and_then(Value::as_array).map_or_default(Vec::as_slice)
 }
 
 /// Parses the response to the query of [`Patroni::state`]. Fails if no member holds the lock, or if Patroni is paused.

@@ -208,7 +208,7 @@ fn copy_request<'a>(
     headers: &HeaderMap,
 ) -> Outcome<S3Request<'a>> {
     let CopySource { bucket, key, version } = source;
-    let version = version.map(|id| format!("?versionId={}", encode(id))).unwrap_or_default();
+    let version = version.map_or_default(|id| format!("?versionId={}", encode(id)));
     let source = format!("{}/{}{version}", bucket.name, s3::encode_key(key));
     let mut request = destination.object(Method::PUT, new_key)?.header("x-amz-copy-source", Some(&source));
     for name in COPIED_HEADERS {

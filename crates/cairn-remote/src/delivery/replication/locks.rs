@@ -226,7 +226,7 @@ impl Replication {
         let found = lock_of(&headers);
         let default = destination.default_retention(key.as_str(), stored.length).await?;
         let require = |own| Required::new(own, default, stored.modified.unwrap_or(now), now);
-        let own = row.and_then(|row| row.version()).map(|version| version.lock).unwrap_or_default();
+        let own = row.and_then(|row| row.version()).map_or_default(|version| version.lock);
         let mut required = require(own);
         // A client may have released the version since its row was read.
         if let Some(row) = row

@@ -89,7 +89,7 @@ impl Replication {
     }
 
     async fn state(&self) -> RemoteResult<QueueState> {
-        Ok(self.store.changes(self.rules.queue, 0, 0).await?.queue.map(|queue| queue.state).unwrap_or_default())
+        Ok(self.store.changes(self.rules.queue, 0, 0).await?.queue.map_or_default(|queue| queue.state))
     }
 
     fn request(&self, key: &ObjectKey, id: VersionId, part_number: Option<u32>) -> GetObject {

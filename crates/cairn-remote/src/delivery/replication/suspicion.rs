@@ -75,7 +75,7 @@ impl Queued {
     }
 
     fn changes_of(&self, key: &ObjectKey) -> &[Waiting] {
-        self.changes.get(key).map(Vec::as_slice).unwrap_or_default()
+        self.changes.get(key).map_or_default(Vec::as_slice)
     }
 
     /// Whether a finding can be about a change from before the verification.

@@ -92,7 +92,7 @@ impl ImportingStore {
 
     /// Reads the phase and a key's record from the catalog. Without a key, it reads only the phase.
     async fn state(&self, bucket: BucketId, key: Option<&ObjectKey>) -> StoreResult<(ImportPhase, Option<Known>)> {
-        let keys = key.map(std::slice::from_ref).unwrap_or_default();
+        let keys = key.map_or_default(std::slice::from_ref);
         let mut found = self.imports.store(bucket.database())?.imported_keys(bucket, keys).await?;
         let record = found.records.pop().flatten();
         let is_unsettled = found.phase == ImportPhase::Switched && !record.as_ref().is_some_and(|record| record.is_settled);

@@ -170,7 +170,7 @@ impl SourceBucket {
         };
         let mut tags = Tags::new();
         if may_have_tags(headers) {
-            tags = subresource("tagging", "Tagging").await?.as_ref().map(read_tags).unwrap_or_default();
+            tags = subresource("tagging", "Tagging").await?.as_ref().map_or_default(read_tags);
         }
         if reads_acl
             && let Some(document) = subresource("acl", "AccessControlPolicy").await?
@@ -233,7 +233,7 @@ fn may_have_tags(headers: &HeaderMap) -> bool {
 
 /// Reads tags without the limits of the S3 API, which the source has already applied in its own way.
 fn read_tags(root: &Element) -> Tags {
-    let field = |tag: &Element, name| tag.child(name).map(|child| child.text.clone()).unwrap_or_default();
+    let field = |tag: &Element, name| tag.child(name).map_or_default(|child| child.text.clone());
     let tags = root.children_named("TagSet").flat_map(|set| set.children_named("Tag"));
     let sorted: std::collections::BTreeMap<_, _> = tags.map(|tag| (field(tag, "Key"), field(tag, "Value"))).collect();
     sorted.into_iter().collect()

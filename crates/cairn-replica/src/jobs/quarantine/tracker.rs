@@ -214,7 +214,7 @@ impl Tracker {
             *self = Self::default();
         }
         let mut cleared = Vec::new();
-        for (volume, ScannedVolume { writers_closed, seen }) in self.scan.take().map(|scan| scan.volumes).unwrap_or_default() {
+        for (volume, ScannedVolume { writers_closed, seen }) in self.scan.take().map_or_default(|scan| scan.volumes) {
             if let Some(state) = self.known.get_mut(&volume) {
                 state.is_read = seen != ScanResult::Unread;
             }

@@ -68,7 +68,7 @@ async fn records(store: &Store, tenant: Option<TenantId>) -> AdministrationResul
 }
 
 fn prefix(tenant: Option<TenantId>) -> String {
-    tenant.map(|tenant| PersonRecord::name(Some(tenant), "")).unwrap_or_default()
+    tenant.map_or_default(|tenant| PersonRecord::name(Some(tenant), ""))
 }
 
 fn tenant_of(name: &str) -> Option<TenantId> {
@@ -163,7 +163,7 @@ impl Directory {
         keys: Vec<AccessKeyInfo>,
     ) -> AdministrationResult<RemovedPerson> {
         let is_theirs = |id: Option<&str>| own.iter().any(|(_, record)| Some(record.id.as_str()) == id);
-        let id = own.first().map(|(_, record)| record.id.clone()).unwrap_or_default();
+        let id = own.first().map_or_default(|(_, record)| record.id.clone());
         let mut removed = RemovedPerson { id, ..RemovedPerson::default() };
         // A key that was created with another key has `key ID` as its creator.
         let made = keys.iter().filter(|key| is_theirs(key.details.origin.creator.as_deref()));

@@ -479,7 +479,7 @@ async fn serve_http(state: Arc<FakeState>, mut request: Request<Incoming>) -> Re
         state.note(format!("read-seal {volume}"));
     }
     let failing = &state.reads_failing;
-    if is_chunk && failing.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
+    if is_chunk && failing.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
         if state.failed_reads_abort.load(Ordering::SeqCst) {
             return Err("aborted".to_owned());
         }
@@ -621,7 +621,7 @@ async fn serve_grpc(state: Arc<FakeState>, mut request: Request<Incoming>) -> Re
                 gate.acquire().await.expect("open").forget();
             }
             let failing = &state.syncs_failing;
-            let failed = failing.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
+            let failed = failing.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
             if failed {
                 Err("not synced")
             } else {

@@ -47,7 +47,7 @@ pub async fn version_ids(catalog: &Catalog, bucket: BucketId, key: &str) -> Cata
 impl Snapshot {
     pub async fn read(catalog: &Catalog, bucket: BucketId) -> CatalogResult<Self> {
         let found = catalog.bucket(bucket).await?.unwrap();
-        let rules = found.config.get::<LifecycleRecord>()?.map(|record| record.rules.clone()).unwrap_or_default();
+        let rules = found.config.get::<LifecycleRecord>()?.map_or_default(|record| record.rules.clone());
         let mut keys: BTreeMap<String, Vec<Row>> = BTreeMap::new();
         let versions = catalog.list_versions(ListVersions { scope: scope(bucket, ""), after: None }).await?;
         for ListedVersion { key, row, .. } in items(versions.entries) {
@@ -97,7 +97,7 @@ pub fn explain(before: &Snapshot, after: &Snapshot, now: Now, day: Duration) -> 
         None => false,
     };
     for (key, rows) in &before.keys {
-        let left = after.keys.get(key).map(Vec::as_slice).unwrap_or_default();
+        let left = after.keys.get(key).map_or_default(Vec::as_slice);
         let fail = |what: &str| Err(format!("{what} at {now:?}: {key} had {rows:?} and has {left:?}, under {:?}", before.rules));
         let rules_of = |row: &Row| before.rules_of(key, row.length, &row.tags).into_iter();
         let is_current_due = !rows[0].is_marker && rules_of(&rows[0]).any(|rule| has_expired(rule, rows[0].created));

@@ -14,7 +14,7 @@ use cairn_maintenance::backup::{Backup, BackupRun, NamedObject};
 use cairn_store::secrets::KeyRing;
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::sim_disk::SimDisk;
-use rand::Rng;
+use rand::RngExt;
 
 use super::objects::{Objects, key, number_of};
 use super::site::{End, Gateway, Pace, Site, Stored};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_disk::{Disk, OpenMode};
 use cairn_testkit::sim_disk::Operation;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::objects::COPY;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use cairn_mutation::{Rule, disable_rules};
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use self::ledger::{DAY, Ledger, VersionIds};

@@ -14,7 +14,7 @@ use cairn_store::api::{
 use cairn_types::{AccountId, BucketId, ETag, ObjectKey, ObjectMetadata, VersionId};
 use futures::StreamExt;
 use md5::{Digest, Md5};
-use rand::RngCore;
+use rand::Rng;
 
 use crate::body::Body;
 
@@ -86,7 +86,7 @@ pub struct Object {
 }
 
 impl Object {
-    pub fn new(number: usize, subject: Subject, earlier: &Objects, random: &mut impl RngCore) -> Self {
+    pub fn new(number: usize, subject: Subject, earlier: &Objects, random: &mut impl Rng) -> Self {
         let upload = OnceLock::new();
         let lengths: &[usize] = match number {
             EXCERPT => {

@@ -21,7 +21,7 @@ use cairn_testkit::sim_engine::SimEngine;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
 use cairn_types::lifecycle::Day;
 use cairn_types::records::{Layout, StorageClass, StorageClassRecord};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::{Instant, sleep};
 

@@ -6,7 +6,7 @@ use cairn_store::api::{
     Author, CompleteUpload, CopyPart, CreateUpload, Digests, FoundUploadPart, ObjectStore, StorageClass, StoreError,
     UploadAttributes, UploadName, UploadPart,
 };
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Client, KEYS, Reply, key, metadata, tag};
 use crate::history::{Content, Number, ObjectName, PartNote, UploadNote, UploadState, WrittenVersion};

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, encode};
-use rand::Rng;
+use rand::RngExt;
 
 use super::model::{Action, Condition, Moment, Operation, ValueId};
 use super::values::{NAME, Values};

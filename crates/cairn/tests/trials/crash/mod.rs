@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use client::Client;
-use rand::Rng;
+use rand::RngExt;
 use tokio::task::JoinSet;
 use verify::Verifier;
 use world::World;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_testkit::s3_client::{S3Request, TestResponse};
-use rand::Rng;
+use rand::RngExt;
 
 use super::client::check_parts;
 use super::model::{Action, Content, KeyVersions, Version, explain};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use cairn_testkit::polling::Wait;
 use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, path};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

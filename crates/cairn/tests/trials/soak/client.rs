@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_testkit::s3_client::{Checksum, S3Client, S3Request, TestResponse, encode, path};
-use rand::Rng;
+use rand::RngExt;
 
 use super::model::{INLINE_BYTES_MAX, Keys, Version, current, pieces, stored_bytes};
 use super::world::{RequestKind, World};

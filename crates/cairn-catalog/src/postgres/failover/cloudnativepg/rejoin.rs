@@ -160,7 +160,7 @@ impl Survey {
     fn succession(&self) -> Succession {
         let own = self.timeline();
         let previous = Timeline { number: own.number - 1, ..own };
-        let annotations = self.stored.as_ref().map(StoredRecord::annotations).unwrap_or_default();
+        let annotations = self.stored.as_ref().map_or_default(StoredRecord::annotations);
         let recorded = self.complete_primary(&annotations);
         let fork = self.primary.forks.get(&previous.number).copied();
         let unconfirmed: Vec<_> = self.others.iter().filter(|other| !self.shows_row(other)).map(|other| &other.pod).collect();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use cairn_store::api::{Author, BucketConfigChange, ListEntry, ListScope, ListVersions, ListedRow, ObjectStore, StoreError};
 use cairn_types::records::{LifecycleRecord, LifecycleRule, Schedule};
 use cairn_types::{BucketId, ETag, VersionId};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::second_faults::backups::text;
 use crate::second_faults::objects::{Client, INLINE, Object, Objects, Subject, number_of};
@@ -115,7 +115,7 @@ pub fn client(gateway: &Gateway, bucket: BucketId) -> Client {
 
 impl Ledger {
     /// Creates a store with empty buckets on this machine.
-    pub fn create(site: &mut Site, random: &mut impl Rng) -> Result<Self, String> {
+    pub fn create(site: &mut Site, random: &mut impl RngExt) -> Result<Self, String> {
         site.run(Pace::Fast, End::Shutdown, async |site, gateway| {
             site.wait(gateway, "three zones vote", async |_, _| Ok((0..3).all(|zone| gateway.votes(zone)))).await?;
             let Client { store, account, bucket } = &gateway.client;
@@ -141,12 +141,12 @@ impl Ledger {
         })
     }
 
-    pub fn of_file_copy(&self, random: &mut impl Rng) -> Self {
+    pub fn of_file_copy(&self, random: &mut impl RngExt) -> Self {
         Self { place: random.random(), review: Review::Awaited, ..self.clone() }
     }
 
     /// The ledger of a store that a restore or a migration has filled from this one.
-    pub fn of_new_store(&self, review: Review, random: &mut impl Rng) -> Self {
+    pub fn of_new_store(&self, review: Review, random: &mut impl RngExt) -> Self {
         let mut ledger = Self { store: random.random(), review, victim: random.random_range(0..3), ..self.of_file_copy(random) };
         // The time of a new catalog starts at the wall clock, so it skips the old catalog's downtime.
         ledger.doomed.iter_mut().for_each(|doomed| doomed.due = Duration::ZERO);
@@ -154,7 +154,7 @@ impl Ledger {
     }
 
     /// New random bytes. The n-th object with chunks has the same length in every history, so equal blob IDs have equal lengths.
-    pub fn new_data(&mut self, random: &mut impl Rng) -> Arc<Data> {
+    pub fn new_data(&mut self, random: &mut impl RngExt) -> Arc<Data> {
         let number = if random.random_bool(0.15) { INLINE } else { self.next_number };
         self.next_number += usize::from(number != INLINE);
         let object = Object::new(number, Subject::Chunk, &Objects::new(), random);

@@ -12,7 +12,7 @@ use cairn_store::secrets::MasterKey;
 use cairn_store::{Store, StoreConfig};
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::simulate;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cairn_maintenance::migration::clear_migration_state;
 use cairn_testkit::sim_environment::simulate;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use tokio::time::{Instant, sleep};
 
