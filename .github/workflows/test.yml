@@ -33,6 +33,10 @@ jobs:
       - uses: actions/checkout@v6
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: mamba-org/setup-micromamba@v3
+      - uses: actions/setup-python@v6
+        with: {python-version-file: .python-version}
+      - uses: actions/setup-go@v6
+        with: {go-version-file: tests/client_tools/sdk/go/go.mod}
       # With CI=true, the suites that need root would count as failures.
       - run: CI=false cargo xtask test
       - if: failure()

@@ -61,13 +61,13 @@ class Gateway:
     @classmethod
     def on(
         cls, machine: Sandbox, name: str, database: str, clusters: Sequence[Master], more: str = "", **options: Any
-    ) -> "Gateway":
+    ) -> Gateway:
         """A gateway of a clustered store whose catalog has no standby. `more` is appended to its configuration."""
         catalog = f'[postgresql]\nconnection = "{database}"\nreplication = "waived"\n'
         return cls.configured(machine, name, f"{catalog}{zone_tables(clusters)}{more}", **options)
 
     @classmethod
-    def configured(cls, machine: Sandbox, name: str, tables: str, **options: Any) -> "Gateway":
+    def configured(cls, machine: Sandbox, name: str, tables: str, **options: Any) -> Gateway:
         """Writes `name`.toml with the sandbox's master key and these tables, and starts a gateway with it."""
         (machine.directory / f"{name}.toml").write_text(f'data = "{name}"\nmaster_key_file = "{machine.master_key}"\n{tables}')
         return cls(machine, name, f"cairn serve --config {name}.toml", **options)

@@ -29,7 +29,7 @@ class Postgres:
     """A new server, or one that starts from a base backup of `original`. `settings` override the server's parameters."""
 
     def __init__(
-        self, machine: Sandbox, name: str, original: "Postgres | None" = None, is_standby: bool = False, **settings: str
+        self, machine: Sandbox, name: str, original: Postgres | None = None, is_standby: bool = False, **settings: str
     ) -> None:
         self.machine, self.name, self.port = machine, name, machine.free_port()
         self.directory = machine.directory / name

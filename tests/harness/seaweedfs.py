@@ -57,7 +57,7 @@ class Master(Weed):
     def request(self, path: str, seconds: float = 30) -> str:
         return http_get(f"http://{self.http}{path}", seconds)
 
-    def knows(self, server: "VolumeServer") -> bool:
+    def knows(self, server: VolumeServer) -> bool:
         return f'"{server.http}"' in self.request("/dir/status")
 
     def is_up(self) -> bool:

@@ -2,16 +2,13 @@
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 class CommandError(Exception):
     """A command has failed on a simulated host or in a Kubernetes cluster, where faults make that usual for a while."""
 
 
-def eventually(what: str, condition: Callable[[], T], seconds: float = 120, interval_max: float = 2) -> T:
+def eventually[T](what: str, condition: Callable[[], T], seconds: float = 120, interval_max: float = 2) -> T:
     """Returns the first true value of `condition`. Many conditions start a process, so the interval grows.
 
     A `CommandError` counts as false. Any other exception, also a failed assertion, ends the wait at once.

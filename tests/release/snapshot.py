@@ -200,7 +200,7 @@ def common_fields(recorded: Any, found: Any) -> Any:
     if isinstance(recorded, dict) and isinstance(found, dict):
         return {name: common_fields(value, found[name]) for name, value in recorded.items() if name in found}
     if isinstance(recorded, list) and isinstance(found, list) and len(recorded) == len(found):
-        return list(map(common_fields, recorded, found))
+        return list(map(common_fields, recorded, found, strict=True))
     return recorded
 
 

@@ -64,6 +64,8 @@ pub enum Recipe {
     /// Debian's package for root on Debian 12, because the lab and the pods use its files and its system user. Every other user
     /// gets the package from conda-forge.
     DebianOrConda { debian: &'static Recipe, conda: &'static Recipe },
+    /// A program that the machine must have on `PATH`, because conda-forge lacks the version. `name` is for the error message.
+    OnPath { program: &'static str, name: &'static str },
     /// A link to the machine's Chromium, or else to Playwright's download. conda-forge has no Chromium.
     Chromium,
     /// One Debian package, unpacked and not installed, so that it starts no service. `program` is a path in the package.
@@ -94,6 +96,7 @@ impl Tool {
             Recipe::DebianFiles { program, .. } | Recipe::GoBuild { program, .. } => directory.join(program),
             Recipe::GoModules { .. } => directory.join("go.mod"),
             Recipe::GoFiles { .. } | Recipe::DebianOrConda { .. } => directory,
+            Recipe::OnPath { program, .. } => prerequisites::on_path(program).unwrap_or_else(|| directory.join(program)),
             Recipe::Chromium => directory.join("chromium"),
             Recipe::Maven { .. } => directory.join("libraries"),
             Recipe::Npm { .. } => directory.join("node_modules"),
@@ -128,7 +131,7 @@ impl Tool {
             Recipe::Python { .. } => "python",
             Recipe::Conda { .. } | Recipe::CondaPython { .. } | Recipe::DebianOrConda { .. } => "conda",
             Recipe::GoModules { .. } | Recipe::GoProgram { .. } | Recipe::GoBuild { .. } => "go",
-            Recipe::GoFiles { .. } | Recipe::Chromium => "files",
+            Recipe::GoFiles { .. } | Recipe::Chromium | Recipe::OnPath { .. } => "files",
             Recipe::Maven { .. } => "maven",
             Recipe::Npm { .. } => "npm",
             Recipe::Debian { .. } | Recipe::DebianFiles { .. } | Recipe::Namespaces { .. } => "debian",
@@ -192,6 +195,7 @@ impl Tool {
         let stamp_path = tools.join("stamps").join(self.name);
         match *self.chosen() {
             Recipe::DebianOrConda { .. } => anyhow::bail!("the recipe of {} nests two choices", self.name),
+            Recipe::OnPath { name, .. } => ensure!(program.exists(), "install {name}, and put it on PATH"),
             Recipe::Chromium => recipes::chromium(context, &program)?,
             Recipe::Cargo { package, version } => recipes::cargo(context, &directory, package, version)?,
             Recipe::Python { packages, .. } => recipes::python(context, &directory, packages)?,

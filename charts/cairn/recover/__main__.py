@@ -1,4 +1,4 @@
-"""Recovers a release of this chart with `mode: clusters`. It needs Python 3.11 or later, kubectl and Helm.
+"""Recovers a release of this chart with `mode: clusters`. It needs Python 3.15 or later, kubectl and Helm.
 
 See docs/operations/recover-kubernetes.md.
 """

@@ -300,7 +300,7 @@ class Lock:
             raise Failure(f"another run of {self.command} has taken over, so this one stops") from None
 
     @contextlib.contextmanager
-    def held(self) -> Iterator["Lock"]:
+    def held(self) -> Iterator[Lock]:
         self.acquire()
         is_released = threading.Event()
 

@@ -35,7 +35,7 @@ class Bucket:
     def __init__(self) -> None:
         self.files: dict[str, bytes] = {}
 
-    def get_paginator(self, _: str) -> "Bucket":
+    def get_paginator(self, _: str) -> Bucket:
         return self
 
     def paginate(self, Bucket: str, Prefix: str, StartAfter: str) -> list[Any]:

@@ -56,7 +56,7 @@ class Member:
     `config` is Patroni's configuration. `start` and `reload` write it to `config_file`.
     """
 
-    def __init__(self, cluster: "PatroniCluster", name: str) -> None:
+    def __init__(self, cluster: PatroniCluster, name: str) -> None:
         self.machine, self.etcd, self.name = cluster.machine, cluster.etcd, name
         self.home = (self.machine.directory / f"patroni-{name}").resolve()
         self.data, self.config_file = self.home / "data", self.home / "patroni.yml"

@@ -100,7 +100,7 @@ def shut_down(mount: Path) -> None:
     os.close(descriptor)
 
 
-def create_network(hosts: list["Host"]) -> None:
+def create_network(hosts: list[Host]) -> None:
     """Runs in the test's own network and mount namespaces."""
     sh(
         f"""mount -t tmpfs tmpfs /run && mkdir /run/netns /run/haproxy

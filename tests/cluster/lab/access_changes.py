@@ -43,7 +43,7 @@ class Gateway:
     def anonymous_list(self) -> None:
         self.anonymous.list_objects_v2(Bucket=BUCKET)
 
-    def allows(self, request: Callable[["Gateway"], None]) -> bool:
+    def allows(self, request: Callable[[Gateway], None]) -> bool:
         try:
             request(self)
         except ClientError as error:

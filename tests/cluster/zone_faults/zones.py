@@ -20,7 +20,7 @@ def content(key: str) -> bytes:
 
 
 class Server(VolumeServer):
-    def __init__(self, zone: "Zone") -> None:
+    def __init__(self, zone: Zone) -> None:
         super().__init__(zone, f"{zone.name}-{next(zone.numbers)}")
         zone.servers.append(self)
 

@@ -80,7 +80,7 @@ class Gateway(harness.Gateway):
         with ThreadPoolExecutor(8) as pool:
             list(pool.map(lambda key: s3.put_object(Bucket=bucket, Key=key, Body=body), keys))
 
-    def administrator(self, *options: str) -> "Session":
+    def administrator(self, *options: str) -> Session:
         return Session(self, {"link": self.admin("console", *options)["url"].split("#")[1]})
 
     def tenant(self, name: str, *buckets: str) -> None:

@@ -95,7 +95,7 @@ class Store:
     def command(self, options: str = "") -> str:
         return f"cairn serve --data {self.name} {self.zone_options} --metrics-listen 127.0.0.1:{self.metrics_port} {options}"
 
-    def start(self, options: str = "", grace: str = "1h") -> "Store":
+    def start(self, options: str = "", grace: str = "1h") -> Store:
         command = self.command(f"--garbage-grace-period {grace} {options}")
         self.gateway = Gateway(self.machine, self.name, command, port=self.port)
         self.s3 = self.gateway.s3
@@ -242,14 +242,14 @@ class Store:
         for zone in zones:
             records(self.zones[zone])[-1].overwrite(0, bytes(512))
 
-    def copy(self, name: str) -> "Store":
+    def copy(self, name: str) -> Store:
         """Copies the zones of the stopped store."""
         other = Store(self.machine, name)
         self.machine.output(f"cp -a --sparse=always {self.disks}/. {other.disks}")
         other.objects = dict(self.objects)
         return other
 
-    def take_zones(self, other: "Store", *zones: str) -> None:
+    def take_zones(self, other: Store, *zones: str) -> None:
         for zone in zones:
             shutil.rmtree(self.zones[zone])
             other.zones[zone].rename(self.zones[zone])

@@ -28,7 +28,7 @@ BIND = re.compile(rb"B.{4}\0(s\d+)\0", re.DOTALL)
 class Connection:
     """One connection of the gateway. Heartbeats have their own, which do not count. Polls for changes do not count either."""
 
-    def __init__(self, counter: "Counter") -> None:
+    def __init__(self, counter: Counter) -> None:
         self.counter, self.has_response, self.has_commit, self.is_heartbeat = counter, True, False, False
         self.polls: set[bytes] = set()
 

@@ -144,7 +144,7 @@ class Stored:
         self.metadata += ROW_BYTES + len(key.encode()) + sum(len(f"{name}{value}".encode()) for name, value in pairs or [])
         self.slack += 0 if pairs is None else ROW_SLACK + PAIR_SLACK * len(pairs)
 
-    def margin_since(self, before: "Stored") -> int:
+    def margin_since(self, before: Stored) -> int:
         """A full quota admits one delete marker over each existing object."""
         return sum(ROW_BYTES + len(key.encode()) for key in self.markers - before.markers if key in before.current)
 
@@ -212,7 +212,7 @@ class Scene:
         headers = {f"x-amz-meta-{self.word(20)}": self.word(400) for _ in range(self.random.randint(0, 4))}
         return headers | {"Content-Disposition": self.word(100), "x-amz-tagging": urlencode(self.tags(1))}
 
-    def create(self, is_locked: bool = False) -> "Scene":
+    def create(self, is_locked: bool = False) -> Scene:
         if not self.exists:
             headers = {"x-amz-bucket-object-lock-enabled": "true"} if is_locked else {}
             response = self.send(Call(headers=headers, method="PUT", is_free=True))
@@ -220,14 +220,14 @@ class Scene:
             self.exists = True
         return self
 
-    def locked(self) -> "Scene":
+    def locked(self) -> Scene:
         return self.create(is_locked=True)
 
-    def configured(self, subresource: str, document: str) -> "Scene":
+    def configured(self, subresource: str, document: str) -> Scene:
         self.create().must("PUT", body=document, **{subresource: ""})
         return self
 
-    def versioned(self) -> "Scene":
+    def versioned(self) -> Scene:
         return self.configured("versioning", VERSIONING)
 
     def put(self, key: str = "", data: bytes | None = None, headers: dict[str, str] | None = None) -> str:

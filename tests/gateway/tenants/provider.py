@@ -58,7 +58,7 @@ class Flood:
         while not self.stopping.wait(self.pause):
             statuses[connection.send()[0]] += 1
 
-    def __enter__(self) -> "Flood":
+    def __enter__(self) -> Flood:
         for thread in self.threads:
             thread.start()
         return self

@@ -24,7 +24,7 @@ HOSTILE = 'a" tenant=other\r\n2027 200 GetObject \x1b[2J\x9b2J\u2028\u202e\\'
 class Trace:
     """A running command. With `token`, it reaches the gateway over the network."""
 
-    def __init__(self, test: "Traces", options: str, token: str | None = None, gateway: Gateway | None = None) -> None:
+    def __init__(self, test: Traces, options: str, token: str | None = None, gateway: Gateway | None = None) -> None:
         variables = {"CAIRN_ADMIN_ENDPOINT": f"https://{test.api}", "CAIRN_ADMIN_CA_CERT": "tls.crt", "CAIRN_ADMIN_TOKEN": token}
         self.process = subprocess.Popen(
             ["cairn", "admin", "--data", (gateway or test.gateway).name, "trace", *options.split()],

@@ -38,9 +38,9 @@ const PREREQUISITES: &[Prerequisite] = &[
         is_for_build: false,
     },
     Prerequisite {
-        name: "Python 3.11 or later, with venv",
-        check: &["python3", "-c", "import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 11))"],
-        install: "sudo apt-get install python3-venv",
+        name: "Python 3.15 or later, with venv",
+        check: &["python3", "-c", "import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 15))"],
+        install: "pyenv install 3.15    # or your distribution's package, as python3 on PATH",
         is_for_build: false,
     },
     Prerequisite {

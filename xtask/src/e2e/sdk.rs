@@ -43,12 +43,12 @@ pub fn java(context: &mut Context<'_>) -> anyhow::Result<()> {
     let sources = context.workspace.root().join("tests/client_tools/sdk/java/src/test/java");
     let mut build = Command::new("javac");
     build
-        .args(["-Xlint:all,-classfile,-processing", "-Werror", "--release", "17", "-d"])
+        .args(["-Xlint:all,-classfile,-processing", "-Werror", "--release", "25", "-d"])
         .arg(&classes)
         .arg("--class-path")
         .arg(&libraries);
     build.args(files_below(&sources)?);
-    context.run(&mut build).context("the test program does not build; it needs a JDK (Debian: openjdk-17-jdk-headless)")?;
+    context.run(&mut build).context("the test program does not build; it needs JDK 25")?;
     with_each_scheme(context, |suite| {
         let target = suite.context.workspace.target();
         let classes = target.join("e2e").join("sdk-java");

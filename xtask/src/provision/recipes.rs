@@ -79,21 +79,13 @@ pub fn go_build(context: &mut Context<'_>, directory: &Path, source: &Path, pack
     fresh_directory(directory)?;
     let copy = directory.join("source");
     context.run(Command::new("cp").args(["--recursive", "--no-preserve=mode"]).arg(source).arg(&copy))?;
-    // A published module can require a newer Go than conda-forge has, so the machine's own is preferred.
-    let program = prerequisites::on_path("go").unwrap_or_else(|| GO.program(&context.workspace.tools()));
-    context.run(go_at(&program, &copy).args(["build", "-ldflags", "-s -w", "-o", "../", package]))?;
+    context.run(go(context, &copy).args(["build", "-ldflags", "-s -w", "-o", "../", package]))?;
     std::fs::remove_dir_all(&copy).with_context(|| format!("cannot remove {}", copy.display()))
 }
 
 /// A `go` command for the project in `directory`.
 pub fn go(context: &Context<'_>, directory: &Path) -> Command {
-    go_at(&GO.program(&context.workspace.tools()), directory)
-}
-
-fn go_at(program: &Path, directory: &Path) -> Command {
-    let mut command = Command::new(program);
-    // The variable would name the files of another installation.
-    command.env_remove("GOROOT");
+    let mut command = Command::new(GO.program(&context.workspace.tools()));
     command.current_dir(directory).env("GOFLAGS", GO_FLAGS).env("CGO_ENABLED", "0");
     command
 }
@@ -140,7 +132,7 @@ pub fn maven(context: &mut Context<'_>, directory: &Path, project: &str) -> anyh
         .arg(format!("-Dmaven.repo.local={}", directory.join("repository").display()))
         .arg("dependency:copy-dependencies")
         .arg(format!("-DoutputDirectory={}", libraries.display()));
-    context.run(&mut command).context("this tool needs Maven and a JDK (Debian: maven, openjdk-17-jdk-headless)")?;
+    context.run(&mut command).context("this tool needs Maven 3.10 and JDK 25")?;
     // The tests need only the libraries, and Maven's local repository is many times their size.
     std::fs::remove_dir_all(directory.join("repository")).context("cannot remove Maven's local repository")
 }

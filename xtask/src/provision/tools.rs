@@ -18,7 +18,7 @@ const PYTEST_TIMEOUT: &str = "pytest-timeout==2.4.0";
 /// boto3, with the extra that computes CRC32C and CRC64NVME, and pytest.
 pub const BOTO3: Tool = Tool {
     name: "boto3",
-    recipe: Recipe::Python { packages: &["boto3[crt]==1.44.5", PYTEST, PYTEST_XDIST, PYTEST_TIMEOUT], program: "python" },
+    recipe: Recipe::Python { packages: &["boto3[crt]==1.45.15", PYTEST, PYTEST_XDIST, PYTEST_TIMEOUT], program: "python" },
 };
 
 /// pytest with a YAML parser, for the chart's manifests.
@@ -26,10 +26,10 @@ pub const PYYAML: Tool =
     Tool { name: "pyyaml", recipe: Recipe::Python { packages: &["pyyaml==6.0.5", PYTEST, PYTEST_TIMEOUT], program: "python" } };
 
 /// Node, with `npm` in the same directory.
-pub const NODE: Tool = Tool { name: "node", recipe: Recipe::Conda { packages: &["nodejs==22.22.3"], program: "node" } };
+pub const NODE: Tool = Tool { name: "node", recipe: Recipe::Conda { packages: &["nodejs==26.10.0"], program: "node" } };
 
 /// Go.
-pub const GO: Tool = Tool { name: "go", recipe: Recipe::Conda { packages: &["go-nocgo==1.26.3"], program: "go" } };
+pub const GO: Tool = Tool { name: "go", recipe: Recipe::OnPath { program: "go", name: "Go 1.27" } };
 
 /// rclone.
 pub const RCLONE: Tool = Tool { name: "rclone", recipe: Recipe::Conda { packages: &["rclone==1.73.3"], program: "rclone" } };
@@ -73,7 +73,7 @@ pub const CHROMIUM: Tool = Tool { name: "chromium", recipe: Recipe::Chromium };
 pub const PLAYWRIGHT: Tool = Tool {
     name: "playwright",
     recipe: Recipe::Python {
-        packages: &["playwright==1.66.1", "boto3==1.44.5", "av==18.1.1", PYTEST, PYTEST_XDIST, PYTEST_TIMEOUT],
+        packages: &["playwright==1.66.1", "boto3==1.45.15", "av==19.2.0", PYTEST, PYTEST_XDIST, PYTEST_TIMEOUT],
         program: "python",
     },
 };
@@ -83,7 +83,7 @@ pub const AXE: Tool = Tool { name: "axe-core", recipe: Recipe::Npm { project: "t
 
 /// chdb, which is ClickHouse as a Python library.
 pub const CHDB: Tool =
-    Tool { name: "chdb", recipe: Recipe::Python { packages: &["chdb==4.5.1", "chdb-core==26.11.1"], program: "python" } };
+    Tool { name: "chdb", recipe: Recipe::Python { packages: &["chdb==4.6.0", "chdb-core==26.12.0"], program: "python" } };
 
 /// The headers of libpq. pip needs them to build psycopg2 for barman.
 pub const LIBPQ: Tool =
@@ -92,7 +92,7 @@ pub const LIBPQ: Tool =
 /// barman-cloud, which backs up PostgreSQL.
 pub const BARMAN: Tool = Tool {
     name: "barman",
-    recipe: Recipe::Python { packages: &["barman[cloud]==3.19.1", "boto3==1.44.5"], program: "barman-cloud-backup" },
+    recipe: Recipe::Python { packages: &["barman[cloud]==3.20.1", "boto3==1.45.15"], program: "barman-cloud-backup" },
 };
 
 /// Barman and Python at the versions of the Barman Cloud plugin's sidecar image.
@@ -100,7 +100,7 @@ pub const SIDECAR_BARMAN: Tool = Tool {
     name: "sidecar-barman",
     recipe: Recipe::CondaPython {
         conda: &["python==3.13.16", "psycopg2==2.9.11", "pip"],
-        packages: &["barman[cloud]==3.20.1", "boto3==1.44.5"],
+        packages: &["barman[cloud]==3.20.1", "boto3==1.45.15"],
         program: "barman-cloud-backup",
     },
 };
@@ -117,10 +117,10 @@ pub const DATA_LAKE: Tool = Tool {
     recipe: Recipe::Python {
         packages: &[
             "pyarrow==27.0.0",
-            "duckdb==1.5.5",
-            "duckdb-extensions==1.5.5",
-            "duckdb-extension-httpfs==1.5.5",
-            "deltalake==1.7.0",
+            "duckdb==2.0.0",
+            "duckdb-extensions==2.0.0",
+            "duckdb-extension-httpfs==2.0.0",
+            "deltalake==1.8.0",
             "pyiceberg[sql-sqlite]==0.12.0",
         ],
         program: "python",
@@ -157,8 +157,7 @@ pub const HADOOP_AWS: Tool = Tool { name: "hadoop-aws", recipe: Recipe::Maven { 
 /// The Kafka broker and its tools.
 pub const KAFKA: Tool = Tool { name: "kafka", recipe: Recipe::Maven { project: "tests/gateway/changes/kafka" } };
 /// Maven and a JDK.
-pub const MAVEN: Tool =
-    Tool { name: "maven", recipe: Recipe::Debian { packages: &["maven", "openjdk-17-jdk-headless"], program: "/usr/bin/mvn" } };
+pub const MAVEN: Tool = Tool { name: "maven", recipe: Recipe::OnPath { program: "mvn", name: "Maven 3.10 with JDK 25" } };
 
 /// PostgreSQL. Its other programs are in the same directory as `pg_dump`.
 pub const POSTGRESQL: Tool = Tool {
@@ -198,7 +197,7 @@ pub const ETCD: Tool = Tool {
 /// Patroni, which elects the PostgreSQL primary.
 pub const PATRONI: Tool = Tool {
     name: "patroni",
-    recipe: Recipe::Python { packages: &["patroni[etcd3]==4.1.5", "psycopg2-binary==2.9.10"], program: "patroni" },
+    recipe: Recipe::Python { packages: &["patroni[etcd3]==4.1.6", "psycopg2-binary==2.9.13"], program: "patroni" },
 };
 
 /// The standard build of SeaweedFS (volumes of up to 30 GB), which is the build that the chart deploys.
@@ -500,7 +499,7 @@ pub const NAMESPACES: Tool =
     Tool { name: "namespaces", recipe: Recipe::Namespaces { packages: &["iproute2"], program: "/usr/sbin/ip" } };
 
 /// ruff, the linter for Python.
-pub const RUFF: Tool = Tool { name: "ruff", recipe: Recipe::Python { packages: &["ruff==0.17.8"], program: "ruff" } };
+pub const RUFF: Tool = Tool { name: "ruff", recipe: Recipe::Python { packages: &["ruff==0.17.9"], program: "ruff" } };
 
 /// mypy, the type checker for Python.
 pub const MYPY: Tool = Tool { name: "mypy", recipe: Recipe::Python { packages: &["mypy==2.5.0"], program: "mypy" } };

@@ -6,7 +6,7 @@
   <artifactId>sdk-tests</artifactId>
   <version>0</version>
   <properties>
-    <maven.compiler.release>17</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
   <dependencyManagement>
@@ -14,7 +14,7 @@
       <dependency>
         <groupId>software.amazon.awssdk</groupId>
         <artifactId>bom</artifactId>
-        <version>2.57.8</version>
+        <version>2.61.10</version>
         <type>pom</type>
         <scope>import</scope>
       </dependency>
@@ -33,11 +33,12 @@
       <!-- Nothing but CRC64NVME comes from it: clients and the transfer manager are the ones written in Java. -->
       <groupId>software.amazon.awssdk.crt</groupId>
       <artifactId>aws-crt</artifactId>
-      <version>0.49.0</version>
+      <version>0.50.1</version>
     </dependency>
     <dependency>
       <groupId>io.minio</groupId>
       <artifactId>minio</artifactId>
+      <!-- The test is for the strict parser of version 8. -->
       <version>8.5.17</version>
     </dependency>
     <dependency>
@@ -52,7 +53,7 @@
         <plugin>
           <groupId>org.apache.maven.plugins</groupId>
           <artifactId>maven-dependency-plugin</artifactId>
-          <version>3.8.1</version>
+          <version>3.11.0</version>
         </plugin>
       </plugins>
     </pluginManagement>
