@@ -72,7 +72,7 @@ impl Verifier<'_> {
             let states = self.world.states.lock();
             let first = states.get(&target).unwrap_or(&nothing);
             let last = seen.get(&target).unwrap_or(&nothing);
-            let operations = history.get(&target).map(Vec::as_slice).unwrap_or_default();
+            let operations = history.get(&target).map_or_default(Vec::as_slice);
             explain(first, operations, last, target.0 == 1).map_err(|message| format!("{target:?}: {message}"))?;
         }
         self.trim(&mut seen).await?;

@@ -292,7 +292,7 @@ impl Client {
     }
 
     async fn get(&mut self, bucket: usize, key: &str, is_ranged: bool) -> Outcome {
-        let versions = self.buckets[bucket].get(key).map(Vec::as_slice).unwrap_or_default();
+        let versions = self.buckets[bucket].get(key).map_or_default(Vec::as_slice);
         let of_version = bucket == 1 && !versions.is_empty() && self.random.random_ratio(1, 3);
         let index = if of_version { self.random.random_range(0..versions.len()) } else { 0 };
         let mut request = request_on("GET", bucket, key);
@@ -332,7 +332,7 @@ impl Client {
             .header("x-amz-copy-source", format!("/{}/{}", BUCKETS[from], encode(&source, true)))
             .header("x-amz-copy-source-if-match", format!("\"{}\"", object.etag));
         let response = self.expect(&request, None, 200).await?;
-        let etag = response.element("ETag").map(|etag| unquote(&etag)).unwrap_or_default();
+        let etag = response.element("ETag").map_or_default(|etag| unquote(&etag));
         // A copy of a multipart object may get a different ETag.
         if etag != object.etag && !object.is_multipart() {
             return Err(format!("{source}: copied as {etag} and not {}", object.etag));
