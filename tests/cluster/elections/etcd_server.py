@@ -21,7 +21,9 @@ def issue_certificates(machine: Sandbox) -> tuple[str, str, str]:
     """Returns the files of a CA, a certificate and its key. etcd's JSON API rejects a common name if it needs a password."""
     new = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
     host = "-CA ca.crt -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
-    machine.output(f"{new} -subj /O=ca -keyout ca.key -out ca.crt; {new} -subj /O=host -keyout host.key -out host.crt {host}")
+    # Python rejects a CA without a key usage.
+    authority = "-subj /O=ca -addext keyUsage=keyCertSign"
+    machine.output(f"{new} {authority} -keyout ca.key -out ca.crt; {new} -subj /O=host -keyout host.key -out host.crt {host}")
     return str(machine.directory / "ca.crt"), str(machine.directory / "host.crt"), str(machine.directory / "host.key")
 
 

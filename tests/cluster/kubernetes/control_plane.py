@@ -12,7 +12,7 @@ API_SERVER_PID = STATE / "kube-apiserver.pid"
 def create_credentials() -> None:
     request = "openssl req -x509 -days 30 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
     shell(f"""
-        {request} -subj /CN=ca -keyout {STATE}/ca.key -out {CA}
+        {request} -subj /CN=ca -addext keyUsage=keyCertSign -keyout {STATE}/ca.key -out {CA}
         {request} -subj /CN=api -keyout {KEY} -out {CERTIFICATE} -CA {CA} -CAkey {STATE}/ca.key \
           -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:{CONTROL_PLANE},IP:10.96.0.1,DNS:kubernetes.default.svc
     """)
