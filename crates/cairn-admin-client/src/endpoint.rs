@@ -115,7 +115,7 @@ impl Endpoint {
     /// The `Authorization` header, if there is a token.
     pub fn authorization(&self) -> Option<HeaderValue> {
         let token = self.token.as_ref()?;
-        let mut value = HeaderValue::from_str(&Zeroizing::new(format!("Bearer {}", token.as_str()))).ok()?;
+        let mut value = HeaderValue::from_bytes(Zeroizing::new(format!("Bearer {}", token.as_str())).as_bytes()).ok()?;
         value.set_sensitive(true);
         Some(value)
     }

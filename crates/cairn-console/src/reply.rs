@@ -250,14 +250,22 @@ pub fn with_type(content_type: &str, body: impl Into<Body>) -> HttpResponse {
 
 /// Sets a header. A value with a control character is left out.
 pub fn set(response: &mut HttpResponse, name: HeaderName, value: &str) {
-    if let Ok(value) = HeaderValue::from_str(value) {
+    if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
         response.headers_mut().insert(name, value);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::without_options;
+    use super::*;
+
+    #[test]
+    fn a_header_may_have_any_text_but_a_control_character() {
+        let mut response = HttpResponse::new(String::new().into());
+        set(&mut response, CONTENT_TYPE, "text/plain; name=Zürich");
+        set(&mut response, CONTENT_TYPE, "text/html\r\n");
+        assert_eq!(response.headers()[CONTENT_TYPE].as_bytes(), "text/plain; name=Zürich".as_bytes());
+    }
 
     #[test]
     fn a_message_keeps_its_cause_and_loses_its_options() {

@@ -63,13 +63,8 @@ async fn send(client: Client, request: Request<Body>) -> Result<Response<Body>, 
     let is_watch = uri.query().is_some_and(|query| query.split('&').any(|parameter| parameter == "watch=true"));
     let exchange = async {
         let (parts, body) = client.send(request).await?.into_parts();
-        let body = match (is_watch, parts.status.is_success()) {
-            (true, true) => body,
-            // kube parses each line of a watch as an event and backs off after each one that fails. A pretty-printed error
-            // would stall the watch for minutes.
-            (true, false) => body.collect_bytes().await?.into_iter().filter(|byte| *byte != b'\n').collect::<Vec<_>>().into(),
-            (false, _) => body.collect_bytes().await?.into(),
-        };
+        let is_stream = is_watch && parts.status.is_success();
+        let body = if is_stream { body } else { body.collect_bytes().await?.into() };
         Ok(Response::from_parts(parts, body))
     };
     let timed_out = |_| format!("{method} {} timed out after {} s", uri.path(), REQUEST_TIMEOUT.as_secs());
@@ -133,8 +128,8 @@ mod tests {
             Response::builder().status(403).body(Body::from(serde_json::to_vec_pretty(&status).unwrap()))
         });
         let secrets: Api<Secret> = Api::default_namespaced(with_timeouts(Client::new(server, "shop")));
-        let events: Vec<_> = secrets.watch(&kube::api::WatchParams::default(), "1").await.unwrap().collect().await;
-        assert!(matches!(&events[..], [Err(kube::Error::Api(status))] if status.code == 403), "{events:?}");
+        let error = secrets.watch(&kube::api::WatchParams::default(), "1").await.err();
+        assert!(matches!(&error, Some(kube::Error::Api(status)) if status.code == 403), "{error:?}");
     }
 
     #[tokio::test(start_paused = true)]

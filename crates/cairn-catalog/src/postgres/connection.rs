@@ -545,6 +545,8 @@ fn add_common_options(config: &mut Config, parsed: &Config, settings: &PostgresS
     // Start-up options apply to the first statements and override the defaults of roles and databases. The administrator may
     // override `enable_seqscan`. It is off because plans are cached, and a small table may soon be large.
     let options = parsed.get_options().unwrap_or_default();
+    // Cairn's connection strings give this timeout in seconds, and the library reads it as milliseconds.
+    let tcp_user_timeout = parsed.get_tcp_user_timeout().map(|timeout| timeout.saturating_mul(1000));
     let has_keepalives_idle = settings.connection.reveal().contains("keepalives_idle");
     config
         .options(format!("-c enable_seqscan=off {options} -c default_transaction_read_only=off -c statement_timeout=0"))
@@ -553,7 +555,7 @@ fn add_common_options(config: &mut Config, parsed: &Config, settings: &PostgresS
         .keepalives(parsed.get_keepalives())
         // Detects a connection that a firewall has dropped in seconds instead of 15 minutes. The connection string overrides
         // these.
-        .tcp_user_timeout(parsed.get_tcp_user_timeout().copied().unwrap_or(TCP_USER_TIMEOUT))
+        .tcp_user_timeout(tcp_user_timeout.unwrap_or(TCP_USER_TIMEOUT))
         .keepalives_idle(if has_keepalives_idle { parsed.get_keepalives_idle() } else { KEEPALIVES_IDLE })
         .keepalives_interval(parsed.get_keepalives_interval().unwrap_or(KEEPALIVES_INTERVAL))
         .keepalives_retries(parsed.get_keepalives_retries().unwrap_or(KEEPALIVES_RETRIES))

@@ -198,8 +198,21 @@ impl Signer<'_> {
 
 fn header_map<'a>(headers: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<HeaderMap, InvalidRequest> {
     let parse = |(name, value): (&str, &str)| {
-        let header = HeaderName::try_from(name).ok().zip(HeaderValue::from_str(value).ok());
+        let header = HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
         header.ok_or_else(|| InvalidRequest::Header(name.to_owned()))
     };
     headers.into_iter().map(parse).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_header_may_have_any_text_but_a_control_character() {
+        let disposition = "attachment; filename=Zürich.pdf";
+        let headers = header_map([("content-disposition", disposition)]).unwrap();
+        assert_eq!(headers["content-disposition"].as_bytes(), disposition.as_bytes());
+        assert!(header_map([("content-disposition", "a\r\nb: c")]).is_err());
+    }
 }

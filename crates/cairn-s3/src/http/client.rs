@@ -111,7 +111,8 @@ mod tests {
     fn client(trusted: &[&str], peer: &str, lines: &[&str]) -> (Option<String>, bool) {
         let trusted_proxies = trusted.iter().map(|text| parse_network(text).unwrap()).collect();
         let pairs = lines.iter().map(|line| line.split_once(": ").unwrap());
-        let headers: HeaderMap = pairs.map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
+        let headers: HeaderMap =
+            pairs.map(|(name, value)| (name.parse().unwrap(), value.as_bytes().try_into().unwrap())).collect();
         let client = Client::of(&Config { trusted_proxies, ..Config::default() }, Some(peer.parse().unwrap()), None, &headers);
         (client.address.map(|address| address.to_string()), client.is_secure)
     }

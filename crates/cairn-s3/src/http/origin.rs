@@ -64,7 +64,8 @@ mod tests {
 
     fn url(is_tls: bool, lines: &[&'static str]) -> String {
         let pairs = lines.iter().map(|line| line.split_once(": ").unwrap());
-        let headers: HeaderMap = pairs.map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
+        let headers: HeaderMap =
+            pairs.map(|(name, value)| (name.parse().unwrap(), value.as_bytes().try_into().unwrap())).collect();
         absolute_url(&headers, is_tls, "/k")
     }
 

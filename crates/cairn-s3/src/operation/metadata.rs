@@ -28,7 +28,7 @@ fn system_bytes(headers: &HeaderMap) -> usize {
 /// Converts a form field or a query parameter to the value of the header `name`. User metadata may contain control characters,
 /// such as the line breaks of a text area, so it becomes an encoded word if a header cannot hold it.
 pub(super) fn header_value(name: &str, text: &str) -> Option<HeaderValue> {
-    match HeaderValue::from_str(text) {
+    match HeaderValue::from_bytes(text.as_bytes()) {
         Ok(value) => Some(value),
         Err(_) if name.starts_with("x-amz-meta-") => HeaderValue::from_bytes(&encoded_word::show(&text.to_owned().into())).ok(),
         Err(_) => None,
@@ -113,6 +113,13 @@ mod tests {
             headers.append(HeaderName::from_static(name), HeaderValue::from_bytes(value.as_bytes()).unwrap());
         }
         headers
+    }
+
+    #[test]
+    fn a_form_field_keeps_text_that_is_not_ascii() {
+        for name in ["content-disposition", "x-amz-meta-city"] {
+            assert_eq!(header_value(name, "Zürich").unwrap().as_bytes(), "Zürich".as_bytes(), "{name}");
+        }
     }
 
     #[test]

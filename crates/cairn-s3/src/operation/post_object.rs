@@ -126,7 +126,7 @@ impl Form {
             .filter_map(|name| self.value(name))
             .find(|url| !url.is_empty())?;
         let is_address = ["http://", "https://"].iter().any(|scheme| target.starts_with(scheme));
-        (is_address && HeaderValue::from_str(target).is_ok()).then_some(target)
+        (is_address && HeaderValue::from_bytes(target.as_bytes()).is_ok()).then_some(target)
     }
 }
 

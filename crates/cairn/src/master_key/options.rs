@@ -141,7 +141,8 @@ impl VaultOptions {
                     .to_owned());
             }
         };
-        let namespace = self.namespace.as_deref().map(HeaderValue::from_str).transpose().map_err(|error| error.to_string())?;
+        let namespace = self.namespace.as_deref().map(|name| HeaderValue::from_bytes(name.as_bytes()));
+        let namespace = namespace.transpose().map_err(|error| error.to_string())?;
         Ok(Vault {
             address: address.trim_end_matches('/').to_owned(),
             client: cairn_http::Client::new(Server::tcp(&origin, tls.map(Arc::new)), Vault::LIMITS),
