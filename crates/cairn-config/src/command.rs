@@ -26,6 +26,8 @@ pub struct Target {
     pub zones: String,
     /// `--tenant`.
     pub tenant: Option<String>,
+    /// The tenant that the message is about, if that can be another one.
+    pub subject: Option<String>,
     /// Whether `--tenant` can be added to these words to select a tenant.
     pub takes_tenant: Option<fn(&[&str]) -> bool>,
 }
@@ -37,8 +39,7 @@ pub fn complete(message: &str) -> String {
 
 /// The same for a message about this tenant.
 pub fn complete_for(tenant: &str, message: &str) -> String {
-    let tenant = (tenant != "default").then(|| tenant.to_owned());
-    Target { tenant, ..TARGET.get().cloned().unwrap_or_default() }.complete(message)
+    Target { subject: Some(tenant.to_owned()), ..TARGET.get().cloned().unwrap_or_default() }.complete(message)
 }
 
 impl Target {
@@ -89,11 +90,23 @@ impl Target {
             return String::new();
         }
         let store = self.store_options(words);
-        match &self.tenant {
+        match self.tenant_of(words) {
             Some(tenant) if !has_option(words, "--tenant") && self.takes_tenant.is_some_and(|takes| takes(words)) => {
                 option("--tenant", tenant) + &store
             }
             _ => store,
+        }
+    }
+
+    /// The tenant that the command with these words must select.
+    fn tenant_of(&self, words: &[&str]) -> Option<&str> {
+        // `apply --tenant` would move the file's other buckets into the subject's tenant.
+        let applies_file = matches!(words[1..], ["admin", "apply", ..]);
+        match self.subject.as_deref() {
+            _ if applies_file => self.tenant.as_deref(),
+            None => self.tenant.as_deref(),
+            Some("default") => None,
+            Some(subject) => Some(subject),
         }
     }
 
@@ -262,6 +275,15 @@ mod tests {
             "`cairn status --admin-endpoint 'https://[::1]:9' --token-file FILE`, `cairn doctor` on the gateway's host";
         assert_eq!(target.complete("`cairn status`, `cairn doctor`"), expected);
         assert_eq!(target.complete(expected), expected);
+    }
+
+    #[test]
+    fn a_manifest_is_applied_without_the_tenant_of_one_bucket() {
+        let message = "`cairn admin key list`, `cairn admin apply -f buckets.yaml`";
+        let target = Target { subject: Some("acme".to_owned()), takes_tenant: Some(|_| true), ..Target::default() };
+        assert_eq!(target.complete(message), "`cairn admin key list --tenant acme`, `cairn admin apply -f buckets.yaml`");
+        let target = Target { tenant: Some("own".to_owned()), subject: Some("default".to_owned()), ..target };
+        assert_eq!(target.complete(message), "`cairn admin key list`, `cairn admin apply -f buckets.yaml --tenant own`");
     }
 
     #[test]

@@ -142,13 +142,7 @@ impl Outcome {
     }
 
     fn completed(&self, text: &str) -> String {
-        let text = escape::line(text);
-        // `apply --tenant` would move the file's other buckets into this tenant.
-        if text.contains("`cairn admin apply -f FILE`") {
-            command::complete(&text)
-        } else {
-            command::complete_for(&self.tenant, &text)
-        }
+        command::complete_for(&self.tenant, &escape::line(text))
     }
 
     pub(super) fn error(&mut self, text: &str) {
