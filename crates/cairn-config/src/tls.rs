@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use tokio_rustls::rustls::client::WantsClientCert;
 use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -71,9 +71,12 @@ pub fn client_config(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> Res
 /// Makes AWS-LC the cryptography of rustls in this process, and returns it. Call it before any builder of rustls that takes no
 /// provider. Such a builder otherwise panics, because the Kafka client links a second provider.
 pub fn select_provider() -> Arc<CryptoProvider> {
-    let provider = aws_lc_rs::default_provider();
-    let _ = provider.clone().install_default();
-    Arc::new(provider)
+    static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+        let provider = aws_lc_rs::default_provider();
+        let _ = provider.clone().install_default();
+        Arc::new(provider)
+    });
+    Arc::clone(&PROVIDER)
 }
 
 /// Starts a configuration that trusts `roots`.
