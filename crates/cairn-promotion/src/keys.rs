@@ -44,7 +44,7 @@ impl Keys {
 
     /// A request to etcd's JSON API. It may run more than once.
     pub async fn post(&self, path: &str, query: Value) -> Result<Value, String> {
-        let response = self.etcd.post(path, query).await;
+        let response = self.etcd.post(path, query).await.map_err(String::from);
         response.map_err(|error| SETTINGS.iter().fold(error, |error, (gateway, patroni)| error.replace(gateway, patroni)))
     }
 

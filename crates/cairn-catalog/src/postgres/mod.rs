@@ -55,7 +55,7 @@ pub use failover::election::Divergence;
 pub use failover::gate;
 pub use failover::gate_report::{ReportSession, ServerLogin};
 pub use failover::gate_view;
-pub use failover::patroni::{ElectionSettings, EtcdUser, Patroni, PatroniSettings, etcd, key_prefix};
+pub use failover::patroni::{ElectionSettings, EtcdUser, LeaderLockError, Patroni, PatroniSettings, etcd, key_prefix};
 pub use failover::promote;
 pub use failover::protection::{Blocked, Coverage, GateState, Protection};
 pub use failover::server_reports::{ServerReport, ServerRole};

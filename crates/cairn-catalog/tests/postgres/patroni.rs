@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::postgres::{Confirmation, ConnectionString, Patroni, PostgresSettings, Witness, migrate};
+use cairn_catalog::postgres::{Confirmation, ConnectionString, LeaderLockError, Patroni, PostgresSettings, Witness, migrate};
 use cairn_testkit::{ports, process};
 use cairn_types::records::Versioning;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -181,13 +181,13 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
     let mut last = Duration::from_secs(LOCK_SECONDS);
     let mut responded = tokio::time::Instant::now();
     loop {
-        match witness.leader_lease_remaining(old.clone()).await {
+        match witness.lease_remaining(&old).await {
             Ok(Confirmation { remaining: left, .. }) => {
                 assert!(left <= last, "{left:?} after {last:?}: the lock was renewed");
                 (last, responded) = (left, tokio::time::Instant::now());
             }
             // This happens on a busy machine.
-            Err(why) if why.contains("timed out") || why.contains("no response") => {}
+            Err(LeaderLockError::Unreachable(_)) => {}
             Err(_) => break,
         }
         tokio::time::sleep(Duration::from_millis(200)).await;

@@ -54,26 +54,43 @@ const FAILSAFE: &str = "no member holds the leader lock. Patroni's failsafe_mode
     gateways cannot verify that primary. Repair Patroni's access to etcd, and turn failsafe_mode off";
 const PAUSED: &str = "Patroni is paused, so a manual promotion could lose any write; writes continue after `patronictl resume`";
 
-/// Why there is no [`LeaderState`].
+/// Why etcd does not confirm Patroni's leader lock.
 #[derive(Debug, PartialEq, Eq)]
-enum StateError {
+pub enum LeaderLockError {
+    /// Patroni is in maintenance mode.
     Paused,
-    NoLeader { is_failsafe: bool },
-    Unreadable(String),
+    /// No member holds the lock.
+    NoLeader {
+        /// Whether Patroni's `failsafe_mode` is on.
+        is_failsafe: bool,
+    },
+    /// No member of etcd responded.
+    Unreachable(String),
+    /// Any other cause.
+    Other(String),
 }
 
-impl From<String> for StateError {
+impl From<String> for LeaderLockError {
     fn from(reason: String) -> Self {
-        Self::Unreadable(reason)
+        Self::Other(reason)
     }
 }
 
-impl From<StateError> for String {
-    fn from(error: StateError) -> Self {
+impl From<etcd::Error> for LeaderLockError {
+    fn from(error: etcd::Error) -> Self {
         match error {
-            StateError::Paused => PAUSED.to_owned(),
-            StateError::NoLeader { is_failsafe } => if is_failsafe { FAILSAFE } else { NO_LEADER }.to_owned(),
-            StateError::Unreadable(reason) => reason,
+            etcd::Error::Refused(reason) => Self::Other(reason),
+            etcd::Error::Unreachable(reason) => Self::Unreachable(reason),
+        }
+    }
+}
+
+impl From<LeaderLockError> for String {
+    fn from(error: LeaderLockError) -> Self {
+        match error {
+            LeaderLockError::Paused => PAUSED.to_owned(),
+            LeaderLockError::NoLeader { is_failsafe } => if is_failsafe { FAILSAFE } else { NO_LEADER }.to_owned(),
+            LeaderLockError::Unreachable(reason) | LeaderLockError::Other(reason) => reason,
         }
     }
 }
@@ -204,7 +221,8 @@ impl Patroni {
         })
     }
 
-    async fn lease_remaining(&self, primary: &Primary) -> Result<Confirmation, String> {
+    /// Confirms that this primary holds the leader lock, and returns how long it keeps the lock at least.
+    pub async fn lease_remaining(&self, primary: &Primary) -> Result<Confirmation, LeaderLockError> {
         // Tries twice, because a member that has lost its lease takes a new one.
         for _ in 0..2 {
             let known = self.lease.lock().clone();
@@ -225,13 +243,13 @@ impl Patroni {
             }
             state.is_led_by(primary).await?;
             if state.is_fenced() {
-                return Err(format!("gateways in two zones have voted to replace {}", state.leader));
+                return Err(format!("gateways in two zones have voted to replace {}", state.leader).into());
             }
             let seconds: i64 = seconds.parse().map_err(|_| parse_error("the lease's TTL"))?;
             let remaining = Duration::from_secs(u64::try_from(seconds).unwrap_or(0)).saturating_sub(MARGIN);
             return Ok(Confirmation { remaining, approvals: state.approvals() });
         }
-        Err("the leader lock or etcd's own leader is changing".to_owned())
+        Err("the leader lock or etcd's own leader is changing".to_owned().into())
     }
 
     fn key(&self, name: &str) -> String {
@@ -250,20 +268,20 @@ impl Patroni {
     }
 
     /// Reads the leader key and everything that qualifies it in one transaction.
-    async fn state(&self) -> Result<LeaderState, StateError> {
+    async fn state(&self) -> Result<LeaderState, LeaderLockError> {
         let key = |name| self.range(name);
         let folder = |name| self.folder(name);
         let ranges =
             [key("leader"), key("config"), folder("members"), folder(VOTES), key("sync"), key("history"), key(RECORD_KEY)];
         let state = read(&self.etcd.post("/v3/kv/txn", json!({ "success": ranges })).await?, &self.prefix);
-        self.was_paused.store(matches!(state, Err(StateError::Paused)), Ordering::Relaxed);
+        self.was_paused.store(matches!(state, Err(LeaderLockError::Paused)), Ordering::Relaxed);
         state
     }
 }
 
 impl Witness for Patroni {
     fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Confirmation, String>> {
-        Box::pin(async move { self.lease_remaining(&primary).await })
+        Box::pin(async move { self.lease_remaining(&primary).await.map_err(String::from) })
     }
 
     fn gate(&self) -> BoxFuture<'_, GateState> {
@@ -341,7 +359,7 @@ fn rows(response: &Value, index: usize) -> &[Value] {
 }
 
 /// Parses the response to the query of [`Patroni::state`]. Fails if no member holds the lock, or if Patroni is paused.
-fn read(response: &Value, prefix: &str) -> Result<LeaderState, StateError> {
+fn read(response: &Value, prefix: &str) -> Result<LeaderState, LeaderLockError> {
     let [lock_rows, config_rows, member_rows, vote_rows, sync_rows, history_rows, record_rows] =
         std::array::from_fn(|index| rows(response, index));
     let document = |entry: &Value, what: &str| serde_json::from_slice::<Value>(&row(entry)?.1).map_err(|_| parse_error(what));
@@ -353,9 +371,9 @@ fn read(response: &Value, prefix: &str) -> Result<LeaderState, StateError> {
     })?;
     let settings = document(config, "Patroni's configuration")?;
     if !matches!(settings["pause"], Value::Null | Value::Bool(false)) {
-        return Err(StateError::Paused);
+        return Err(LeaderLockError::Paused);
     }
-    let lock = lock_rows.first().ok_or(StateError::NoLeader { is_failsafe: is_on(&settings["failsafe_mode"]) })?;
+    let lock = lock_rows.first().ok_or(LeaderLockError::NoLeader { is_failsafe: is_on(&settings["failsafe_mode"]) })?;
     let leader = String::from_utf8(row(lock)?.1.to_vec()).map_err(|_| parse_error("the leader's name"))?;
     let name = format!("{prefix}members/{leader}");
     let entry = member_rows.iter().find(|member| row(member).is_ok_and(|(key, _)| key == name));

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
 use super::etcd::{encode, text};
-use super::{LeaderState, Patroni, StateError, VOTES};
+use super::{LeaderLockError, LeaderState, Patroni, VOTES};
 use crate::postgres::EarlyFailover;
 use crate::postgres::failover::primary_monitor::HEARTBEAT_INTERVAL;
 use crate::postgres::settings::Primary;
@@ -23,7 +23,7 @@ impl Patroni {
     async fn vote_against(&self, primary: &Primary, has_no_leases: BoxFuture<'_, bool>) -> Result<bool, String> {
         let Some(zone) = &self.voting_zone else { return Ok(false) };
         let state = match self.state().await {
-            Err(StateError::NoLeader { .. }) => return Ok(false),
+            Err(LeaderLockError::NoLeader { .. }) => return Ok(false),
             state => state?,
         };
         if state.is_led_by(primary).await.is_err() {
@@ -104,7 +104,7 @@ impl EarlyFailover for Patroni {
         Box::pin(async {
             let Some(lease) = self.vote_lease.lock().take() else { return };
             if let Err(error) = self.etcd.post("/v3/lease/revoke", json!({ "ID": lease })).await {
-                tracing::debug!(error, "cannot withdraw the vote for a failover; it will expire");
+                tracing::debug!(error = String::from(error), "cannot withdraw the vote for a failover; it will expire");
             }
         })
     }

@@ -53,10 +53,20 @@ pub(super) struct EtcdEndpoint {
     token: Mutex<Option<String>>,
 }
 
-enum Error {
-    /// The member responded with an error.
+/// Why a request to etcd has failed.
+#[derive(Debug)]
+pub enum Error {
+    /// A member responded with an error.
     Refused(String),
+    /// No member responded.
     Unreachable(String),
+}
+
+impl From<Error> for String {
+    fn from(error: Error) -> Self {
+        let (Error::Refused(message) | Error::Unreachable(message)) = error;
+        message
+    }
 }
 
 impl Etcd {
@@ -84,7 +94,7 @@ impl Etcd {
     }
 
     /// Tries the endpoints in turn and returns the first response. The request may therefore run more than once.
-    pub async fn post(&self, path: &str, query: Value) -> Result<Value, String> {
+    pub async fn post(&self, path: &str, query: Value) -> Result<Value, Error> {
         let first = self.first.load(Ordering::Relaxed);
         let mut refusal = None;
         let mut last_error = String::new();
@@ -98,7 +108,7 @@ impl Etcd {
                 Err(Error::Unreachable(reason)) => last_error = reason,
             }
         }
-        Err(refusal.unwrap_or(last_error))
+        Err(refusal.map_or(Error::Unreachable(last_error), Error::Refused))
     }
 
     /// The voting members that serve a linearizable read of this key. Only the configured endpoints are asked.

@@ -89,7 +89,7 @@ fn keys_have_the_prefix_that_patroni_uses() {
 #[test]
 fn a_missing_lock_is_explained_by_failsafe_mode() {
     let reason = read(&response(None, r#"{"failsafe_mode":true}"#, &[ONE]), PREFIX).expect_err("no leader");
-    assert_eq!(reason, StateError::NoLeader { is_failsafe: true });
+    assert_eq!(reason, LeaderLockError::NoLeader { is_failsafe: true });
     let reason = String::from(reason);
     assert!(reason.starts_with(NO_LEADER) && reason.contains("turn failsafe_mode off"), "{reason}");
 }
