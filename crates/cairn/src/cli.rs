@@ -506,6 +506,8 @@ impl ServeOptions {
 #[command(next_help_heading = "Clustered mode: the catalog on PostgreSQL")]
 pub struct PostgresqlOptions {
     /// libpq connection string with all hosts: host=a,b,c user=cairn
+    ///
+    /// Unlike libpq, Cairn reads tcp_user_timeout in seconds.
     #[arg(id = "postgresql.connection", long = "postgresql", env = "CAIRN_POSTGRESQL", value_name = "CONNECTION")]
     #[arg(hide_env_values = true)]
     pub connection: Option<String>,
