@@ -34,7 +34,8 @@ impl QueuePage {
     #[must_use]
     pub fn oldest(&self) -> Option<WallTime> {
         let dropped = self.queue.as_ref().and_then(|queue| queue.state.behind_since);
-        self.changes.first().map(|change| change.record.time).into_iter().chain(dropped).min()
+        let queued = self.changes.first().map(|change| change.record.time);
+        [queued, dropped].into_iter().flatten().min()
     }
 }
 

@@ -149,6 +149,12 @@ impl Machine for CatalogMachine {
 /// A state that could not be read, with the reason.
 type Failover = Option<(Arc<dyn KeyValue>, Unreadable)>;
 
+/// The permit for one scan, and the permits of its store.
+struct ScanPermit {
+    permits: Arc<StorePermits>,
+    permit: OwnedSemaphorePermit,
+}
+
 /// [`Backend`] on the log.
 pub struct LogMachine {
     log: Arc<Replicated<CatalogMachine>>,
@@ -274,7 +280,7 @@ impl LogMachine {
         };
         match permit {
             None => self.wait_for(&state, self.points.start(&state, progress, scan), deadline, false).await,
-            Some((permits, permit)) => {
+            Some(ScanPermit { permits, permit }) => {
                 self.wait_for(&state, self.scans.start(permits, permit, progress, scan), deadline, true).await
             }
         }
@@ -282,7 +288,7 @@ impl LogMachine {
 
     /// Acquires a scan permit for the state that serves reads. That state includes every commit acknowledged before the query
     /// (R1).
-    async fn permit(&self, deadline: Instant) -> CatalogResult<(Arc<dyn KeyValue>, (Arc<StorePermits>, OwnedSemaphorePermit))> {
+    async fn permit(&self, deadline: Instant) -> CatalogResult<(Arc<dyn KeyValue>, ScanPermit)> {
         loop {
             let state = self.reader().await?;
             let permits = self.scans.permits(&state);
@@ -293,7 +299,7 @@ impl LogMachine {
                     biased;
                     permit = &mut permit => {
                         let permit = permit.map_err(|error| CatalogError::Unavailable(error.to_string()))?;
-                        return Ok((state, (permits, permit)));
+                        return Ok((state, ScanPermit { permits, permit }));
                     }
                     () = tokio::time::sleep(self.reads.check_interval()) => {}
                 }

@@ -43,11 +43,14 @@ impl Backups<'_> {
         let row = self.0.read_row(REPORT, &[]).await?;
         let seconds = |column: usize| row.get::<_, Option<i64>>(column).map(|seconds| unsigned(seconds.max(0)));
         let texts = |column: usize| row.get::<_, Vec<String>>(column);
-        Ok(seconds(1).map(|reported| BackupReport {
+        let Some(reported) = seconds(1) else { return Ok(None) };
+        let risk_kinds = texts(3);
+        let risk_sentences = texts(4);
+        Ok(Some(BackupReport {
             restorable_to: seconds(0),
             reported,
             wal_full_in_seconds: seconds(2),
-            risks: texts(3).into_iter().zip(texts(4)).collect(),
+            risks: risk_kinds.into_iter().zip(risk_sentences).collect(),
         }))
     }
 

@@ -237,20 +237,26 @@ impl RawConnection {
             )
             .await?;
         let refuse = |why: &str| Err(Failure::Rejected(CatalogError::Unavailable(format!("the catalog database {why}"))));
-        if row.get::<_, i32>(0) < 150_000 {
+        let version: i32 = row.get(0);
+        let is_standby: bool = row.get(1);
+        let has_fsync: bool = row.get(2);
+        let has_full_page_writes: bool = row.get(3);
+        let has_standby_names: bool = row.get(4);
+        let can_read_statistics: bool = row.get(5);
+        if version < 150_000 {
             return refuse("is older than PostgreSQL 15");
         }
-        if row.get::<_, bool>(1) {
+        if is_standby {
             return Err(Failure::Unreachable("the catalog database is a standby".to_owned()));
         }
         if settings.replication == Replication::Required {
-            if !row.get::<_, bool>(2) || !row.get::<_, bool>(3) {
+            if !has_fsync || !has_full_page_writes {
                 return refuse("is not durable: fsync or full_page_writes is off");
             }
-            if !row.get::<_, bool>(4) {
+            if !has_standby_names {
                 return refuse("has no synchronous standby: synchronous_standby_names is empty (P3)");
             }
-            if !row.get::<_, bool>(5) {
+            if !can_read_statistics {
                 return refuse("hides the state of its standbys: GRANT pg_read_all_stats to this role (P3)");
             }
         }

@@ -111,8 +111,14 @@ struct FunctionCall {
     upload_key: Vec<u8>,
     new_attributes: Option<Vec<u8>>,
     is_encrypted: bool,
-    /// The change that `log_change` adds after the function: the key, and for a new version its event and ETag.
-    change: Option<(ObjectKey, Option<(Event, ETag)>)>,
+    change: Option<LoggedChange>,
+}
+
+/// The change that `log_change` adds after the function.
+struct LoggedChange {
+    key: ObjectKey,
+    /// The event and the ETag of a new version. `None` for a deletion.
+    version: Option<(Event, ETag)>,
 }
 
 /// Keys in the tables `current_versions` and `other_versions`.
@@ -145,7 +151,7 @@ impl FunctionCall {
         // As an argument, the check runs first. It takes the locks and returns an empty list of them.
         let check = format!("check_fast_path({check_arguments})");
         let mut text = format!("SELECT r.* FROM {function}($1, $2, $3, {check}, '{{}}', {arguments}) r");
-        if let Some((key, version)) = change {
+        if let Some(LoggedChange { key, version }) = change {
             all.extend(parameters![signed(key.as_bytes().len() as u64)]);
             // $9 to $11 are the keys of the bucket and the target, and $15 has the new attributes.
             let key_bytes = all.len();
@@ -164,8 +170,9 @@ impl FunctionCall {
                  LATERAL count_text(r.status, r.kept, $3, $9, ${key_bytes}, $15, t.bytes)"
             );
             let (event, etag) = version.map(|(event, etag)| (event as i32, etag)).unzip();
+            let first_logged = all.len() + 1;
             all.extend(parameters![bucket_key, key.as_bytes().to_vec(), event, [encode(&key), encode(&etag)].concat()]);
-            let mut logged = placeholders(all.len() - 3, all.len());
+            let mut logged = placeholders(first_logged, all.len());
             if let Some(requester) = requester {
                 all.extend(parameters![requester]);
                 logged = format!("{logged} || coalesce((SELECT ${}::bytea FROM meta WHERE {HAS_FORMAT_4}), '')", all.len());
@@ -312,7 +319,8 @@ impl FastPath<'_> {
         let bucket_key = bucket_key(bucket).to_vec();
         let target = VersionKeys { current: row.clone(), other: others.clone() };
         let parameters = parameters![bucket_key.clone(), row, others, condition, etags, grace_ms, blobs_max, abandoned];
-        Some(FunctionCall { parameters, bucket_key, target, change: Some((key.clone(), None)), ..FunctionCall::default() })
+        let change = Some(LoggedChange { key: key.clone(), version: None });
+        Some(FunctionCall { parameters, bucket_key, target, change, ..FunctionCall::default() })
     }
 
     /// The parameters with which a PUT and a copy describe their new version. `kind` is that of `put_version`.
@@ -353,7 +361,7 @@ impl FastPath<'_> {
             function: "put_version",
             new_attributes: Some(attributes(&version.metadata, &version.tags)),
             is_encrypted: is_encrypted(&version.metadata).ok()?,
-            change: Some((key.clone(), Some((Event::Copy, version.etag)))),
+            change: Some(LoggedChange { key: key.clone(), version: Some((Event::Copy, version.etag)) }),
             ..self.key_call(*bucket, key, condition)?
         };
         let &SourceVersion { bucket, ref key, version_id: id, sequence } = source;

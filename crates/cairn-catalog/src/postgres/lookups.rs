@@ -77,7 +77,9 @@ impl Queries {
 
     async fn send_batch(self: Arc<Self>, batch: Sending) {
         let running = self.lookups.running.clone();
-        if Arc::strong_count(&running) > UNDELAYED_MAX + 1 {
+        // Neither this clone nor the original in `Lookups` counts.
+        let other_batches = Arc::strong_count(&running) - 2;
+        if other_batches >= UNDELAYED_MAX {
             tokio::time::sleep(COLLECT_FOR).await;
         }
         // The batch stays open while it waits for a connection.

@@ -14,9 +14,12 @@ const ROUNDS: usize = 3;
 pub(super) async fn check(one: &Client, other: &Client) -> Result<(), Failure> {
     let mut first = None;
     for _ in 0..ROUNDS {
-        let sessions = (session(one).await?, session(other).await?);
-        let is_shared = sessions.0 == sessions.1;
-        let has_changed = *first.get_or_insert_with(|| sessions.clone()) != sessions;
+        let session_of_one = session(one).await?;
+        let session_of_other = session(other).await?;
+        let is_shared = session_of_one == session_of_other;
+        let sessions = [session_of_one, session_of_other];
+        let first_sessions = first.get_or_insert_with(|| sessions.clone());
+        let has_changed = *first_sessions != sessions;
         if is_shared || has_changed {
             let message = "the catalog database is behind a connection pooler in transaction or statement mode, which discards the \
                            session settings that make commits durable. Connect to the PostgreSQL servers directly";

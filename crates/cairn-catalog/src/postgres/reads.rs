@@ -69,24 +69,34 @@ pub(super) static GET_VERSIONS: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
+/// The columns of [`GET_VERSIONS`] that follow those of the version.
+const BUCKET_COLUMN: usize = 17;
+const INLINE_COLUMN: usize = 18;
+const FIRST_BLOB_COLUMN: usize = 19;
+
 /// Looks up versions in one statement, and returns a result for each request.
 pub(super) async fn get_versions(connection: &Connection, requests: &[GetVersion]) -> Result<Vec<Found>, Failure> {
-    let mut columns: (Vec<_>, Vec<_>, Vec<_>, Vec<_>) = Default::default();
+    let mut bucket_keys = Vec::new();
+    let mut current_keys = Vec::new();
+    let mut other_keys = Vec::new();
+    let mut content_flags = Vec::new();
     for GetVersion { bucket, key, version_id, with_content, .. } in requests {
         let bucket = *bucket;
         let name = key.as_bytes();
         // Most IDs hold their sequence number. Any other is found here only if its version is current.
         let sequence = version_id.and_then(|id| derived_sequence(bucket, name, id));
-        let other = sequence.map(|sequence| noncurrent_key(bucket, name, sequence).to_vec());
-        columns.extend([(bucket_key(bucket).to_vec(), current_key(bucket, name).to_vec(), other, *with_content)]);
+        bucket_keys.push(bucket_key(bucket).to_vec());
+        current_keys.push(current_key(bucket, name).to_vec());
+        other_keys.push(sequence.map(|sequence| noncurrent_key(bucket, name, sequence).to_vec()));
+        content_flags.push(*with_content);
     }
-    let rows = connection.fetch(&GET_VERSIONS, &[&columns.0, &columns.1, &columns.2, &columns.3]).await?;
+    let rows = connection.fetch(&GET_VERSIONS, &[&bucket_keys, &current_keys, &other_keys, &content_flags]).await?;
     Ok(requests.iter().zip(&rows).map(|(request, row)| found_version(request, row)).collect())
 }
 
 fn found_version(request: &GetVersion, row: &Row) -> Found {
     let name = request.key.as_bytes();
-    let settings = row.get::<_, Option<&[u8]>>(17).ok_or(CatalogError::NoSuchBucket)?;
+    let settings = row.get::<_, Option<&[u8]>>(BUCKET_COLUMN).ok_or(CatalogError::NoSuchBucket)?;
     let settings = cairn_types::records::BucketRecord::decode(&Bytes::copy_from_slice(settings))?;
     if row.get::<_, Option<&[u8]>>(0).is_none() {
         // A versioned bucket may have a delete marker for the key.
@@ -102,15 +112,15 @@ fn found_version(request: &GetVersion, row: &Row) -> Found {
         (_, false) => None,
         (Body::Empty, true) => Some(FoundContent::Inline(Bytes::new())),
         (Body::Inline(id), true) => {
-            let bytes: Option<&[u8]> = row.get(18);
+            let bytes: Option<&[u8]> = row.get(INLINE_COLUMN);
             let bytes = bytes.ok_or_else(|| CatalogError::Corrupt(format!("inline body {} is referenced but missing", id.0)))?;
             Some(FoundContent::Inline(Bytes::copy_from_slice(bytes)))
         }
         (Body::Manifest { id, part_count }, true) => Some(FoundContent::Manifest(*id, *part_count)),
         (Body::Extents(extents), true) => {
-            let Some(blob) = row.get::<_, Option<&[u8]>>(19) else { return Ok(None) };
+            let Some(blob) = row.get::<_, Option<&[u8]>>(FIRST_BLOB_COLUMN) else { return Ok(None) };
             let id = crate::state::tables::read_blob_key(blob)?;
-            let blobs = vec![(id, blob_record(row, 19)?)];
+            let blobs = vec![(id, blob_record(row, FIRST_BLOB_COLUMN)?)];
             Some(FoundContent::Extents(FoundExtents { extents: extents.clone(), blobs, inline: Vec::new() }))
         }
     };

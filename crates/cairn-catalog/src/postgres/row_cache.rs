@@ -117,20 +117,18 @@ impl RowCache {
         for ((table, key), value) in &self.points {
             let Some(value) = value else { continue };
             match *table {
-                tables::CURRENT | tables::NONCURRENT => match VersionRow::decode(value)? {
-                    VersionRow::Version(VersionRecord {
-                        details: VersionDetails { body: Body::Extents(extents), .. }, ..
-                    }) => {
-                        referenced_rows.extend(blobs_in(&extents));
+                tables::CURRENT | tables::NONCURRENT => {
+                    let VersionRow::Version(VersionRecord { details: VersionDetails { body, .. }, .. }) =
+                        VersionRow::decode(value)?
+                    else {
+                        continue;
+                    };
+                    match body {
+                        Body::Extents(extents) => referenced_rows.extend(blobs_in(&extents)),
+                        Body::Manifest { id, .. } => referenced_rows.extend([(tables::MANIFESTS, tables::owner_key(id))]),
+                        Body::Empty | Body::Inline(_) => {}
                     }
-                    VersionRow::Version(VersionRecord {
-                        details: VersionDetails { body: Body::Manifest { id, .. }, .. },
-                        ..
-                    }) => {
-                        referenced_rows.insert((tables::MANIFESTS, tables::owner_key(id)));
-                    }
-                    _ => {}
-                },
+                }
                 tables::NULL_VERSIONS => {
                     let (bucket, key) = tables::read_current_key(key)?;
                     let row = tables::noncurrent_key(bucket, key, tables::read_number(value)?);
@@ -174,20 +172,26 @@ impl RowCache {
         ranges.sort_by(|first, second| first.span.cmp(&second.span));
         ranges.dedup_by(|first, second| first.span == second.span);
         if points.iter().any(|(table, _)| *table == tables::BLOBS) {
-            for (span, fetched) in &self.ranges {
-                for (key, value) in &fetched.rows {
-                    match span.table {
-                        tables::INCOMPLETE => points.extend([blob_row(tables::read_incomplete_key(key)?.blob)]),
-                        tables::PENDING_DELETION => points.extend([blob_row(tables::read_pending_deletion_key(key)?.blob)]),
-                        tables::PARTS => points.extend(blobs_in(&PartRecord::decode(value)?.extents)),
-                        _ => {}
-                    }
-                }
-            }
+            self.add_blobs_of_ranges(&mut points)?;
             points.extend(self.referenced_rows()?);
             points.retain(|row| !self.points.contains_key(row));
         }
         Ok((points, ranges))
+    }
+
+    /// Adds the blobs that the rows of the cached ranges reference.
+    fn add_blobs_of_ranges(&self, points: &mut BTreeSet<(Table, Bytes)>) -> CatalogResult<()> {
+        for (span, fetched) in &self.ranges {
+            for (key, value) in &fetched.rows {
+                match span.table {
+                    tables::INCOMPLETE => points.extend([blob_row(tables::read_incomplete_key(key)?.blob)]),
+                    tables::PENDING_DELETION => points.extend([blob_row(tables::read_pending_deletion_key(key)?.blob)]),
+                    tables::PARTS => points.extend(blobs_in(&PartRecord::decode(value)?.extents)),
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The misses of a command, and the rows that it will probably need next.

@@ -54,17 +54,19 @@ pub(super) fn write(transaction: &mut Transaction<'_>, bucket: BucketId, change:
         subscribers::REPLICATION => value = subscribers::replication_changes(transaction, bucket, value.as_ref())?,
         _ => {}
     }
-    let mut row = (BUCKET_CONFIG, bucket_config_key(bucket, kind.number));
-    if let Some((_, table)) = FORMAT_1_TABLES.into_iter().find(|(number, _)| *number == kind.number) {
+    let mut table = BUCKET_CONFIG;
+    let mut key = bucket_config_key(bucket, kind.number);
+    if let Some((_, old_table)) = FORMAT_1_TABLES.into_iter().find(|(number, _)| *number == kind.number) {
         if upgrade::format(transaction)? == StoreFormat::V1 {
-            row = (table, bucket_key(bucket));
+            table = old_table;
+            key = bucket_key(bucket);
         } else {
-            transaction.delete(table, bucket_key(bucket));
+            transaction.delete(old_table, bucket_key(bucket));
         }
     }
     match value {
-        Some(value) => transaction.put(row.0, row.1, value),
-        None => transaction.delete(row.0, row.1),
+        Some(value) => transaction.put(table, key, value),
+        None => transaction.delete(table, key),
     }
     Ok(())
 }

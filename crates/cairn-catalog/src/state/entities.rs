@@ -139,8 +139,9 @@ pub(super) fn of_key(
         if !follows_links {
             break;
         }
-        let links = all.iter().flat_map(|entity| &entity.record.links);
-        next = links.map(|(_, id)| *id).filter(|id| all.iter().all(|entity| entity.id != *id)).collect();
+        let targets = all.iter().flat_map(|entity| &entity.record.links).map(|(_, id)| *id);
+        let is_found = |id: EntityId| all.iter().any(|entity| entity.id == id);
+        next = targets.filter(|id| !is_found(*id)).collect();
     }
     Ok(all)
 }
@@ -211,10 +212,12 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeEntity) -
         }
     };
     if let Some(new) = &new {
-        let exists = |(kind, id): &(EntityKind, EntityId)| {
-            *kind < new.kind && targets.iter().any(|target| (target.id, target.record.kind) == (*id, *kind))
+        let is_valid = |(kind, id): &(EntityKind, EntityId)| {
+            // A user links to groups and policies, and a group links to policies.
+            let may_link = *kind < new.kind;
+            may_link && targets.iter().any(|target| target.id == *id && target.record.kind == *kind)
         };
-        if !new.links.iter().all(exists) {
+        if !new.links.iter().all(is_valid) {
             return Err(CatalogError::PreconditionFailed);
         }
         check_name(transaction, tenant, id, new)?;

@@ -86,10 +86,9 @@ struct Parts<'a>(&'a [u8]);
 
 impl<'a> Parts<'a> {
     fn number(&mut self) -> Option<u64> {
-        self.0.split_first_chunk::<8>().map(|(number, rest)| {
-            self.0 = rest;
-            u64::from_be_bytes(*number)
-        })
+        let (number, rest) = self.0.split_first_chunk::<8>()?;
+        self.0 = rest;
+        Some(u64::from_be_bytes(*number))
     }
 
     fn escaped(&mut self) -> Option<Vec<u8>> {

@@ -259,13 +259,14 @@ pub(super) fn scan(
     request: &crate::ScanVersions,
 ) -> CatalogResult<crate::Page<(cairn_types::ObjectKey, VersionRow)>> {
     let scope = ListScope { bucket: request.bucket, prefix: request.prefix.clone(), delimiter: None, limit: 0 };
-    let rows: Keyed<'_, _> = match request.after.as_ref().filter(|(key, _)| key.as_str() >= scope.prefix.as_str()) {
-        None => both_tables(reader, &scope, scope.prefix.as_bytes()),
-        Some((key, _)) if !key.as_str().starts_with(&scope.prefix) => Box::new(std::iter::empty()),
-        Some((key, sequence)) => {
+    let rows: Keyed<'_, _> = match &request.after {
+        Some((key, sequence)) if key.as_str().starts_with(&scope.prefix) => {
             let older = older_rows(reader, scope.bucket, key.as_bytes(), *sequence)?;
             Box::new(older.chain(both_tables(reader, &scope, &next_key(key.as_bytes()))))
         }
+        // The position is beyond all keys with the prefix.
+        Some((key, _)) if key.as_str() > scope.prefix.as_str() => Box::new(std::iter::empty()),
+        _ => both_tables(reader, &scope, scope.prefix.as_bytes()),
     };
     let rows = rows.map(|row| row.map(|(key, found)| (Bytes::from(key), found.row)));
     super::imports::page(Box::new(rows), request.limit.min(limit_max), object_key)

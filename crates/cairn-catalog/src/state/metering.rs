@@ -103,11 +103,13 @@ fn add_size(hours: &mut MeterRecord, day: &mut MeterRecord, sample: &SizeSample,
     let hour = Hour::of(sample.time);
     let Some(previous) = replaced_size(hours, sample, now) else { return };
     hours.sample = Some(*sample);
-    let remaining = Hour::MILLISECONDS - (sample.time.0 - hour.start().0);
-    let until_the_end = |bytes: u64| (u128::from(bytes) * u128::from(remaining) / u128::from(Hour::MILLISECONDS)) as u64;
+    let remaining_ms = Hour::MILLISECONDS - (sample.time.0 - hour.start().0);
+    // The byte-hours that this size accrues in the rest of the hour.
+    let until_the_end = |bytes: u64| (u128::from(bytes) * u128::from(remaining_ms) / u128::from(Hour::MILLISECONDS)) as u64;
     let bytes = |sample: SizeSample| sample.bytes.0.into_iter().chain([sample.other.trash, sample.other.metadata]);
     let totals = byte_hours(hours.period(hour.of_day())).zip(byte_hours(day.period(0)));
-    for ((of_hour, of_day), (old, new)) in totals.zip(bytes(previous).zip(bytes(*sample))) {
+    let sizes = bytes(previous).zip(bytes(*sample));
+    for ((of_hour, of_day), (old, new)) in totals.zip(sizes) {
         let before = *of_hour;
         *of_hour = before.saturating_sub(until_the_end(old)).saturating_add(until_the_end(new));
         *of_day = of_day.saturating_sub(before).saturating_add(*of_hour);
@@ -145,16 +147,20 @@ fn byte_hours(meter: &mut Meter) -> impl Iterator<Item = &mut u64> {
 pub(super) fn prune(transaction: &mut Transaction<'_>) -> CatalogResult<bool> {
     let now = transaction.now();
     let today = Hour::of(now.wall.min(WallTime(now.catalog.0))).day();
-    let sections = [(Resolution::Hours as u8, Resolution::Hours), (Resolution::Days as u8, Resolution::Days)];
+    let sections =
+        [(Resolution::Hours as u8, Resolution::Hours), (Resolution::Days as u8, Resolution::Days), (WRITERS, Resolution::Days)];
     let mut old = Vec::new();
-    for (section, resolution) in sections.into_iter().chain([(WRITERS, Resolution::Days)]) {
+    for (section, resolution) in sections {
         let end = day_key(section, today.saturating_sub(resolution.days_kept())).bytes();
         let rows = queue_with_prefix(transaction, METERS, &[section]);
-        old.extend(rows.take_while(|row| row.as_ref().map_or(true, |(key, _)| *key < end)).take(PRUNED_MAX - old.len()));
+        // An error passes, so that the loop below returns it.
+        let expired = rows.take_while(|row| !matches!(row, Ok((key, _)) if *key >= end));
+        old.extend(expired.take(PRUNED_MAX - old.len()));
     }
     let has_more = old.len() == PRUNED_MAX;
     for row in old {
-        transaction.delete(METERS, row?.0);
+        let (key, _) = row?;
+        transaction.delete(METERS, key);
     }
     Ok(has_more)
 }
@@ -177,8 +183,12 @@ pub(super) fn list(
 ) -> CatalogResult<Page<(MeterKey, MeterRecord)>> {
     let (prefix, after) = range_of(request);
     page(reader, METERS, &prefix, after.as_deref(), request.limit.min(limit_max), |key, value| {
-        let (tenant, bucket) = key.get(5..).and_then(|ids| ids.split_at_checked(8)).unwrap_or_default();
-        Ok(Some(((TenantId(read_number(tenant)?), BucketId(read_number(bucket)?)), MeterRecord::decode(&value)?)))
+        // The IDs follow the section and the day, which have 1 and 4 bytes.
+        let ids = key.get(5..).unwrap_or_default();
+        let (tenant, bucket) = ids.split_at_checked(8).unwrap_or_default();
+        let tenant = TenantId(read_number(tenant)?);
+        let bucket = BucketId(read_number(bucket)?);
+        Ok(Some(((tenant, bucket), MeterRecord::decode(&value)?)))
     })
 }
 

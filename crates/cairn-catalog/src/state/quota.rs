@@ -66,9 +66,9 @@ impl QuotaCheck {
         let has_new_object = versions(after) > versions(before) && after.objects > before.objects;
         let has_more_bytes = after.total_bytes() > before.total_bytes();
         let exceeds = |count: u64, most: Option<u64>| most.is_some_and(|most| count > most);
-        if (has_new_object && exceeds(after.objects, self.quota.objects))
-            || (has_more_bytes && exceeds(after.total_bytes(), self.quota.bytes))
-        {
+        let exceeds_objects = has_new_object && exceeds(after.objects, self.quota.objects);
+        let exceeds_bytes = has_more_bytes && exceeds(after.total_bytes(), self.quota.bytes);
+        if exceeds_objects || exceeds_bytes {
             return Err(CatalogError::QuotaExceeded);
         }
         Ok(())

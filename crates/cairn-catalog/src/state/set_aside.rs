@@ -46,10 +46,14 @@ pub(super) fn contains(reader: &impl StateReader, queue: u64, key: &[u8], sequen
 
 /// See [`crate::QueuePage::held`].
 pub(super) fn held(reader: &(impl StateReader + ?Sized), queue: u64, changes: &[Change]) -> CatalogResult<BTreeSet<u64>> {
-    let held = all(changes.iter().map(|Change { sequence, record }| {
-        Ok(rejection(reader, queue, &record.key)?.filter(|rejection| rejection.first < *sequence).map(|_| *sequence))
-    }))?;
-    Ok(held.into_iter().flatten().collect())
+    let rejections = all(changes.iter().map(|change| rejection(reader, queue, &change.record.key)))?;
+    let mut held = BTreeSet::new();
+    for (change, rejection) in changes.iter().zip(rejections) {
+        if rejection.is_some_and(|rejection| rejection.first < change.sequence) {
+            held.insert(change.sequence);
+        }
+    }
+    Ok(held)
 }
 
 /// See [`crate::Catalog::set_aside`].

@@ -161,12 +161,10 @@ impl Iterator for Merged<'_> {
             if let Some(Err(_)) = self.below.peek() {
                 return self.below.next();
             }
-            let below = self.below.peek().and_then(|row| row.as_ref().ok()).map(|(key, _)| key);
-            let smallest = [self.own.peek().map(|(key, _)| key), self.pending.peek().map(|(key, _)| key), below]
-                .into_iter()
-                .flatten()
-                .min()?
-                .clone();
+            let own_key = self.own.peek().map(|(key, _)| key);
+            let pending_key = self.pending.peek().map(|(key, _)| key);
+            let below_key = self.below.peek().and_then(|row| row.as_ref().ok()).map(|(key, _)| key);
+            let smallest = [own_key, pending_key, below_key].into_iter().flatten().min()?.clone();
             let own = self.own.next_if(|(key, _)| *key == smallest);
             let pending = self.pending.next_if(|(key, _)| *key == smallest);
             let below = self.below.next_if(|row| row.as_ref().is_ok_and(|(key, _)| *key == smallest));

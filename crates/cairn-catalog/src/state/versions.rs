@@ -586,8 +586,10 @@ pub(super) fn set_lock(
     let now = transaction.now();
     version.set_lock(lock, now);
     let Some(ObjectLock { retention, legal_hold }) = lock else { return Ok(()) };
-    let held = (legal_hold == LegalHold::On).then_some(CatalogTime(u64::MAX));
-    for until in held.into_iter().chain(retention.map(|retention| retention.deadline(version.written(), now))) {
+    // A legal hold counts as the end of time.
+    let hold_until = if legal_hold == LegalHold::On { Some(CatalogTime(u64::MAX)) } else { None };
+    let retain_until = retention.map(|retention| retention.deadline(version.written(), now));
+    for until in [hold_until, retain_until].into_iter().flatten() {
         let key = retained_key(bucket, until);
         // Only the latest day counts. Its row sorts first, and PostgreSQL can fetch that before it knows the time.
         let latest = rows_with_prefix(transaction, RETAINED, &bucket_key(bucket)).next().transpose()?;

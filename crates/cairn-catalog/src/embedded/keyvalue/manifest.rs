@@ -47,7 +47,10 @@ impl Entry {
 pub(super) fn check(directory: &Path) -> Result<(), KeyValueError> {
     // L15: the library would delete every file whose name starts with `v`, as an old manifest.
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
-        if entry.file_name().to_string_lossy().strip_prefix('v').is_some_and(|rest| rest.parse::<u64>().is_err()) {
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        let Some(version) = name.strip_prefix('v') else { continue };
+        if version.parse::<u64>().is_err() {
             return Err(KeyValueError::corrupt(&entry.path(), "Cairn did not write this file; move it away"));
         }
     }

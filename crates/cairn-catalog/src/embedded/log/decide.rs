@@ -117,7 +117,8 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
     };
     // L8: without any batch, no process has seen all three zones initialized. The third may still be initializing.
     let formed = |found: &Found| found.is_in_state(ZoneState::Formed);
-    if voters.iter().all(|(_, member)| member.last.index == 0) && !found.iter().all(formed) && holds(Rule::L8) {
+    let has_batches = voters.iter().any(|(_, member)| member.last.index != 0);
+    if !has_batches && !found.iter().all(formed) && holds(Rule::L8) {
         let reason = "The store's initialization was interrupted. Start once with all three zones available.".to_owned();
         return refuse(reason, names, &found);
     }

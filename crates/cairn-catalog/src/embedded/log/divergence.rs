@@ -79,39 +79,44 @@ pub(super) enum Resolution {
 /// The zones that have a log, least recent first.
 pub(super) struct Logs<'found>(Vec<Log<'found>>);
 
-type Log<'found> = (ZoneIndex, &'found Member);
+#[derive(Clone, Copy)]
+struct Log<'found> {
+    zone: ZoneIndex,
+    member: &'found Member,
+}
 
 impl<'found> Logs<'found> {
     pub(super) fn of(found: &'found [Found; ZONE_COUNT]) -> Self {
-        let member = |zone: ZoneIndex| Some((zone, found[zone.get()].member()?));
+        let member = |zone: ZoneIndex| Some(Log { zone, member: found[zone.get()].member()? });
         let mut logs: Vec<Log<'found>> = ZoneIndex::ALL.into_iter().rev().filter_map(member).collect();
-        logs.sort_by_key(|(_, member)| rank(member.last));
+        logs.sort_by_key(|log| rank(log.member.last));
         Self(logs)
     }
 
     /// The last batch of this log that is known to be committed. A batch is committed if two zones hold it and neither has
     /// promised a later epoch, because every later quorum includes one of them (L2).
-    fn committed(&self, (zone, member): Log<'_>) -> Position {
+    fn committed(&self, Log { zone, member }: Log<'_>) -> Position {
         let confirms =
             |other: &Member| other.identity.promise == member.last.epoch && other.outline.includes(member.last) == Includes::Yes;
-        let is_confirmed = confirms(member) && self.0.iter().any(|(other_zone, other)| *other_zone != zone && confirms(other));
+        let is_confirmed = confirms(member) && self.0.iter().any(|other| other.zone != zone && confirms(other.member));
         if is_confirmed { member.last } else { member.outline.committed() }
     }
 
     /// Whether L3 would discard a committed batch of one log in favour of the other. That never happens within one history.
     fn diverge(&self, one: Log<'_>, other: Log<'_>) -> bool {
-        let discards = |(_, newer): Log<'_>, (zone, older): Log<'_>| {
-            let committed = newer.outline.includes(self.committed((zone, older)));
-            let mark = newer.marks[zone.get()];
-            rank(newer.last) >= rank(older.last) && with_mark(committed, older, mark, newer.is_in_place) == Includes::No
+        let discards = |newer: Log<'_>, older: Log<'_>| {
+            let committed = newer.member.outline.includes(self.committed(older));
+            let mark = newer.member.marks[older.zone.get()];
+            let wins = rank(newer.member.last) >= rank(older.member.last);
+            wins && with_mark(committed, older.member, mark, newer.member.is_in_place) == Includes::No
         };
         discards(one, other) || discards(other, one)
     }
 
     /// Whether two zones cannot form a quorum.
     fn conflict(&self, one: Log<'_>, other: Log<'_>) -> bool {
-        let rejects = |(_, witness): Log<'_>, (zone, member): Log<'_>| {
-            missing_data(zone, &member.identity, Some(member), witness).is_some()
+        let rejects = |witness: Log<'_>, log: Log<'_>| {
+            missing_data(log.zone, &log.member.identity, Some(log.member), witness.member).is_some()
         };
         self.diverge(one, other) || rejects(one, other) || rejects(other, one)
     }
@@ -129,7 +134,7 @@ impl<'found> Logs<'found> {
         if !holds(Rule::L12) || !self.pairs().any(|(older, newer)| self.conflict(older, newer)) {
             return Resolution::OneHistory;
         }
-        match self.0.iter().find_map(|log| Some((log.0, self.verdict(*log)?))) {
+        match self.0.iter().find_map(|log| Some((log.zone, self.verdict(*log)?))) {
             Some((_, Keep::Nothing)) => Resolution::OneHistory,
             Some((zone, keep)) => Resolution::Loser(zone, keep),
             None => Resolution::Ambiguous,
@@ -138,17 +143,17 @@ impl<'found> Logs<'found> {
 
     /// What to keep of this zone, if the other two certainly have the right history.
     fn verdict(&self, log: Log<'_>) -> Option<Keep> {
-        let (zone, member) = log;
-        let (older, newer) = self.pairs().find(|(older, newer)| older.0 != zone && newer.0 != zone)?;
+        let Log { zone, member } = log;
+        let (older, newer) = self.pairs().find(|(older, newer)| older.zone != zone && newer.zone != zone)?;
         if self.conflict(older, newer) {
             return None;
         }
-        let outline = &newer.1.outline;
+        let outline = &newer.member.outline;
         let evidence = Evidence {
             committed: if self.have_diverged() { Includes::No } else { outline.includes(self.committed(log)) },
             changed: outline.includes(member.outline.changed()),
             is_in_place: member.is_in_place,
-            quorum_is_in_place: newer.1.is_in_place,
+            quorum_is_in_place: newer.member.is_in_place,
         };
         evidence.verdict()
     }
@@ -162,14 +167,14 @@ impl<'found> Logs<'found> {
             groups = vec![self.0.iter().rev().copied().collect()];
         }
         for log in &self.0 {
-            if !groups.iter().flatten().any(|(zone, _)| *zone == log.0) {
+            if !groups.iter().flatten().any(|grouped| grouped.zone == log.zone) {
                 groups.push(vec![*log]);
             }
         }
         let history = |group: Vec<Log<'_>>| History {
-            zones: group.iter().map(|(_, member)| member.identity.zone.clone()).collect(),
-            last: group[0].1.last,
-            last_change: group.iter().find_map(|(_, member)| member.outline.last_change()).cloned(),
+            zones: group.iter().map(|log| log.member.identity.zone.clone()).collect(),
+            last: group[0].member.last,
+            last_change: group.iter().find_map(|log| log.member.outline.last_change()).cloned(),
         };
         groups.into_iter().map(history).collect()
     }

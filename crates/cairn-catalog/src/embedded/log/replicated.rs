@@ -94,9 +94,9 @@ impl<M: Machine> Replicated<M> {
             let decided = Box::pin(Decided::find(&environment, &locations, &settings, excluded, locks)).await?;
             locks = decided.ready.each_ref().map(|ready| ready.as_ref().map(|(directory, _)| directory.lock().clone()));
             let source = decided.source;
-            let others = decided.ready.iter().flatten().count() - 1;
+            let other_voters = decided.ready.iter().flatten().count() - 1;
             let replicated = Self::spawn(&environment, locations, &settings, &engine, machine.clone(), decided);
-            match replicated.establish(source, others >= 2, settings.supervisor.probe_timeout).await {
+            match replicated.establish(source, other_voters >= 2, settings.supervisor.probe_timeout).await {
                 Established::Yes => return Ok(replicated),
                 Established::No => {
                     return Err(StartError::Failed("no two zones agreed on the log within 60 s".to_owned()));
@@ -220,8 +220,8 @@ impl<M: Machine> Replicated<M> {
         let _ = self.events.send(Event::Abandon);
         for zone in ZoneIndex::ALL {
             let limit = if zone == without { Duration::from_millis(200) } else { STOP_TIMEOUT };
-            let mut status = self.zones[zone.get()].clone();
-            if tokio::time::timeout(limit, async { while status.changed().await.is_ok() {} }).await.is_err() {
+            let status = self.zones[zone.get()].clone();
+            if tokio::time::timeout(limit, supervisor_stopped(status)).await.is_err() {
                 locks[zone.get()] = None;
             }
         }
@@ -361,10 +361,14 @@ impl<M: Machine> Replicated<M> {
         }
         // Each supervisor checkpoints its zone. The timeout skips a zone whose disk hangs.
         for zone in &self.zones {
-            let mut zone = zone.clone();
-            let _ = tokio::time::timeout(STOP_TIMEOUT, async { while zone.changed().await.is_ok() {} }).await;
+            let _ = tokio::time::timeout(STOP_TIMEOUT, supervisor_stopped(zone.clone())).await;
         }
     }
+}
+
+/// Returns when a zone's supervisor has stopped, which closes the channel of its status.
+async fn supervisor_stopped(mut status: watch::Receiver<ZoneStatus>) {
+    while status.changed().await.is_ok() {}
 }
 
 /// What startup found and prepared.

@@ -204,7 +204,8 @@ impl<M: Machine> Sequencer<M> {
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             self.take_waiting_events();
-            if self.abandoned || (self.in_flight.is_none() && self.waiting.is_empty() && self.stopping.is_some()) {
+            let is_drained = self.in_flight.is_none() && self.waiting.is_empty();
+            if self.abandoned || (is_drained && self.stopping.is_some()) {
                 break;
             }
             if let Some(work) = self.next_work() {
@@ -398,11 +399,16 @@ impl<M: Machine> Sequencer<M> {
     fn read_elsewhere(&mut self, state: &Arc<dyn KeyValue>) {
         self.unreadable_at = Some(Instant::now());
         let Primary::Ready(zone) = self.primary else { return };
-        let is_primary = |link: &Link| Arc::ptr_eq(&link.state, state);
-        let better = |other: &ZoneIndex| *other != zone && self.links[other.get()].as_ref().is_some_and(|link| link.votes);
-        if self.links[zone.get()].as_ref().is_some_and(is_primary) && ZoneIndex::ALL.iter().any(better) {
+        let serves_reads = self.links[zone.get()].as_ref().is_some_and(|link| Arc::ptr_eq(&link.state, state));
+        if serves_reads && self.other_voters(zone).next().is_some() {
             self.fail_over(zone);
         }
+    }
+
+    /// The links of the voting zones other than `zone`.
+    fn other_voters(&self, zone: ZoneIndex) -> impl Iterator<Item = &Link> {
+        let others = ZoneIndex::ALL.into_iter().filter(move |other| *other != zone);
+        others.filter_map(move |other| self.links[other.get()].as_ref()).filter(|link| link.votes)
     }
 
     fn handle_report(&mut self, zone: ZoneIndex, number: u64, report: LogReport) {
@@ -756,19 +762,20 @@ impl<M: Machine> Sequencer<M> {
         let is_late = |link: &Link| link.waiting_since.is_some_and(|since| now.duration_since(since) >= failover_after);
         if let Primary::TakingOver(zone, _, since) = &mut self.primary
             && let Some(link) = self.links[zone.get()].as_mut()
-            && std::mem::replace(&mut link.seen_progress, link.applier.progress()) != link.applier.progress()
         {
-            // It has a large backlog but is making progress.
-            *since = now;
+            let progress_before = link.seen_progress;
+            link.seen_progress = link.applier.progress();
+            if link.applier.progress() != progress_before {
+                // It has a large backlog but is making progress.
+                *since = now;
+            }
         }
         let (zone, slow) = match self.primary {
             Primary::None => return,
             Primary::TakingOver(zone, _, since) => (zone, now.duration_since(since) >= failover_after),
             Primary::Ready(zone) => (zone, self.links[zone.get()].as_ref().is_some_and(is_late)),
         };
-        let better =
-            |other: ZoneIndex| other != zone && self.links[other.get()].as_ref().is_some_and(|link| link.votes && !is_late(link));
-        if slow && ZoneIndex::ALL.into_iter().any(better) {
+        if slow && self.other_voters(zone).any(|link| !is_late(link)) {
             self.fail_over(zone);
         }
     }

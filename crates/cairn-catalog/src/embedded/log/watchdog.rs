@@ -184,7 +184,8 @@ impl<Sequencer> Slot<Sequencer> {
     fn take_hung(&self, after: Duration) -> Option<Sequencer> {
         let (ticket, mut call) = {
             let inner = self.inner.lock();
-            (inner.ticket, inner.waiting.as_ref()?.1)
+            let (_, call) = inner.waiting.as_ref()?;
+            (inner.ticket, *call)
         };
         if call.cpu.is_busy(call.began.elapsed(), after) {
             call.worked = Instant::now();
@@ -193,7 +194,8 @@ impl<Sequencer> Slot<Sequencer> {
         if inner.ticket != ticket {
             return None;
         }
-        inner.waiting.as_mut()?.1 = call;
+        let (_, watched) = inner.waiting.as_mut()?;
+        *watched = call;
         if call.worked.elapsed() < after {
             return None;
         }

@@ -619,15 +619,7 @@ async fn read_batches(files: &VecDeque<LogFile>, from: u64, bytes_max: u64) -> R
                 return Ok(batches);
             }
             let offset = u64::from(*start) * FRAME_ALIGNMENT;
-            let header = file.file.read_at(offset, FRAME_HEADER_LENGTH).await?;
-            let batch = match FrameHeader::decode(&header, file.header.nonce) {
-                Some(header) if header.generation == file.header.generation => {
-                    let encoded = file.file.read_at(offset + FRAME_HEADER_LENGTH as u64, header.batch_length as usize).await?;
-                    Batch::decode(&encoded).map_err(|error| error.to_string())
-                }
-                _ => Err("the frame's header cannot be read".to_owned()),
-            };
-            let batch = batch.map_err(|what| corruption(&file.name, offset, &what))?;
+            let batch = read_frame(file, offset).await?;
             if batch.position.index != first + number as u64 {
                 return Err(corruption(&file.name, offset, "the frame holds the wrong batch").into());
             }
@@ -636,6 +628,17 @@ async fn read_batches(files: &VecDeque<LogFile>, from: u64, bytes_max: u64) -> R
         }
     }
     Ok(batches)
+}
+
+/// Reads and verifies the batch in the frame at `offset`.
+async fn read_frame(file: &LogFile, offset: u64) -> Result<Batch, OpenError> {
+    let header = file.file.read_at(offset, FRAME_HEADER_LENGTH).await?;
+    let header = FrameHeader::decode(&header, file.header.nonce).filter(|header| header.generation == file.header.generation);
+    let Some(header) = header else {
+        return Err(corruption(&file.name, offset, "the frame's header cannot be read").into());
+    };
+    let encoded = file.file.read_at(offset + FRAME_HEADER_LENGTH as u64, header.batch_length as usize).await?;
+    Batch::decode(&encoded).map_err(|error| corruption(&file.name, offset, &error.to_string()).into())
 }
 
 fn corruption(file: &str, offset: u64, what: &str) -> Corruption {

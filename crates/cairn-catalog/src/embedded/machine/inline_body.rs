@@ -20,11 +20,15 @@ use crate::{CatalogError, CatalogResult, InlineBody};
 /// The keys of the inline bodies that the versions and parts reference.
 pub(super) fn referenced_keys(snapshot: &dyn Snapshot) -> Keys<'_> {
     let tables = [CURRENT, NONCURRENT, PARTS].map(|table| (table, snapshot.range(table, Unbounded, Unbounded)));
-    let rows = tables.into_iter().flat_map(|(table, rows)| rows.map(move |row| keys_in(table, &row?.1)));
-    Box::new(rows.flat_map(|keys| match keys {
+    Box::new(tables.into_iter().flat_map(|(table, rows)| rows.flat_map(move |row| keys_or_error(table, row))))
+}
+
+/// The keys that one row references, or the error of reading or decoding it.
+fn keys_or_error(table: Table, row: Result<(Bytes, Bytes), KeyValueError>) -> Vec<Result<Bytes, KeyValueError>> {
+    match row.and_then(|(_, value)| keys_in(table, &value)) {
         Ok(keys) => keys.into_iter().map(Ok).collect(),
         Err(error) => vec![Err(error)],
-    }))
+    }
 }
 
 fn keys_in(table: Table, value: &Bytes) -> Result<Vec<Bytes>, KeyValueError> {

@@ -29,10 +29,16 @@ const STATE: &str = "SELECT (extract(epoch FROM pg_postmaster_start_time()) * 10
     SELECT pg_is_in_recovery(); \
     SELECT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event = 'RecoveryRetrieveRetryInterval'); \
     SELECT pg_last_wal_receive_lsn() - '0/0'";
+/// The rows that [`STATE`] returns.
+const PROCESS_ROW: usize = 0;
+const RECOVERY_ROW: usize = 1;
+const WAITING_ROW: usize = 2;
+const RECEIVED_ROW: usize = 3;
 const REPLAYED: &str = "SELECT pg_last_wal_replay_lsn() - '0/0'";
 const FLUSHED: &str = "SELECT pg_current_wal_flush_lsn() - '0/0'";
 /// The role `pg_monitor` may call the first function, and a role for `pg_rewind` the second one.
-const WAL_FILES: [&str; 2] = ["pg_ls_waldir()", "pg_ls_dir('pg_wal', false, false) AS name"];
+const LS_WALDIR: &str = "pg_ls_waldir()";
+const LS_DIR: &str = "pg_ls_dir('pg_wal', false, false) AS name";
 
 /// How to log in to one server.
 #[derive(Clone)]
@@ -120,9 +126,9 @@ impl ReportSession {
     /// Reads the fields in the order that [`WalReport`] requires.
     pub async fn report<Name>(&self, server: Name) -> Result<WalReport<Name>, String> {
         let state = self.rows(STATE).await?;
-        let is_primary = field(&state, 1, 0)? == "f";
-        let lacks_ls_waldir = field(&state, 0, 1)? == "f";
-        let wal_files = if lacks_ls_waldir { WAL_FILES[1] } else { WAL_FILES[0] };
+        let is_primary = field(&state, RECOVERY_ROW, 0)? == "f";
+        let lacks_ls_waldir = field(&state, PROCESS_ROW, 1)? == "f";
+        let wal_files = if lacks_ls_waldir { LS_DIR } else { LS_WALDIR };
         let histories = format!("SELECT max(name COLLATE \"C\") FROM {wal_files} WHERE name ~ '^[0-9A-F]{{8}}[.]history$'");
         // The server runs pipelined queries in the order in which they were sent.
         let (replayed, identity, newest) = futures::try_join!(
@@ -133,12 +139,12 @@ impl ReportSession {
         let newest = field(&newest, 0, 0).map_or("1", |name| name.trim_end_matches(".history"));
         Ok(WalReport {
             server,
-            incarnation: number(field(&state, 0, 0)?)?,
+            incarnation: number(field(&state, PROCESS_ROW, 0)?)?,
             // `pg_control_system()` shows the same bits as a signed number.
             system: number::<u64>(field(&identity, 0, 0)?)?.cast_signed(),
             is_primary,
-            is_waiting_for_wal: field(&state, 2, 0)? == "t",
-            received: match field(&state, 3, 0) {
+            is_waiting_for_wal: field(&state, WAITING_ROW, 0)? == "t",
+            received: match field(&state, RECEIVED_ROW, 0) {
                 Ok(received) if !is_primary => Some(number(received)?),
                 _ => None,
             },

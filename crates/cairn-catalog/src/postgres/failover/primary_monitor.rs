@@ -112,6 +112,13 @@ struct Observation {
     denied: Option<Instant>,
 }
 
+impl Observation {
+    /// Whether the endpoint has recently responded as this primary, and has reported nothing else since.
+    fn is_current(&self) -> bool {
+        self.denied.is_none() && self.responded.elapsed() < LEASE_DURATION
+    }
+}
+
 /// The server that this gateway last used.
 struct Seen {
     primary: Arc<Primary>,
@@ -380,12 +387,16 @@ impl PrimaryMonitor {
             }) {
                 LeaseDecision::Refuse => result = Err(Failure::Unreachable(if is_held { HELD } else { REPLACED }.to_owned())),
                 LeaseDecision::Readmit => result = Ok(false),
-                LeaseDecision::Grant if last.as_ref().is_none_or(|last| last.is_revoked || last.sent <= beat.sent) => {
-                    self.lapses.add(last.as_ref().is_some_and(|last| !last.has_lease()).into());
+                LeaseDecision::Grant => {
+                    let has_newer_beat = last.as_ref().is_some_and(|last| !last.is_revoked && last.sent > beat.sent);
+                    if has_newer_beat {
+                        return false;
+                    }
+                    let has_lapsed = last.as_ref().is_some_and(|last| !last.has_lease());
+                    self.lapses.add(has_lapsed.into());
                     *last = Some(beat.clone());
                     return true;
                 }
-                LeaseDecision::Grant => {}
             }
             false
         });
@@ -501,11 +512,11 @@ impl PrimaryMonitor {
         poll_until(|| {
             let probes = self.probes.lock();
             let own = probes.get(endpoint).map(|probe| probe.instance);
-            let mut primaries = probes
-                .values()
-                .filter(|probe| probe.denied.is_none() && probe.responded.elapsed() < LEASE_DURATION)
-                .map(|probe| probe.instance);
-            primaries.any(|other| own.is_none_or(|own| own.system == other.system && own.timeline < other.timeline))
+            let mut primaries = probes.values().filter(|probe| probe.is_current()).map(|probe| probe.instance);
+            match own {
+                Some(own) => primaries.any(|other| own.system == other.system && own.timeline < other.timeline),
+                None => primaries.next().is_some(),
+            }
         })
         .await;
     }
@@ -555,15 +566,15 @@ impl PrimaryMonitor {
     pub(super) fn is_replaced(&self, primary: &Primary) -> bool {
         let Primary { endpoint, instance } = primary;
         self.probes.lock().iter().any(|(at, probe)| {
-            let is_rival = || {
-                probe.instance.timeline == instance.timeline
-                    && probe.instance.started_us != instance.started_us
-                    && at != endpoint
-                    && probe.denied.is_none()
-                    && probe.responded.elapsed() < LEASE_DURATION
-            };
-            probe.instance.system == instance.system
-                && (probe.instance.timeline > instance.timeline || (self.witness.is_none() && is_rival()))
+            let other = probe.instance;
+            if other.system != instance.system {
+                return false;
+            }
+            if other.timeline != instance.timeline {
+                return other.timeline > instance.timeline;
+            }
+            let is_another_server = other.started_us != instance.started_us && at != endpoint;
+            self.witness.is_none() && is_another_server && probe.is_current()
         })
     }
 
@@ -575,9 +586,8 @@ impl PrimaryMonitor {
             let ServerInstance { system, timeline, started_us } = primary.instance;
             let before = seen.primary.instance;
             // A server that restarted at the same endpoint is the same server.
-            system == before.system
-                && timeline == before.timeline
-                && (started_us == before.started_us || primary.endpoint == seen.primary.endpoint)
+            let is_same_server = started_us == before.started_us || primary.endpoint == seen.primary.endpoint;
+            system == before.system && timeline == before.timeline && is_same_server
         };
         let writes_from = match &*seen {
             Some(before) if is_known(before) => before.writes_from,

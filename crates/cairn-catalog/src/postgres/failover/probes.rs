@@ -32,7 +32,10 @@ pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: PostgresS
     for host in &hosts {
         monitor.servers.lock().add(endpoint_of(host), Instant::now());
     }
-    let hosts: Vec<_> = hosts.into_iter().map(|host| Arc::new((Mutex::new(vec![endpoint_of(&host)]), host))).collect();
+    let hosts: Vec<_> = hosts
+        .into_iter()
+        .map(|host| Arc::new(Host { known_endpoints: Mutex::new(vec![endpoint_of(&host)]), config: host }))
+        .collect();
     Registration::watcher("catalog-probes", move |context| {
         let probe = |host| probe_host(Children::new(context.clone()), monitor.clone(), settings.clone(), host);
         let probes = join_all(hosts.iter().cloned().map(probe));
@@ -43,12 +46,16 @@ pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: PostgresS
     })
 }
 
-/// The addresses that the monitor knows for a host, which outlive a panic, and the host.
-type Host = Arc<(Mutex<Vec<Endpoint>>, Config)>;
+/// A host of the connection string.
+struct Host {
+    /// The addresses that the monitor knows for it. They outlive a panic.
+    known_endpoints: Mutex<Vec<Endpoint>>,
+    config: Config,
+}
 
 /// Each address has its own task, because any of them may hang.
-async fn probe_host(mut probes: Children<Endpoint>, monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, host: Host) {
-    let (known_endpoints, config) = &*host;
+async fn probe_host(mut probes: Children<Endpoint>, monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, host: Arc<Host>) {
+    let Host { known_endpoints, config } = &*host;
     loop {
         // If resolution fails, the previous addresses stay.
         if let Ok(targets) = resolve_targets(&settings, config).await {
@@ -185,7 +192,10 @@ pub(in crate::postgres) async fn confirm_read(monitor: &PrimaryMonitor, standbys
 pub(super) async fn are_unchanged(standbys: &Standbys<Link>) -> bool {
     let state = |status: StandbyStatus| (status.instance, status.received, status.is_promoted);
     let checks = standbys.all.iter().map(|before| async move {
-        readable_status(&before.link).await.filter(|now| state(*now) == state(before.status)).ok_or(())
+        match readable_status(&before.link).await {
+            Some(now) if state(now) == state(before.status) => Ok(()),
+            _ => Err(()),
+        }
     });
     try_join_all(checks).await.is_ok()
 }

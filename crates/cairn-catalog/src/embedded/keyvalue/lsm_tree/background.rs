@@ -84,12 +84,11 @@ impl StoreInner {
                 self.record_corruption(error);
             }
             self.check_free_space(failure.as_ref());
-            let earlier = std::mem::replace(&mut self.background.lock().failure, failure.as_ref().map(Failure::from));
-            self.changed.notify_all();
+            let has_failed_before = self.publish_failure(failure.as_ref());
             if let Some(error) = failure {
                 // A store on a read-only disk stays open, and fails every second (L14).
                 let is_read_only = matches!(&error, KeyValueError::Io { source, .. } if cairn_disk::forbids_writes(source));
-                if earlier.is_none() || !is_read_only {
+                if !has_failed_before || !is_read_only {
                     tracing::error!(directory = %self.directory.display(), %error, "the key-value store cannot flush or compact");
                 }
                 self.wait_to_retry(pause);
@@ -100,6 +99,14 @@ impl StoreInner {
                 pause = BACKOFF.min;
             }
         }
+    }
+
+    /// Tells the writers that wait whether this round has failed. Returns whether the previous round had.
+    fn publish_failure(&self, error: Option<&KeyValueError>) -> bool {
+        let failure = error.map(Failure::from);
+        let earlier = std::mem::replace(&mut self.background.lock().failure, failure);
+        self.changed.notify_all();
+        earlier.is_some()
     }
 
     /// Waits until the store is closed, work is requested, or the store is idle. Clears the request.

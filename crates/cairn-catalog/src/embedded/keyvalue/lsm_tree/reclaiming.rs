@@ -62,8 +62,10 @@ impl StoreInner {
     fn is_worth_reclaiming(&self, file_totals: FileTotals) -> Result<bool, KeyValueError> {
         let FileTotals { row_bytes, values, value_bytes, dead_bytes } = file_totals;
         let deletions = self.row_counts()?.tombstones_above + self.writer.lock().deletions as u64;
-        let hidden_bytes = deletions.min(values) * value_bytes.checked_div(values).unwrap_or(0);
-        Ok(dead_bytes + hidden_bytes >= self.options.table_file_bytes.max(value_bytes / 4).max(row_bytes / MERGE_RATIO))
+        let average_value_bytes = value_bytes.checked_div(values).unwrap_or(0);
+        let hidden_bytes = deletions.min(values) * average_value_bytes;
+        let gain_min = self.options.table_file_bytes.max(value_bytes / 4).max(row_bytes / MERGE_RATIO);
+        Ok(dead_bytes + hidden_bytes >= gain_min)
     }
 
     #[allow(clippy::redundant_closure_for_method_calls, reason = "the library does not name these types")]

@@ -80,9 +80,11 @@ impl StoreInner {
     pub(super) fn close_gap(&self) -> Result<bool, KeyValueError> {
         let is_empty: Vec<bool> =
             guarded(&self.directory, || Ok(self.tree.current_version().iter_levels().map(|level| level.is_empty()).collect()))?;
-        let gap = is_empty.windows(2).enumerate().skip(1).find(|(_, pair)| matches!(pair, [false, true]));
-        let Some(above) = gap.and_then(|(above, _)| u8::try_from(above).ok()) else { return Ok(false) };
-        if usize::from(above) + 2 == is_empty.len() {
+        let is_above_gap = |level: &usize| !is_empty[*level] && is_empty[*level + 1];
+        let last = is_empty.len().saturating_sub(1);
+        let Some(level) = (1..last).find(is_above_gap) else { return Ok(false) };
+        let Ok(above) = u8::try_from(level) else { return Ok(false) };
+        if level + 1 == last {
             self.compact(&Arc::new(PullDown(above, above + 1)))
         } else {
             self.compact(&Arc::new(MoveDown(above, above + 1)))

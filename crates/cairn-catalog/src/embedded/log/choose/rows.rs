@@ -69,7 +69,9 @@ impl Candidates {
             Ok(())
         };
         replay(log, log.base_index(), visit).await?;
-        Ok(if shared == Some(assigned) { u64::MAX } else { shared.unwrap_or(0) })
+        let Some(shared) = shared else { return Ok(0) };
+        // If `other` has assigned no number since the histories parted, `chosen` has seen all of its versions.
+        Ok(if shared == assigned { u64::MAX } else { shared })
     }
 
     fn member(&self, zone: Option<&ZoneName>) -> Result<MemberLog<'_>, Failure> {

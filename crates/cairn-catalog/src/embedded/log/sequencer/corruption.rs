@@ -99,7 +99,10 @@ impl<M: Machine> Sequencer<M> {
 
     fn may_copy(&self, zone: ZoneIndex) -> bool {
         let has_intact_source = ZoneIndex::ALL.into_iter().any(|other| other != zone && !self.shared.copies.is_corrupt(other));
-        self.last_copies[zone.get()].is_none_or(|(at, pause)| at.elapsed() >= pause)
-            && (has_intact_source || self.unreadable_at.is_none_or(|at| at.elapsed() >= COPY_BACKOFF))
+        let is_backing_off = self.last_copies[zone.get()].is_some_and(|(at, pause)| at.elapsed() < pause);
+        if is_backing_off {
+            return false;
+        }
+        has_intact_source || self.unreadable_at.is_none_or(|at| at.elapsed() >= COPY_BACKOFF)
     }
 }

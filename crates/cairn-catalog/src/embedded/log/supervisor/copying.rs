@@ -35,8 +35,22 @@ struct Copying<'copy> {
     /// When that was last checked.
     checked_at: Instant,
     rows: u64,
-    /// The current table and the last key copied from it.
-    cursor: (u8, Option<Bytes>),
+    cursor: Cursor,
+}
+
+/// How far a copy has come.
+#[derive(Clone, PartialEq, Eq)]
+struct Cursor {
+    /// The number of the current table.
+    table: u8,
+    /// The last key copied from it.
+    last_key: Option<Bytes>,
+}
+
+impl Cursor {
+    fn start_of(table: u8) -> Self {
+        Self { table, last_key: None }
+    }
 }
 
 /// Why a source returns no more rows.
@@ -92,7 +106,7 @@ impl<M: Machine> Supervisor<M> {
         let epoch = self.history().await?.epoch;
         let state = self.open_state(&directory.path().join(format!("checkpoint-{catalog}")))?;
         let is_optional = old == Old::Usable;
-        let cursor = (Table::MINIMUM, None);
+        let cursor = Cursor::start_of(Table::MINIMUM);
         let mut copying = Copying { state: &*state, directory, reason, is_optional, checked_at: Instant::now(), rows: 0, cursor };
         let base = self.copy_state(&mut copying, view, base).await?;
         state.apply(&[], base.position).map_err(failed)?;
@@ -163,7 +177,7 @@ impl<M: Machine> Supervisor<M> {
                     let failed_before = failed_at.replace(copying.cursor.clone());
                     // If two sources fail at the same row, only reading by key can pass it. That is tried once.
                     if failed_before.as_ref() == Some(&copying.cursor) {
-                        if has_read_by_key || M::REFERENCED_TABLE != Some(Table::new(copying.cursor.0)) {
+                        if has_read_by_key || M::REFERENCED_TABLE != Some(Table::new(copying.cursor.table)) {
                             return Err(Failure::Retry(why));
                         }
                         reads_by_key = true;
@@ -210,13 +224,14 @@ impl<M: Machine> Supervisor<M> {
     async fn copy_rows(&mut self, copying: &mut Copying<'_>, view: View) -> Result<Stop, Failure> {
         let mut writes = Vec::new();
         let mut stop = Stop::Finished;
-        'tables: for number in copying.cursor.0..=Table::MAXIMUM {
-            if number != copying.cursor.0 {
-                copying.cursor = (number, None);
+        'tables: for number in copying.cursor.table..=Table::MAXIMUM {
+            if number != copying.cursor.table {
+                copying.cursor = Cursor::start_of(number);
             }
             let table = Table::new(number);
-            let after = copying.cursor.1.clone();
-            for row in view.snapshot.range(table, after.as_deref().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded) {
+            let after = copying.cursor.last_key.clone();
+            let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+            for row in view.snapshot.range(table, from, Bound::Unbounded) {
                 let (key, value) = match row {
                     Ok(row) => row,
                     Err(error) => {
@@ -224,7 +239,7 @@ impl<M: Machine> Supervisor<M> {
                         break 'tables;
                     }
                 };
-                copying.cursor.1 = Some(key.clone());
+                copying.cursor.last_key = Some(key.clone());
                 copying.rows += 1;
                 writes.push(Write::Put { table, key, value });
                 if writes.len() >= self.settings.copy_rows {
@@ -243,25 +258,27 @@ impl<M: Machine> Supervisor<M> {
     /// Like [`Supervisor::copy_rows`], but reads the rest of the current table by key. A scan cannot pass a corrupt block, even
     /// after all the rows in it have been deleted.
     async fn copy_by_key(&mut self, copying: &mut Copying<'_>, view: View) -> Result<Stop, Failure> {
-        let table = Table::new(copying.cursor.0);
-        let after = copying.cursor.1.clone();
+        let table = Table::new(copying.cursor.table);
+        let after = copying.cursor.last_key.clone();
         let mut writes = Vec::new();
         let old_state = self.open_old_state(copying).await?;
         let keys = M::referenced_keys(&*view.snapshot);
         for (count, key) in (1_usize..).zip(keys) {
-            let row = key.and_then(|key| {
-                if after.as_ref().is_some_and(|after| key <= *after) {
-                    return Ok(None);
-                }
-                let value = match view.snapshot.get(table, &key) {
-                    Ok(value) => value,
-                    Err(error) => Some(self.read_in_any_zone(table, &key, old_state.as_ref()).ok_or(error)?),
-                };
-                Ok(value.map(|value| Write::Put { table, key, value }))
-            });
-            match row {
-                Ok(row) => writes.extend(row),
+            let key = match key {
+                Ok(key) => key,
                 Err(error) => return Ok(Stop::Unreadable(error)),
+            };
+            let is_copied = after.as_ref().is_some_and(|after| key <= *after);
+            if !is_copied {
+                let read = match view.snapshot.get(table, &key) {
+                    Ok(value) => Ok(value),
+                    Err(error) => self.read_in_any_zone(table, &key, old_state.as_ref()).map(Some).ok_or(error),
+                };
+                match read {
+                    Ok(Some(value)) => writes.push(Write::Put { table, key, value }),
+                    Ok(None) => {}
+                    Err(error) => return Ok(Stop::Unreadable(error)),
+                }
             }
             if count.is_multiple_of(self.settings.copy_rows) {
                 copying.rows += writes.len() as u64;
@@ -273,7 +290,7 @@ impl<M: Machine> Supervisor<M> {
         }
         drop(old_state);
         self.write(copying, &writes).await?;
-        copying.cursor = (table.number() + 1, None);
+        copying.cursor = Cursor::start_of(table.number() + 1);
         self.copy_rows(copying, view).await
     }
 

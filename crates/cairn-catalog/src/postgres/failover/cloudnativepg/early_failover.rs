@@ -123,9 +123,12 @@ impl CloudNativePg {
         let receivers: Vec<_> = self.receivers.query(&self.last_standbys(primary), primary).filter_map(streaming).collect().await;
         let Ok(stored) = self.record().await else { return };
         // A fence on an earlier primary leaves no room for votes against this one.
-        if self.without_votes(stored).await.is_ok_and(|record| !record.fences(timeline(primary)))
-            && promptly(self.lease()).await.is_ok_and(|lease| lease.admit(primary.instance).is_ok())
-        {
+        let Ok(record) = self.without_votes(stored).await else { return };
+        if record.fences(timeline(primary)) {
+            return;
+        }
+        let Ok(lease) = promptly(self.lease()).await else { return };
+        if lease.admit(primary.instance).is_ok() {
             self.evidence.lock().receivers = receivers;
         }
     }

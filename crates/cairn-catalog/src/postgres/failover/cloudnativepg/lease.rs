@@ -78,10 +78,10 @@ impl PrimaryLease {
 
     /// Whether a decision about `earlier` still applies. The holder's renewals do not matter.
     pub(super) fn continues(&self, earlier: &Self) -> bool {
-        self.stored == earlier.stored
-            && self.annotation(FENCE) == earlier.annotation(FENCE)
-            && self.resource["metadata"]["uid"] == earlier.resource["metadata"]["uid"]
-            && (self.has_record() || self.resource["spec"]["acquireTime"] == earlier.resource["spec"]["acquireTime"])
+        let is_gate_unchanged = self.stored == earlier.stored && self.annotation(FENCE) == earlier.annotation(FENCE);
+        let is_same_lease = self.resource["metadata"]["uid"] == earlier.resource["metadata"]["uid"];
+        let is_same_acquisition = self.resource["spec"]["acquireTime"] == earlier.resource["spec"]["acquireTime"];
+        is_gate_unchanged && is_same_lease && (self.has_record() || is_same_acquisition)
     }
 
     pub(super) fn is_excluded_claim(&self, uid: &str) -> bool {

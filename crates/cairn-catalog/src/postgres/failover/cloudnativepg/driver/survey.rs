@@ -65,7 +65,14 @@ type Marks = BTreeMap<String, (Incarnation, Option<Lsn>)>;
 /// receiver that it knows is running (P9). The standbys must therefore have lost their receivers, and have received nothing for a
 /// lease.
 #[derive(Default)]
-pub(super) struct Quiescence(Option<(String, Marks, Instant)>);
+pub(super) struct Quiescence(Option<Unchanged>);
+
+/// What every survey has found since a point in time.
+struct Unchanged {
+    fence: String,
+    marks: Marks,
+    since: Instant,
+}
 
 impl Quiescence {
     /// Whether at least `needed` standbys prove that every lease had ended when the survey began. The survey followed the fence.
@@ -75,13 +82,13 @@ impl Quiescence {
         if marks.len() < needed {
             return false;
         }
-        if let Some((earlier_fence, earlier_marks, since)) = &self.0
-            && earlier_fence == fence
-            && *earlier_marks == marks
+        if let Some(earlier) = &self.0
+            && earlier.fence == fence
+            && earlier.marks == marks
         {
-            return survey.started >= *since + LEASE_DURATION + LEASE_MARGIN;
+            return survey.started >= earlier.since + LEASE_DURATION + LEASE_MARGIN;
         }
-        self.0 = Some((fence.to_owned(), marks, survey.ended));
+        self.0 = Some(Unchanged { fence: fence.to_owned(), marks, since: survey.ended });
         false
     }
 }

@@ -145,11 +145,12 @@ impl GateDriver {
             return Err(format!("Cairn's operator cannot query {server}: {error}"));
         }
         let system = survey.report(name).filter(|report| report.is_primary).ok_or("the Cluster has no primary")?.system;
-        let mut positions = survey.reports.iter().map(|report| (report.system, report.timeline, report.newest_timeline));
-        if survey.reports.len() != 3
-            || survey.receiving.len() != 2
-            || positions.any(|found| found != (system, timeline, timeline))
-        {
+        let do_both_standbys_stream = survey.reports.len() == 3 && survey.receiving.len() == 2;
+        let are_all_on_timeline = survey
+            .reports
+            .iter()
+            .all(|report| report.system == system && report.timeline == timeline && report.newest_timeline == timeline);
+        if !do_both_standbys_stream || !are_all_on_timeline {
             return Err("both standbys must stream the primary's timeline first".to_owned());
         }
         if !self.is_settled(status, address).await? {
