@@ -375,6 +375,13 @@ pub async fn group(client: &Client, output: Output, arguments: InOneTenant<Group
     send(client, output, arguments.tenant, kind, request).await
 }
 
+/// One request of `cairn admin group set`, which changes the group or one of its users.
+struct GroupStep<'a> {
+    kind: Kind,
+    name: &'a str,
+    change: EntityChange,
+}
+
 /// A membership is a change of its user. All steps are validated first, so that a mistake in one changes nothing.
 ///
 /// A user who leaves never has the new policies, and one who joins never has the old ones.
@@ -391,31 +398,35 @@ async fn change_group(
     }
     let mut requested = Vec::new();
     for user in leaving {
-        requested.push((USER, user.as_str(), EntityChange { leave: vec![name.to_owned()], ..EntityChange::default() }));
+        let change = EntityChange { leave: vec![name.to_owned()], ..EntityChange::default() };
+        requested.push(GroupStep { kind: USER, name: user, change });
     }
     if policies != EntityChange::default() {
-        requested.push((GROUP, name, policies));
+        requested.push(GroupStep { kind: GROUP, name, change: policies });
     }
     for user in joining {
-        requested.push((USER, user.as_str(), EntityChange { join: vec![name.to_owned()], ..EntityChange::default() }));
+        let change = EntityChange { join: vec![name.to_owned()], ..EntityChange::default() };
+        requested.push(GroupStep { kind: USER, name: user, change });
     }
 
-    let mut changes: Vec<(Kind, &str, EntityChange)> = Vec::new();
-    for (kind, name, change) in requested {
+    let mut validated: Vec<GroupStep<'_>> = Vec::new();
+    for step in requested {
         // A user who is named twice can leave only once.
-        let is_repeated = changes.iter().any(|(_, other, earlier)| other.eq_ignore_ascii_case(name) && *earlier == change);
+        let is_repeated =
+            validated.iter().any(|earlier| earlier.name.eq_ignore_ascii_case(step.name) && earlier.change == step.change);
         if is_repeated {
             continue;
         }
-        let request = endpoints::CheckEntityChange(kind.path.to_owned(), name.to_owned(), tenant.clone(), change.clone());
+        let request =
+            endpoints::CheckEntityChange(step.kind.path.to_owned(), step.name.to_owned(), tenant.clone(), step.change.clone());
         client.check(request).await?;
-        changes.push((kind, name, change));
+        validated.push(step);
     }
 
     let mut steps = super::Steps::default();
-    for (Kind { path, noun }, name, change) in changes {
-        let request = endpoints::ChangeEntity(path.to_owned(), name.to_owned(), tenant.clone(), change);
-        steps.record(&format!("the {noun} {name}"), client.call(request).await)?;
+    for GroupStep { kind, name, change } in validated {
+        let request = endpoints::ChangeEntity(kind.path.to_owned(), name.to_owned(), tenant.clone(), change);
+        steps.record(&format!("the {} {name}", kind.noun), client.call(request).await)?;
     }
     Ok(())
 }

@@ -142,6 +142,16 @@ impl Selection {
         }
     }
 
+    fn remote(&self) -> &str {
+        let (remote, _) = self.parts();
+        remote
+    }
+
+    fn names_bucket(&self) -> bool {
+        let (_, bucket) = self.parts();
+        bucket.is_some()
+    }
+
     /// The selected buckets of the remote. A bucket that was accepted as left out must be named.
     async fn buckets(&self, client: &Client) -> ClientResult<Vec<String>> {
         let (remote, named_bucket) = self.parts();
@@ -169,7 +179,7 @@ impl Selection {
     async fn known_imports(&self, client: &Client) -> ClientResult<List<Import>> {
         let mut list = client.list_known(endpoints::ListImports(Page::default())).await?;
         list.items.retain(|import| self.contains(import));
-        if self.parts().1.is_some() && !list.items.is_empty() {
+        if self.names_bucket() && !list.items.is_empty() {
             list.unavailable_databases.clear();
         }
         Ok(list)
@@ -287,7 +297,7 @@ async fn start(
         // A repeated command must not make a second copy in the default tenant.
         let earlier_tenant = running.iter().find(|import| import.bucket == bucket).map(|import| import.tenant.clone());
         let tenant = selection.tenant.clone().or(earlier_tenant);
-        let remote = selection.parts().0.to_owned();
+        let remote = selection.remote().to_owned();
         let request = NewImport { remote, bucket: bucket.clone(), tenant, bytes_per_second, ignore_etags };
         done.extend(failures.keep(&bucket, client.call(endpoints::StartImport(request)).await));
     }
@@ -382,7 +392,10 @@ async fn switch(client: &Client, output: Output, selection: &Selection, force: b
     } else {
         send_all(client, &imports, endpoints::SwitchImport).await
     };
-    let done: Vec<_> = imports.iter().zip(responses).filter_map(|(import, done)| failures.keep(&import.bucket, done)).collect();
+    let mut done = Vec::<Import>::new();
+    for (import, response) in imports.iter().zip(responses) {
+        done.extend(failures.keep(&import.bucket, response));
+    }
     if done.is_empty() {
         return failures.into_result();
     }
@@ -394,7 +407,7 @@ async fn switch(client: &Client, output: Output, selection: &Selection, force: b
     let next = if done.iter().all(|import| is_ended(&import.id)) {
         "The import has ended, and no longer reads from the source.".to_owned()
     } else {
-        let coverage = findings::coverage(client, selection, selection.parts().0, &imports).await;
+        let coverage = findings::coverage(client, selection, selection.remote(), &imports).await;
         text.extend(coverage.omissions());
         format!("Keep the source running until `cairn admin import wait {}` succeeds.", selection.source)
     };
@@ -443,7 +456,7 @@ async fn plan_bucket(
         let after = total.plan.next.take();
         let check = Some((checks_all || after.is_none()).to_string());
         let query = PlanPage { bucket: bucket.to_owned(), tenant: selection.tenant.clone(), after, check };
-        let page = client.call(endpoints::PlanImport(selection.parts().0.to_owned(), query)).await?;
+        let page = client.call(endpoints::PlanImport(selection.remote().to_owned(), query)).await?;
         total.add(page);
         if total.plan.next.is_none() {
             return Ok(total);

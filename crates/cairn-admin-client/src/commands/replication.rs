@@ -190,20 +190,27 @@ async fn failures(client: &Client, bucket: &BucketArguments) -> ClientResult<Vec
 
 /// Warns if another bucket can write the same keys to a queue's destination.
 fn shared_destination(queue: &Queue, all: &[Queue]) -> Option<String> {
-    let overlaps = |other: &Queue| {
-        other.prefixes.iter().any(|one| queue.prefixes.iter().any(|own| own.starts_with(one) || one.starts_with(own)))
-    };
     if queue.in_trash {
         return None;
     }
-    let mut others = all.iter().filter(|other| !std::ptr::eq(*other, queue) && !other.in_trash);
     let destination = queue.destination.as_ref()?;
-    let other = others.find(|other| other.destination == queue.destination && overlaps(other))?;
+    let mut others = all.iter().filter(|other| !std::ptr::eq(*other, queue) && !other.in_trash);
+    let other = others.find(|other| other.destination == queue.destination && prefixes_overlap(queue, other))?;
     Some(format!(
         "Warning: {} shares the destination {destination} with the bucket {} of the tenant {}. Where both have a key, each hides \
          the other's object. Give each bucket its own destination or prefix.",
         queue.bucket, other.bucket, other.tenant
     ))
+}
+
+/// Whether some key matches a prefix of both queues.
+fn prefixes_overlap(queue: &Queue, other: &Queue) -> bool {
+    for own in &queue.prefixes {
+        if other.prefixes.iter().any(|prefix| own.starts_with(prefix) || prefix.starts_with(own)) {
+            return true;
+        }
+    }
+    false
 }
 
 fn covers_every_key(queue: &Queue) -> bool {
@@ -334,7 +341,8 @@ impl<'a> Target<'a> {
 
 impl Replicated for Target<'_> {
     async fn backlog(&self) -> ClientResult<Backlog> {
-        let Queue { position, lag_seconds, dropped, failed, pending, error, comparing, .. } = self.queue().await?.0;
+        let (queue, _) = self.queue().await?;
+        let Queue { position, lag_seconds, dropped, failed, pending, error, comparing, .. } = queue;
         let state = error.as_deref().unwrap_or(if comparing { "comparing" } else { "sending" });
         let activity = format!("{} pending: {state}.", count(pending, "change is", "changes are"));
         Ok(Backlog { position, lag_seconds, dropped, failed, activity })

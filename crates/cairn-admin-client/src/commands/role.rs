@@ -125,18 +125,10 @@ async fn find(client: &Client, name: &str, tenant: Option<String>) -> ClientResu
 
 /// Returns the existing role, if it trusts the same tokens and gives the same access.
 async fn reuse(client: &Client, wanted: NewRole) -> ClientResult<Role> {
-    fn is_same_set<T: PartialEq>(one: &[T], other: &[T]) -> bool {
-        one.iter().all(|item| other.contains(item)) && other.iter().all(|item| one.contains(item))
-    }
-    let role = find(client, &wanted.name, wanted.tenant).await?;
-    let without_policy = |scope: &KeyScope| KeyScope { policy: None, ..scope.clone() };
-    let has_issuer = wanted.issuer.is_none_or(|issuer| issuer.trim().trim_end_matches('/') == role.issuer.trim_end_matches('/'));
-    let difference = if !has_issuer || !is_same_set(&wanted.subjects, &role.subjects) || wanted.claims != role.claims {
+    let role = find(client, &wanted.name, wanted.tenant.clone()).await?;
+    let difference = if !trusts_same_tokens(&wanted, &role) {
         "trusts other tokens"
-    } else if !is_same_set(&wanted.grants, &role.grants)
-        || without_policy(&wanted.scope) != without_policy(&role.scope)
-        || !has_policy(wanted.scope.policy.as_deref(), role.scope.policy.as_deref())
-    {
+    } else if !has_same_permissions(&wanted, &role) {
         "has other permissions"
     } else if let Some(named) = &wanted.account
         && !account::has_id(client, &role.tenant, named, &role.account_id).await?
@@ -147,6 +139,26 @@ async fn reuse(client: &Client, wanted: NewRole) -> ClientResult<Role> {
     };
     let advice = format!("To change it, run `cairn admin role delete {}` first.", role.name);
     Err(Found::new("role", &role.name).conflict(difference, &advice))
+}
+
+fn trusts_same_tokens(wanted: &NewRole, role: &Role) -> bool {
+    if let Some(issuer) = &wanted.issuer
+        && issuer.trim().trim_end_matches('/') != role.issuer.trim_end_matches('/')
+    {
+        return false;
+    }
+    is_same_set(&wanted.subjects, &role.subjects) && wanted.claims == role.claims
+}
+
+fn has_same_permissions(wanted: &NewRole, role: &Role) -> bool {
+    let without_policy = |scope: &KeyScope| KeyScope { policy: None, ..scope.clone() };
+    is_same_set(&wanted.grants, &role.grants)
+        && without_policy(&wanted.scope) == without_policy(&role.scope)
+        && has_policy(wanted.scope.policy.as_deref(), role.scope.policy.as_deref())
+}
+
+fn is_same_set<T: PartialEq>(one: &[T], other: &[T]) -> bool {
+    one.iter().all(|item| other.contains(item)) && other.iter().all(|item| one.contains(item))
 }
 
 async fn show(client: &Client, output: Output, role: &Role) -> ClientResult<()> {

@@ -40,11 +40,14 @@ pub async fn coverage(client: &Client, selection: &Selection, remote: &str, impo
     let selected: BTreeSet<_> = imports.iter().filter(|import| import.remote == remote).map(|import| &import.bucket).collect();
     let mut not_selected = Vec::new();
     if let Some(found) = &buckets {
-        let is_other =
-            |name: &&String| !(selected.contains(name) || found.left_out.contains(name) || found.accepted.contains(name));
-        not_selected.extend(found.buckets.iter().filter(is_other).cloned());
+        for name in &found.buckets {
+            let has_no_import = found.left_out.contains(name) || found.accepted.contains(name);
+            if !has_no_import && !selected.contains(name) {
+                not_selected.push(name.clone());
+            }
+        }
     }
-    let is_whole = selection.parts().1.is_none() && selection.tenant.is_none();
+    let is_whole = !selection.names_bucket() && selection.tenant.is_none();
     Coverage { remote: remote.to_owned(), buckets, not_selected, error, is_whole }
 }
 
@@ -112,9 +115,12 @@ pub async fn accept(client: &Client, output: Output, arguments: AcceptArguments)
         return output.result(&send(None).await?, || format!("Accepted the source's count of {bucket}. {next}\n"));
     }
     if all_keys {
-        let reported = client.list(endpoints::ListImportedKeys(id.clone(), Page::default())).await?.into_iter();
-        let open = reported.filter(|key| !key.accepted && (key.failure.is_some() || key.unreadable.is_some() || key.changed));
-        keys.extend(open.map(|key| key.key));
+        for reported in client.list(endpoints::ListImportedKeys(id.clone(), Page::default())).await? {
+            let needs_acceptance = reported.failure.is_some() || reported.unreadable.is_some() || reported.changed;
+            if needs_acceptance && !reported.accepted {
+                keys.push(reported.key);
+            }
+        }
     }
     for key in &keys {
         import = send(Some(key.clone())).await?;

@@ -65,26 +65,34 @@ fn lines(bucket: &str, texts: impl Iterator<Item = String>) -> String {
     lines
 }
 
+/// A note, and the buckets that have it.
+struct SharedNote<'a> {
+    text: &'a str,
+    buckets: Vec<&'a str>,
+}
+
 /// Prints each note once, with the buckets that have it. The rarest come last, where they are seen.
 fn bucket_notes(buckets: &[(&str, &[String])]) -> String {
-    let mut notes = Vec::<(&String, Vec<&str>)>::new();
-    let mut positions = HashMap::new();
-    for &(bucket, own) in buckets {
-        for note in own {
-            let position = *positions.entry(note).or_insert(notes.len());
-            if position == notes.len() {
-                notes.push((note, Vec::new()));
+    let mut notes = Vec::<SharedNote<'_>>::new();
+    let mut positions = HashMap::<&str, usize>::new();
+    for &(bucket, own_notes) in buckets {
+        for text in own_notes.iter().map(String::as_str) {
+            if let Some(&position) = positions.get(text) {
+                notes[position].buckets.push(bucket);
+            } else {
+                positions.insert(text, notes.len());
+                notes.push(SharedNote { text, buckets: vec![bucket] });
             }
-            notes[position].1.push(bucket);
         }
     }
-    notes.sort_by_key(|(_, names)| std::cmp::Reverse(names.len()));
-    let line = |(note, names): (&String, Vec<&str>)| {
-        let subject =
-            if buckets.len() > 1 && names.len() == buckets.len() { "Every bucket".to_owned() } else { names.join(", ") };
-        lines(&subject, std::iter::once(note.clone()))
-    };
-    notes.into_iter().map(line).collect()
+    notes.sort_by_key(|note| std::cmp::Reverse(note.buckets.len()));
+    let mut text = String::new();
+    for note in notes {
+        let applies_to_all = buckets.len() > 1 && note.buckets.len() == buckets.len();
+        let subject = if applies_to_all { "Every bucket".to_owned() } else { note.buckets.join(", ") };
+        text += &lines(&subject, std::iter::once(note.text.to_owned()));
+    }
+    text
 }
 
 pub fn warnings(refusals: &[String]) -> String {
@@ -184,7 +192,8 @@ impl Reported {
         // Without `--all-keys`, one summary replaces the lines on unverified keys.
         let mut remarks: Vec<_> = self.keys_of(Severity::Unverified).collect();
         if !self.lists_all {
-            let unverified = last_pass.or(*pass).unwrap_or_default().unverified_keys.max(remarks.len() as u64);
+            let counted = last_pass.or(*pass).unwrap_or_default().unverified_keys;
+            let unverified = counted.max(remarks.len() as u64);
             let advice = "`cairn admin import status --all-keys` lists them";
             let summary = format!(
                 "{} copied, but no checksum or ETag verifies the data; {advice}",
@@ -208,6 +217,7 @@ impl Reported {
 
     /// What the import has removed, and the keys that it lacks.
     pub fn findings(&self) -> String {
+        // Unverified keys sort last. If one is shown, no more severe key was cut off.
         let is_cut = self.more_keys && self.keys.iter().all(|key| Severity::of(key) != Severity::Unverified);
         let more = is_cut.then(|| "`cairn admin import status --all-keys` lists more keys".to_owned());
         let keys = self.keys_of(Severity::Open).chain(self.keys_of(Severity::Failed)).chain(more);

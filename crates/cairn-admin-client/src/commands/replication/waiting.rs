@@ -127,6 +127,21 @@ pub async fn drain(bucket: &impl Replicated, output: Output) -> ClientResult<Opt
     }
 }
 
+/// Like [`verify`]. `None` if the caller may not verify the replica, and has not asked to read its data.
+async fn verify_if_allowed(
+    bucket: &impl Replicated,
+    output: Output,
+    request: VerifyReplica,
+) -> ClientResult<Option<VerificationReport>> {
+    let reads_data = request.read_per_million.is_some();
+    match verify(bucket, output, request).await {
+        Ok(report) => Ok(Some(report)),
+        // A tenant's administrator may not, and a gateway of release 0.3.0 cannot.
+        Err(Failure { code: FailureCode::Forbidden | FailureCode::UnknownPath, .. }) if !reads_data => Ok(None),
+        Err(failure) => Err(Failure { message: format!("cannot verify the replica: {}", failure.message), ..failure }),
+    }
+}
+
 /// Waits for the earlier changes, verifies the replica, and repairs it once. `None` if the caller may not verify it.
 pub async fn wait(
     bucket: &impl Replicated,
@@ -138,25 +153,21 @@ pub async fn wait(
     let mut round = 1;
     let mut has_compared = false;
     loop {
-        let mut report =
-            match verify(bucket, output, VerifyReplica { sequence, read_per_million, ..VerifyReplica::default() }).await {
-                // A tenant's administrator may not, and a gateway of release 0.3.0 cannot.
-                Err(Failure { code: FailureCode::Forbidden | FailureCode::UnknownPath, .. }) if read_per_million.is_none() => {
-                    return Ok(None);
-                }
-                Err(failure) => {
-                    return Err(Failure { message: format!("cannot verify the replica: {}", failure.message), ..failure });
-                }
-                Ok(report) => report,
-            };
-        report.started = start.as_ref().map(|start| start.time.clone()).or(report.started);
+        let request = VerifyReplica { sequence, read_per_million, ..VerifyReplica::default() };
+        let Some(mut report) = verify_if_allowed(bucket, output, request).await? else { return Ok(None) };
+        if let Some(start) = &start {
+            report.started = Some(start.time.clone());
+        }
         let is_repairable = report.count(&REPAIRABLE) > 0;
         let is_pending = report.count(&[DifferenceKind::Pending]) > 0;
         // The failed changes were deleted or superseded. A comparison counts again.
         let is_miscounted = report.count(&[DifferenceKind::Failed]) == 0 && bucket.backlog().await?.failed > 0;
         // A version that stays pending has no change of its own.
-        let compares = !has_compared && (is_repairable || is_miscounted || (is_pending && round > 1));
-        if round == VERIFICATIONS_MAX || !(compares || is_pending) {
+        let stays_pending = is_pending && round > 1;
+        let needs_comparison = is_repairable || is_miscounted || stays_pending;
+        let compares = needs_comparison && !has_compared;
+        let needs_another_round = compares || is_pending;
+        if round == VERIFICATIONS_MAX || !needs_another_round {
             return Ok(Some(report));
         }
         if compares {
@@ -167,9 +178,9 @@ pub async fn wait(
                 ));
             }
             bucket.compare().await?;
+            has_compared = true;
         }
         round += 1;
-        has_compared |= compares;
         drain(bucket, output).await?;
     }
 }

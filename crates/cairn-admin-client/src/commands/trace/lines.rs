@@ -56,33 +56,55 @@ pub(super) fn text(request: &TracedRequest, shows_all_waits: bool) -> String {
 
 /// The fields that a request has, each as ` NAME=VALUE`. Those with their usual value are left out.
 fn fields(request: &TracedRequest) -> String {
-    let TracedRequest { operation, caller, http, .. } = request;
-    let size =
-        |of: fn(&TracedExchange) -> u64| http.as_ref().map(of).filter(|size| *size > 0).map(|size| bytes(size).replace(' ', ""));
-    let of_caller = |of: fn(&TracedCaller) -> &Option<String>| caller.as_ref().and_then(|caller| of(caller).clone());
-    let is_verified = caller.as_ref().is_some_and(|caller| caller.verified);
+    let TracedRequest { operation, origin, caller, http, .. } = request;
     let mut text = String::new();
-    for (name, value) in [
-        ("received", size(|http| http.received_bytes)),
-        ("sent", size(|http| http.sent_bytes)),
-        ("outcome", http.as_ref().map(|http| http.outcome.clone()).filter(|outcome| outcome != "answered")),
-        ("origin", Some(request.origin.clone()).filter(|origin| origin != "Client" && origin != operation)),
-        ("version", request.version_id.clone()),
-        ("tenant", request.tenant.clone()),
-        (if is_verified { "access-key" } else { "claimed-key" }, caller.as_ref().map(|caller| caller.access_key_id.clone())),
-        ("account", of_caller(|caller| &caller.account).filter(|account| account != cairn_admin_api::DEFAULT_ACCOUNT)),
-        ("user", of_caller(|caller| &caller.user)),
-        ("role", of_caller(|caller| &caller.role)),
-        ("session", of_caller(|caller| &caller.session)),
-        ("client", request.client.clone()),
-        ("id", http.as_ref().map(|http| http.request_id.clone())),
-        ("gateway", Some(request.gateway.clone())),
-    ] {
-        if let Some(value) = value {
-            let _ = write!(text, " {name}={}", word(&value));
+    if let Some(http) = http {
+        for (name, size) in [("received", http.received_bytes), ("sent", http.sent_bytes)] {
+            if size > 0 {
+                add_field(&mut text, name, &bytes(size).replace(' ', ""));
+            }
+        }
+        if http.outcome != "answered" {
+            add_field(&mut text, "outcome", &http.outcome);
         }
     }
+    if origin != "Client" && origin != operation {
+        add_field(&mut text, "origin", origin);
+    }
+    add_optional_field(&mut text, "version", request.version_id.as_deref());
+    add_optional_field(&mut text, "tenant", request.tenant.as_deref());
+    if let Some(caller) = caller {
+        add_caller_fields(&mut text, caller);
+    }
+    add_optional_field(&mut text, "client", request.client.as_deref());
+    if let Some(http) = http {
+        add_field(&mut text, "id", &http.request_id);
+    }
+    add_field(&mut text, "gateway", &request.gateway);
     text
+}
+
+fn add_caller_fields(text: &mut String, caller: &TracedCaller) {
+    let key_label = if caller.verified { "access-key" } else { "claimed-key" };
+    add_field(text, key_label, &caller.access_key_id);
+    if let Some(account) = &caller.account
+        && account != cairn_admin_api::DEFAULT_ACCOUNT
+    {
+        add_field(text, "account", account);
+    }
+    add_optional_field(text, "user", caller.user.as_deref());
+    add_optional_field(text, "role", caller.role.as_deref());
+    add_optional_field(text, "session", caller.session.as_deref());
+}
+
+fn add_field(text: &mut String, name: &str, value: &str) {
+    let _ = write!(text, " {name}={}", word(value));
+}
+
+fn add_optional_field(text: &mut String, name: &str, value: Option<&str>) {
+    if let Some(value) = value {
+        add_field(text, name, value);
+    }
 }
 
 fn details(http: &TracedExchange, shows_all_waits: bool) -> Vec<String> {
@@ -112,7 +134,9 @@ fn waits(TracedExchange { waits, duration_ms, .. }: &TracedExchange) -> String {
         ("zones", waits.zones_ms),
         ("client", waits.client_ms),
     ];
-    parts.push(("gateway", duration_ms - parts.iter().map(|(_, part)| part).sum::<f64>()));
+    let waited_ms: f64 = parts.iter().map(|(_, part)| part).sum();
+    parts.push(("gateway", duration_ms - waited_ms));
+    // A shorter part would be printed as 0.0ms.
     parts.retain(|(_, part)| *part >= 0.05);
     parts.sort_by(|(_, one), (_, other)| other.total_cmp(one));
     parts.iter().map(|(name, part)| format!("{name} {}", time(*part))).collect::<Vec<_>>().join(", ")
