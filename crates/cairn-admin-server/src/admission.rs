@@ -101,7 +101,9 @@ impl Lane {
         let interval = Duration::from_secs(1) / limit;
         let mut paid = self.paid.lock().await;
         // The burst is that of S3 requests: one second's worth, and at least two.
-        let delay = paid.saturating_duration_since(Instant::now()).saturating_sub(interval * (limit.max(2) - 1));
+        let burst = limit.max(2);
+        let debt = paid.saturating_duration_since(Instant::now());
+        let delay = debt.saturating_sub(interval * (burst - 1));
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
@@ -126,6 +128,17 @@ impl Default for Admission {
 }
 
 impl Admission {
+    /// Returns a party's lane. It first drops the lanes that no request uses, unless their rate limit still has a debt.
+    fn lane_of(&self, party: Party) -> Arc<Lane> {
+        let mut lanes = self.lanes.lock();
+        let now = Instant::now();
+        lanes.retain(|_, lane| {
+            let is_in_use = Arc::strong_count(lane) > 1;
+            is_in_use || lane.paid.try_lock().is_ok_and(|paid| *paid > now)
+        });
+        lanes.entry(party).or_insert_with(Lane::new).clone()
+    }
+
     /// The turn of a store administrator, who waits in no queue.
     fn at_once(&self, queue: Queue) -> Turn {
         let threads = if queue == Queue::Pages { &self.page_threads } else { &self.api_threads };
@@ -134,12 +147,7 @@ impl Admission {
 
     /// Waits for a turn. `limit` is the tenant's limit on requests per second.
     async fn enter(&self, party: Party, queue: Queue, limit: Option<u64>) -> ApiResult<Turn> {
-        let lane = {
-            let mut lanes = self.lanes.lock();
-            let now = Instant::now();
-            lanes.retain(|_, lane| Arc::strong_count(lane) > 1 || lane.paid.try_lock().is_ok_and(|paid| *paid > now));
-            lanes.entry(party).or_insert_with(Lane::new).clone()
-        };
+        let lane = self.lane_of(party);
         let waiting = async {
             let permit = lane.queues[queue as usize].clone().acquire_owned().await.ok()?;
             if let Some(limit) = limit
@@ -224,7 +232,9 @@ impl Turn {
         };
         let mut acquiring = None;
         std::future::poll_fn(|context| {
-            let _thread = ready!(acquiring.get_or_insert_with(|| Box::pin(threads.acquire())).as_mut().poll(context));
+            // Each poll of the work takes a new permit, and releases it when that poll returns.
+            let acquisition = acquiring.get_or_insert_with(|| Box::pin(threads.acquire()));
+            let _thread = ready!(acquisition.as_mut().poll(context));
             acquiring = None;
             tokio::task::block_in_place(|| work.as_mut().poll(context))
         })

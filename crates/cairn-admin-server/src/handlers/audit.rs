@@ -108,8 +108,12 @@ pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
     let names: Vec<String> = admin.zone_locations.iter().map(|(name, _)| name.to_string()).collect();
     let (mut reports, unavailable) = reports(database).await?;
     // A database that was added later, or in which the start failed, has no part in the latest audit.
-    let latest = reports.iter().max_by_key(|report| (report.end.is_none(), report.started)).map(|report| report.started);
-    reports.retain(|report| Some(report.started) == latest);
+    let latest = reports.iter().max_by_key(|report| {
+        let is_running = report.end.is_none();
+        (is_running, report.started)
+    });
+    let latest_start = latest.map(|report| report.started);
+    reports.retain(|report| Some(report.started) == latest_start);
     let mut summaries = reports.iter().map(|report| shown(report, &names));
     let mut all = summaries.next().ok_or_else(none)?;
     for additional in summaries {
@@ -126,12 +130,16 @@ pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
         all.whole &= findings.is_empty();
         all.findings.extend(findings);
     }
-    all.paused = reports.iter().any(|report| report.end.is_none())
-        && database.store.jobs().statuses().iter().any(|job| job.name == JOB_NAME && job.state == JobState::Paused);
+    let is_running = reports.iter().any(|report| report.end.is_none());
+    all.paused = is_running && is_job_paused(database);
     let listed: Vec<_> = reports.into_iter().flat_map(|report| report.damaged).take(DAMAGED_LISTED_MAX).collect();
     all.damaged_objects = damaged_objects(database, listed).await;
     all.damaged_objects_truncated |= all.damaged_object_count > all.damaged_objects.len() as u64;
     Ok(all)
+}
+
+fn is_job_paused(database: &Database) -> bool {
+    database.store.jobs().statuses().iter().any(|job| job.name == JOB_NAME && job.state == JobState::Paused)
 }
 
 /// An audit that lacks a catalog database cannot show that the data is intact. If it is done, it counts as failed.

@@ -374,27 +374,29 @@ pub async fn decommission(admin: &Admin, first: &Database, name: &str, request: 
     let (zone, _) = find(admin, first, name)?;
     impact::refresh(first).await?;
     let mut volumes: BTreeSet<u32> = request.volumes.into_iter().collect();
-    let mut by_database = Vec::new();
+    let mut losses: Vec<impact::Loss<'_>> = Vec::new();
+    let mut by_cluster = Vec::new();
     for database in first.databases() {
         let (_, state) = find(admin, database, name)?;
         let missing = state.missing();
         let (own_volumes, others) = volumes.into_iter().partition::<BTreeSet<u32>, _>(|volume| missing.contains(volume));
         volumes = others;
         if !own_volumes.is_empty() {
-            by_database.push((database, state, own_volumes));
+            let lost: Vec<u32> = own_volumes.iter().copied().collect();
+            losses.push((database, Some(lost)));
+            by_cluster.push((state, own_volumes));
         }
     }
+    // No database has reported the remaining volumes as missing.
     if let Some(volume) = volumes.first() {
         return refused(&format!("volume {volume} is not missing; `cairn admin zone status` lists the missing volumes"));
     }
-    let losses: Vec<_> =
-        by_database.iter().map(|(database, _, volumes)| (*database, Some(volumes.iter().copied().collect()))).collect();
     let impact = impact::check(admin, zone, &losses, request.accept_data_loss).await?;
     if request.dry_run {
         return Ok(LostVolumes { dry_run: true, impact });
     }
     let mut done = Vec::new();
-    for (_, state, volumes) in by_database {
+    for (state, volumes) in by_cluster {
         match state.decommission(&volumes).await {
             Ok(()) => done.extend(volumes.iter().map(u32::to_string)),
             Err(why) if done.is_empty() => return refused(&why),

@@ -43,16 +43,22 @@ async fn history(database: &Database, filter: UsageFilter) -> ApiResult<UsageHis
     let query = HistoryQuery { tenant, ..parse(&filter, now)? };
     let page = database.metering.history(&query).await?;
     let next = next_position(&page, |((tenant, bucket), _)| format!("{}-{}", tenant.0, bucket.0));
-    let is_selected = |(_, found): &(_, BucketHistory)| {
-        let is_of_tenant = tenant.is_some() || filter.tenant.as_ref().is_none_or(|name| *name == found.tenant);
-        is_of_tenant && filter.bucket.as_ref().is_none_or(|name| *name == found.bucket) && !found.periods.is_empty()
-    };
+    // The query cannot select a deleted tenant, whose name has no ID any more.
+    let deleted_tenant = if tenant.is_none() { filter.tenant.as_deref() } else { None };
     let from = query.hours.start.start();
     let to = query.hours.end.start();
-    let selected: Vec<_> = page.entries.into_iter().filter(is_selected).collect();
+    let selected: Vec<_> =
+        page.entries.into_iter().filter(|(_, found)| is_selected(found, deleted_tenant, filter.bucket.as_deref())).collect();
     let names = TenantNames::read(&database.store, selected.iter().map(|((tenant, _), _)| *tenant)).await?;
     let items = selected.into_iter().map(|((tenant, _), found)| view(tenant, names.get(tenant).is_none(), found)).collect();
     Ok(UsageHistory { from: iso8601(from.0), to: iso8601(to.0), complete: to.after(SETTLING) <= now, items, next })
+}
+
+/// Whether a bucket's history has any usage, and has the names that are given.
+fn is_selected(found: &BucketHistory, tenant: Option<&str>, bucket: Option<&str>) -> bool {
+    let has_tenant = tenant.is_none_or(|name| name == found.tenant);
+    let has_bucket = bucket.is_none_or(|name| name == found.bucket);
+    has_tenant && has_bucket && !found.periods.is_empty()
 }
 
 fn parse(filter: &UsageFilter, now: WallTime) -> ApiResult<HistoryQuery> {
@@ -90,10 +96,17 @@ fn parse(filter: &UsageFilter, now: WallTime) -> ApiResult<HistoryQuery> {
     let invalid = || ApiError::invalid("`after` must be the `next` value of a page of usage");
     let after = filter.after.as_deref().map(|text| position(text).ok_or_else(invalid)).transpose()?;
     let query = HistoryQuery { hours: start..end.min(present), step, tenant: None, after };
-    // A sum without its first days would look complete.
-    let Some(expired) = query.expired(Hour::of(now).day()) else { return Ok(query) };
-    let first = iso8601(Hour::first_of(Hour::of(now).day() - expired.days_kept()).start().0);
-    let first = first.split('T').next().unwrap_or_default();
+    check_not_expired(&query, now)?;
+    Ok(query)
+}
+
+/// Refuses a range that starts before the oldest usage that is kept. A sum without its first days would look complete.
+fn check_not_expired(query: &HistoryQuery, now: WallTime) -> ApiResult<()> {
+    let today = Hour::of(now).day();
+    let Some(expired) = query.expired(today) else { return Ok(()) };
+    let first_hour = Hour::first_of(today - expired.days_kept());
+    let first_time = iso8601(first_hour.start().0);
+    let first = first_time.split('T').next().unwrap_or_default();
     Err(ApiError::invalid(match expired {
         Resolution::Hours => format!("hours are kept for 35 days, from {first}. For an earlier time, ask for whole days"),
         Resolution::Days => format!("usage is kept for 13 months. Start the range on {first} or later"),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_admin_api::{self as api, ClassLayout, List, SetStorageClass, StorageClassChange, endpoints};
 use cairn_store::api::Author;
-use cairn_store::storage_classes::DISKS_NEEDED;
+use cairn_store::storage_classes::{ClassReport, DISKS_NEEDED, Layouts};
 use cairn_types::records::{Layout, StorageClass, StorageClassRecord};
 
 use crate::error::{ApiError, ApiResult};
@@ -31,21 +31,7 @@ async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {
     let reports: Option<Vec<_>> =
         if unavailable.is_empty() { reports.into_iter().map(|(_, report)| report).collect() } else { None };
     let view = |(index, class): (usize, StorageClass)| {
-        let usage = reports.as_ref().map(|reports| {
-            let mut sum = api::ClassUsage { current: true, ..api::ClassUsage::default() };
-            for (report, age) in reports {
-                let usage = report.usage[index];
-                sum.versions += usage.versions;
-                sum.logical_bytes += usage.logical_bytes;
-                sum.physical_bytes += usage.physical_bytes;
-                sum.erasure_coded_bytes += usage.erasure_coded_bytes;
-                sum.waiting_bytes += usage.waiting_bytes;
-                sum.shared_disk_bytes += usage.shared_disk_bytes;
-                sum.age_seconds = sum.age_seconds.max(age.as_secs());
-                sum.current &= report.layouts == layouts;
-            }
-            sum
-        });
+        let usage = reports.as_ref().map(|reports| total_usage(reports, index, layouts));
         let StorageClassRecord { layout, accepts_shared_disks } = layouts.get(class);
         let layout = if layout == Layout::ErasureCoded { ClassLayout::ErasureCoded } else { ClassLayout::Replicated };
         let is_converted = usage.is_some_and(|usage| usage.current && usage.waiting_bytes == 0);
@@ -55,6 +41,23 @@ async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {
     Ok(List::new(StorageClass::ALL.into_iter().enumerate().map(view).collect(), None).without(unavailable))
 }
 
+/// Sums the usage of the class at `index` over the last scan of each database. Each report comes with its age.
+fn total_usage(reports: &[(ClassReport, Duration)], index: usize, layouts: Layouts) -> api::ClassUsage {
+    let mut sum = api::ClassUsage { current: true, ..api::ClassUsage::default() };
+    for (report, age) in reports {
+        let usage = report.usage[index];
+        sum.versions += usage.versions;
+        sum.logical_bytes += usage.logical_bytes;
+        sum.physical_bytes += usage.physical_bytes;
+        sum.erasure_coded_bytes += usage.erasure_coded_bytes;
+        sum.waiting_bytes += usage.waiting_bytes;
+        sum.shared_disk_bytes += usage.shared_disk_bytes;
+        sum.age_seconds = sum.age_seconds.max(age.as_secs());
+        sum.current &= report.layouts == layouts;
+    }
+    sum
+}
+
 async fn set(author: &Author, admin: &Admin, name: &str, request: SetStorageClass) -> ApiResult<StorageClassChange> {
     let class = StorageClass::parse_typed(name).map_err(ApiError::not_found)?;
     let store = &admin.database()?.store;
@@ -62,9 +65,12 @@ async fn set(author: &Author, admin: &Admin, name: &str, request: SetStorageClas
     if request.accept_shared_disks && !is_coded {
         return Err(ApiError::invalid("shared disks concern only erasure coding. Omit --accept-shared-disks"));
     }
-    let zones = admin.zone_locations.iter().zip(store.disk_counts());
-    let small: Vec<_> =
-        zones.filter(|(_, disks)| is_coded && *disks < DISKS_NEEDED).map(|((name, _), disks)| (name, disks)).collect();
+    let mut small = Vec::new();
+    for ((name, _), disks) in admin.zone_locations.iter().zip(store.disk_counts()) {
+        if is_coded && disks < DISKS_NEEDED {
+            small.push((name, disks));
+        }
+    }
     if !small.is_empty() && !request.accept_shared_disks {
         let counts: Vec<String> = small.iter().map(|(name, disks)| format!("{name} has {disks}")).collect();
         return Err(ApiError::invalid(format!(
@@ -84,7 +90,7 @@ async fn set(author: &Author, admin: &Admin, name: &str, request: SetStorageClas
 
 /// Whether a database had erasure-coded data at its last scan, or was about to. Does no I/O.
 pub fn may_have_shards(database: &Database) -> bool {
-    let report = database.store.recent_class_report().1;
+    let (_, report) = database.store.recent_class_report();
     report.is_some_and(|report| report.usage.iter().any(|usage| usage.erasure_coded_bytes + usage.waiting_bytes > 0))
 }
 

@@ -272,11 +272,12 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, w
         backlog.incomplete_blobs = 0;
     }
     let fullest = largest_size(&zones);
+    // A zone within 1 % of the largest one lacks only stragglers.
+    let complete_bytes_min = fullest - fullest / 100;
     for (index, zone) in ZoneIndex::ALL.into_iter().zip(&mut zones) {
         zone.notices.extend(losses::zone_notices(&verdict, index));
         zone.has_corrupt_catalog = losses::has_corrupt_catalog(&verdict, index);
-        // A zone that is as large as the others lacks only stragglers.
-        let is_smaller = zone.chunks.is_none_or(|chunks| chunks.bytes < fullest - fullest / 100);
+        let is_smaller = zone.chunks.is_none_or(|chunks| chunks.bytes < complete_bytes_min);
         let lacks_data = |backlog: Backlog| backlog.scanning.contains(index) || (is_smaller && backlog.refilling.contains(index));
         if database.backend.is_online(index) && backlog.is_some_and(lacks_data) {
             zone.rebuild = Some(api::Rebuild::default());
@@ -345,13 +346,19 @@ async fn backlog(database: &Database, wait: Duration) -> Option<Backlog> {
         for ((index, zone), rebuilt) in ZoneIndex::ALL.into_iter().zip(&view.zones).zip(&database.backend.rebuilt) {
             if zone.rebuild.is_some() {
                 scanning = scanning.with(index);
-            } else if zone.incarnation.0 > rebuilt.load(Ordering::Relaxed).max(1) {
-                // The scan ends long before the copying does.
-                if incomplete(ZoneSet::EMPTY.with(index), 1).await.ok()?.blobs.is_empty() {
-                    rebuilt.store(zone.incarnation.0, Ordering::Relaxed);
-                } else {
-                    refilling = refilling.with(index);
-                }
+                continue;
+            }
+            // The first incarnation has never lost its data.
+            let last_complete = rebuilt.load(Ordering::Relaxed).max(1);
+            if zone.incarnation.0 <= last_complete {
+                continue;
+            }
+            // The scan ends long before the copying does.
+            let lacking = incomplete(ZoneSet::EMPTY.with(index), 1).await.ok()?;
+            if lacking.blobs.is_empty() {
+                rebuilt.store(zone.incarnation.0, Ordering::Relaxed);
+            } else {
+                refilling = refilling.with(index);
             }
         }
         Some(Backlog { scanning, refilling, incomplete_blobs })

@@ -20,6 +20,8 @@ const NAMES_COUNTED_MAX: usize = 2000;
 const NAMES_REPORTED_MAX: usize = 100;
 /// A client can send a longer name, but only for a bucket that does not exist.
 const NAME_LENGTH_MAX: usize = 1100;
+/// About the size of a total's JSON without its name.
+const TOTAL_JSON_BYTES: usize = 150;
 
 /// The requests of a feed between two reports. Gateways share it as JSON.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -177,17 +179,23 @@ impl Feed {
     }
 }
 
+/// The totals with the most requests, as many as fit in `room` bytes.
 fn busiest(kind: Kind, totals: BTreeMap<Name, TraceCounts>, room: usize) -> impl Iterator<Item = TraceTotal> {
     let mut totals: Vec<_> = totals.into_iter().collect();
     totals.sort_by_key(|(_, counts)| std::cmp::Reverse(counts.requests));
+    totals.truncate(NAMES_REPORTED_MAX);
+    let mut used = 0;
+    let mut fitting = 0;
+    for (name, _) in &totals {
+        used += TOTAL_JSON_BYTES + name.text.len();
+        if used > room {
+            break;
+        }
+        fitting += 1;
+    }
     let total =
         move |(Name { tenant, text }, counts)| TraceTotal { kind, tenant: tenant.map(TenantNames::unknown), name: text, counts };
-    let mut used = 0;
-    let fits = move |(name, _): &(Name, TraceCounts)| {
-        used += 150 + name.text.len();
-        used <= room
-    };
-    totals.into_iter().take(NAMES_REPORTED_MAX).take_while(fits).map(total)
+    totals.into_iter().take(fitting).map(total)
 }
 
 /// About the size of its JSON.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use cairn_admin_api::IdentityOutcome::{Conflict, Created, Removed, Updated};
+use cairn_admin_api::IdentityOutcome::{self, Conflict, Created, Removed, Updated};
 use cairn_policy::foreign::ForeignEntity;
 use cairn_store::administration::{AdministrationError, NewAccessKey};
 use cairn_store::api::Author;
@@ -24,6 +24,14 @@ fn keys_of_user(keys: &[KeyPlan], user: &str) -> Range<usize> {
     let start = keys.partition_point(|plan| plan.report.user.as_str() < user);
     let count = keys[start..].iter().take_while(|plan| plan.report.user == user).count();
     start..start + count
+}
+
+fn is_user((kind, _): &EntityName) -> bool {
+    *kind == EntityKind::User
+}
+
+fn has_outcome(plans: &EntityPlans, name: &EntityName, outcome: IdentityOutcome) -> bool {
+    plans.get(name).is_some_and(|plan| plan.report.outcome == outcome)
 }
 
 impl Import<'_> {
@@ -50,7 +58,7 @@ impl Import<'_> {
                 continue;
             }
             // A key that moves to this user is out of service only while the user is written.
-            let own = if name.0 == EntityKind::User { keys_of_user(keys, &wanted.name) } else { 0..0 };
+            let own = if is_user(name) { keys_of_user(keys, &wanted.name) } else { 0..0 };
             for plan in &mut keys[own.clone()] {
                 self.withdraw(author, plan).await?;
             }
@@ -86,34 +94,40 @@ impl Import<'_> {
     /// The users that are removed, and those for which several entities change. A mixture of old and new ones could lack a Deny.
     fn users_to_pause(&self, plans: &EntityPlans) -> BTreeSet<EntityName> {
         let names: BTreeMap<EntityId, &EntityName> = self.entities.iter().map(|(name, entity)| (entity.id, name)).collect();
-        let has = |name: &EntityName, outcome| plans.get(name).is_some_and(|plan| plan.report.outcome == outcome);
-        // The groups and policies of an entity, before and after the import.
-        let links_of = |name: &EntityName| {
-            let mut links: Vec<EntityName> = Vec::new();
-            if let Some(old) = self.entities.get(name) {
-                links.extend(old.record.links.iter().filter_map(|(_, id)| names.get(id).copied().cloned()));
-            }
-            if let Some(EntityPlan { wanted: Some(new), .. }) = plans.get(name) {
-                links.extend(new.links.iter().map(|(kind, name)| entity_name(*kind, name)));
-            }
-            links
-        };
-        let changes = |user: &EntityName| {
-            let mut involved = BTreeSet::from([user.clone()]);
-            for link in links_of(user) {
-                involved.extend(links_of(&link));
-                involved.insert(link);
-            }
-            involved.iter().filter(|name| has(name, Updated)).count()
-        };
         let mut paused = BTreeSet::new();
         for (name, plan) in plans {
-            let is_existing_user = name.0 == EntityKind::User && self.entities.contains_key(name);
-            if is_existing_user && (has(name, Removed) || (plan.wanted.is_some() && changes(name) > 1)) {
+            let is_existing_user = is_user(name) && self.entities.contains_key(name);
+            if !is_existing_user {
+                continue;
+            }
+            let is_removed = plan.report.outcome == Removed;
+            if is_removed || (plan.wanted.is_some() && self.count_updates(name, plans, &names) > 1) {
                 paused.insert(name.clone());
             }
         }
         paused
+    }
+
+    /// How many entities the import updates among a user, its groups, and the policies of both.
+    fn count_updates(&self, user: &EntityName, plans: &EntityPlans, names: &BTreeMap<EntityId, &EntityName>) -> usize {
+        let mut involved = BTreeSet::from([user.clone()]);
+        for link in self.links_of(user, plans, names) {
+            involved.extend(self.links_of(&link, plans, names));
+            involved.insert(link);
+        }
+        involved.iter().filter(|name| has_outcome(plans, name, Updated)).count()
+    }
+
+    /// The groups and policies of an entity, before and after the import.
+    fn links_of(&self, name: &EntityName, plans: &EntityPlans, names: &BTreeMap<EntityId, &EntityName>) -> Vec<EntityName> {
+        let mut links: Vec<EntityName> = Vec::new();
+        if let Some(old) = self.entities.get(name) {
+            links.extend(old.record.links.iter().filter_map(|(_, id)| names.get(id).copied().cloned()));
+        }
+        if let Some(EntityPlan { wanted: Some(new), .. }) = plans.get(name) {
+            links.extend(new.links.iter().map(|(kind, name)| entity_name(*kind, name)));
+        }
+        links
     }
 
     async fn write(&self, author: &Author, wanted: &ForeignEntity, is_new: bool) -> ApiResult<()> {
