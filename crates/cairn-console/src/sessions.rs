@@ -297,9 +297,11 @@ async fn within_deadline<T>(request: impl Future<Output = Option<T>>) -> Outcome
 /// Appends a record, after removing the expired ones and the oldest that is over a limit.
 fn insert(records: &mut Vec<Record>, new: Record, now: u64) {
     records.retain(|record| record.is_current(now));
-    let own: Vec<usize> = (0..records.len()).filter(|index| records[*index].owner == new.owner).collect();
-    if own.len() >= RECORDS_PER_OWNER_MAX || records.len() >= RECORDS_PER_NOTE_MAX {
-        records.remove(own.first().copied().unwrap_or(0));
+    let own_count = records.iter().filter(|record| record.owner == new.owner).count();
+    if own_count >= RECORDS_PER_OWNER_MAX || records.len() >= RECORDS_PER_NOTE_MAX {
+        // The owner's oldest record goes. If the owner has none, the oldest of all does.
+        let oldest_own = records.iter().position(|record| record.owner == new.owner);
+        records.remove(oldest_own.unwrap_or(0));
     }
     records.push(new);
 }

@@ -89,7 +89,9 @@ fn proven_state(verdict: cairn_admin_api::Verdict) -> DataState {
 
 fn verdict(status: &StoreStatus, databases: &[CatalogStatus]) -> Verdict {
     let data = status.verdict.map_or_else(|| status.data_state(), proven_state);
-    if !status.ready || status.notices.len() > status.unavailable_databases.len() {
+    // Each additional database that accepts no writes has one notice. An unavailable one counts as an outage instead.
+    let has_unwritable_database = status.notices.len() > status.unavailable_databases.len();
+    if !status.ready || has_unwritable_database {
         Verdict::Unwritable
     } else if data == DataState::Unreadable {
         Verdict::Unreadable

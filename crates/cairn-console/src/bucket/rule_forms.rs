@@ -18,11 +18,12 @@ pub struct Form<'a> {
 }
 
 impl Form<'_> {
+    /// The edited rule, or else a new one with this element name.
     fn rule<'d>(&self, document: &'d mut Element, name: &str) -> &'d mut Element {
-        let index = self.index.unwrap_or_else(|| {
+        if self.index.is_none() {
             document.children.push(node(name, []));
-            document.children.len() - 1
-        });
+        }
+        let index = self.index.unwrap_or_else(|| document.children.len() - 1);
         &mut document.children[index]
     }
 
@@ -113,19 +114,25 @@ pub fn lifecycle(form: &Form<'_>, document: &mut Element) -> Outcome<()> {
         ("NoncurrentVersionExpiration", "NoncurrentDays"),
         ("AbortIncompleteMultipartUpload", "DaysAfterInitiation"),
     ] {
-        let days = form.fields.count(field)?;
-        // A number of days replaces an expiration's date. Without its days, the number of versions to keep would delete at once.
-        let had_days = rule.child(action).is_some_and(|action| action.child(field).is_some());
-        let removes_action = if days.is_some() { action == "Expiration" } else { had_days };
-        if removes_action {
-            rule.children.retain(|child| child.name != action);
-        }
-        xml::set(rule, &[action, field], days);
+        set_days(rule, action, field, form.fields.count(field)?);
     }
     if rule.children.iter().all(|child| ["ID", "Status", "Prefix", "Filter"].contains(&child.name.as_str())) {
         return Err(Problem::invalid("Enter a number of days for at least one action."));
     }
     Ok(())
+}
+
+/// Sets or removes the number of days of one lifecycle action.
+fn set_days(rule: &mut Element, action: &str, field: &str, days: Option<u64>) {
+    // A number of days replaces an expiration's date.
+    let replaces_expiration = days.is_some() && action == "Expiration";
+    // Without its days, the number of versions to keep would delete at once.
+    let had_days = rule.child(action).is_some_and(|action| action.child(field).is_some());
+    let loses_days = had_days && days.is_none();
+    if replaces_expiration || loses_days {
+        rule.children.retain(|child| child.name != action);
+    }
+    xml::set(rule, &[action, field], days);
 }
 
 pub fn notification(form: &Form<'_>, document: &mut Element) -> Outcome<()> {

@@ -96,8 +96,13 @@ impl Rules {
             _ => None,
         };
         let Findings { mut overrides, mut warnings } = self.findings(&document).unwrap_or_default();
-        let rules: Vec<_> =
-            document.children.iter().enumerate().filter_map(|(at, rule)| shown(at, rule, &mut overrides)).collect();
+        let mut rules = Vec::new();
+        for (index, rule) in document.children.iter().enumerate() {
+            if let Some(row) = shown(index, rule, &mut overrides) {
+                rules.push(row);
+            }
+        }
+        // No row has taken the remaining overrides.
         warnings.extend(overrides.into_iter().map(|found| found.message));
         // The field `edit` opens the form of the rule with that index.
         let index = page.visit.fields.count("edit")?.map(|index| index as usize);
@@ -133,8 +138,8 @@ impl Rules {
         let stored = page.stored(self.setting).await?;
         let Edited { document, minimum_size } = self.edit(page, &stored, action).await?;
         // The role of a replication configuration goes with its last rule.
-        let is_empty = document.children.iter().all(|child| action == "remove" && child.name == "Role");
-        let change = if is_empty {
+        let has_lost_last_rule = action == "remove" && document.children.iter().all(|child| child.name == "Role");
+        let change = if document.children.is_empty() || has_lost_last_rule {
             Change::Delete
         } else if let Some(minimum_size) = minimum_size {
             Change::Export { rules: document, minimum_size, text: page.visit.fields.exact("document").to_owned() }

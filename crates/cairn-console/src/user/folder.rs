@@ -32,11 +32,20 @@ pub fn breadcrumbs(folder: &str) -> Vec<impl Values + use<>> {
     ends.iter().enumerate().skip(omitted).map(link).collect()
 }
 
+/// The entries of one page of the browser.
+#[derive(Default)]
+struct Listed {
+    listing: Listing,
+    /// Whether the folder has more entries than were sorted.
+    is_partly_sorted: bool,
+}
+
 pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let fields = bucket.fields;
     // The page's script fetches the results of a search for a part of a name.
     let part = if fields.exact("match") == "part" { fields.typed("search") } else { None };
-    let wanted = format!("{}{}", fields.exact("prefix"), if part.is_some() { "" } else { fields.exact("search") });
+    let start_of_name = if part.is_some() { "" } else { fields.exact("search") };
+    let wanted = format!("{}{start_of_name}", fields.exact("prefix"));
     if wanted.len() + part.map_or(0, str::len) > ObjectKey::LENGTH_MAX {
         let message = format!("An object's name, including its folders, has at most {} bytes.", ObjectKey::LENGTH_MAX);
         return Err(Problem::invalid(message));
@@ -45,18 +54,20 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let (folder, search) = split(prefix);
     let query = Query { kind: if fields.has("versions") { Kind::Versions } else { Kind::Objects }, prefix, has_folders: true };
     let sort = fields.typed("sort").filter(|sort| ["-name", "size", "-size", "modified", "-modified"].contains(sort));
-    let listing = if part.is_some() {
+    let listed = if part.is_some() {
         // This listing only checks that the key may list the folder.
-        query.page(bucket, None, 1).await.map(|_| (Listing::default(), false))
+        query.page(bucket, None, 1).await.map(|_| Listed::default())
     } else if let Some(sort) = sort {
         sorted(bucket, query, sort).await
     } else {
-        query.page(bucket, Position::of(fields).as_ref(), PAGE_SIZE).await.map(|listing| (listing, false))
+        let listing = query.page(bucket, Position::of(fields).as_ref(), PAGE_SIZE).await;
+        listing.map(|listing| Listed { listing, is_partly_sorted: false })
     };
     let may_upload = bucket.offers(Action::PutObject, prefix);
     // A key that may upload but not list gets the page without entries.
-    let is_unlisted = may_upload && listing.as_ref().is_err_and(|problem| problem.status == StatusCode::FORBIDDEN);
-    let (Listing { mut entries, next }, is_partly_sorted) = if is_unlisted { (Listing::default(), false) } else { listing? };
+    let is_unlisted = may_upload && listed.as_ref().is_err_and(|problem| problem.status == StatusCode::FORBIDDEN);
+    let Listed { listing, is_partly_sorted } = if is_unlisted { Listed::default() } else { listed? };
+    let Listing { mut entries, next } = listing;
     let is_folder_itself = |entry: &Entry| entry.key == folder && entry.size == Some(0) && entry.version.is_none();
     entries.retain(|entry| !is_folder_itself(entry));
     entries.sort_by_key(|entry| !entry.is_folder());
@@ -76,8 +87,8 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     })
 }
 
-/// Returns the page at the offset in the field `after`, and whether the folder has more entries than were sorted.
-async fn sorted(bucket: &InBucket<'_>, query: Query<'_>, sort: &str) -> Outcome<(Listing, bool)> {
+/// Returns the page at the offset in the field `after`.
+async fn sorted(bucket: &InBucket<'_>, query: Query<'_>, sort: &str) -> Outcome<Listed> {
     let Listing { mut entries, next: rest } = query.first(bucket, SORTED_MAX).await?;
     entries.sort_by(|first: &Entry, second: &Entry| {
         let order = match sort.trim_start_matches('-') {
@@ -89,10 +100,12 @@ async fn sorted(bucket: &InBucket<'_>, query: Query<'_>, sort: &str) -> Outcome<
         let folders_first = second.is_folder().cmp(&first.is_folder());
         folders_first.then(order)
     });
-    let start = entries.len().min(bucket.fields.count("after")?.unwrap_or(0) as usize);
+    let offset = bucket.fields.count("after")?.unwrap_or(0) as usize;
+    let start = entries.len().min(offset);
     let end = start + PAGE_SIZE;
     let next = if end < entries.len() { Some(Position { after: end.to_string(), version: None }) } else { None };
-    Ok((Listing { entries: entries.into_iter().skip(start).take(PAGE_SIZE).collect(), next }, rest.is_some()))
+    let listing = Listing { entries: entries.into_iter().skip(start).take(PAGE_SIZE).collect(), next };
+    Ok(Listed { listing, is_partly_sorted: rest.is_some() })
 }
 
 pub async fn create(bucket: &InBucket<'_>) -> Outcome {

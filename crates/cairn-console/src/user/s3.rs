@@ -88,8 +88,10 @@ impl<'a> S3Request<'a> {
         request.extensions_mut().extend(extensions);
         let mut retries = if stream.is_some() { 0 } else { RETRIES_MAX };
         loop {
-            let from_memory = |body: Bytes| Inbound::from_memory((!body.is_empty()).then_some(body));
-            let attempt = request.clone().map(|body| stream.take().unwrap_or_else(|| from_memory(body)));
+            let attempt = match stream.take() {
+                Some(streamed) => request.clone().map(|_| streamed),
+                None => request.clone().map(from_memory),
+            };
             let response = visit.console.settings.s3.call(Some(visit.peer), attempt).await;
             if response.status().is_success() {
                 return Ok(response);
@@ -123,6 +125,10 @@ impl<'a> S3Request<'a> {
         let host = endpoint.split_once("://").map_or("", |(_, host)| host);
         Ok(format!("{endpoint}{}", self.request.presign(&signer(self.user, host), seconds)?))
     }
+}
+
+fn from_memory(body: Bytes) -> Inbound {
+    Inbound::from_memory(if body.is_empty() { None } else { Some(body) })
 }
 
 fn signer<'a>(user: &'a User<'_>, host: &'a str) -> Signer<'a> {

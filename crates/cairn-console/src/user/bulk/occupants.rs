@@ -74,13 +74,25 @@ fn covers(page: &ListingPage, key: &str) -> bool {
 
 /// Lists one page that starts just before `first`, under the prefix that it shares with `last`.
 async fn list(bucket: &InBucket<'_>, first: &str, last: &str) -> Outcome<ListingPage> {
-    let prefix: String = first.chars().zip(last.chars()).take_while(|(own, other)| own == other).map(|(own, _)| own).collect();
-    let before = first.char_indices().next_back().map(|(at, _)| &first[..at]).filter(|before| before.len() > prefix.len());
+    let prefix = common_prefix(first, last);
+    // `start-after` excludes the key that it names, so it gets one that sorts before `first`.
+    let shortened = without_last_character(first);
+    let before = if shortened.len() > prefix.len() { Some(shortened) } else { None };
     let limit = if first == last { 1 } else { ENTRIES_MAX };
     let query = ListingQuery { prefix: &prefix, ..ListingQuery::default() };
     let request = Kind::Objects.request(bucket.name, query, limit).query("start-after", before);
     let document = S3Request::new(bucket.user, request).parse(Kind::Objects.root()).await?;
     ListingPage::read(&document).map_err(Problem::internal)
+}
+
+fn common_prefix(first: &str, last: &str) -> String {
+    first.chars().zip(last.chars()).take_while(|(own, other)| own == other).map(|(own, _)| own).collect()
+}
+
+fn without_last_character(key: &str) -> &str {
+    let mut characters = key.chars();
+    characters.next_back();
+    characters.as_str()
 }
 
 /// Reads both objects, and reports a copy only if deleting the source would lose nothing that a move keeps.

@@ -36,7 +36,7 @@ impl<'a> Destination<'a> {
                     return Err(Problem::invalid("Enter a name without slashes. To change the folder, use Move."));
                 }
                 let slash = if item.key.ends_with('/') { "/" } else { "" };
-                let parent = folder::split(item.key.strip_suffix(slash).unwrap_or_default()).0;
+                let (parent, _) = folder::split(item.key.strip_suffix(slash).unwrap_or_default());
                 (source.name, item.key.clone(), format!("{parent}{name}{slash}"))
             }
             (Operation::Rename, _) => return Err(Problem::invalid("Select one object or folder to rename.")),
@@ -99,22 +99,27 @@ impl<'a> Destination<'a> {
         let moves: Vec<_> = step.entries().await?.into_iter().map(with_key).collect();
         let occupants = occupants::find(step.bucket, &self.bucket, &moves).await;
         step.progress.has_unchecked_names |= occupants.iter().any(|occupant| matches!(occupant, Occupant::Unknown));
-        let is_moved_too =
-            |key: &str| self.is_source_bucket && !self.keeps_source && step.selection.items.iter().any(|item| item.key == key);
-        let task = |((entry, key), occupant): ((Entry, String), Occupant)| {
-            let (effect, change) = match occupant {
-                _ if is_moved_too(&key) => (Effect::Skipped, Change::Refused(StatusCode::PRECONDITION_FAILED, SELECTED)),
-                Occupant::Other => (Effect::Skipped, Change::Refused(StatusCode::PRECONDITION_FAILED, TAKEN)),
-                Occupant::Copy(_) if self.keeps_source => (Effect::Unchanged, Change::Nothing),
-                Occupant::Copy(_) => (Effect::Finished, Change::Finish(key)),
-                _ if self.keeps_source => (Effect::Changed, Change::Copy(key, Existing::None)),
-                _ => (Effect::Changed, Change::Move(key)),
-            };
-            Task { entry, effect, change }
-        };
-        let tasks: Vec<_> = moves.into_iter().zip(occupants).map(task).collect();
+        let mut tasks = Vec::with_capacity(moves.len());
+        for ((entry, key), occupant) in moves.into_iter().zip(&occupants) {
+            tasks.push(self.task(&step.selection, entry, key, occupant));
+        }
         step.progress.space.add(&tasks);
         Ok(tasks)
+    }
+
+    /// Decides what happens to one entry, whose new `key` has this occupant.
+    fn task(&self, selection: &Selection, entry: Entry, key: String, occupant: &Occupant) -> Task {
+        let moves_within_bucket = self.is_source_bucket && !self.keeps_source;
+        let is_moved_too = moves_within_bucket && selection.items.iter().any(|item| item.key == key);
+        let (effect, change) = match occupant {
+            _ if is_moved_too => (Effect::Skipped, Change::Refused(StatusCode::PRECONDITION_FAILED, SELECTED)),
+            Occupant::Other => (Effect::Skipped, Change::Refused(StatusCode::PRECONDITION_FAILED, TAKEN)),
+            Occupant::Copy(_) if self.keeps_source => (Effect::Unchanged, Change::Nothing),
+            Occupant::Copy(_) => (Effect::Finished, Change::Finish(key)),
+            _ if self.keeps_source => (Effect::Changed, Change::Copy(key, Existing::None)),
+            _ => (Effect::Changed, Change::Move(key)),
+        };
+        Task { entry, effect, change }
     }
 
     /// The first folders into which a selected folder would be merged.
