@@ -264,8 +264,10 @@ impl Inputs {
         for (name, value) in &self.path {
             target = target.replace(&format!("{{{name}}}"), &text(value));
         }
-        for (index, (name, value)) in self.query.iter().filter(|(_, value)| !value.is_null()).enumerate() {
-            target.extend([if index == 0 { "?" } else { "&" }, name, "=", &text(value)]);
+        let parameters = self.query.iter().filter(|(_, value)| !value.is_null());
+        for (index, (name, value)) in parameters.enumerate() {
+            let separator = if index == 0 { "?" } else { "&" };
+            target.extend([separator, name, "=", &text(value)]);
         }
         let method = match operation.method {
             Method::Get => http::Method::GET,

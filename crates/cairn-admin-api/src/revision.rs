@@ -52,7 +52,9 @@ impl Revision {
 
     fn of(value: &Value) -> Self {
         let digest = Sha256::digest(value.to_string());
-        Self(format!("{:032x}", digest.iter().take(Self::BYTES).fold(0_u128, |all, byte| all << 8 | u128::from(*byte))))
+        let mut first_bytes = [0_u8; Self::BYTES];
+        first_bytes.copy_from_slice(&digest[..Self::BYTES]);
+        Self(format!("{:032x}", u128::from_be_bytes(first_bytes)))
     }
 }
 

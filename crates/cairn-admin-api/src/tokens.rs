@@ -45,7 +45,9 @@ pub fn parse(text: &str) -> Result<Vec<Token>, String> {
             Some((name, secret)) => (Some(name.to_owned()), secret.trim_start()),
             None => (None, line),
         };
-        if name.as_deref().is_some_and(|name| !name.splitn(2, '@').all(is_name)) {
+        if let Some(name) = &name
+            && !is_token_name(name)
+        {
             return Err(wrong("a token's name is NAME or NAME@TENANT, each at most 64 characters from a-z, A-Z, 0-9 and -._"));
         }
         check(secret).map_err(|message| wrong(&message))?;
@@ -78,6 +80,14 @@ fn without_comment(line: &str) -> &str {
 #[must_use]
 pub fn tenant_of(name: &str) -> Option<String> {
     name.split_once('@').map(|(_, tenant)| tenant.to_ascii_lowercase())
+}
+
+/// Whether the text is `NAME` or `NAME@TENANT`.
+fn is_token_name(text: &str) -> bool {
+    match text.split_once('@') {
+        Some((name, tenant)) => is_name(name) && is_name(tenant),
+        None => is_name(text),
+    }
 }
 
 fn is_name(name: &str) -> bool {
