@@ -59,7 +59,8 @@ pub fn compute(known: &[Option<Vec<Bytes>>; SHARDS], wanted: &[usize], length: u
     if inputs.len() < DATA_SHARDS || !length.is_multiple_of(BLOCK) || !inputs.iter().all(has_length) {
         return None;
     }
-    let coefficients = coefficients(inputs.iter().map(|(index, _)| *index).collect::<Vec<_>>().try_into().ok()?)?;
+    let known_indexes: Vec<usize> = inputs.iter().map(|(index, _)| *index).collect();
+    let coefficients = coefficients(known_indexes.try_into().ok()?)?;
     let rows: Vec<_> = wanted.iter().map(|index| coefficients.get(*index)).collect::<Option<_>>()?;
     let engine = DefaultEngine::new();
     let logarithms = &tables::get_exp_log().log;
@@ -76,11 +77,17 @@ pub fn compute(known: &[Option<Vec<Bytes>>; SHARDS], wanted: &[usize], length: u
         }
         for (column, cursor) in cursors.iter_mut().enumerate() {
             cursor.fill(input.as_flattened_mut())?;
-            // Zero has no logarithm.
-            for (row, output) in rows.iter().zip(&mut outputs).filter(|(row, _)| row[column] != 0) {
+            for (row, output) in rows.iter().zip(&mut outputs) {
+                let coefficient = row[column];
+                // Zero has no logarithm, and adds nothing.
+                if coefficient == 0 {
+                    continue;
+                }
+                // output += coefficient × input. The engine takes the factor as a logarithm, and addition in the field is XOR.
                 product.copy_from_slice(input);
-                engine.mul(product, logarithms[usize::from(row[column])]);
-                utils::xor(&mut output.as_chunks_mut().0[start..], product);
+                engine.mul(product, logarithms[usize::from(coefficient)]);
+                let (output_blocks, _) = output.as_chunks_mut();
+                utils::xor(&mut output_blocks[start..], product);
             }
         }
     }
