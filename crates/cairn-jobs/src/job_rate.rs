@@ -45,12 +45,14 @@ impl Throttle {
     /// Replaces the rate, or restores the original one.
     pub fn assign(&self, per_second: Option<u64>) {
         let rate = per_second.unwrap_or(self.per_second);
+        let burst = per_second.map_or(self.burst, |rate| rate.min(self.burst));
         self.assigned.send_if_modified(|assigned| {
-            let is_new = std::mem::replace(assigned, per_second) != per_second;
-            if is_new {
-                *self.limiter.lock() = RateLimiter::new(rate, per_second.map_or(self.burst, |rate| rate.min(self.burst)));
+            if *assigned == per_second {
+                return false;
             }
-            is_new
+            *assigned = per_second;
+            *self.limiter.lock() = RateLimiter::new(rate, burst);
+            true
         });
     }
 
