@@ -75,16 +75,22 @@ impl Replicator {
         let decode =
             |(key, value): (Bytes, Bytes)| Some((ChunkId::decode(key.as_ref().try_into().ok()?), KnownLoss::decode(&value)));
         let mut losses: Losses = found.page.entries.into_iter().filter_map(decode).collect();
-        let mut end = if found.page.is_truncated { losses.keys().next_back().copied() } else { None };
-        // Merge the losses in memory that fall into this page, and then cut it to the limit.
+        // The last chunk of this page, if another page follows.
+        let mut last = if found.page.is_truncated { losses.keys().next_back().copied() } else { None };
+        // Merge the losses in memory that fall into this page. One more than the limit shows whether another page follows.
         let local = self.local_losses.lock();
-        let own = local.range(from..).take_while(|(id, _)| end.is_none_or(|end| **id <= end)).take(limit + 1);
-        losses.extend(own.map(|(id, loss)| (*id, *loss)));
-        if let Some(rest) = losses.keys().nth(limit).copied() {
-            losses.split_off(&rest);
-            end = losses.keys().next_back().copied();
+        for (id, loss) in local.range(from..).take(limit + 1) {
+            if last.is_some_and(|last| *id > last) {
+                break;
+            }
+            losses.insert(*id, *loss);
         }
-        Ok((losses, end.map(|end| ChunkId { ordinal: end.ordinal.saturating_add(1), ..end })))
+        if let Some(first_beyond_limit) = losses.keys().nth(limit).copied() {
+            losses.split_off(&first_beyond_limit);
+            last = losses.keys().next_back().copied();
+        }
+        let next = last.map(|last| ChunkId { ordinal: last.ordinal.saturating_add(1), ..last });
+        Ok((losses, next))
     }
 
     /// The known losses. Beyond [`IN_MEMORY_MAX`], the rest is left out.

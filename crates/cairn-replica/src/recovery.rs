@@ -147,6 +147,27 @@ impl Replicator {
         intact
     }
 
+    /// The first retired candidate for a copy or shard that has the expected data.
+    async fn find_retired_match(
+        &self,
+        blob: &Blob,
+        ordinal: u32,
+        zone: ZoneIndex,
+        candidates: &[Candidate],
+        expected: &[Bytes],
+    ) -> Option<Replica> {
+        for candidate in candidates {
+            if candidate.slot != (ordinal, zone) || candidate.is_orphan {
+                continue;
+            }
+            let data = self.read_slot(blob, ordinal, zone, &candidate.replica).await;
+            if data == Some(expected.concat()) {
+                return Some(candidate.replica.clone());
+            }
+        }
+        None
+    }
+
     /// Makes a chunk readable, given its proved data. Retired candidates that match the data are recorded, which needs no space.
     /// If they do not suffice, the chunk is written again. Returns whether it is readable now.
     pub async fn adopt(
@@ -161,25 +182,23 @@ impl Replicator {
         let intact = self.intact(blob, chunk).await;
         let mut moves = Vec::new();
         let mut additions = Vec::new();
-        let mut count = 0;
-        for (slot, expected) in layout.slots(chunk).into_iter().zip(contents_of(layout, &data).unwrap_or_default()) {
-            let (ordinal, zone) = slot;
+        let mut readable = 0;
+        let contents = contents_of(layout, &data).unwrap_or_default();
+        for ((ordinal, zone), expected) in layout.slots(chunk).into_iter().zip(contents) {
             if intact.content.replica(ordinal, zone).is_some() {
-                count += 1;
+                readable += 1;
                 continue;
             }
-            for Candidate { replica, .. } in candidates.iter().filter(|found| found.slot == slot && !found.is_orphan) {
-                if self.read_slot(blob, ordinal, zone, replica).await == Some(expected.concat()) {
-                    match blob.content.replica(ordinal, zone).filter(|from| !self.is_retired(zone, from)).cloned() {
-                        Some(from) => moves.push(MoveLocator { chunk: blob.chunk_id(ordinal), zone, from, to: replica.clone() }),
-                        None => additions.push(AddLocators { blob: blob.id, zone, replicas: vec![(ordinal, replica.clone())] }),
-                    }
-                    count += 1;
-                    break;
+            let Some(to) = self.find_retired_match(blob, ordinal, zone, candidates, &expected).await else { continue };
+            match blob.content.replica(ordinal, zone) {
+                Some(from) if !self.is_retired(zone, from) => {
+                    moves.push(MoveLocator { chunk: blob.chunk_id(ordinal), zone, from: from.clone(), to });
                 }
+                _ => additions.push(AddLocators { blob: blob.id, zone, replicas: vec![(ordinal, to)] }),
             }
+            readable += 1;
         }
-        if count >= layout.needed() {
+        if readable >= layout.needed() {
             if !moves.is_empty() {
                 self.catalog.move_locators(session.id(), moves).await?;
             }

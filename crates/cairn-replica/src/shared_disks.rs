@@ -104,14 +104,19 @@ impl Replicator {
         let mut after = None;
         loop {
             let page = self.catalog.blobs(candidates.skip(after), self.config.survey_page).await?;
-            for content in page.blobs.iter().map(|blob| &blob.content).filter(|content| content.layout == Layout::ErasureCoded) {
-                let is_moved = |(ordinal, own): (u32, ZoneIndex)| {
-                    let shard = content.replica(ordinal, own).filter(|shard| own == zone && shard.incarnation == incarnation);
-                    shard.and_then(|shard| self.catalog.volume_of(shard)).is_some_and(|volume| volumes.contains(&volume))
+            for blob in &page.blobs {
+                let content = &blob.content;
+                if content.layout != Layout::ErasureCoded {
+                    continue;
+                }
+                let is_moved = |(ordinal, shard_zone): (u32, ZoneIndex)| {
+                    let Some(shard) = content.replica(ordinal, shard_zone) else { return false };
+                    let is_current_in_zone = shard_zone == zone && shard.incarnation == incarnation;
+                    is_current_in_zone && self.catalog.volume_of(shard).is_some_and(|volume| volumes.contains(&volume))
                 };
                 for (chunk, record) in (0..).zip(&content.chunks) {
-                    if content.layout.slots(chunk).into_iter().any(is_moved) && self.disks_used(content, chunk, zone) > disks_left
-                    {
+                    let has_moved_shard = content.layout.slots(chunk).into_iter().any(is_moved);
+                    if has_moved_shard && self.disks_used(content, chunk, zone) > disks_left {
                         crowded.chunks += 1;
                         crowded.bytes += u64::from(record.data_length);
                     }

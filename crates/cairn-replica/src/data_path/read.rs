@@ -290,28 +290,29 @@ impl BlobReader {
         let chunk_length = self.chunk_length(ordinal)?;
         let replicator = &self.replicator;
         let furthest = (start + self.unfetched).min(chunk_length.max(start));
-        let mut end = end_after(&(start..furthest), sizing::read_data_length(self.fetched, self.unfetched));
-        let mut permit = None;
-        if end < furthest {
-            let is_coded = self.request.blob.content.layout == Layout::ErasureCoded;
-            let size = self.read_size(ordinal, start == 0 && furthest == chunk_length);
-            let large_end = match size {
-                ReadSize::Small => end,
-                ReadSize::Large => end_after(&(start..furthest), sizing::large_read_length(self.fetched)),
-                ReadSize::Whole => furthest,
-            };
-            if large_end > end {
-                // Beside the five shards that are read, up to two are decoded. A copy may be read a second time by a hedged read.
-                let memory = if is_coded { (large_end - start) * 7 / 5 } else { (large_end - start) * 2 };
-                permit = replicator.large_reads.budget.try_acquire(memory as usize);
-                if permit.is_some() {
-                    end = large_end;
-                } else if size == ReadSize::Whole && self.permit.is_some() {
-                    return None;
-                }
-            }
+        let small_end = end_after(&(start..furthest), sizing::read_data_length(self.fetched, self.unfetched));
+        let small = Piece { ordinal, data: start..small_end };
+        if small_end >= furthest {
+            return Some((small, None));
         }
-        Some((Piece { ordinal, data: start..end }, permit))
+        let covers_chunk = start == 0 && furthest == chunk_length;
+        let size = self.read_size(ordinal, covers_chunk);
+        let large_end = match size {
+            ReadSize::Small => small_end,
+            ReadSize::Large => end_after(&(start..furthest), sizing::large_read_length(self.fetched)),
+            ReadSize::Whole => furthest,
+        };
+        if large_end <= small_end {
+            return Some((small, None));
+        }
+        // Beside the five shards that are read, up to two are decoded. A copy may be read a second time by a hedged read.
+        let is_coded = self.request.blob.content.layout == Layout::ErasureCoded;
+        let memory = if is_coded { (large_end - start) * 7 / 5 } else { (large_end - start) * 2 };
+        if let Some(permit) = replicator.large_reads.budget.try_acquire(memory as usize) {
+            return Some((Piece { ordinal, data: start..large_end }, Some(permit)));
+        }
+        let waits_for_current_piece = size == ReadSize::Whole && self.permit.is_some();
+        if waits_for_current_piece { None } else { Some((small, None)) }
     }
 
     /// The best size of the pieces of a chunk. `covers_chunk` means that all of it is still to be read.
@@ -406,7 +407,8 @@ async fn fetch(
     if let Some(cache) = &replicator.chunk_cache {
         cache.insert(id, &admitted, read.data.start, &fetched.slices);
     }
-    slices.extend(slice(fetched.slices, &(piece.data.start - read.data.start..piece.data.end - read.data.start)));
+    let piece_within_read = piece.data.start - read.data.start..piece.data.end - read.data.start;
+    slices.extend(slice(fetched.slices, &piece_within_read));
     Ok(Fetched { slices, ..fetched })
 }
 

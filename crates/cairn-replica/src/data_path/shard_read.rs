@@ -78,19 +78,27 @@ impl<'a> ShardRead<'a> {
             return Ok(slice(shards.concat(), &range).collect());
         }
         let read_part = |index: u64| {
-            let first = index * shard_length;
-            let within = range.start.saturating_sub(first)..(range.end - first).min(shard_length);
-            let start = within.start - within.start % BLOCK as u64;
+            let shard_start = index * shard_length;
+            let in_shard = range.start.saturating_sub(shard_start)..(range.end - shard_start).min(shard_length);
+            // Only whole blocks can be decoded.
+            let blocks = in_shard.start - in_shard.start % BLOCK as u64..in_shard.end.next_multiple_of(BLOCK as u64);
+            let in_blocks = in_shard.start - blocks.start..in_shard.end - blocks.start;
             async move {
                 let mut faults = Vec::new();
-                let read = self.shards(&[index as usize], start..within.end.next_multiple_of(BLOCK as u64), &mut faults).await;
-                (read.map(|shards| slice(shards.concat(), &(within.start - start..within.end - start))), faults)
+                let read = self.shards(&[index as usize], blocks, &mut faults).await;
+                let part = read.map(|shards| slice(shards.concat(), &in_blocks));
+                (part, faults)
             }
         };
-        let parts = join_all((range.start / shard_length..range.end.div_ceil(shard_length)).map(read_part)).await;
-        let (parts, found): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
-        faults.extend(found.concat());
-        Ok(parts.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
+        let data_shards = range.start / shard_length..range.end.div_ceil(shard_length);
+        let results = join_all(data_shards.map(read_part)).await;
+        let (parts, faults_of_parts): (Vec<_>, Vec<_>) = results.into_iter().unzip();
+        faults.extend(faults_of_parts.concat());
+        let mut data = Vec::new();
+        for part in parts {
+            data.extend(part?);
+        }
+        Ok(data)
     }
 
     /// Reads or decodes whole shards.
@@ -126,10 +134,14 @@ impl<'a> ShardRead<'a> {
         let config = &self.replicator.config;
         let zones = rank(self.replicator, config.preference, copies, probe);
         let prefers_own_zone = config.has_own_zone && wanted.len() > 1;
-        let own = zones.first().filter(|zone| prefers_own_zone && **zone == config.preference[0]);
+        let own_zone = config.preference[0];
+        let starts_in_own_zone = prefers_own_zone && zones.first() == Some(&own_zone);
         sources.sort_by_cached_key(|source| {
-            let position = zones.iter().position(|zone| *zone == source.zone);
-            (!self.is_healthy(source), Some(&source.zone) != own, !wanted.contains(&source.index), position)
+            let is_near = starts_in_own_zone && source.zone == own_zone;
+            let is_wanted = wanted.contains(&source.index);
+            let zone_rank = zones.iter().position(|zone| *zone == source.zone);
+            // `false` sorts first.
+            (!self.is_healthy(source), !is_near, !is_wanted, zone_rank)
         });
         sources
     }

@@ -332,31 +332,35 @@ impl Audit {
     /// Returns the next page of a range, and the rest of the range.
     async fn page(&self, range: Blobs) -> PortResult<(Vec<Arc<Blob>>, Option<Blobs>)> {
         let mut page = self.with_retries(|| self.replicator.catalog.blobs(range.after, self.config.page)).await?;
-        let after = page.blobs.last().map(|blob| blob.id).filter(|id| page.next.is_some() && *id < range.last);
+        let rest = match page.blobs.last() {
+            Some(blob) if page.next.is_some() && blob.id < range.last => Some(Blobs { after: Some(blob.id), ..range }),
+            _ => None,
+        };
         page.blobs.retain(|blob| blob.id <= range.last);
-        Ok((page.blobs, after.map(|after| Blobs { after: Some(after), ..range })))
+        Ok((page.blobs, rest))
     }
 
     /// Divides a range so that the first result has about this many stored bytes. Returns `None` if the range has no more.
     pub async fn split(&self, range: Blobs, bytes: u64) -> PortResult<Option<(Blobs, Blobs)>> {
         let mut rest = Some(range);
-        let mut count = 0;
-        let mut sum = 0;
+        let mut first_blobs = 0;
+        let mut first_bytes = 0;
         let mut last = None;
-        while let Some(range_left) = rest {
-            let blobs;
-            (blobs, rest) = self.page(range_left).await?;
+        let stored_bytes = |chunk: &ChunkRecord| u64::from(chunk.data_length) * chunk.replicas.iter().flatten().count() as u64;
+        while let Some(unread) = rest {
+            let (blobs, after_page) = self.page(unread).await?;
             for blob in blobs {
-                if let Some(last) = last
-                    && (sum >= bytes || count >= PART_BLOBS_MAX)
-                {
-                    return Ok(Some((Blobs { last, ..range }, Blobs { after: Some(last), ..range })));
+                let is_full = first_bytes >= bytes || first_blobs >= PART_BLOBS_MAX;
+                if is_full && let Some(last) = last {
+                    let first = Blobs { after: range.after, last };
+                    let second = Blobs { after: Some(last), last: range.last };
+                    return Ok(Some((first, second)));
                 }
-                let stored = |chunk: &ChunkRecord| u64::from(chunk.data_length) * chunk.replicas.iter().flatten().count() as u64;
-                sum += blob.numbered_chunks().map(|(_, chunk)| stored(chunk)).sum::<u64>();
-                count += 1;
+                first_bytes += blob.numbered_chunks().map(|(_, chunk)| stored_bytes(chunk)).sum::<u64>();
+                first_blobs += 1;
                 last = Some(blob.id);
             }
+            rest = after_page;
         }
         Ok(None)
     }

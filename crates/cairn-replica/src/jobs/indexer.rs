@@ -13,7 +13,7 @@ use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_types::{BlobId, CatalogTime, SessionId};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use crate::catalog_port::{BlobCatalog, PortResult, SessionView};
+use crate::catalog_port::{BlobCatalog, Incarnations, PortResult, SessionView};
 use crate::replicator::Replicator;
 use crate::volume_index::{IndexProgress, NOTE, Span, decode_key, group_of, predecessor};
 
@@ -88,16 +88,37 @@ impl Job for Indexer {
 fn next_gap(progress: &IndexProgress, view: &SessionView) -> Option<Span> {
     let indexed = progress.coverage();
     let mut after = None;
+    let open_sessions = view.open_ids().filter(|open| *open <= view.newest);
+    let next_session = SessionId(view.newest.0 + 1);
     // A gap ends at the latest before an open session, or before the session that will be opened next.
-    for session in view.open_ids().filter(|open| *open <= view.newest).chain([SessionId(view.newest.0 + 1)]) {
+    for session in open_sessions.chain([next_session]) {
         after = indexed.skip(after);
-        if let Some(last) = predecessor(BlobId { session, counter: 0 }).filter(|last| Some(*last) > after) {
-            let covered = indexed.next_span(after).and_then(|span| span.after);
-            return Some(Span { after, last: covered.map_or(last, |covered| covered.min(last)) });
+        if let Some(before_session) = predecessor(BlobId { session, counter: 0 })
+            && after < Some(before_session)
+        {
+            let before_next_span = indexed.next_span(after).and_then(|span| span.after);
+            let last = before_next_span.unwrap_or(before_session).min(before_session);
+            return Some(Span { after, last });
         }
         after = after.max(Some(BlobId { session, counter: u64::MAX }));
     }
     None
+}
+
+/// Whether an entry belongs to a retired incarnation, or to a group that has no blob left. All blobs up to `indexed` are indexed.
+async fn is_obsolete(catalog: &BlobCatalog, key: &[u8], incarnations: Incarnations, indexed: Option<BlobId>) -> PortResult<bool> {
+    let Some((zone, incarnation, group)) = decode_key(key) else { return Ok(false) };
+    let is_retired = incarnations.get(zone.get()).is_some_and(|current| incarnation < *current);
+    if is_retired {
+        return Ok(true);
+    }
+    // A later group may belong to an open session.
+    if Some(group) > indexed {
+        return Ok(false);
+    }
+    let from_group = catalog.blobs(predecessor(group), 1).await?;
+    let has_blob = from_group.blobs.first().is_some_and(|blob| group_of(blob.id) == group);
+    Ok(!has_blob)
 }
 
 impl Indexer {
@@ -168,19 +189,13 @@ impl Indexer {
         progress.pruned = Some(if next.is_some() { pruned.0 } else { now.0 });
         progress.prune_from = next.unwrap_or_default().into();
         let indexed = progress.indexed;
-        let if_obsolete = move |(key, _): (Bytes, Bytes)| async move {
-            let Some((zone, incarnation, group)) = decode_key(&key) else { return PortResult::Ok(None) };
-            let is_retired = incarnations.get(zone.get()).is_some_and(|current| incarnation < *current);
-            let is_empty = async || {
-                let next = catalog.blobs(predecessor(group), 1).await?;
-                PortResult::Ok(next.blobs.first().is_none_or(|blob| group_of(blob.id) != group))
-            };
-            // A later group may belong to an open session.
-            let is_obsolete = is_retired || (Some(group) <= indexed && is_empty().await?);
-            Ok(if is_obsolete { Some((key, None)) } else { None })
+        let removal_if_obsolete = move |(key, _): (Bytes, Bytes)| async move {
+            let is_obsolete = is_obsolete(catalog, &key, incarnations, indexed).await?;
+            PortResult::Ok(if is_obsolete { Some((key, None)) } else { None })
         };
-        let checked: Vec<_> = stream::iter(page.entries).map(if_obsolete).buffered(QUERIES_AT_ONCE).try_collect().await?;
-        let changes: Vec<_> = checked.into_iter().flatten().collect();
+        let checks = stream::iter(page.entries).map(removal_if_obsolete).buffered(QUERIES_AT_ONCE);
+        let removals: Vec<_> = checks.try_collect().await?;
+        let changes: Vec<_> = removals.into_iter().flatten().collect();
         let amount = changes.len() as u64;
         Ok(Some(Step { changes, counter: INDEX_ENTRIES_REMOVED, amount }))
     }

@@ -142,16 +142,30 @@ pub(super) async fn may_delete_replaced(
             may_delete = false;
             continue;
         }
-        let slots = replaced.content.layout.slots(chunk).into_iter();
-        let found = slots.filter_map(|slot| Some((slot, replaced.content.replica(slot.0, slot.1)?.clone()))).collect();
-        let writable = ZoneIndex::ALL.into_iter().filter(|zone| replicator.zones.takes_writes(*zone)).count();
-        let is_recovered = writable >= Layout::ThreeCopies.write_quorum()
-            && recover(replicator, &blob, replicator.intact(&blob, chunk).await, chunk, &found).await?
-            && replicator.forget_if_settled(id).await?;
+        let is_recovered = recover_from_replaced(replicator, &blob, replaced, chunk).await?;
         // An accepted loss is no exception: the old form may be intact, and only waiting for zones that take writes.
         may_delete &= is_recovered || condition == Condition::Unneeded;
     }
     Ok(may_delete)
+}
+
+/// Writes a lost chunk again from the form that a conversion replaced. Returns whether the chunk is readable afterwards.
+async fn recover_from_replaced(replicator: &Arc<Replicator>, blob: &Blob, replaced: &Blob, chunk: u32) -> PortResult<bool> {
+    let mut old_form = Orphans::new();
+    for (ordinal, zone) in replaced.content.layout.slots(chunk) {
+        if let Some(replica) = replaced.content.replica(ordinal, zone) {
+            old_form.insert((ordinal, zone), replica.clone());
+        }
+    }
+    let writable_zones = ZoneIndex::ALL.into_iter().filter(|zone| replicator.zones.takes_writes(*zone)).count();
+    if writable_zones < Layout::ThreeCopies.write_quorum() {
+        return Ok(false);
+    }
+    let intact = replicator.intact(blob, chunk).await;
+    if !recover(replicator, blob, intact, chunk, &old_form).await? {
+        return Ok(false);
+    }
+    replicator.forget_if_settled(blob.chunk_id(chunk)).await
 }
 
 /// The blob without this chunk's missing and corrupt locators. `None` if a zone does not respond.

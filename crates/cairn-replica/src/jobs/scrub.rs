@@ -199,20 +199,21 @@ impl Scrub {
         };
         self.replicator.refresh_incarnations().await?;
         let page = self.replicator.catalog.blobs(range.after, self.config.page).await?;
-        let mut before = range.after;
+        let mut position = range.after;
         for blob in page.blobs.iter().take_while(|blob| blob.id <= range.last) {
-            self.scrub_blobs(std::slice::from_ref(blob), before, ZoneSet::EMPTY.with(zone)).await;
+            self.scrub_blobs(std::slice::from_ref(blob), position, ZoneSet::EMPTY.with(zone)).await;
             if self.context.should_stop() {
                 return Ok(true);
             }
-            before = Some(blob.id);
+            position = Some(blob.id);
             if self.skipped.is_skipped_again(zone) {
                 break;
             }
         }
-        let reached_end = page.next.is_none() && before == page.blobs.last().map(|blob| blob.id);
-        let goes_on = !reached_end && before > range.after && before < Some(range.last);
-        let rest = goes_on.then_some(BlobRange { after: before, ..range });
+        let reached_last_blob = page.next.is_none() && position == page.blobs.last().map(|blob| blob.id);
+        let has_advanced = position > range.after;
+        let has_rest = has_advanced && !reached_last_blob && position < Some(range.last);
+        let rest = if has_rest { Some(BlobRange { after: position, ..range }) } else { None };
         self.skipped.scanned(zone, rest, zones.now(), self.config.pause);
         Ok(true)
     }
@@ -302,19 +303,22 @@ impl Scrub {
         let Some((zones, after)) = scan.next(zones) else { return Ok(None) };
         let mut bytes = 0;
         let mut count = 0;
-        let mut is_last = false;
-        let fits = |blob: &Blob| {
-            is_last = blob.id.session > scan.last_session;
-            let fits = !is_last && count < CLAIM_BLOBS_MAX && bytes <= self.rate.saturating_mul(CLAIM_SECONDS);
-            if fits {
-                bytes += stored_bytes_in(blob, zones);
-                count += 1;
+        let mut reached_later_session = false;
+        let add_if_it_fits = |blob: &Blob| {
+            reached_later_session = blob.id.session > scan.last_session;
+            let is_full = count >= CLAIM_BLOBS_MAX || bytes > self.rate.saturating_mul(CLAIM_SECONDS);
+            if reached_later_session || is_full {
+                return false;
             }
-            fits
+            bytes += stored_bytes_in(blob, zones);
+            count += 1;
+            true
         };
-        let (blobs, is_end) = self.blobs_while(after, fits).await?;
-        let claim = scan.claim(session, zones, after, blobs.last().map(|blob| blob.id), is_end || is_last, bytes);
-        Ok(claim.map(|claim| (claim, blobs)))
+        let (blobs, reached_last_blob) = self.blobs_while(after, add_if_it_fits).await?;
+        let last = blobs.last().map(|blob| blob.id);
+        let is_end = reached_last_blob || reached_later_session;
+        let Some(claim) = scan.claim(session, zones, after, last, is_end, bytes) else { return Ok(None) };
+        Ok(Some((claim, blobs)))
     }
 
     /// The blobs after a position, up to the first that is not `wanted`. Also returns whether there is no such blob.

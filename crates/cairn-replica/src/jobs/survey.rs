@@ -165,14 +165,12 @@ impl Surveyor {
         if has_survey {
             let now = catalog.time().await?;
             evidence.expire(now);
-            if evidence.current.as_ref().is_some_and(|survey| survey.is_finished() && Some(now.0) < survey.refresh_at) {
+            let is_recent = |survey: &Survey| survey.is_finished() && survey.refresh_at.is_some_and(|due| now.0 < due);
+            if evidence.current.as_ref().is_some_and(is_recent) {
                 return Ok(None);
             }
         }
-        if !evidence.has_faults()
-            && let (losses, None) = replicator.loss_page(FIRST, page).await?
-            && replicator.first_page(evidence.first_position(), &losses).await?.next.is_none()
-        {
+        if self.one_page_suffices(&evidence).await? {
             if has_survey {
                 checkpoint.save(catalog.notes(), &Evidence { current: None, refresh: None, ..evidence }).await?;
             }
@@ -204,7 +202,22 @@ impl Surveyor {
             unsaved_pages: 0,
         };
         // Saved before the first page, so that a gateway that sees a fault end finds the survey.
-        Ok(scan.save(replicator).await?.then_some(scan))
+        let is_saved = scan.save(replicator).await?;
+        Ok(if is_saved { Some(scan) } else { None })
+    }
+
+    /// Whether the known losses and the blobs that may be unhealthy each fit in one page, so that the verdict needs no survey.
+    async fn one_page_suffices(&self, evidence: &Evidence) -> PortResult<bool> {
+        if evidence.has_faults() {
+            return Ok(false);
+        }
+        let replicator = &*self.replicator;
+        let (losses, next_loss) = replicator.loss_page(FIRST, replicator.config.survey_page).await?;
+        if next_loss.is_some() {
+            return Ok(false);
+        }
+        let page = replicator.first_page(evidence.first_position(), &losses).await?;
+        Ok(page.next.is_none())
     }
 }
 

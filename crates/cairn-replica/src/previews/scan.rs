@@ -181,34 +181,41 @@ impl PreviewScan {
             }
             return;
         };
-        let is_current = |own: ZoneIndex, replica: &Replica| replica.incarnation == epoch.incarnations[own.get()];
+        let is_current = |copy_zone: ZoneIndex, copy: &Replica| copy.incarnation == epoch.incarnations[copy_zone.get()];
         let has_blob = |source: &BlobSource| match source {
             BlobSource::All | BlobSource::KnownLosses => true,
-            BlobSource::Incomplete => blob.content.missing(&epoch.incarnations).bits() & question.zones().bits() != 0,
-            BlobSource::Volumes(zone, volumes) => blob.content.replicas().any(|(_, own, copy)| {
-                own == *zone
-                    && is_current(own, copy)
-                    && replicator.catalog.volume_of(copy).is_some_and(|id| volumes.contains(&id))
-            }),
+            BlobSource::Incomplete => blob.content.missing(&epoch.incarnations).intersects(question.zones()),
+            BlobSource::Volumes(source_zone, source_volumes) => blob
+                .content
+                .replicas()
+                .filter(|(_, copy_zone, copy)| copy_zone == source_zone && is_current(*copy_zone, copy))
+                .filter_map(|(_, _, copy)| replicator.catalog.volume_of(copy))
+                .any(|volume| source_volumes.contains(&volume)),
         };
         // Until a chunk is unreadable, none can count twice.
         let is_counted = figures.unreadable.chunks > 0 && sources[..*stage].iter().any(has_blob);
         if is_counted || !has_blob(&sources[*stage]) {
             return;
         }
-        let is_excluded = |own: ZoneIndex, replica: &Replica| {
-            let is_in =
-                |volumes: &Vec<u32>| replicator.catalog.volume_of(replica).is_some_and(|volume| volumes.contains(&volume));
-            own == *zone && is_current(own, replica) && volumes.as_ref().is_none_or(is_in)
+        let is_excluded = |copy_zone: ZoneIndex, copy: &Replica| {
+            if copy_zone != *zone || !is_current(copy_zone, copy) {
+                return false;
+            }
+            // Without a list of volumes, the whole zone is excluded.
+            let Some(volumes) = volumes else { return true };
+            replicator.catalog.volume_of(copy).is_some_and(|volume| volumes.contains(&volume))
         };
+        let has_excluded_copy =
+            |(ordinal, copy_zone)| blob.content.replica(ordinal, copy_zone).is_some_and(|copy| is_excluded(copy_zone, copy));
         for (chunk, record) in (0..).zip(&blob.content.chunks) {
-            let is_hit = |(ordinal, own)| blob.content.replica(ordinal, own).is_some_and(|copy| is_excluded(own, copy));
-            if blob.content.layout.slots(chunk).into_iter().any(is_hit) {
-                let assumed = |own, replica: &Replica| is_excluded(own, replica).then_some(CopyState::Missing);
-                let condition = replicator.condition_with(blob, chunk, losses, assumed);
-                if *pass == 1 || condition >= Condition::Unavailable {
-                    figures.add(condition, record.data_length);
-                }
+            if !blob.content.layout.slots(chunk).into_iter().any(has_excluded_copy) {
+                continue;
+            }
+            let assumed = |copy_zone, copy: &Replica| is_excluded(copy_zone, copy).then_some(CopyState::Missing);
+            let condition = replicator.condition_with(blob, chunk, losses, assumed);
+            // Later passes count only the unreadable chunks again.
+            if *pass == 1 || condition >= Condition::Unavailable {
+                figures.add(condition, record.data_length);
             }
         }
     }

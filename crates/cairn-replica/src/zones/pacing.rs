@@ -74,8 +74,10 @@ fn others(disks: &PerZone<DiskLoad>, index: usize) -> [DiskLoad; 2] {
 /// The silence after which a disk is stalled. It exceeds `least` if the disks are known to be slow, or if no quorum is possible
 /// without this one.
 pub(super) fn stall_after(disks: &PerZone<DiskLoad>, index: usize, least: Duration) -> Duration {
-    let usual = others(disks, index).map(|other| if other.is_healthy { other.gap.max(other.silence) } else { STALL_AFTER_MAX });
-    (usual.into_iter().fold(disks[index].gap, Duration::max) * 2).min(STALL_AFTER_MAX).max(least)
+    let longest_wait = |other: DiskLoad| if other.is_healthy { other.gap.max(other.silence) } else { STALL_AFTER_MAX };
+    let [first, second] = others(disks, index).map(longest_wait);
+    let longest = disks[index].gap.max(first).max(second);
+    (longest * 2).min(STALL_AFTER_MAX).max(least)
 }
 
 /// The queues that a chunk is about to join.
@@ -108,7 +110,9 @@ pub(super) fn decide(disks: &PerZone<DiskLoad>, queues: Queues, stall_after_min:
     let is_full = |index: usize| queues.queued[index] > queues.bytes_max || exceeds(index, QUEUE_DELAY);
     let mut full = (0..disks.len()).filter(|index| is_full(*index) && works(*index));
     let Some(index) = full.next() else { return Decision::Send };
-    if full.next().is_some() || !(0..disks.len()).all(works) || !lags(disks, index) {
+    let is_only_full_queue = full.next().is_none();
+    let lags_behind_healthy_disks = is_only_full_queue && (0..disks.len()).all(works) && lags(disks, index);
+    if !lags_behind_healthy_disks {
         Decision::Wait
     } else if exceeds(index, LAGGING_QUEUE_DELAY) {
         Decision::SendWithout(index)

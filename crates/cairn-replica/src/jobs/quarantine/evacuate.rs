@@ -129,10 +129,14 @@ impl Quarantine {
     fn spread(&self, copy: &FoundCopy, task: Option<VolumeTask>, accepted: &BTreeSet<String>) -> Spread {
         let zones = &self.replicator.zones;
         let server = copy.replica(self.zone).and_then(|replica| zones.disk_of(self.zone, replica));
-        let disks_before = self.replicator.disks_used(&copy.blob.content, Layout::of_stored(copy.ordinal).1, self.zone);
-        let may_share = task != Some(VolumeTask::Drain)
-            || server.is_none_or(|server| accepted.contains(&server))
-            || disks_before < DISKS_NEEDED && disks_before <= zones.disks(self.zone).len();
+        let (_, chunk) = Layout::of_stored(copy.ordinal);
+        let disks_before = self.replicator.disks_used(&copy.blob.content, chunk, self.zone);
+        let is_unaccepted_drain = task == Some(VolumeTask::Drain) && server.is_some_and(|server| !accepted.contains(&server));
+        if !is_unaccepted_drain {
+            return Spread::Preferred;
+        }
+        // Shards that share a disk already may go on sharing one, if the zone keeps as many disks as they use.
+        let may_share = disks_before < DISKS_NEEDED && disks_before <= zones.disks(self.zone).len();
         if may_share { Spread::Preferred } else { Spread::Required }
     }
 
@@ -146,8 +150,9 @@ impl Quarantine {
         let zones = &self.replicator.zones;
         let zone = self.zone;
         let id = copy.blob.chunk_id(copy.ordinal);
-        let shape = copy.blob.chunk(copy.ordinal).and_then(|chunk| copy.blob.shape(chunk).ok());
-        let (from, shape) = copy.replica(zone).cloned().zip(shape).ok_or(ScanResult::Unread)?;
+        let stored = copy.blob.chunk(copy.ordinal).ok_or(ScanResult::Unread)?;
+        let shape = copy.blob.shape(stored).map_err(|_| ScanResult::Unread)?;
+        let from = copy.replica(zone).cloned().ok_or(ScanResult::Unread)?;
         self.context.throttle(shape.stored_length()).await;
         if self.context.should_stop() {
             return Err(ScanResult::Unread);

@@ -42,7 +42,8 @@ impl PassReader {
             PassId::Recent => (faults.observed.clone(), FaultSet::new()),
         };
         let needs_all = id == PassId::Recent || (id == PassId::Base && faults.recorded.is_rebuilding);
-        let scope = if evidence.has_faults() && (needs_all || own.iter().any(|fault| fault.volume.is_none())) {
+        let has_zone_fault = own.iter().any(|fault| fault.volume.is_none());
+        let scope = if evidence.has_faults() && (needs_all || has_zone_fault) {
             Scope::Everything
         } else if own.is_empty() {
             Scope::Nothing
@@ -70,27 +71,45 @@ impl PassReader {
         // A pass that has wrapped around ends where it began.
         let end = if pass.has_wrapped && is_in_order { pass.origin } else { None };
         for blob in &page.blobs {
-            // A blob that loses its locator in a volume meanwhile becomes incomplete, and those are read later.
-            let is_affected = || blob.content.replicas().any(|(_, zone, copy)| replicator.is_affected(&self.own, zone, copy));
-            let is_its_turn = !matches!(self.scope, Scope::Volumes(_)) || is_affected() == is_in_order;
-            let is_own = self.indexed.contains(blob.id) != (self.id == PassId::Recent);
-            if is_its_turn && is_own && end.is_none_or(|end| blob.id <= end) {
+            let is_past_end = end.is_some_and(|end| blob.id > end);
+            if self.counts_now(replicator, blob, is_in_order) && !is_past_end {
                 self.classify(replicator, pass, blob, losses);
                 pass.has_unusable_copy |= !self.check_copies(replicator, blob, losses).await;
             }
         }
-        let has_reached_end = matches!(page.next, Some(BlobCursor::All(Some(after))) if end.is_some_and(|end| after >= end));
+        let has_reached_end = match page.next {
+            Some(BlobCursor::All(Some(after))) => end.is_some_and(|end| after >= end),
+            _ => false,
+        };
         pass.next = if has_reached_end { None } else { page.next };
         if is_in_order && pass.next.is_none() {
-            let has_blobs = self.id == PassId::Recent || (self.id == PassId::Base && !self.indexed.is_empty());
-            if pass.origin.is_some() && !pass.has_wrapped {
-                pass.has_wrapped = true;
-                pass.next = Some(BlobCursor::All(None));
-            } else if has_blobs && !matches!(self.scope, Scope::Everything) {
-                pass.next = Some(BlobCursor::Incomplete(None));
-            }
+            self.begin_next_stage(pass);
         }
         Ok(page.blobs.len())
+    }
+
+    /// Whether this pass classifies the blob in its current stage: the scan in ID order, or else that of the incomplete blobs.
+    fn counts_now(&self, replicator: &Replicator, blob: &Blob, is_in_order: bool) -> bool {
+        if matches!(self.scope, Scope::Volumes(_)) {
+            // A blob that loses its locator in a volume meanwhile becomes incomplete, and those are read later.
+            let is_affected = blob.content.replicas().any(|(_, zone, copy)| replicator.is_affected(&self.own, zone, copy));
+            if is_affected != is_in_order {
+                return false;
+            }
+        }
+        let is_indexed = self.indexed.contains(blob.id);
+        if self.id == PassId::Recent { !is_indexed } else { is_indexed }
+    }
+
+    /// After the scan in ID order has ended, wraps around once if it began in the middle. Then reads the incomplete blobs.
+    fn begin_next_stage(&self, pass: &mut Pass) {
+        let has_blobs = self.id == PassId::Recent || (self.id == PassId::Base && !self.indexed.is_empty());
+        if pass.origin.is_some() && !pass.has_wrapped {
+            pass.has_wrapped = true;
+            pass.next = Some(BlobCursor::All(None));
+        } else if has_blobs && !matches!(self.scope, Scope::Everything) {
+            pass.next = Some(BlobCursor::Incomplete(None));
+        }
     }
 
     async fn read(&self, replicator: &Replicator, from: BlobCursor, losses: &Losses) -> PortResult<BlobPage<BlobCursor>> {
