@@ -79,13 +79,17 @@ impl Gaps {
             for gap in &self.0 {
                 *counts.entry(gap.tenant).or_default() += 1;
             }
+            // The gap to drop sorts last. Within a tenant, a delay is dropped before a loss.
             self.0.sort_by_cached_key(|gap| (counts[&gap.tenant], gap.lines == 0, std::cmp::Reverse(gap.to_ms)));
             self.0.pop();
         }
     }
 
     fn unexpired(mut self, now: WallTime) -> Self {
-        self.0.retain(|gap| gap.age(now) < if gap.lines == 0 { DELAY_KEPT_FOR } else { KEPT_FOR });
+        self.0.retain(|gap| {
+            let kept_for = if gap.lines == 0 { DELAY_KEPT_FOR } else { KEPT_FOR };
+            gap.age(now) < kept_for
+        });
         self
     }
 

@@ -83,7 +83,8 @@ impl Core {
         }
         let message = format!("catalog database {} does not respond", self.config.database);
         let may_have_committed = has_started && access == Access::Write;
-        Err(if may_have_committed { StoreError::OutcomeUnknown(message) } else { StoreError::Unavailable(message) }.into())
+        let error = if may_have_committed { StoreError::OutcomeUnknown(message) } else { StoreError::Unavailable(message) };
+        Err(error.into())
     }
 
     /// During an outage a request needs a permit. No request waits once the outage is longer than a failover.

@@ -94,15 +94,18 @@ impl ShardedStore {
 
     /// Chooses a new bucket's database by a hash of its name, among the writable shards that accept buckets.
     fn choose(&self, request: &CreateBucket) -> usize {
-        // A database with a primary may only wait for a session or a zone, so it comes before one without.
-        let readiness = |number: &usize| {
-            self.databases.get(*number).ok().map(|store| (store.core.catalog.outage().is_none(), store.is_ready()))
+        let readiness = |number: usize| {
+            let store = self.databases.get(number).ok()?;
+            let has_primary = store.core.catalog.outage().is_none();
+            // A database with a primary may only wait for a session or a zone, so it comes before one without.
+            Some((has_primary, store.is_ready()))
         };
-        let best = self.for_new_buckets.iter().map(readiness).max();
-        let candidates: Vec<usize> =
-            self.for_new_buckets.iter().copied().filter(|number| Some(readiness(number)) >= best).collect();
-        let candidates = if candidates.is_empty() { &self.for_new_buckets } else { &candidates };
-        candidates.get(shard_of(request.tenant, request.name.as_str(), candidates.len())).copied().unwrap_or_default()
+        let best = self.for_new_buckets.iter().copied().map(readiness).max().flatten();
+        let most_ready: Vec<usize> = self.for_new_buckets.iter().copied().filter(|number| readiness(*number) >= best).collect();
+        // The states can change between the two passes.
+        let candidates = if most_ready.is_empty() { &self.for_new_buckets } else { &most_ready };
+        let index = shard_of(request.tenant, request.name.as_str(), candidates.len());
+        candidates.get(index).copied().unwrap_or_default()
     }
 
     async fn create(&self, author: &Author, request: CreateBucket) -> StoreResult<Arc<Bucket>> {

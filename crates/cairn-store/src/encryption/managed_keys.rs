@@ -158,9 +158,13 @@ impl Store {
         {
             return Ok(key);
         }
-        let select = |record: &KeyRecord| record.versions.iter().rposition(|version| id.is_none_or(|id| id == version.id));
+        let position_in = |record: &KeyRecord| match id {
+            Some(id) => record.versions.iter().rposition(|version| version.id == id),
+            None => record.versions.len().checked_sub(1),
+        };
         let mut found = stored.as_ref().map(KeyRecord::decode).transpose()?;
-        if found.as_ref().and_then(select).is_none() {
+        let has_version = found.as_ref().and_then(position_in).is_some();
+        if !has_version {
             if setting == STORE_KEY && id.is_none() {
                 self.ensure_store_key().await?;
             }
@@ -176,7 +180,7 @@ impl Store {
             Some(record) if !record.enabled => return Err(StoreError::Key(KeyRefusal::Disabled(name.to_owned()))),
             Some(record) => record,
         };
-        let version = select(&record).and_then(|index| record.versions.get(index)).ok_or_else(lost)?;
+        let version = position_in(&record).and_then(|index| record.versions.get(index)).ok_or_else(lost)?;
         let ring = self.settings.key_ring();
         let material = material(&ring, &setting, version).map_err(unusable)?;
         let key = Arc::new(OpenKey { id: version.id, cipher: WrappingCipher::new(&material)? });

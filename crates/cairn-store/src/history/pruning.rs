@@ -258,16 +258,20 @@ impl Pruning {
             let own = kept.entry(tenant).or_default();
             if deleted.contains(&tenant) {
                 old.push((key, None));
-            } else if !own.add(&key, &value, |last| now.since(last) <= retention) {
-                // An unreadable row goes before its time.
-                since = since.max(Some(now.before(retention)));
-                if let Some((_, Section::Changes)) = rows::split(&key)
-                    && let Some(row) = Position::of_key(&key)
-                {
-                    since = since.max(Some(WallTime(row.time.0.saturating_add(1))));
-                }
-                old.push((key, None));
+                continue;
             }
+            let is_kept = own.add(&key, &value, |last| now.since(last) <= retention);
+            if is_kept {
+                continue;
+            }
+            since = since.max(Some(now.before(retention)));
+            // An unreadable row can be deleted within the retention period. The history then starts after that row.
+            if let Some((_, Section::Changes)) = rows::split(&key)
+                && let Some(row) = Position::of_key(&key)
+            {
+                since = since.max(Some(WallTime(row.time.0.saturating_add(1))));
+            }
+            old.push((key, None));
         }
         self.commit(history, old, since).await
     }

@@ -112,14 +112,16 @@ impl Head {
         let mut silent: Vec<_> = self.writers.iter().map(|(id, writer)| (writer.saved + silence, *id)).collect();
         silent.retain(|(until, _)| *until < now.wall.0);
         silent.sort_unstable();
+        let excess = silent.len().saturating_sub(GAPS_MAX);
         for (index, (until, id)) in silent.iter().enumerate() {
-            if *until < oldest || index + GAPS_MAX < silent.len() {
+            if *until < oldest || index < excess {
                 self.writers.remove(id);
                 self.since = self.since.max(*until);
             }
         }
         while self.losses.first().is_some_and(|loss| loss.last < oldest) || self.losses.len() > GAPS_MAX {
-            self.since = self.since.max(self.losses.remove(0).last);
+            let removed = self.losses.remove(0);
+            self.since = self.since.max(removed.last);
         }
     }
 }

@@ -96,8 +96,12 @@ fn multiply(one: u8, other: u8) -> u8 {
     let mut one = one;
     let mut product = 0_u8;
     for bit in 0..8 {
-        product ^= one & (other >> bit & 1).wrapping_neg();
-        one = one << 1 ^ 0x1b & (one >> 7).wrapping_neg();
+        // `wrapping_neg` turns a bit into a mask of all ones or all zeros, which replaces a branch.
+        let bit_mask = ((other >> bit) & 1).wrapping_neg();
+        product ^= one & bit_mask;
+        // Multiplies by x. If that overflows, it subtracts the modulus, whose low byte is 0x1b.
+        let overflow_mask = (one >> 7).wrapping_neg();
+        one = (one << 1) ^ (0x1b & overflow_mask);
     }
     product
 }
@@ -134,6 +138,7 @@ pub fn split(key: &MasterKey, store: StoreId, generation: u64, random: &dyn Rand
 
 /// Recovers the key from two shares of one generation.
 fn join(one: &KeyShare, other: &KeyShare) -> MasterKey {
+    // Lagrange interpolation at 0. Addition and subtraction in the field are both XOR.
     let across = invert(one.point ^ other.point);
     let weight = multiply(other.point, across);
     let other_weight = multiply(one.point, across);

@@ -217,9 +217,12 @@ impl Store {
         now: WallTime,
     ) -> StoreResult<Result<Arc<AccessKey>, TokenRefusal>> {
         let Some(token) = self.open_token(access_key_id, sealed) else { return Ok(Err(TokenRefusal::Invalid(None))) };
-        let parent = self.settings.look_up_key(&self.core, &token.parent_id).await?;
-        let parent =
-            parent.and_then(|key| if fingerprint(&key) == token.parent_fingerprint { unexpired(key, now) } else { Err(None) });
+        let parent = match self.settings.look_up_key(&self.core, &token.parent_id).await? {
+            Ok(key) if fingerprint(&key) == token.parent_fingerprint => unexpired(key, now),
+            // The parent was replaced by another key with its ID, or has a new secret.
+            Ok(_) => Err(None),
+            Err(ended) => Err(ended),
+        };
         if token.expires.wall <= now || token.expires.catalog <= self.settings.time(&self.core).await? {
             let ended = match parent {
                 Ok(key) => Some(EndedKey { tenant: key.tenant, cause: "the session token has expired" }),

@@ -98,8 +98,9 @@ impl Limiters {
             let seconds = (now - entry.measured).max(FIRST_DELAY / 2).as_secs_f64();
             entry.measured = now;
             for (demand, asked) in entry.demand.iter_mut().zip(std::mem::take(&mut limiter.asked)) {
-                // A demand falls fast, because the share of a gateway that its clients have left is wasted.
-                *demand = 0.125 * *demand + 0.875 * (asked / seconds / limiter.limit).min(DEMAND_MAX);
+                let latest = (asked / seconds / limiter.limit).min(DEMAND_MAX);
+                // A moving average that falls fast, because the share of a gateway that its clients have left is wasted.
+                *demand = 0.125 * *demand + 0.875 * latest;
                 if asked > 0.0 {
                     entry.used = now;
                 }
@@ -119,8 +120,9 @@ impl Limiters {
     fn divide(&self, others: impl Iterator<Item = (Subject, Demand)>) {
         let mut totals: BTreeMap<Subject, Demand> = BTreeMap::new();
         for (subject, [keys, anonymous]) in others {
-            let total = totals.entry(subject).or_default();
-            *total = [total[0] + keys, total[1] + anonymous];
+            let [total_keys, total_anonymous] = totals.entry(subject).or_default();
+            *total_keys += keys;
+            *total_anonymous += anonymous;
         }
         let equal_part = self.equal_part();
         for (subject, entry) in &mut *self.entries.lock() {
@@ -141,13 +143,14 @@ impl Limiters {
 }
 
 /// A gateway's part of a limit. Keys come first, and the rest follows the whole demand. The parts of all gateways add up to 1.
-fn share([keys, anonymous]: Demand, others: Demand) -> f64 {
-    let all_keys = keys + others[0];
-    let all = all_keys + anonymous + others[1];
+fn share([keys, anonymous]: Demand, [other_keys, other_anonymous]: Demand) -> f64 {
+    let all_keys = keys + other_keys;
+    let all = all_keys + anonymous + other_anonymous;
     if all_keys >= 1.0 {
         keys / all_keys
     } else if all > 0.0 {
-        keys + (1.0 - all_keys) * (keys + anonymous) / all
+        let left_by_keys = 1.0 - all_keys;
+        keys + left_by_keys * (keys + anonymous) / all
     } else {
         1.0
     }

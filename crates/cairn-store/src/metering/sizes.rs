@@ -84,12 +84,15 @@ impl Metering {
 
     /// The tenant and the last sampled size of each bucket outside the trash, of one tenant or of all.
     pub(super) async fn last_samples(&self, tenant: Option<TenantId>) -> StoreResult<BTreeMap<BucketId, (TenantId, Size)>> {
-        let saved = load(self.databases.first(), Hour::of(self.now()), tenant).await?.into_iter();
-        let size = |sample: SizeSample| Size { data: sample.bytes.0.iter().sum(), metadata: sample.other.metadata };
-        Ok(saved
-            .filter(|(_, (_, sample))| sample.other.trash == 0)
-            .map(|(id, (bucket, sample))| (id, (bucket.tenant, size(sample))))
-            .collect())
+        let saved = load(self.databases.first(), Hour::of(self.now()), tenant).await?;
+        let mut sizes = BTreeMap::new();
+        for (id, (bucket, sample)) in saved {
+            if sample.other.trash == 0 {
+                let size = Size { data: sample.bytes.0.iter().sum(), metadata: sample.other.metadata };
+                sizes.insert(id, (bucket.tenant, size));
+            }
+        }
+        Ok(sizes)
     }
 
     /// The latest size of every bucket outside the trash. Empty unless this gateway takes the samples.
@@ -266,18 +269,26 @@ fn carry_into_hour(saved: &mut Saved, now: WallTime) -> Vec<(MeteredBucket, Size
 fn changed_sizes(saved: &mut Saved, sizes: &[BucketSize], offline: &[usize], now: WallTime) -> Vec<(MeteredBucket, SizeSample)> {
     let mut samples = Vec::new();
     // A saved bucket that `sizes` lacks is gone and gets the size zero, unless its database is offline.
-    let known = saved.iter().filter(|(id, _)| !offline.contains(&id.database()));
-    let mut current: BTreeMap<_, _> = known.map(|(id, (bucket, _))| (*id, (bucket.clone(), Default::default()))).collect();
-    current.extend(sizes.iter().map(|size| (size.bucket.id, (size.bucket.clone(), (size.bytes, size.other)))));
-    for (id, (bucket, (bytes, other))) in current {
-        let last_size = saved.get(&id).map_or_default(|(_, sample)| (sample.bytes, sample.other));
-        if last_size != (bytes, other) {
-            // The catalog ignores a sample that is older than another of its hour.
-            let time = saved.get(&id).map_or(now, |(_, last)| last.time.max(now));
-            let changed = (bucket, SizeSample { time, bytes, other });
-            samples.push(changed.clone());
-            saved.insert(id, changed);
+    let mut current = BTreeMap::new();
+    for (id, (bucket, _)) in &*saved {
+        if !offline.contains(&id.database()) {
+            current.insert(*id, (bucket.clone(), ByClass::default(), OtherBytes::default()));
         }
+    }
+    for size in sizes {
+        current.insert(size.bucket.id, (size.bucket.clone(), size.bytes, size.other));
+    }
+    for (id, (bucket, bytes, other)) in current {
+        let last = saved.get(&id).map(|(_, sample)| *sample);
+        let last_size = last.map_or_default(|last| (last.bytes, last.other));
+        if last_size == (bytes, other) {
+            continue;
+        }
+        // The catalog ignores a sample that is older than another of its hour.
+        let time = last.map_or(now, |last| last.time.max(now));
+        let sample = SizeSample { time, bytes, other };
+        samples.push((bucket.clone(), sample));
+        saved.insert(id, (bucket, sample));
     }
     samples
 }

@@ -125,8 +125,9 @@ impl Lifecycle {
         let (mut queue, pages) = self.due_buckets().await?;
         let next_check = began + self.config.check_interval * pages;
         // One turn for every bucket can take hours. The longest wait comes first, so that restarts do not favour the low IDs.
-        queue.make_contiguous().sort_by_key(|(_, progress)| {
-            progress.running.as_ref().map_or_else(|| progress.due(self.config.day), |(pass, _)| pass.updated.catalog)
+        queue.make_contiguous().sort_by_key(|(_, progress)| match &progress.running {
+            Some((pass, _)) => pass.updated.catalog,
+            None => progress.due(self.config.day),
         });
         let mut first_turns = queue.len();
         while let Some((bucket, progress)) = queue.pop_front() {

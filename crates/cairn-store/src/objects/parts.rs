@@ -104,8 +104,10 @@ impl Parts {
         let first = ordinal(range.start);
         let last = ordinal(range.end);
         let from = ManifestPosition::Offset(range.start, first);
+        // The parts from `first` to `last`, and one more in case the estimate is too low.
         let limit = core.config.manifest_page.clamp(1, last - first + 2);
-        let request = ManifestParts { manifest: self.name.0, from, limit, with_content: true };
+        let (manifest, ..) = self.name;
+        let request = ManifestParts { manifest, from, limit, with_content: true };
         let ManifestPage { parts, blobs, .. } = core.query(|catalog| catalog.manifest_parts(request.clone())).await?;
         let parts = parts.into_iter().filter(|part| part.span.length > 0).map(|part| {
             let mut content = part.content;

@@ -46,9 +46,13 @@ impl BucketTally {
         let key = |bucket| Key::of(&[u8::from(is_noncurrent)]).then_number(bucket).bytes();
         let end = key(next.unwrap_or(u64::MAX));
         let (Some(revision), stored) = read(core, key(first), &end).await? else { return Ok(()) };
-        let open = next.map_or_default(|next| self.counted.split_off(&next));
+        let unfinished = match next {
+            Some(next) => self.counted.split_off(&next),
+            None => BTreeMap::new(),
+        };
+        let finished = std::mem::replace(&mut self.counted, unfinished);
+        // Each stored entry is deleted, unless its bucket has a new count.
         let mut changes: BTreeMap<Bytes, Option<Bytes>> = stored.keys().map(|key| (key.clone(), None)).collect();
-        let finished = std::mem::replace(&mut self.counted, open);
         changes.extend(finished.into_iter().map(|(bucket, bytes)| (key(bucket), Some(ByClass(bytes).encode()))));
         changes.retain(|key, value| stored.get(key) != value.as_ref());
         self.saved = next.and_then(|next| next.checked_sub(1));
@@ -74,6 +78,12 @@ async fn read(core: &Core, mut from: Bytes, end: &[u8]) -> CatalogResult<(Option
     }
 }
 
+/// Multiplies `bytes` by `part / whole`, or by 1 if that ratio is greater.
+fn scale_down(bytes: u64, part: u64, whole: u64) -> u64 {
+    let divisor = whole.max(part).max(1);
+    (u128::from(bytes) * u128::from(part) / u128::from(divisor)) as u64
+}
+
 /// Divides the current size of each bucket among the classes.
 pub(crate) struct BucketClasses {
     scanned: BTreeMap<BucketId, ByClass>,
@@ -83,14 +93,16 @@ pub(crate) struct BucketClasses {
 impl BucketClasses {
     /// Returns the bytes of each class, and an estimate of their copies and shards. What the scan has not seen is in `STANDARD`.
     pub(crate) fn divide(&self, bucket: BucketId, total: u64) -> (ByClass, u64) {
-        let part =
-            |bytes: u64, of: u64, whole: u64| (u128::from(bytes) * u128::from(of) / u128::from(whole.max(of).max(1))) as u64;
         let scanned = self.scanned.get(&bucket).copied().unwrap_or_default().0;
+        let scanned_total: u64 = scanned.iter().sum();
         // The bucket may have shrunk since the scan.
-        let mut bytes = scanned.map(|bytes| part(bytes, total, scanned.iter().sum()));
+        let mut bytes = scanned.map(|of_class| scale_down(of_class, total, scanned_total));
         bytes[StorageClass::Standard as usize] = total - bytes.iter().sum::<u64>();
-        let coded = |(bytes, class): (&u64, &ClassUsage)| part(*bytes, class.erasure_coded_bytes, class.logical_bytes);
-        let coded: u64 = bytes.iter().zip(&self.usage).map(coded).sum();
+        // The bucket is assumed to have the same erasure-coded share of each class as the whole database.
+        let mut coded = 0;
+        for (of_class, usage) in bytes.iter().zip(&self.usage) {
+            coded += scale_down(*of_class, usage.erasure_coded_bytes, usage.logical_bytes);
+        }
         // Three copies, or nine shards for five.
         (ByClass(bytes), 3 * (total - coded) + coded * 9 / 5)
     }

@@ -264,19 +264,22 @@ pub(super) async fn check_key_count(store: &Store, account: AccountId) -> Admini
 fn check_kind(key: &KeyRequest) -> AdministrationResult<()> {
     let administers = |grant: &NamedGrant| grant.scope == NamedScope::Tenant && grant.access == Access::Administer;
     let has_scope = key.scope != KeyScopeRecord::default();
-    let problem =
-        if key.user.is_some() && (key.own_buckets || key.manages_users || key.account.is_some() || !key.grants.is_empty()) {
-            "a user's key has the permissions and the account of its user, and no others"
-        } else if key.own_buckets && (key.account.is_none() || !key.grants.is_empty()) {
-            // The default account owns every bucket that the root key has created.
-            "a key with its own buckets needs an account, and cannot have grants"
-        } else if has_scope && key.grants.iter().any(|grant| grant.scope == NamedScope::Store) {
-            "a root key cannot have a scope; create a key for the whole tenant instead"
-        } else if key.manages_users && (has_scope || !key.grants.iter().any(administers)) {
-            "a key that manages users can give any access in its tenant, so it must have full access to the tenant and no scope"
-        } else {
-            return Ok(());
-        };
+    let has_grants = !key.grants.is_empty();
+    let has_own_permissions = key.own_buckets || key.manages_users || has_grants;
+    let is_root = key.grants.iter().any(|grant| grant.scope == NamedScope::Store);
+    let has_full_access = !has_scope && key.grants.iter().any(administers);
+    let problem = if key.user.is_some() && (has_own_permissions || key.account.is_some()) {
+        "a user's key has the permissions and the account of its user, and no others"
+    } else if key.own_buckets && (key.account.is_none() || has_grants) {
+        // The default account owns every bucket that the root key has created.
+        "a key with its own buckets needs an account, and cannot have grants"
+    } else if is_root && has_scope {
+        "a root key cannot have a scope; create a key for the whole tenant instead"
+    } else if key.manages_users && !has_full_access {
+        "a key that manages users can give any access in its tenant, so it must have full access to the tenant and no scope"
+    } else {
+        return Ok(());
+    };
     Err(Refusal::Invalid.because(problem))
 }
 

@@ -19,11 +19,16 @@ impl Directory {
     }
 }
 
+/// An unreadable policy counts as public.
+fn has_public_policy(config: &BucketConfig) -> bool {
+    let Ok(stored) = config.get::<PolicyRecord>() else { return true };
+    let Some(record) = stored else { return false };
+    let Ok(policy) = Policy::parse(&record.text, PolicyKind::Bucket) else { return true };
+    policy.is_public()
+}
+
 fn private_settings(config: &BucketConfig) -> Vec<BucketSetting> {
-    // An unreadable record counts as public.
-    let is_public =
-        |record: &PolicyRecord| Policy::parse(&record.text, PolicyKind::Bucket).map_or(true, |policy| policy.is_public());
-    let is_policy_public = config.get().map_or(true, |record| record.is_some_and(is_public));
+    let is_policy_public = has_public_policy(config);
     let has_acls = !matches!(config.get(), Ok(None | Some(OwnershipRecord { ownership: ObjectOwnership::BucketOwnerEnforced })));
     let mut settings = Vec::new();
     if is_policy_public || has_acls {

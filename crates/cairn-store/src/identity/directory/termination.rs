@@ -73,10 +73,10 @@ impl Job for Deletion {
             }
             let mut due = directory.terminations().await?;
             due.retain(|TerminatedTenant { order, .. }| {
-                let is_held = delayed.includes_unless_recent(order.ordered) && holds(Rule::M7Start);
-                let is_due_in_catalog = now.catalog >= order.due.catalog || !holds(Rule::M7CatalogTime);
-                let is_due = is_due_in_catalog && (now.wall >= order.due.wall || !holds(Rule::M7Wall));
-                order.has_begun || (is_due && !is_held)
+                let awaits_start_delay = delayed.includes_unless_recent(order.ordered) && holds(Rule::M7Start);
+                let is_due_by_catalog_time = now.catalog >= order.due.catalog || !holds(Rule::M7CatalogTime);
+                let is_due = is_due_by_catalog_time && (now.wall >= order.due.wall || !holds(Rule::M7Wall));
+                order.has_begun || (is_due && !awaits_start_delay)
             });
             self.attempts
                 .retain(|tenant, attempt| due.iter().any(|due| due.id == *tenant && due.order.ordered == attempt.ordered));
@@ -179,6 +179,7 @@ async fn delete_buckets(
     }
     for &bucket in live.iter().chain(&trashed) {
         let after = match positions.get(&bucket) {
+            // The bucket has failed in this attempt, or has only locked versions left.
             Some(None) => continue,
             Some(after) => after.clone(),
             None => None,

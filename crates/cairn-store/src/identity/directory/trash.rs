@@ -78,12 +78,15 @@ impl Directory {
         actor: &Actor,
     ) -> AdministrationResult<Page<TrashedBucket>> {
         let only = selected_tenant(&self.store, tenant).await?.map(|tenant| tenant.id);
+        let read_limit = if only.is_some() { PAGE } else { limit };
+        let with_nameless = !actor.is_confined();
         // The next page must not start at the ID of another tenant's bucket.
         loop {
-            let mut page =
-                self.databases.trash(after.as_deref(), if only.is_some() { PAGE } else { limit }, !actor.is_confined()).await?;
+            let mut page = self.databases.trash(after.as_deref(), read_limit, with_nameless).await?;
             after = page.entries.last().map(|last| trash_id(last.id));
-            page.entries.retain(|found| only.is_none_or(|only| only == found.tenant));
+            if let Some(only) = only {
+                page.entries.retain(|found| found.tenant == only);
+            }
             page.is_truncated |= page.entries.len() > limit as usize;
             page.entries.truncate(limit as usize);
             if !page.entries.is_empty() || !page.is_truncated || after.is_none() {
@@ -294,7 +297,9 @@ impl Directory {
         if now.since(since) >= found.tenants_period() {
             return refused("with its earlier stays, this bucket has been in the trash for the whole retention");
         }
-        Ok(TrashRecord { is_withheld: false, settled: now.after(now.since(since) + found.terms.settled.since(since)) })
+        let this_stay = now.since(since);
+        let earlier_stays = found.terms.settled.since(since);
+        Ok(TrashRecord { is_withheld: false, settled: now.after(this_stay + earlier_stays) })
     }
 
     /// The trash does not count towards a quota. Without a bound of its own, a tenant could fill the store through it.
