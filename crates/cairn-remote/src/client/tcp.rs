@@ -41,10 +41,13 @@ fn parse_proxy(url: &str) -> Option<Proxy> {
 /// Whether `NO_PROXY` names the origin: by `*`, a domain, an address or a network.
 fn is_exempt(origin: &Origin, no_proxy: &str) -> bool {
     let host = origin.host.to_ascii_lowercase();
+    let address = host.parse::<IpAddr>().ok();
+    let port_suffix = format!(":{}", origin.port);
     no_proxy.to_ascii_lowercase().split([',', ' ']).filter(|entry| !entry.is_empty()).any(|entry| {
-        let domain = entry.strip_suffix(&format!(":{}", origin.port)).unwrap_or(entry).trim_start_matches(['*', '.']);
-        let in_network = entry.parse::<IpNet>().ok().zip(host.parse::<IpAddr>().ok()).is_some_and(|(net, ip)| net.contains(&ip));
-        entry == "*" || in_network || host == domain || host.ends_with(&format!(".{domain}"))
+        let domain = entry.strip_suffix(&port_suffix).unwrap_or(entry).trim_start_matches(['*', '.']);
+        let in_domain = host == domain || host.ends_with(&format!(".{domain}"));
+        let in_network = address.is_some_and(|address| entry.parse::<IpNet>().is_ok_and(|network| network.contains(&address)));
+        entry == "*" || in_network || in_domain
     })
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_admin_api::VerifyReplica;
 use cairn_jobs::Children;
-use cairn_store::jobs::{Context, Counter};
+use cairn_store::jobs::Context;
 use cairn_types::BucketId;
 use cairn_types::records::Purpose;
 use tokio::sync::Semaphore;
@@ -25,12 +25,33 @@ const INTERVAL_PER_QUEUE: Duration = Duration::from_millis(10);
 const REMOTE_INTERVAL: Duration = Duration::from_secs(30);
 const PAGE_FAILURES_MAX: u32 = 10;
 const VERIFICATIONS_AT_ONCE: usize = 4;
-const GAUGES: [Counter; 6] = [SET_ASIDE, REJECTED, DIFFERENCES, VERIFY_AGE, VERIFY_OVERDUE, LOCKS_UNKNOWN];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
     Sample,
     Verify,
+}
+
+/// The values of the gauges, over all queues.
+#[derive(Default)]
+struct Totals {
+    set_aside: u64,
+    rejected: u64,
+    differences: u64,
+    verify_age: u64,
+    verify_overdue: u64,
+    locks_unknown: u64,
+}
+
+impl Totals {
+    fn publish(&self, context: &Context) {
+        context.set(SET_ASIDE, self.set_aside);
+        context.set(REJECTED, self.rejected);
+        context.set(DIFFERENCES, self.differences);
+        context.set(VERIFY_AGE, self.verify_age);
+        context.set(VERIFY_OVERDUE, self.verify_overdue);
+        context.set(LOCKS_UNKNOWN, self.locks_unknown);
+    }
 }
 
 pub struct Checks {
@@ -52,9 +73,7 @@ impl Checks {
     /// Call this when the gateway does not run the job.
     pub fn stop(&mut self) {
         self.tasks.retain(|_| false);
-        for gauge in GAUGES {
-            self.context.set(gauge, 0);
-        }
+        Totals::default().publish(&self.context);
     }
 
     /// `template` is a worker of any queue.
@@ -66,14 +85,14 @@ impl Checks {
         let now = template.remotes.now();
         self.next = Instant::now() + INTERVAL + INTERVAL_PER_QUEUE * queues.len() as u32;
         self.not_before.retain(|_, time| *time > Instant::now());
-        let [mut set_aside, mut rejected, mut differences, mut age, mut overdue, mut locks_unknown] = [0; 6];
+        let mut totals = Totals::default();
         let replicated: Vec<_> =
             queues.iter().filter(|(_, queue)| queue.purpose == Purpose::Replication).map(|(_, queue)| queue.bucket).collect();
         let buckets = template.store.buckets_by_id(&replicated).await?;
         for (id, queue) in queues {
             let checks = &queue.state.checks;
             if queue.purpose != Purpose::Replication {
-                set_aside += checks.set_aside;
+                totals.set_aside += checks.set_aside;
                 continue;
             }
             if buckets.get(&queue.bucket).is_none_or(|bucket| bucket.record.trashed.is_some()) {
@@ -82,11 +101,12 @@ impl Checks {
             // A verification by a clock that was ahead has an unknown age, so the next one is due.
             let dated = checks.verified.filter(|verified| !verified.time.is_ahead_of(now));
             let since_last = now.since(dated.map_or(template.since, |verified| verified.time)).as_secs();
-            rejected += queue.state.failed + checks.set_aside;
-            locks_unknown += u64::from(checks.verified.and_then(|verified| verified.coverage?.locks).is_none());
+            totals.rejected += queue.state.failed + checks.set_aside;
+            let checked_locks = checks.verified.and_then(|verified| verified.coverage?.locks);
+            totals.locks_unknown += u64::from(checked_locks.is_none());
             if let Some(verified) = checks.verified {
-                differences += verified.differences;
-                age = age.max(since_last);
+                totals.differences += verified.differences;
+                totals.verify_age = totals.verify_age.max(since_last);
             }
             // `None` unless a verification is due. Without a dated one, it is due at once.
             let late = match checks.verify_every {
@@ -94,7 +114,7 @@ impl Checks {
                 Some(_) => Some(since_last),
                 None => None,
             };
-            overdue = overdue.max(late.unwrap_or(0));
+            totals.verify_overdue = totals.verify_overdue.max(late.unwrap_or(0));
             if checks.sample.is_some() {
                 self.start_unless_recent(template, id, queue.bucket, Task::Sample);
             }
@@ -102,9 +122,7 @@ impl Checks {
                 self.start_unless_recent(template, id, queue.bucket, Task::Verify);
             }
         }
-        for (gauge, value) in GAUGES.into_iter().zip([set_aside, rejected, differences, age, overdue, locks_unknown]) {
-            self.context.set(gauge, value);
-        }
+        totals.publish(&self.context);
         Ok(())
     }
 

@@ -94,8 +94,7 @@ impl Remotes {
             let oldest = head.oldest();
             let Some(mut record) = head.queue.filter(|record| record.purpose != Purpose::Discarded) else { continue };
             let state = &mut record.state;
-            let length = head.changes.len() as u64;
-            state.backlog = if length < PAGE.into() { length } else { state.backlog.max(length) };
+            state.backlog = queue_length(head.changes.len(), state.backlog);
             if oldest.is_none() {
                 state.error = None;
             }
@@ -113,14 +112,21 @@ impl Remotes {
                 compared: state.compared,
             };
             let verified = state.checks.verified.map(verification_view);
-            let prefixes = Vec::new();
-            let mut status =
-                QueueStatus { record, lag, is_in_trash: false, destination: None, prefixes, rejected, position, verified };
+            let mut status = QueueStatus {
+                record,
+                lag,
+                is_in_trash: false,
+                destination: None,
+                prefixes: Vec::new(),
+                rejected,
+                position,
+                verified,
+            };
             if let Some(bucket) = buckets.get(&status.record.bucket) {
-                if let Some(rules) = bucket.config.get::<ReplicationRecord>()?.filter(|rules| rules.queue == id) {
-                    let remote = self.record(&rules.remote).await?;
-                    status.destination = remote.map(|remote| format!("{}/{}", remote.service.address(), rules.bucket));
-                    status.prefixes = rules.enabled().map(|rule| rule.filter.prefix.clone().unwrap_or_default()).collect();
+                if let Some(rules) = bucket.config.get::<ReplicationRecord>()?
+                    && rules.queue == id
+                {
+                    self.add_destination(&mut status, rules).await?;
                 }
                 status.record.bucket_name = bucket.record.name.clone();
                 status.is_in_trash = bucket.record.trashed.is_some();
@@ -128,6 +134,14 @@ impl Remotes {
             all.push(status);
         }
         Ok((all, next))
+    }
+
+    /// Adds the destination and the prefixes of a replication queue to its status.
+    async fn add_destination(&self, status: &mut QueueStatus, rules: &ReplicationRecord) -> RemoteResult<()> {
+        let remote = self.record(&rules.remote).await?;
+        status.destination = remote.map(|remote| format!("{}/{}", remote.service.address(), rules.bucket));
+        status.prefixes = rules.enabled().map(|rule| rule.filter.prefix.clone().unwrap_or_default()).collect();
+        Ok(())
     }
 
     /// The queues that are wanted in the available databases, and the numbers of the other databases.
@@ -198,9 +212,8 @@ impl Remotes {
     pub(crate) async fn abandon_queues(&self, remote: &str) -> RemoteResult<Vec<String>> {
         let mut discarded = Vec::new();
         for (id, queue) in self.queues_where(|queue| queue.remote == remote && queue.is_closed).await? {
-            let head = self.store(queue.bucket.database())?.changes(id, 0, PAGE).await?.changes.len() as u64;
-            let waiting = if head < PAGE.into() { head } else { head.max(queue.state.backlog) };
-            let count = waiting + queue.state.checks.set_aside;
+            let first_page = self.store(queue.bucket.database())?.changes(id, 0, PAGE).await?.changes.len();
+            let count = queue_length(first_page, queue.state.backlog) + queue.state.checks.set_aside;
             self.update_queue(queue.bucket, id, QueueUpdate::Abandon).await?;
             if count > 0 {
                 let noun = if count == 1 { "event" } else { "events" };
@@ -216,7 +229,7 @@ impl Remotes {
             self.queues_of(remote).await?.into_iter().filter(|(_, queue)| queue.purpose == Purpose::Replication)
         {
             let restarted = match self.stored_bucket(record.bucket).await? {
-                Some((bucket, false)) => self.restart(author, &bucket).await?,
+                Some((bucket, is_in_trash)) if !is_in_trash => self.restart(author, &bucket).await?,
                 _ => false,
             };
             if !restarted {
@@ -309,6 +322,12 @@ impl Remotes {
         let page = self.store(bucket.id.database())?.scan_versions(request).await?;
         Ok(page.map(|(key, row)| ((key.clone(), row.position()), failure(&key, &row))))
     }
+}
+
+/// The number of changes in a queue. If they fill its first page, only the worker's last report has counted the rest.
+fn queue_length(first_page: usize, reported: u64) -> u64 {
+    let length = first_page as u64;
+    if length < u64::from(PAGE) { length } else { length.max(reported) }
 }
 
 pub(super) fn not_replicated(bucket: &Bucket) -> RemoteError {

@@ -196,18 +196,18 @@ async fn allowed_remote(worker: &Worker, queue: &QueueRecord) -> RemoteResult<st
 
 /// The outcomes of a group whose first `sent` events have arrived.
 fn outcomes(group: Vec<Work>, mut sent: usize, error: Option<&RemoteError>) -> Vec<Outcome> {
-    let outcome = |Work { key, changes, .. }| {
+    let mut all = Vec::with_capacity(group.len());
+    for Work { key, changes, .. } in group {
         let (arrived, rest) = changes.split_at(sent.min(changes.len()));
         sent -= arrived.len();
-        let stalled = rest.first().zip(error).map(|(change, error)| Stalled { at: change.sequence, error: error.clone() });
-        Outcome {
-            key,
-            finished: arrived.iter().map(|change| change.sequence).collect(),
-            is_accepted: !arrived.is_empty(),
-            stalled,
-        }
-    };
-    group.into_iter().map(outcome).collect()
+        let finished = arrived.iter().map(|change| change.sequence).collect();
+        let stalled = match (rest.first(), error) {
+            (Some(failed), Some(error)) => Some(Stalled { at: failed.sequence, error: error.clone() }),
+            _ => None,
+        };
+        all.push(Outcome { key, finished, is_accepted: !arrived.is_empty(), stalled });
+    }
+    all
 }
 
 fn object(change: &Change, sequencer: &str, version_id: Option<VersionId>) -> Value {

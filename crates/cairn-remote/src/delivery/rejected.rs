@@ -118,14 +118,17 @@ impl Remotes {
         for (id, queue) in queues {
             let store = self.store(queue.bucket.database())?;
             let set_aside = store.set_aside(ListSetAside { queue: *id, after: Some((key.clone(), 0)), limit: 1 }).await?.entries;
-            let mut candidates: Vec<_> = set_aside.into_iter().map(|entry| (entry.change, true)).collect();
+            let candidate = |change, is_set_aside| Oldest { bucket: queue.bucket, queue: *id, change, is_set_aside };
+            let mut candidates: Vec<Oldest> = set_aside.into_iter().map(|entry| candidate(entry.change, true)).collect();
             // An event is not set aside while the remote accepts no other.
             if queue.state.error.is_some() {
-                candidates.extend(store.changes(*id, 0, PAGE).await?.changes.into_iter().map(|change| (change, false)));
+                let waiting = store.changes(*id, 0, PAGE).await?.changes;
+                candidates.extend(waiting.into_iter().map(|change| candidate(change, false)));
             }
-            let oldest =
-                candidates.into_iter().filter(|(change, _)| change.record.key == *key).min_by_key(|(change, _)| change.sequence);
-            found.extend(oldest.map(|(change, is_set_aside)| Oldest { bucket: queue.bucket, queue: *id, change, is_set_aside }));
+            candidates.retain(|event| event.change.record.key == *key);
+            if let Some(oldest) = candidates.into_iter().min_by_key(|event| event.change.sequence) {
+                found.push(oldest);
+            }
         }
         let Some(Oldest { bucket, queue, change, is_set_aside }) = found.pop() else { return Ok(0) };
         if !found.is_empty() {

@@ -76,10 +76,28 @@ pub struct Outcome {
 
 /// The result of a task.
 enum Done {
-    /// The attempts that started at this time, and the comparison that they served.
-    Keys(Instant, Option<u64>, Vec<Outcome>),
-    Probe(Instant, bool),
-    Page(u64, RemoteResult<ComparedPage>),
+    /// Attempts for some keys. `request` identifies the comparison that they served.
+    Keys {
+        started: Instant,
+        request: Option<u64>,
+        outcomes: Vec<Outcome>,
+    },
+    Probe {
+        started: Instant,
+        has_succeeded: bool,
+    },
+    /// One page of the comparison that serves `request`.
+    Page {
+        request: u64,
+        page: RemoteResult<ComparedPage>,
+    },
+}
+
+/// Why a key needs an attempt. The fields are those of [`Work`].
+#[derive(Default)]
+struct KeyReasons {
+    changes: Vec<Change>,
+    is_compared: bool,
 }
 
 struct Dispatcher<'a> {
@@ -222,8 +240,10 @@ impl<'a> Dispatcher<'a> {
         let worker = self.worker;
         let state = &queue.state;
         let bucket = queue.bucket;
+        // Events that are set aside count towards the backlog limit, which only a running worker applies.
         let limits_backlog = state.checks.set_aside > 0 && queue.purpose != Purpose::Replication;
-        if changes.is_empty() && self.task_count == 0 && !state.needs_comparison() && !limits_backlog {
+        let has_work = !changes.is_empty() || self.task_count > 0 || state.needs_comparison();
+        if !has_work && !limits_backlog {
             if queue.is_closed {
                 worker.update(bucket, Vec::new(), Some(QueueUpdate::Delete)).await;
             } else if state.backlog > 0 || state.error.is_some() {
@@ -263,17 +283,17 @@ impl<'a> Dispatcher<'a> {
 
     /// Returns the work of the keys that are due, and counts them as running.
     fn due(&mut self, changes: Vec<Change>, now: Instant) -> Vec<Work> {
-        let mut by_key: BTreeMap<ObjectKey, (Vec<Change>, bool)> = BTreeMap::new();
+        let mut by_key: BTreeMap<ObjectKey, KeyReasons> = BTreeMap::new();
         for key in self.comparison.iter().flat_map(Comparison::keys) {
-            by_key.entry(key.clone()).or_default().1 = true;
+            by_key.entry(key.clone()).or_default().is_compared = true;
         }
         for change in changes {
-            by_key.entry(change.record.key.clone()).or_default().0.push(change);
+            by_key.entry(change.record.key.clone()).or_default().changes.push(change);
         }
         self.attempts.retain(|key| by_key.contains_key(key));
         let trial = self.attempts.trial(now, |key| self.running.contains(key));
         let mut due = Vec::new();
-        for (key, (changes, is_compared)) in by_key {
+        for (key, KeyReasons { changes, is_compared }) in by_key {
             if !self.running.contains(&key)
                 && let Some(turn) = self.attempts.start(&key, now, trial.as_ref())
             {
@@ -304,7 +324,7 @@ impl<'a> Dispatcher<'a> {
         if !self.is_probing && self.attempts.start_probe(now) {
             let notifier = notifier.clone();
             self.is_probing = true;
-            self.start(async move { Done::Probe(now, notifier.probe().await) });
+            self.start(async move { Done::Probe { started: now, has_succeeded: notifier.probe().await } });
         }
         let mut due = self.due(changes, now);
         for change in later {
@@ -315,7 +335,7 @@ impl<'a> Dispatcher<'a> {
             let notifier = notifier.clone();
             self.start(async move {
                 let _slot = slots.acquire().await;
-                Done::Keys(now, None, notifier.send(group).await)
+                Done::Keys { started: now, request: None, outcomes: notifier.send(group).await }
             });
         }
         Ok(())
@@ -340,15 +360,15 @@ impl<'a> Dispatcher<'a> {
         let now = Instant::now();
         self.comparison = Comparison::follow(self.comparison.take(), &queue.state);
         if let Some((request, after)) = self.comparison.as_mut().and_then(|comparison| comparison.start_page(now)) {
-            self.start(async move { Done::Page(request, sender.compare(bucket, now, after).await) });
+            self.start(async move { Done::Page { request, page: sender.compare(bucket, now, after).await } });
         }
         if !self.is_probing && self.attempts.start_probe(now) {
             self.is_probing = true;
-            self.start(async move { Done::Probe(now, sender.probe(bucket, now).await) });
+            self.start(async move { Done::Probe { started: now, has_succeeded: sender.probe(bucket, now).await } });
         }
         for work in self.due(changes, now) {
             let request = if work.is_compared { self.comparison.as_ref().map(|comparison| comparison.request) } else { None };
-            self.start(async move { Done::Keys(now, request, vec![sender.send(bucket, now, work).await]) });
+            self.start(async move { Done::Keys { started: now, request, outcomes: vec![sender.send(bucket, now, work).await] } });
         }
         if queue.state.needs_comparison() && queue.state.comparing.is_none() {
             worker.update(bucket, Vec::new(), Some(QueueUpdate::StartComparison)).await;
@@ -366,29 +386,18 @@ impl<'a> Dispatcher<'a> {
             deadline = deadline.min(now + COMMIT_DELAY);
             self.task_count -= 1;
             match done {
-                Done::Keys(started, request, outcomes) => {
-                    for Outcome { key, finished: sequences, is_accepted, stalled } in outcomes {
-                        finished.extend(sequences);
-                        self.running.remove(&key);
-                        if is_accepted {
-                            self.attempts.accepted(started);
-                        }
-                        if stalled.is_none()
-                            && let Some(comparison) = &mut self.comparison
-                            && request == Some(comparison.request)
-                        {
-                            comparison.repaired(&key);
-                        }
-                        self.attempts.ended(key, started, now, stalled);
+                Done::Keys { started, request, outcomes } => {
+                    for outcome in outcomes {
+                        finished.extend(self.end_attempt(outcome, request, started, now));
                     }
                 }
-                Done::Probe(started, has_succeeded) => {
+                Done::Probe { started, has_succeeded } => {
                     self.is_probing = false;
                     if has_succeeded {
                         self.attempts.probed(started);
                     }
                 }
-                Done::Page(request, page) => {
+                Done::Page { request, page } => {
                     if let Some(comparison) = self.comparison.as_mut().filter(|comparison| comparison.request == request) {
                         comparison.add_page(page, now);
                     }
@@ -398,6 +407,23 @@ impl<'a> Dispatcher<'a> {
                 break;
             }
         }
+        finished
+    }
+
+    /// Records the end of a key's attempt, and returns its changes that have arrived.
+    fn end_attempt(&mut self, outcome: Outcome, request: Option<u64>, started: Instant, now: Instant) -> Vec<u64> {
+        let Outcome { key, finished, is_accepted, stalled } = outcome;
+        self.running.remove(&key);
+        if is_accepted {
+            self.attempts.accepted(started);
+        }
+        if stalled.is_none()
+            && let Some(comparison) = &mut self.comparison
+            && request == Some(comparison.request)
+        {
+            comparison.repaired(&key);
+        }
+        self.attempts.ended(key, started, now, stalled);
         finished
     }
 }

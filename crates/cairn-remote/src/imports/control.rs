@@ -200,7 +200,8 @@ impl Imports {
             let is_first = record.documents.iter().all(|(name, _)| name == SOURCE);
             for (setting, document) in source.settings.iter().zip(&documents) {
                 let is_absent = matches!(&setting.change, BucketSetting::Config(change) if change.value.is_none());
-                if !(record.documents.contains(document) || (is_absent && is_first)) {
+                let is_applied = record.documents.contains(document) || (is_absent && is_first);
+                if !is_applied {
                     settings.push(setting.change.clone());
                 }
             }
@@ -223,7 +224,10 @@ impl Imports {
     }
 
     pub(super) async fn wake(&self, id: BucketId) -> RemoteResult<api::Import> {
-        let request = |progress: &mut ImportProgress| (progress.requested, progress.error) = (progress.requested + 1, None);
+        let request = |progress: &mut ImportProgress| {
+            progress.requested += 1;
+            progress.error = None;
+        };
         let progress = self.store(id.database())?.change_import(id, request).await?;
         self.work.notify_one();
         self.view(id, progress, &LossCheck::new(&self.remotes)).await?.ok_or_else(no_import)

@@ -10,8 +10,8 @@ use cairn_s3::checksum::multipart::{combine_checksums, combine_etags};
 use cairn_s3::operation::foreign;
 use cairn_store::StagedBody;
 use cairn_store::api::{
-    Author, BodyFailed, CreateUpload, Digests, ListEntry, ListScope, ListUploads, ObjectBody, ObjectStore as _, UploadAttributes,
-    UploadName, UploadPart, UploadPosition,
+    Author, BodyFailed, CreateUpload, Digests, FoundUploadPart, ListEntry, ListScope, ListUploads, ObjectBody, ObjectStore as _,
+    UploadAttributes, UploadName, UploadPart, UploadPosition,
 };
 use cairn_store::encryption::{DataKey, WrappingKey, record_of};
 use cairn_types::records::{ImportPhase, ImportedKeyRecord};
@@ -39,6 +39,14 @@ pub struct Copied {
 enum Data {
     Whole(StagedBody),
     Parts(UploadName, Vec<ListedPart>),
+}
+
+/// A part that the store has, with its place in the object.
+struct CopiedPart {
+    range: Range<u64>,
+    stored: FoundUploadPart,
+    /// The digests of the data as the source has sent it.
+    computed: Digests,
 }
 
 /// A response's body, which is hashed as the store reads it.
@@ -245,34 +253,37 @@ impl Import {
                 }
                 None => self.store.upload_part(Author::IMPORT, request, &mut *body).await,
             };
-            body.conclude(stored).map(|(stored, computed)| (range, stored, computed))
+            body.conclude(stored).map(|(stored, computed)| CopiedPart { range, stored, computed })
         });
         // SeaweedFS serves wrong parts, or none, if their numbers had gaps.
-        let parts: Vec<_> = match stream::iter(copies.collect::<Vec<_>>()).buffered(PARTS_AT_ONCE).try_collect().await {
+        let parts: Vec<CopiedPart> = match stream::iter(copies.collect::<Vec<_>>()).buffered(PARTS_AT_ONCE).try_collect().await {
             Err(RemoteError::Invalid(_)) => return Ok(None),
             parts => parts?,
         };
-        if !is_gapless(parts.iter().map(|(range, ..)| range), described.length) {
+        if !is_gapless(parts.iter().map(|part| &part.range), described.length) {
             return Ok(None);
         }
-        let checksums: Vec<_> = parts.iter().map(|(_, stored, computed)| (computed.checksum, stored.length)).collect();
+        let checksums: Vec<_> = parts.iter().map(|part| (part.computed.checksum, part.stored.length)).collect();
         let combined = |theirs: cairn_types::Checksum| {
             let of = |kind| combine_checksums(theirs.algorithm(), kind, &checksums);
             // Older versions of MinIO omit the number of parts from a composite checksum.
             of(ChecksumType::Composite).filter(|own| own.value() == theirs.value()).or_else(|| of(theirs.checksum_type()))
         };
-        let etags: Vec<_> = parts.iter().map(|(.., computed)| computed.etag).collect();
+        let etags: Vec<_> = parts.iter().map(|part| part.computed.etag).collect();
         let computed = Digests { etag: combine_etags(&etags), checksum: attributes.checksum.and_then(combined) };
         let is_verified = self.verify(described, &computed)?;
         // Under SSE-KMS the stored digests of the parts are sealed, and so must those of the object be (C1).
-        let stored = combine_etags(&parts.iter().map(|(_, stored, _)| stored.etag).collect::<Vec<_>>());
+        let stored_etags: Vec<_> = parts.iter().map(|part| part.stored.etag).collect();
+        let stored = combine_etags(&stored_etags);
         if let Some(key) = data_key().await?
             && stored != computed.etag
         {
             attributes.etag = stored;
             attributes.checksum = attributes.checksum.map(|checksum| key.seal_checksum(checksum)).transpose()?;
         }
-        let listed = parts.iter().map(|(_, stored, _)| ListedPart { part_number: stored.part_number, sequence: stored.sequence });
+        let listed = parts
+            .iter()
+            .map(|CopiedPart { stored, .. }| ListedPart { part_number: stored.part_number, sequence: stored.sequence });
         Ok(Some(Copied { attributes, data: Data::Parts(upload.clone(), listed.collect()), is_verified }))
     }
 

@@ -225,7 +225,7 @@ impl Importer {
             let stored = imports.stored(id).await?;
             let phase = stored.as_ref().map_or(ImportPhase::Closed, |(_, record)| record.phase);
             known_phase = Some(phase);
-            if self.delays.lock().get(&id).is_some_and(|delay| delay.requested == requested && delay.until > Instant::now()) {
+            if self.is_delayed(id, requested) {
                 return Ok(false);
             }
             match stored {
@@ -239,15 +239,7 @@ impl Importer {
                         () = record_changed(imports, id, &record) => Ok(true),
                     }
                 }
-                // The job finds an import by its progress, so that stays until the removed copies have expired.
-                _ if imports.note(id).await?.expiring_bucket.is_some() => Ok(false),
-                _ => {
-                    let store = imports.store(id.database())?;
-                    match copy::abort_uploads(store, id).await {
-                        Ok(()) | Err(RemoteError::Store(StoreError::NoSuchBucket)) => Ok(store.forget_import(id).await?),
-                        Err(error) => Err(error),
-                    }
-                }
+                _ => forget_closed(imports, id).await,
             }
         };
         let has_more = match Box::pin(stepped).await {
@@ -257,25 +249,24 @@ impl Importer {
             Err(error) => {
                 self.context.record_error(&error);
                 self.delay(id, requested);
-                let error = Some((error.to_string(), !error.is_transient()));
-                let note = |stored: &mut ImportProgress| {
-                    if stored.requested == requested {
-                        stored.error.clone_from(&error);
-                    }
-                };
-                if let Ok(store) = imports.store(id.database()) {
-                    let _ = store.change_import(id, note).await;
-                }
+                store_error(imports, id, requested, &error).await;
                 false
             }
         };
         (known_phase, has_more)
     }
 
+    fn is_delayed(&self, id: BucketId, requested: u64) -> bool {
+        self.delays.lock().get(&id).is_some_and(|delay| delay.requested == requested && delay.until > Instant::now())
+    }
+
     fn delay(&self, id: BucketId, requested: u64) {
         let mut delays = self.delays.lock();
-        let length =
-            BACKOFF.after(delays.get(&id).filter(|last| last.requested == requested).map_or(Duration::ZERO, |last| last.length));
+        let previous = match delays.get(&id) {
+            Some(last) if last.requested == requested => last.length,
+            _ => Duration::ZERO,
+        };
+        let length = BACKOFF.after(previous);
         delays.insert(id, Delay { requested, length, until: Instant::now() + length });
     }
 
@@ -325,14 +316,16 @@ impl Importer {
             end_pass(imports, &import, &pass).await?;
         }
         let ImportCounts { failed, imported, versions, bytes, .. } = pass.counts;
-        let is_second =
+        let follows_switched_pass =
             before.finished.as_ref().is_some_and(|last| last.phase == ImportPhase::Switched && last.counts.failed == 0);
-        let completes = is_finished && pass.phase == ImportPhase::Switched && is_second && failed + imported == 0;
+        let found_nothing = is_finished && failed + imported == 0;
+        let completes = pass.phase == ImportPhase::Switched && follows_switched_pass && found_nothing;
         if completes {
             complete_import(imports, &import).await?;
         }
+        let has_compared_complete_copy = is_finished && pass.phase == ImportPhase::Complete;
         // This lets copies expire without a check of the source, so it follows the commit. After a crash, the next pass does it.
-        if (completes || (is_finished && pass.phase == ImportPhase::Complete))
+        if (completes || has_compared_complete_copy)
             && let Some(kept) = second_bucket(&imports.remotes, &import.bucket, &import.record).await?
         {
             imports.change_note(id, |note| note.expiring_bucket = Some(kept.id.0)).await?;
@@ -394,6 +387,7 @@ impl Importer {
         }
         keys.retain(|key, _| through.as_deref().is_none_or(|through| key.as_str() <= through));
 
+        // The pass skips a page that applications have written since its start, unless it is the last page (I10).
         let is_new = through.is_some() && keys.values().all(|known| known.record.is_none());
         let oldest = keys.values().flat_map(|known| known.versions.iter().flatten()).map(|version| version.last_modified).min();
         let is_skipped = is_new && import.pass_horizon().await?.is_some_and(|horizon| oldest > Some(horizon));
@@ -412,15 +406,22 @@ impl Importer {
                 continue;
             }
             work_bytes = bytes.saturating_add(work_bytes);
-            let is_last = work_bytes > ROUND_BYTES && work.len() >= 4 * KEYS_AT_ONCE;
-            if is_last {
+            let is_round_full = work_bytes > ROUND_BYTES && work.len() >= 4 * KEYS_AT_ONCE;
+            if is_round_full {
                 through = Some(known.key.as_str().to_owned());
-            }
-            work.push(known);
-            if is_last {
+                work.push(known);
                 break;
             }
+            work.push(known);
         }
+        self.import_keys(import, work, &mut counts).await?;
+        pass.position = through;
+        pass.counts = counts;
+        Ok(())
+    }
+
+    /// Imports the keys concurrently, and adds them to the counts.
+    async fn import_keys(&self, import: &Arc<Import>, work: Vec<Known>, counts: &mut ImportCounts) -> RemoteResult<()> {
         // Each key has its own task, so that hashing and encryption use all cores. Dropping the set cancels them.
         let mut tasks = cairn_jobs::BoundedTasks::new();
         for known in work {
@@ -435,11 +436,36 @@ impl Importer {
         while let Some(joined) = tasks.join_next().await {
             let (known, is_imported) =
                 cairn_jobs::resume_panic(joined).ok_or_else(|| StoreError::Internal("a copy was cancelled".to_owned()))??;
-            count(&mut counts, &known, is_imported);
+            count(counts, &known, is_imported);
         }
-        pass.position = through;
-        pass.counts = counts;
         Ok(())
+    }
+}
+
+/// Deletes some of the records of an import that is closed or has no bucket. Returns whether it has more work now.
+async fn forget_closed(imports: &Imports, id: BucketId) -> RemoteResult<bool> {
+    // The job finds an import by its progress, so that stays until the removed copies have expired.
+    if imports.note(id).await?.expiring_bucket.is_some() {
+        return Ok(false);
+    }
+    let store = imports.store(id.database())?;
+    match copy::abort_uploads(store, id).await {
+        Ok(()) | Err(RemoteError::Store(StoreError::NoSuchBucket)) => Ok(store.forget_import(id).await?),
+        Err(error) => Err(error),
+    }
+}
+
+/// Tries to store an error for the import's status, unless an administrator has requested another pass meanwhile.
+async fn store_error(imports: &Imports, id: BucketId, requested: u64, error: &RemoteError) {
+    let is_blocked = !error.is_transient();
+    let error = Some((error.to_string(), is_blocked));
+    let note = |stored: &mut ImportProgress| {
+        if stored.requested == requested {
+            stored.error.clone_from(&error);
+        }
+    };
+    if let Ok(store) = imports.store(id.database()) {
+        let _ = store.change_import(id, note).await;
     }
 }
 
@@ -508,7 +534,9 @@ async fn record_changed(imports: &Imports, id: BucketId, record: &ImportRecord) 
             let rest = ImportRecord { documents: record.documents.clone(), notes: record.notes.clone(), ..found.clone() };
             is_own_change || (rest == *record && recorded_source(found) == recorded_source(record))
         };
-        if imports.stored(id).await.is_ok_and(|stored| !stored.is_some_and(|(_, found)| is_same(&found))) {
+        let Ok(stored) = imports.stored(id).await else { continue };
+        let is_unchanged = stored.is_some_and(|(_, found)| is_same(&found));
+        if !is_unchanged {
             return;
         }
     }

@@ -104,11 +104,13 @@ impl Import {
 
     /// Whether a pass has nothing to do for this key.
     pub(crate) fn is_unchanged(&self, Known { record, versions, .. }: &Known) -> bool {
-        let digest = Some(self.digest(versions.as_deref().unwrap_or_default()));
-        record.as_ref().is_some_and(|record| {
-            let is_final = record.is_settled || self.record.phase == ImportPhase::Copying;
-            is_final && record.failure.is_none() && (record.digest == digest || (record.is_settled && record.has_changed))
-        })
+        let Some(record) = record else { return false };
+        let is_final = record.is_settled || self.record.phase == ImportPhase::Copying;
+        if !is_final || record.failure.is_some() {
+            return false;
+        }
+        let is_reported_as_changed = record.is_settled && record.has_changed;
+        is_reported_as_changed || record.digest == Some(self.digest(versions.as_deref().unwrap_or_default()))
     }
 
     /// Imports a key, or compares a settled one with the source. `known.record` follows the commits.
@@ -123,7 +125,8 @@ impl Import {
             let record = known.record.clone().unwrap_or_default();
             // Without versioning, the object that the source serves is all that a key has.
             let may_hide_versions = self.bucket.versioning != Versioning::Unversioned;
-            if may_hide_versions && is_unlisted(&versions) && self.accepted_failure.is_none() && !is_accepted(&record) {
+            let has_acceptance = self.accepted_failure.is_some() || is_accepted(&record);
+            if may_hide_versions && is_unlisted(&versions) && !has_acceptance {
                 return Err(unlisted());
             }
             let key = &known.key;
@@ -178,7 +181,8 @@ impl Import {
         }
         let record = known.record.clone().unwrap_or_default();
         // After the switch, a listed key cannot have been deleted in the meantime.
-        if result.is_ok() && was_listed && record.is_settled && !record.has_changed && record.digest == Some(self.digest(&[])) {
+        let is_settled_as_absent = record.is_settled && !record.has_changed && record.digest == Some(self.digest(&[]));
+        if result.is_ok() && was_listed && is_settled_as_absent {
             result = Err(RemoteError::Invalid("the source lists it, but has no object under this name".to_owned()));
         }
         match &result {
@@ -256,21 +260,9 @@ impl Import {
         let (kept, next) = self.remove_outdated(steps, &source).await?;
         steps.record.is_unverified &= !kept.is_empty();
         let mut has_versions = !kept.is_empty();
-        for version in kept.into_iter().filter(|version| settles && !version.is_marker) {
-            let id = version.source_id.as_deref();
-            let described = self.describe(key.as_str(), id, &self.source.head(key.as_str(), id).await?).await?;
-            steps.update.push((version.id, described.attributes));
-            steps.commit_if_full().await?;
+        if settles {
+            self.refresh_attributes(steps, &kept).await?;
         }
-        let finish = |record: &mut ImportedKeyRecord| {
-            let is_late = |version: &SourceVersion| {
-                self.record.switched.is_some_and(|switched| version.last_modified.0 > switched.0 + CLOCK_RESOLUTION_MS)
-            };
-            record.digest = Some(self.digest(newest_first));
-            record.is_settled = settles;
-            record.failure = None;
-            record.has_changed |= newest_first.iter().any(is_late);
-        };
         let mut newest_unreadable = None;
         let are_small = source.iter().skip(next).all(|version| version.length <= SMALL_VERSION_BYTES);
         let copy = |index: usize| {
@@ -298,7 +290,7 @@ impl Import {
             }
             steps.record.is_unverified |= copied.as_ref().is_some_and(|copied| !copied.is_verified);
             if is_last {
-                finish(&mut steps.record);
+                self.finish_record(&mut steps.record, newest_first);
             }
             match copied {
                 Some(copied) => *steps.stored = self.commit(steps.next(), version, copied).await?,
@@ -309,9 +301,36 @@ impl Import {
             }
             has_versions = true;
         }
-        finish(&mut steps.record);
+        self.finish_record(&mut steps.record, newest_first);
         // An older version must not become current in the place of one that was left out.
         steps.commit(if settles && has_versions { newest_unreadable } else { None }).await
+    }
+
+    /// Reads the attributes of the copied versions from the source again, because no listing shows a change of them.
+    async fn refresh_attributes(&self, steps: &mut Steps<'_>, copied: &[&SourceVersion]) -> RemoteResult<()> {
+        let key = steps.key.as_str();
+        for version in copied {
+            if version.is_marker {
+                continue;
+            }
+            let id = version.source_id.as_deref();
+            let headers = self.source.head(key, id).await?;
+            let described = self.describe(key, id, &headers).await?;
+            steps.update.push((version.id, described.attributes));
+            steps.commit_if_full().await?;
+        }
+        Ok(())
+    }
+
+    /// Prepares a key's record for the commit that makes the key equal to these versions of the source.
+    fn finish_record(&self, record: &mut ImportedKeyRecord, versions: &[SourceVersion]) {
+        let is_after_switch = |version: &SourceVersion| {
+            self.record.switched.is_some_and(|switched| version.last_modified.0 > switched.0 + CLOCK_RESOLUTION_MS)
+        };
+        record.digest = Some(self.digest(versions));
+        record.is_settled = self.record.phase == ImportPhase::Switched;
+        record.failure = None;
+        record.has_changed |= versions.iter().any(is_after_switch);
     }
 
     /// Removes local versions until the rest is the start of `source`, apart from unreadable ones. Returns that rest, and the

@@ -66,7 +66,10 @@ impl Import {
         let Some(started) = load_note(&self.store, self.bucket.id).await?.pass_started else { return Ok(None) };
         let own = self.now();
         let on_source = self.source.now().await?.unwrap_or(own);
-        Ok(Some(WallTime((on_source.0 + CLOCK_RESOLUTION_MS).saturating_sub(own.0.saturating_sub(started)))))
+        let pass_age_ms = own.0.saturating_sub(started);
+        // The source's clock has whole seconds, so its real time can be this late.
+        let latest_on_source = on_source.0 + CLOCK_RESOLUTION_MS;
+        Ok(Some(WallTime(latest_on_source.saturating_sub(pass_age_ms))))
     }
 
     fn now(&self) -> WallTime {

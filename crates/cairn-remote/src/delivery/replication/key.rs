@@ -255,9 +255,8 @@ impl<'a> Attempt<'a> {
     async fn update(&mut self, row: &mut Row) -> RemoteResult<bool> {
         let key = &self.work.key;
         let now = self.sender.worker.remotes.now();
-        let (Some(head), Some(id)) = (self.replication.head(key, row.id).await?, row.replica().map(str::to_owned)) else {
-            return Ok(true);
-        };
+        let Some(head) = self.replication.head(key, row.id).await? else { return Ok(true) };
+        let Some(id) = row.replica().map(str::to_owned) else { return Ok(true) };
         self.at = row.sequence;
         let destination = self.destination().await?;
         match destination.update(key.as_str(), &id, &head, self.work.has_event(Event::DeleteTags), now).await {
@@ -295,12 +294,14 @@ impl<'a> Attempt<'a> {
         let sender = self.sender;
         let replication = self.replication;
         let key = &self.work.key;
+        // After a long wait, `destination` borrows from this.
+        let reloaded: Arc<Replication>;
         let mut destination = self.destination().await?;
-        let fresh = &mut None;
         let remote = destination.remote.clone();
         let length = row.version().map_or(0, |version| version.length);
         let began = Instant::now();
-        let mut permit = None;
+        // Holds a large upload's place in the count, its turn and its memory until the upload ends.
+        let mut admission = None;
         if length > SMALL_BYTES_MAX {
             let head = replication.store.head_object(replication.request(key, row.id, Some(1))).await?;
             self.slot = None;
@@ -308,15 +309,16 @@ impl<'a> Attempt<'a> {
             // The slow uploads of one bucket must not hold all permits of the remote.
             let turn = if destination.throttle.pacer().is_some() { Some(sender.paced.lock().await) } else { None };
             destination.pace(part_length(&head)).await?;
-            permit = Some((counted, turn, remote.uploads.admit_large(&head).await));
+            let memory = remote.uploads.admit_large(&head).await;
+            admission = Some((counted, turn, memory));
         } else {
             destination.pace(length).await?;
         }
         // That wait can take hours, so the rules and the remote may have changed.
-        if permit.is_some() || began.elapsed() > FRESH {
-            let current: &Arc<Replication> = fresh.insert(sender.current(replication.bucket.id, Instant::now()).await?);
-            destination = sender.destination(current).await?;
-            if current.rules != replication.rules || !Arc::ptr_eq(&destination.remote, &remote) {
+        if admission.is_some() || began.elapsed() > FRESH {
+            reloaded = sender.current(replication.bucket.id, Instant::now()).await?;
+            destination = sender.destination(&reloaded).await?;
+            if reloaded.rules != replication.rules || !Arc::ptr_eq(&destination.remote, &remote) {
                 return Err(changed());
             }
         }
@@ -337,8 +339,9 @@ impl<'a> Attempt<'a> {
             Hidden::Nothing => return Ok(None),
             Hidden::Replicated(row) => row,
             Hidden::Received(received) => {
-                let there = self.destination().await?.head(key.as_str(), None).await?.and_then(|found| Stored::of(&found).etag);
-                let is_origin = there.is_some() && there == self.replication.head(key, received.id).await?.map(|head| head.etag);
+                let current = self.destination().await?.head(key.as_str(), None).await?;
+                let Some(etag) = current.and_then(|found| Stored::of(&found).etag) else { return Ok(None) };
+                let is_origin = self.replication.head(key, received.id).await?.is_some_and(|head| head.etag == etag);
                 return Ok(is_origin.then(|| "was written at the destination".to_owned()));
             }
         };

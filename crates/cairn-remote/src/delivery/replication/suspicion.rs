@@ -137,9 +137,10 @@ impl Queued {
         } else if self.may_have_earlier {
             Some(DifferenceKind::Pending)
         } else if self.is_truncated {
-            // Nothing would send them.
+            // A later change may be in the part of the queue that was not read.
             None
         } else {
+            // No change waits that would send the tags or the lock.
             Some(DifferenceKind::Missing)
         }
     }

@@ -28,6 +28,7 @@ const BODY_BYTES_MAX: u64 = 64 << 20;
 const PART_BYTES_MIN: u64 = 5 << 20;
 const PART_BYTES_DEFAULT: u64 = 16 << 20;
 const PARTS_MAX: u64 = 10_000;
+const VERSION_ID_BYTES_MAX: usize = 1024;
 const BYTES_PER_PERMIT: u64 = 4 << 20;
 /// How long a destination counts as another store than this one.
 const OTHER_STORE_FOR: Duration = Duration::from_secs(60);
@@ -183,13 +184,14 @@ impl Destination {
             completed?
         };
         name.stored();
-        match uploaded.id.as_str() {
-            // MinIO and SeaweedFS keep no versions of a folder object.
-            id if id.len() <= 1024 && (id != NULL || key.ends_with('/')) => Ok(uploaded),
-            _ => Err(RemoteError::Untransferable(
+        // MinIO and SeaweedFS keep no versions of a folder object.
+        let lacks_version = uploaded.id == NULL && !key.ends_with('/');
+        if lacks_version || uploaded.id.len() > VERSION_ID_BYTES_MAX {
+            return Err(RemoteError::Untransferable(
                 "the destination returned no version ID; enable its versioning for this key".to_owned(),
-            )),
+            ));
         }
+        Ok(uploaded)
     }
 
     pub fn upload_request(&self, key: &str) -> Request {

@@ -106,6 +106,9 @@ struct RawPage {
     may_skip: bool,
 }
 
+/// Entries by name, and the marker through which none is missing. The marker is `None` at the end of the listing.
+type CompleteRange = (BTreeMap<String, Vec<SourceVersion>>, Option<String>);
+
 impl SourceBucket {
     /// Lists the entries after a marker. A page may be empty and still have a successor.
     pub async fn page(&self, prefix: &str, delimiter: Option<&str>, after: Option<&str>, limit: u32) -> RemoteResult<SourcePage> {
@@ -147,8 +150,10 @@ impl SourceBucket {
             let mut page = self.request(key, Some("/"), marker.map(|_| key), marker, limit).await?;
             let found = page.entries.remove(key).unwrap_or_default();
             // In directory order, other keys may come before some of this key's versions.
-            let is_complete = !page.is_truncated || (!page.entries.is_empty() && (!page.may_skip || limit == PAGE_MAX));
-            if is_complete || page.entries.is_empty() {
+            let has_other_keys = !page.entries.is_empty();
+            let needs_larger_page = page.may_skip && limit != PAGE_MAX;
+            let is_complete = !page.is_truncated || (has_other_keys && !needs_larger_page);
+            if is_complete || !has_other_keys {
                 let repeats_versions = found.last().is_some_and(|last| versions.iter().any(|known| known.id == last.id));
                 let is_stuck = !is_complete && found.is_empty();
                 if repeats_versions || is_stuck {
@@ -191,15 +196,14 @@ impl SourceBucket {
         Ok(versions)
     }
 
-    /// Returns a range of the listing that lacks nothing, and its end.
-    #[allow(clippy::type_complexity, reason = "the future is boxed because it recurses")]
+    /// Returns a range of the listing that lacks nothing. The future is boxed because it recurses.
     fn complete_range<'a>(
         &'a self,
         prefix: &'a str,
         delimiter: Option<&'a str>,
         after: Option<&'a str>,
         limit: u32,
-    ) -> BoxFuture<'a, RemoteResult<(BTreeMap<String, Vec<SourceVersion>>, Option<String>)>> {
+    ) -> BoxFuture<'a, RemoteResult<CompleteRange>> {
         Box::pin(async move {
             let RawPage { mut entries, is_truncated, may_skip } = self.request(prefix, delimiter, after, None, limit).await?;
             entries.retain(|name, _| name.starts_with(prefix));
@@ -211,25 +215,20 @@ impl SourceBucket {
                 let skipped = if may_skip { self.first_skipped(prefix, after, &last).await? } else { None };
                 let end = skipped.as_ref().map_or(last, |skipped| skipped.shared.clone());
                 // The last key may have more versions.
-                let removed = entries.split_off(&end).remove(&end);
+                let incomplete = entries.split_off(&end).remove(&end);
                 through = entries.iter().next_back().map(|(name, versions)| marker_after(name, versions));
                 if through.is_none() {
                     // No entry is complete. Advance by the skipped keys, by one common prefix, or by one key.
+                    let is_common_prefix = incomplete.is_some_and(|versions| versions.is_empty());
                     return match skipped {
                         Some(Skipped { shared, narrower }) if shared != narrower => {
-                            let after = after.filter(|after| after.starts_with(&narrower));
-                            let (entries, through) = self.complete_range(&narrower, delimiter, after, limit).await?;
-                            Ok((entries, through.or_else(|| Some(format!("{narrower}{}", char::MAX)))))
+                            self.range_under(&narrower, delimiter, after, limit).await
                         }
-                        None if removed.is_some_and(|versions| versions.is_empty()) => {
-                            let through = Some(marker_after(&end, &[]));
-                            Ok(([(end, Vec::new())].into(), through))
+                        None if is_common_prefix => {
+                            let through = marker_after(&end, &[]);
+                            Ok((BTreeMap::from([(end, Vec::new())]), Some(through)))
                         }
-                        _ => {
-                            let versions = self.listed_versions(&end).await?;
-                            let entries = if versions.is_empty() { BTreeMap::new() } else { [(end.clone(), versions)].into() };
-                            Ok((entries, Some(end)))
-                        }
+                        _ => self.range_of_key(end).await,
                     };
                 }
             }
@@ -238,6 +237,30 @@ impl SourceBucket {
             }
             Ok((entries, through))
         })
+    }
+
+    /// A complete range under a longer prefix. After its last key, the outer listing resumes behind that prefix.
+    async fn range_under(
+        &self,
+        narrower: &str,
+        delimiter: Option<&str>,
+        after: Option<&str>,
+        limit: u32,
+    ) -> RemoteResult<CompleteRange> {
+        let after = after.filter(|after| after.starts_with(narrower));
+        let (entries, through) = self.complete_range(narrower, delimiter, after, limit).await?;
+        let through = through.unwrap_or_else(|| marker_after(narrower, &[]));
+        Ok((entries, Some(through)))
+    }
+
+    /// The complete range that has only this key.
+    async fn range_of_key(&self, key: String) -> RemoteResult<CompleteRange> {
+        let versions = self.listed_versions(&key).await?;
+        let mut entries = BTreeMap::new();
+        if !versions.is_empty() {
+            entries.insert(key.clone(), versions);
+        }
+        Ok((entries, Some(key)))
     }
 
     /// Finds the first name before `last` that a page in directory order may lack (ADR 40).
