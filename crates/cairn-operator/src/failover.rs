@@ -25,6 +25,14 @@ use crate::metrics::Metrics;
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// After this long, a round is repeated on a new connection.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
+/// The gateways vote again after each refusal, so the same reason is logged only this often.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The last reason that was logged for not starting a failover.
+struct Logged {
+    reason: String,
+    at: tokio::time::Instant,
+}
 
 /// Handles the record of one Cluster in the operator's namespace.
 pub struct Failover {
@@ -54,7 +62,7 @@ impl Failover {
     }
 
     async fn follow_record(&self) {
-        let mut logged = None;
+        let mut logged: Option<Logged> = None;
         loop {
             let outcome = timeout(ROUND_TIMEOUT, self.round()).await;
             let (is_ready, notice) = match outcome {
@@ -64,12 +72,12 @@ impl Failover {
                 Err(_) => (false, Some("the API server does not respond".to_owned())),
             };
             self.metrics.is_failover_ready.lock().replace(is_ready);
-            // The gateways vote again after each refusal, so the same reason is logged only once in a while.
-            let is_repeated =
-                |(last, at): &(Option<String>, tokio::time::Instant)| *last == notice && at.elapsed().as_secs() < 60;
-            if notice.is_some() && !logged.as_ref().is_some_and(is_repeated) {
-                tracing::warn!(cluster = self.cluster, reason = notice, "cannot start an early failover");
-                logged = Some((notice, tokio::time::Instant::now()));
+            if let Some(reason) = notice {
+                let is_repeated = logged.as_ref().is_some_and(|last| last.reason == reason && last.at.elapsed() < LOG_INTERVAL);
+                if !is_repeated {
+                    tracing::warn!(cluster = self.cluster, reason, "cannot start an early failover");
+                    logged = Some(Logged { reason, at: tokio::time::Instant::now() });
+                }
             }
             sleep(POLL_INTERVAL).await;
         }

@@ -126,8 +126,10 @@ pub fn after_failure(bucket: &Bucket, failure: &Failure, operator: &Operator) ->
 /// Exponential backoff from 250 ms, shortened by up to half with jitter derived from the UID.
 fn backoff(failures: u32, uid: &str) -> Duration {
     let whole = BACKOFF.nth(failures.saturating_sub(1));
-    let share = uid.bytes().fold(failures, |sum, byte| sum.wrapping_mul(31).wrapping_add(u32::from(byte))) % 1000;
-    whole.mul_f64(1.0 - f64::from(share) / 2000.0)
+    let hash = uid.bytes().fold(failures, |sum, byte| sum.wrapping_mul(31).wrapping_add(u32::from(byte)));
+    // A share from 0 to just below one half.
+    let jitter = f64::from(hash % 1000) / 2000.0;
+    whole.mul_f64(1.0 - jitter)
 }
 
 impl Operator {
@@ -291,7 +293,11 @@ impl Operator {
         let mut now = before.clone().unwrap_or_default();
         now.conditions = status::conditions(&now.conditions, updates, generation, Timestamp::now());
         now.observed_generation = generation;
-        if found.metadata.uid != bucket.uid() || !change(&mut now) || before.as_ref() == Some(&now) {
+        if found.metadata.uid != bucket.uid() {
+            return Ok(false);
+        }
+        let may_write = change(&mut now);
+        if !may_write || before.as_ref() == Some(&now) {
             return Ok(false);
         }
         // `configuration` writes this field separately.
@@ -426,18 +432,27 @@ impl<'a> Reconcile<'a> {
         // A failure for one user must not block the others.
         let mut issued = Vec::new();
         for (&user, permissions) in &users {
-            let outcome = async {
-                let credentials = self.credentials(user, permissions, &listed, &keys).await?;
-                issued.extend(user.map(|user| (user, credentials.clone())));
-                self.publish_and_probe(user, permissions, &listed, &credentials).await
+            let credentials = match self.credentials(user, permissions, &listed, &keys).await {
+                Ok(credentials) => credentials,
+                Err(failure) => {
+                    problem.get_or_insert(failure);
+                    continue;
+                }
             };
-            problem = problem.or(outcome.await.err());
+            if let Err(failure) = self.publish_and_probe(user, permissions, &listed, &credentials).await {
+                problem.get_or_insert(failure);
+            }
+            if let Some(user) = user {
+                issued.push((user, credentials));
+            }
         }
         // The copies come last, so that the primary Secrets get what is left of a ResourceQuota.
         let mut copy_failure = None;
         for (user, credentials) in issued {
             for copy in cozystack::copies(self.bucket, &self.operator.group, user, &self.operator.endpoint, &credentials) {
-                copy_failure = copy_failure.or(self.write_copy(user, &listed, copy).await.err());
+                if let Err(failure) = self.write_copy(user, &listed, copy).await {
+                    copy_failure.get_or_insert(failure);
+                }
             }
         }
         problem.map_or(Ok((found, copy_failure)), Err)

@@ -25,9 +25,14 @@ const EMPTY_LISTS: &str = "emptyLists";
 const WITH_PARTS: &str = ".parts";
 
 fn stored_form(applied: &Applied) -> Applied {
-    let states = applied.iter().map(|(field, entry)| (field.clone(), state_of(entry).to_owned()));
-    let with_parts = applied.iter().filter(|(_, entry)| state_of(entry) != entry.as_str());
-    states.chain(with_parts.map(|(field, entry)| (format!("{field}{WITH_PARTS}"), entry.clone()))).collect()
+    let mut stored: Applied = applied.iter().map(|(field, entry)| (field.clone(), state_of(entry).to_owned())).collect();
+    for (field, entry) in applied {
+        let has_parts = state_of(entry) != entry.as_str();
+        if has_parts {
+            stored.insert(format!("{field}{WITH_PARTS}"), entry.clone());
+        }
+    }
+    stored
 }
 
 /// The inverse of [`stored_form`]. It drops the parts of a state that an earlier operator has replaced.

@@ -214,9 +214,10 @@ impl Gateway {
                 error => unreachable(&error),
             })?;
             let ErrorResponse { status, code, .. } = ErrorResponse::read(response.status(), response.headers(), response.body());
-            let is_expected = match status.as_u16() {
-                404 | 412 if is_write => matches!(&*code, "PreconditionFailed" | "NoSuchKey"),
-                _ => status.is_success() && !is_write,
+            let is_expected = if is_write {
+                matches!(status.as_u16(), 404 | 412) && matches!(&*code, "PreconditionFailed" | "NoSuchKey")
+            } else {
+                status.is_success()
             };
             if !is_expected {
                 let is_suspended = matches!(&*code, "AllAccessDisabled" | "AccountProblem");

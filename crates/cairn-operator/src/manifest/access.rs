@@ -41,8 +41,15 @@ struct UserPolicy {
     policy: Option<Policy>,
 }
 
-/// The users that a user, a group or a managed policy applies to, by its name.
+/// The descriptions of the keys that a user, a group or a managed policy applies to, by its name.
 type Members = BTreeMap<String, BTreeSet<String>>;
+
+/// Adds the keys to each of the named groups or managed policies.
+fn add_members(members: &mut Members, names: &[String], keys: &BTreeSet<String>) {
+    for name in names {
+        members.entry(name.clone()).or_default().extend(keys.iter().cloned());
+    }
+}
 
 impl Clients {
     /// Reads those of each tenant that the manifests name.
@@ -69,9 +76,9 @@ impl Clients {
                 clients.of_accounts.entry(key.account.clone()).or_default().push(id.clone());
             } else if !is_root_key {
                 // A description that looks like a manifest's would mislead the reader.
-                let is_shown = |text: &&String| !text.is_empty() && !text.starts_with(DESCRIPTION_START);
-                let remark = key.person.as_ref().or(Some(&key.description)).filter(is_shown);
-                let remark = remark.map_or_default(|text| format!(" ({text:?})"));
+                let text = key.person.as_ref().unwrap_or(&key.description);
+                let is_shown = !text.is_empty() && !text.starts_with(DESCRIPTION_START);
+                let remark = if is_shown { format!(" ({text:?})") } else { String::new() };
                 clients.add(id, &format!("the key {id}{remark}"), &key.grants, &key.scope);
             }
         }
@@ -105,7 +112,9 @@ impl Clients {
 
     /// Follows the links from users to groups, and from both to managed policies.
     async fn read_policies(&mut self, gateway: &Gateway, tenant: &str, users: Members) -> GatewayResult<()> {
-        // Each level adds to the later ones: 0 has the users, 1 the groups and 2 the managed policies.
+        // Each level adds members to the later ones.
+        const GROUPS: usize = 1;
+        const MANAGED_POLICIES: usize = 2;
         let mut members = [users, Members::new(), Members::new()];
         let kinds = [("users", "an inline policy of"), ("groups", "an inline policy of the group"), ("policies", "the policy")];
         for (level, (kind, source)) in kinds.into_iter().enumerate() {
@@ -114,22 +123,24 @@ impl Clients {
             let entities: Vec<_> = stream::iter(reads).buffered(CONCURRENCY).try_collect().await?;
             for (entity, keys) in entities.into_iter().zip(named.values()) {
                 let Some(entity) = entity else { continue };
-                for (linked_level, names) in [(1, entity.groups), (2, entity.policies)] {
-                    for name in names {
-                        members[linked_level].entry(name).or_default().extend(keys.iter().cloned());
-                    }
-                }
-                let keys = keys.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-                for document in entity.documents.into_iter().filter(|document| document.in_effect) {
-                    let text = document.text.unwrap_or_default();
-                    let name = &entity.name;
-                    let digest = digest(&[Some(&text)]);
-                    let description = format!("{keys}, through {source} {name:?} (digest {digest})");
-                    self.policies.push(UserPolicy { description, policy: Policy::parse(&text, PolicyKind::Identity).ok() });
-                }
+                add_members(&mut members[GROUPS], &entity.groups, keys);
+                add_members(&mut members[MANAGED_POLICIES], &entity.policies, keys);
+                self.add_policies(entity, source, keys);
             }
         }
         Ok(())
+    }
+
+    /// Adds an entity's policies that are in effect. They apply to these keys, and descriptions call them `source`.
+    fn add_policies(&mut self, entity: api::Entity, source: &str, keys: &BTreeSet<String>) {
+        let keys = keys.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+        let name = entity.name;
+        for document in entity.documents.into_iter().filter(|document| document.in_effect) {
+            let text = document.text.unwrap_or_default();
+            let digest = digest(&[Some(&text)]);
+            let description = format!("{keys}, through {source} {name:?} (digest {digest})");
+            self.policies.push(UserPolicy { description, policy: Policy::parse(&text, PolicyKind::Identity).ok() });
+        }
     }
 
     /// Describes those that reach this bucket but not all buckets, except the keys with the `declared` IDs.

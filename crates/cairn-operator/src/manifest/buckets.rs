@@ -59,6 +59,20 @@ impl Record for StoreRecord<'_> {
     }
 }
 
+/// What an administrator must know before the bucket gets this default retention.
+fn retention_effect(found: &BucketState, wanted: DefaultRetention) -> String {
+    if let Some(old) = found.default_retention() {
+        let ends_compliance = old.mode != wanted.mode && found.compliance_days() > 0;
+        if wanted.days < old.days || ends_compliance {
+            return "new versions get LESS protection".to_owned();
+        }
+    }
+    match wanted.mode {
+        RetentionMode::Compliance => format!("no one can delete a new version for {} days; this cannot be undone", wanted.days),
+        RetentionMode::Governance => "Object Lock cannot be turned off again".to_owned(),
+    }
+}
+
 /// What applying a manifest changes in its bucket.
 pub struct Plan<'a> {
     pub target: Target<'a>,
@@ -142,15 +156,7 @@ impl<'a> Plan<'a> {
                 Some(_) => Change::of_field("retention", found.default_retention().map(|old| json!(old)), Some(json!(wanted))),
                 None => Change::of_field("locking", None, Some(true.into())),
             };
-            let is_weaker =
-                |old: DefaultRetention| wanted.days < old.days || (old.mode != wanted.mode && found.compliance_days() > 0);
-            self.changes.push(change.because(match wanted.mode {
-                _ if found.default_retention().is_some_and(is_weaker) => "new versions get LESS protection".to_owned(),
-                RetentionMode::Compliance => {
-                    format!("no one can delete a new version for {} days; this cannot be undone", wanted.days)
-                }
-                RetentionMode::Governance => "Object Lock cannot be turned off again".to_owned(),
-            }));
+            self.changes.push(change.because(retention_effect(found, wanted)));
         }
         let value = |quota| settings::quota_field(quota).map(|field| json!(field));
         match settings::new_quota(self.spec, found, self.unnamed_quota())? {

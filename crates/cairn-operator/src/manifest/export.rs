@@ -202,15 +202,7 @@ impl Exporter<'_> {
         // Kubernetes accepts `defaultUser: false` only beside other users.
         let had_default_key = issued.iter().any(|key| holder(key).is_some_and(|holder| holder.user.is_none()));
         spec.default_user = if had_default_key || spec.users.is_empty() { None } else { Some(false) };
-        let mut annotations = BTreeMap::new();
-        if !has_default_key && spec.has_default_user() {
-            annotations.insert(DEFAULT_KEY, SKIP.to_owned());
-        }
-        let users: BTreeSet<&str> = issued.iter().filter_map(|key| holder(key)?.user).collect();
-        not_exported.extend(users.into_iter().filter(|name| !spec.users.contains_key(*name)).map(user_path));
-        if !not_exported.is_empty() {
-            annotations.insert(NOT_EXPORTED, not_exported.join(","));
-        }
+        let annotations = annotations_of(&spec, issued, has_default_key, not_exported);
         let metadata = Metadata { name: bucket.name.clone(), namespace: bucket.tenant.clone(), annotations };
         Ok(Resource { api_version: format!("{GROUP}/v1alpha1"), kind: "Bucket", metadata, spec, omitted })
     }
@@ -262,6 +254,25 @@ impl Exporter<'_> {
         }
         Ok((serde_json::from_value(fields).map_err(|error| GatewayError::Other(error.to_string()))?, inexact))
     }
+}
+
+/// The annotations that keep `apply` from changing what the spec omits. `not_exported` has the names of the omitted fields.
+fn annotations_of(
+    spec: &BucketSpec,
+    issued: &[Key],
+    has_default_key: bool,
+    mut not_exported: Vec<String>,
+) -> BTreeMap<&'static str, String> {
+    let mut annotations = BTreeMap::new();
+    if !has_default_key && spec.has_default_user() {
+        annotations.insert(DEFAULT_KEY, SKIP.to_owned());
+    }
+    let users: BTreeSet<&str> = issued.iter().filter_map(|key| holder(key)?.user).collect();
+    not_exported.extend(users.into_iter().filter(|name| !spec.users.contains_key(*name)).map(user_path));
+    if !not_exported.is_empty() {
+        annotations.insert(NOT_EXPORTED, not_exported.join(","));
+    }
+    annotations
 }
 
 /// With a digest, two exports differ if the setting does.

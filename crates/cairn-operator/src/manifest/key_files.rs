@@ -71,25 +71,31 @@ impl<'a> KeyFiles<'a> {
 
     /// Succeeds if `held` is in files that no other user can read, change or replace.
     pub fn check_private(&self, held: &Credentials) -> Result<(), String> {
-        let check = |name: &str, expected: &str| {
-            let path = self.path.join(name);
-            if read_secret(&path, Kind::Regular).map_err(|error| error.to_string())?.trim() != expected {
-                return Err(format!("{} has changed", path.display()));
-            }
-            let owner = path.metadata().map_err(|error| error.to_string())?.uid();
-            // The tenant's directory and the user's. A symbolic link has every permission.
-            for directory in self.path.ancestors().take(2) {
-                let found = directory.symlink_metadata().map_err(|error| error.to_string())?;
-                if found.mode() & 0o022 != 0 || ![owner, 0].contains(&found.uid()) {
-                    return Err(format!("{} is a link, or another user can change it", directory.display()));
-                }
-            }
-            Ok(())
-        };
-        check(ID, &held.access_key_id).and_then(|()| check(SECRET, &held.secret_access_key)).map_err(|cause| {
+        let refusal = |cause: String| {
             let advice = "Remove that directory to get a new key, or choose another --credentials-dir";
             format!("the key in {} was not used, because {cause}. {advice}", self.path.display())
-        })
+        };
+        self.check_field(ID, &held.access_key_id).map_err(refusal)?;
+        self.check_field(SECRET, &held.secret_access_key).map_err(refusal)
+    }
+
+    /// Like [`Self::check_private`], for one file.
+    fn check_field(&self, name: &str, expected: &str) -> Result<(), String> {
+        let path = self.path.join(name);
+        if read_secret(&path, Kind::Regular).map_err(|error| error.to_string())?.trim() != expected {
+            return Err(format!("{} has changed", path.display()));
+        }
+        let owner = path.metadata().map_err(|error| error.to_string())?.uid();
+        // The tenant's directory and the user's. A symbolic link has every permission.
+        for directory in self.path.ancestors().take(2) {
+            let found = directory.symlink_metadata().map_err(|error| error.to_string())?;
+            let others_can_write = found.mode() & 0o022 != 0;
+            let is_of_owner_or_root = found.uid() == owner || found.uid() == 0;
+            if others_can_write || !is_of_owner_or_root {
+                return Err(format!("{} is a link, or another user can change it", directory.display()));
+            }
+        }
+        Ok(())
     }
 
     /// Whether the files were written for another endpoint.

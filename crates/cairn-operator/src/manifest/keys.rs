@@ -166,7 +166,10 @@ impl User<'_> {
 
     /// The keys that allow something else than the spec, and those that a fixed key replaces.
     fn obsolete(&self, has_fixed: bool) -> impl Iterator<Item = &Key> {
-        self.keys.iter().copied().filter(move |key| key.enabled && (!self.matches(key) || (has_fixed && !key.expires)))
+        self.keys.iter().copied().filter(move |key| {
+            let is_replaced = has_fixed && !key.expires;
+            key.enabled && (is_replaced || !self.matches(key))
+        })
     }
 }
 
@@ -215,7 +218,8 @@ impl Keys<'_> {
                 Some(permissions) => {
                     let user = User { bucket, name, permissions, keys };
                     let provided = self.provide(&user, &subject, declared, outcome).await;
-                    provided.and(self.check_remaining(&user, &subject, outcome).await)
+                    let checked = self.check_remaining(&user, &subject, outcome).await;
+                    provided.and(checked)
                 }
                 None if self.manifest.leaves_keys_of(name) => Ok(()),
                 None => self.revoke(keys, &subject, "the manifest does not have its user", outcome).await,
@@ -228,9 +232,8 @@ impl Keys<'_> {
 
     async fn revoke(&self, keys: Vec<&Key>, subject: &str, reason: &str, outcome: &mut Outcome) -> Result<(), String> {
         // A key that a Secret names is reported there, and not deleted.
-        for Key { access_key_id: id, .. } in
-            keys.into_iter().filter(|key| !self.run.fixed_ids.contains(key.access_key_id.as_str()))
-        {
+        let unnamed = keys.into_iter().filter(|key| !self.run.fixed_ids.contains(key.access_key_id.as_str()));
+        for Key { access_key_id: id, .. } in unnamed {
             match self.run.mode {
                 Mode::Preview => {}
                 Mode::Apply => self.run.gateway.revoke_key(id).await.map_err(|error| error.to_string())?,
@@ -279,29 +282,32 @@ impl Keys<'_> {
             let Some(grant) = user.grant(key) else { continue };
             let id = &key.access_key_id;
             let delete = format!("`cairn admin key delete {}`", quoted(&key.access_key_id));
-            if key.enabled {
-                if key.expires && user.matches(key) {
-                    outcome.report_undeclared(&format!(
-                        "{subject}: the previous key {id} works until it expires. {delete} ends it now"
-                    ));
-                }
-            } else if user.exceeds_prefix(grant) {
+            if !key.enabled && user.exceeds_prefix(grant) {
                 let cause = format!("{id} is disabled, but would allow more than the manifest if it were enabled. Run {delete}");
-                result = result.and(self.refuse(subject, cause, outcome));
-            } else if grant.access > user.permissions.access {
-                match self.run.mode {
-                    Mode::Preview => {}
-                    Mode::Apply => self.narrow(id, user).await?,
-                    Mode::CreateMissing => {
-                        outcome
-                            .note(&format!("{subject}: {id} can write if it is enabled. `cairn admin apply -f FILE` narrows it"));
-                        continue;
-                    }
-                }
-                outcome.changes.push(Change::new(Action::Update, subject).because(format!("{id}, read-only and still disabled")));
+                let refused = self.refuse(subject, cause, outcome);
+                result = result.and(refused);
+            } else if !key.enabled && grant.access > user.permissions.access {
+                self.narrow_disabled(id, user, subject, outcome).await?;
+            } else if key.enabled && key.expires && user.matches(key) {
+                outcome
+                    .report_undeclared(&format!("{subject}: the previous key {id} works until it expires. {delete} ends it now"));
             }
         }
         result
+    }
+
+    /// Makes a disabled key read-only. A start only reports that the key could write.
+    async fn narrow_disabled(&self, id: &str, user: &User<'_>, subject: &str, outcome: &mut Outcome) -> Result<(), String> {
+        match self.run.mode {
+            Mode::Preview => {}
+            Mode::Apply => self.narrow(id, user).await?,
+            Mode::CreateMissing => {
+                outcome.note(&format!("{subject}: {id} can write if it is enabled. `cairn admin apply -f FILE` narrows it"));
+                return Ok(());
+            }
+        }
+        outcome.changes.push(Change::new(Action::Update, subject).because(format!("{id}, read-only and still disabled")));
+        Ok(())
     }
 
     async fn narrow(&self, id: &str, user: &User<'_>) -> Result<(), String> {
