@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_catalog::CatalogResult;
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round, RunEnd, catch_panic};
 use cairn_replica::audit::{Audit, AuditConfig, Loss};
 use cairn_types::{CatalogTime, ZoneIndex};
@@ -91,6 +92,41 @@ struct Part {
     audit: Audit,
     /// When its anomalies are rechecked.
     due: Instant,
+}
+
+/// The tasks that this gateway keeps claimed during one step of its [`Share`].
+struct Claims<'a> {
+    audits: &'a Audits,
+    run: u64,
+    worker: u64,
+    busy: BTreeSet<u64>,
+    current: Option<u64>,
+    reader: Arc<Audit>,
+}
+
+impl Claims<'_> {
+    /// Renews the claims, and gives the reader its share of the rate limit. Returns whether the audit still runs.
+    async fn renew(&self) -> CatalogResult<bool> {
+        let notes = self.audits.notes();
+        let renewed = notes.update(|run, now| {
+            run.keep_claims(self.worker, &self.busy, self.current, now);
+            self.reader.set_rate(run.rate(self.worker, now));
+            run.id == self.run
+        });
+        Ok(renewed.await? == Some(true))
+    }
+
+    async fn renew_until_audit_ends(&self, context: &Context) {
+        loop {
+            tokio::time::sleep(CLAIM_INTERVAL).await;
+            // A part can take long at a low rate, and is not stalled while the catalog responds.
+            match self.renew().await {
+                Ok(true) => context.record_progress(),
+                Ok(false) => return,
+                Err(error) => context.record_error(error),
+            }
+        }
+    }
 }
 
 impl Auditor {
@@ -194,43 +230,25 @@ impl Share {
     async fn step(&mut self, audits: &Audits, context: &Context, run: &Run, now: CatalogTime) -> Result<bool, JobError> {
         let claimed = run.claimed_by(self.worker);
         self.keep_only(|task| claimed.contains(&task));
-        let id = self.run;
-        let worker = self.worker;
-        let busy = self.busy();
-        let reader = Arc::clone(&self.reader);
-        let current = self.current.as_ref().map(|(task, _)| *task);
-        // Returns whether the audit still runs.
-        let keep_claims = || async {
-            let notes = audits.notes();
-            let kept = notes.update(|run, now| {
-                run.keep_claims(worker, &busy, current, now);
-                reader.set_rate(run.rate(worker, now));
-                run.id == id
-            });
-            kept.await.map(|is_same| is_same == Some(true))
+        let claims = Claims {
+            audits,
+            run: self.run,
+            worker: self.worker,
+            busy: self.busy(),
+            current: self.current.as_ref().map(|(task, _)| *task),
+            reader: Arc::clone(&self.reader),
         };
         let ready = self.first_ready_part();
-        let has_memory = self.parts.iter().map(|part| part.audit.anomalies()).sum::<usize>() < self.config.anomalies_max;
-        if ready.is_none() && !has_memory {
-            keep_claims().await?;
+        let anomalies: usize = self.parts.iter().map(|part| part.audit.anomalies()).sum();
+        if ready.is_none() && anomalies >= self.config.anomalies_max {
+            claims.renew().await?;
             return Ok(false);
         }
         // A new claim is not among the busy ones yet, and a renewal would release it. So the others are renewed first.
-        let is_claiming = ready.is_none() && current.is_none();
+        let is_claiming = ready.is_none() && claims.current.is_none();
         if is_claiming {
-            keep_claims().await?;
+            claims.renew().await?;
         }
-        let renew_until_audit_ends = async {
-            loop {
-                tokio::time::sleep(CLAIM_INTERVAL).await;
-                // A part can take long at a low rate, and is not stalled while the catalog responds.
-                match keep_claims().await {
-                    Ok(true) => context.record_progress(),
-                    Ok(false) => return,
-                    Err(error) => context.record_error(error),
-                }
-            }
-        };
         let work = async {
             if let Some(index) = ready {
                 self.save(audits, context, index).await.map(|()| true)
@@ -243,7 +261,7 @@ impl Share {
         let result = tokio::select! {
             biased;
             result = work => result,
-            () = renew_until_audit_ends, if !is_claiming => Ok(true),
+            () = claims.renew_until_audit_ends(context), if !is_claiming => Ok(true),
         };
         if let Err(error) = &result {
             self.fail(audits, error.to_string()).await?;

@@ -161,32 +161,44 @@ impl VersionScan<'_> {
                     position.after = Some(id);
                     continue;
                 }
-                let is_bucket_start = position.in_bucket(id).is_none();
-                if is_bucket_start && self.lost.is_empty() {
-                    self.findings.lock().counts.buckets += 1;
-                }
-                let mut has_more = true;
-                while has_more {
-                    let last = match self.versions(id, &record, position.in_bucket(id)).await {
-                        // The bucket was deleted meanwhile.
-                        Err(CatalogError::NoSuchBucket) => None,
-                        last => last?,
-                    };
-                    position.within = last.map(|last| (id, last.key.as_str().to_owned(), last.row.version_id().to_string()));
-                    has_more = position.within.is_some();
-                    if has_more {
-                        // Leaves catalog capacity for clients.
-                        tokio::time::sleep(self.config.listed_pause).await;
-                    } else {
-                        position.after = Some(id);
-                    }
-                    if Instant::now() >= deadline {
-                        return Ok(Some(position));
-                    }
+                let has_time_left = self.bucket(id, &record, &mut position, deadline).await?;
+                if !has_time_left {
+                    return Ok(Some(position));
                 }
             }
             if !page.is_truncated {
                 return Ok(None);
+            }
+        }
+    }
+
+    /// Advances the position through one bucket. Returns `false` if it has stopped because the deadline has passed.
+    async fn bucket(
+        &self,
+        id: BucketId,
+        record: &BucketRecord,
+        position: &mut AuditPosition,
+        deadline: Instant,
+    ) -> CatalogResult<bool> {
+        let is_bucket_start = position.in_bucket(id).is_none();
+        if is_bucket_start && self.lost.is_empty() {
+            self.findings.lock().counts.buckets += 1;
+        }
+        loop {
+            let last = match self.versions(id, record, position.in_bucket(id)).await {
+                // The bucket was deleted meanwhile.
+                Err(CatalogError::NoSuchBucket) => None,
+                last => last?,
+            };
+            let Some(last) = last else {
+                *position = AuditPosition::after_bucket(id);
+                return Ok(Instant::now() < deadline);
+            };
+            position.within = Some((id, last.key.as_str().to_owned(), last.row.version_id().to_string()));
+            // Leaves catalog capacity for clients.
+            tokio::time::sleep(self.config.listed_pause).await;
+            if Instant::now() >= deadline {
+                return Ok(false);
             }
         }
     }
@@ -378,9 +390,10 @@ pub(super) fn worst_loss(extents: &FoundExtents, blobs: &[(BlobId, BlobRecord)],
         for (chunk, loss) in lost.range(ChunkId { blob: id, ordinal: 0 }..=ChunkId { blob: id, ordinal: u32::MAX }) {
             let Some((_, blob)) = blobs.iter().find(|(other, _)| *other == id) else { break };
             let mut lengths = blob.content.chunks.iter().map(|chunk| u64::from(chunk.data_length));
-            let start: u64 = lengths.by_ref().take(chunk.ordinal as usize).sum();
-            let end = start + lengths.next().unwrap_or(0);
-            if start < offset.saturating_add(length) && offset < end {
+            let chunk_start: u64 = lengths.by_ref().take(chunk.ordinal as usize).sum();
+            let chunk_end = chunk_start + lengths.next().unwrap_or(0);
+            let overlaps_extent = chunk_start < offset.saturating_add(length) && offset < chunk_end;
+            if overlaps_extent {
                 worst = worst.max(Some(*loss));
             }
         }

@@ -393,6 +393,36 @@ impl BackupRun {
     }
 }
 
+/// The file that an earlier run has written for a blob, if there is one.
+struct EarlierFile {
+    file: Option<Records>,
+    /// The last I/O error. Unlike corruption, it may hide an intact chunk.
+    io_error: Option<BackupError>,
+}
+
+impl EarlierFile {
+    fn new(opened: BackupResult<Records>) -> Self {
+        match opened {
+            Ok(file) if holds(Rule::S6Kept) => Self { file: Some(file), io_error: None },
+            Err(error @ BackupError::Io(..)) => Self { file: None, io_error: Some(error) },
+            Ok(_) | Err(_) => Self { file: None, io_error: None },
+        }
+    }
+
+    /// The next chunk, if the file has it intact.
+    async fn next_chunk(&mut self, length: u32) -> Option<Bytes> {
+        match self.file.as_mut()?.next_chunk(length).await {
+            Ok(data) => data,
+            Err(error @ BackupError::Io(..)) => {
+                self.io_error = Some(error);
+                None
+            }
+            // The file is corrupt here.
+            Err(_) => None,
+        }
+    }
+}
+
 /// Writes the files of blobs.
 struct Copier<'a> {
     run: &'a BackupRun,
@@ -413,32 +443,19 @@ impl Copier<'_> {
         let run = self.run;
         let name = blob_name(blob);
         let mut writer = run.directory.writer(run.store_id, &name).await?;
-        let mut earlier = None;
-        let mut earlier_error = None;
-        match run.directory.reader(run.store_id, &name).await {
-            Ok(file) if holds(Rule::S6Kept) => earlier = Some(file),
-            Ok(_) => {}
-            Err(error) => earlier_error = Some(error),
-        }
+        let mut earlier = EarlierFile::new(run.directory.reader(run.store_id, &name).await);
         let mut is_copied = false;
         for (ordinal, chunk) in (0..).zip(&content.chunks) {
             run.check_stop()?;
             let id = ChunkId { blob, ordinal };
             let length = u64::from(chunk.data_length);
-            if let Some(file) = &mut earlier {
-                match file.next_chunk(chunk.data_length).await {
-                    Ok(Some(data)) => {
-                        writer.append(vec![data]).await?;
-                        if self.losses.contains_key(&id) {
-                            self.shortfall.kept.insert(Data::Chunk(id));
-                        }
-                        run.progress.lock().bytes_reused += length;
-                        continue;
-                    }
-                    Err(error @ BackupError::Io(..)) => earlier_error = Some(error),
-                    // The earlier file has a gap or is corrupt here.
-                    Ok(None) | Err(_) => {}
+            if let Some(data) = earlier.next_chunk(chunk.data_length).await {
+                writer.append(vec![data]).await?;
+                if self.losses.contains_key(&id) {
+                    self.shortfall.kept.insert(Data::Chunk(id));
                 }
+                run.progress.lock().bytes_reused += length;
+                continue;
             }
             match self.read(id).await? {
                 Ok(data) => {
@@ -448,7 +465,7 @@ impl Copier<'_> {
                 }
                 Err(gap) => {
                     // The file that cannot be read now may have the last copy.
-                    if let Some(error @ BackupError::Io(..)) = earlier_error.take() {
+                    if let Some(error) = earlier.io_error.take() {
                         return Err(error);
                     }
                     writer.append(Vec::new()).await?;

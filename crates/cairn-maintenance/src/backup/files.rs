@@ -393,16 +393,20 @@ impl Records {
         let mut error = self.corrupt();
         for offset in offsets.iter().rev() {
             self.offset = *offset;
-            // Only the likeliest place is worth reading a whole chunk for, whatever its length field says.
-            match self.chunk_here(length, offsets.last() == Some(offset)).await {
+            // Only the likeliest offset is worth reading a whole chunk for, whatever its length field says.
+            let is_likeliest = offsets.last() == Some(offset);
+            match self.chunk_here(length, is_likeliest).await {
                 Ok(chunk) if chunk.is_empty() => return Ok(None),
                 Ok(chunk) => return Ok(Some(chunk)),
                 Err(failed @ BackupError::Io(..)) => error = failed,
                 Err(_) => {}
             }
         }
-        let ends = offsets.iter().flat_map(|offset| [0, length].map(|length| offset + HEADER_BYTES as u64 + u64::from(length)));
-        self.other_offsets = ends.collect();
+        for offset in offsets {
+            let after_gap = offset + HEADER_BYTES as u64;
+            let after_chunk = after_gap + u64::from(length);
+            self.other_offsets.extend([after_gap, after_chunk]);
+        }
         self.offset = self.other_offsets.pop_last().unwrap_or_default();
         Err(error)
     }
