@@ -97,13 +97,20 @@ impl PatroniConfig {
             api_tls: Tls {
                 ca: document.path("ctl.cacert")?.or(document.path("restapi.cafile")?),
                 identity: identity(document, "ctl.certfile", "ctl.keyfile")?,
-                verification: match (document.is_on("ctl.insecure"), document.has("ctl.certfile")) {
-                    (false, _) => Verification::Full,
-                    (true, true) => Verification::Ca,
-                    (true, false) => Verification::Nothing,
-                },
+                verification: api_verification(document),
             },
         })
+    }
+}
+
+/// How much of the certificate of Patroni's REST API is verified.
+fn api_verification(document: &Document) -> Verification {
+    if !document.is_on("ctl.insecure") {
+        Verification::Full
+    } else if document.has("ctl.certfile") {
+        Verification::Ca
+    } else {
+        Verification::Nothing
     }
 }
 
@@ -120,7 +127,9 @@ impl EtcdConfig {
             let (scheme, rest) = url.split_once("://").ok_or("the URL in etcd3 must start with http:// or https://")?;
             let authority = rest.split('/').next().unwrap_or_default();
             let (credentials, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-            user = credentials.split_once(':').map(|(name, password)| (decode(name), decode(password))).or(user);
+            if let Some((name, password)) = credentials.split_once(':') {
+                user = Some((decode(name), decode(password)));
+            }
             scheme.clone_into(&mut protocol);
             vec![host.to_owned()]
         } else {
@@ -130,25 +139,33 @@ impl EtcdConfig {
         if !["http", "https"].contains(&protocol.as_str()) {
             return Err("the protocol in etcd3 must be http or https".to_owned());
         }
-        let mut addresses = hosts.iter().map(|host| host_and_port(host, default_port)).collect::<Result<Vec<_>, _>>()?;
-        // A lost member at the start of the list would delay each promotion by a timeout.
-        let own = document.text("postgresql.connect_address")?.unwrap_or_default();
-        addresses.sort_by_key(|(host, _)| *host != split_port(&own).0);
-        let url = |(host, port): (&str, u16)| {
-            if host.contains(':') { format!("{protocol}://[{host}]:{port}") } else { format!("{protocol}://{host}:{port}") }
-        };
-        if let (None, Some(text)) = (&user, etcdctl_user) {
+        let endpoints = endpoint_urls(document, &protocol, &hosts, default_port)?;
+        if user.is_none()
+            && let Some(text) = etcdctl_user
+        {
             let (name, password) = text.split_once(':').ok_or("ETCDCTL_USER must have the form NAME:PASSWORD")?;
             user = Some((name.to_owned(), password.to_owned()));
         }
         let identity = identity(document, "etcd3.cert", "etcd3.key")?;
         let tls = Tls { ca: document.path("etcd3.cacert")?, identity, verification: Verification::Full };
         Ok(Self {
-            endpoints: addresses.into_iter().map(url).collect(),
+            endpoints,
             tls: (protocol == "https").then_some(tls),
             user: user.map(|(name, password)| EtcdUser { name, password }),
         })
     }
+}
+
+/// The member on this host comes first. A lost member at the start of the list would delay each promotion by a timeout.
+fn endpoint_urls(document: &Document, protocol: &str, hosts: &[String], default_port: &str) -> Result<Vec<String>, String> {
+    let mut addresses = hosts.iter().map(|host| host_and_port(host, default_port)).collect::<Result<Vec<_>, _>>()?;
+    let own_address = document.text("postgresql.connect_address")?.unwrap_or_default();
+    let (own_host, _) = split_port(&own_address);
+    addresses.sort_by_key(|(host, _)| *host != own_host);
+    let url = |(host, port): (&str, u16)| {
+        if host.contains(':') { format!("{protocol}://[{host}]:{port}") } else { format!("{protocol}://{host}:{port}") }
+    };
+    Ok(addresses.into_iter().map(url).collect())
 }
 
 /// The members in `etcd3.hosts`, or else the one in `etcd3.host`.

@@ -16,6 +16,8 @@ use crate::survey::Survey;
 
 /// A review can be pending for days.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// How many starts of a cycle each member must show. See [`Creation::cycles`].
+const CYCLE_STARTS: usize = 3;
 
 const STREAMING: &str = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'";
 const DATABASES: &str = "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2";
@@ -47,7 +49,9 @@ impl Creation {
         }
         let leader = leader?;
         self.count_cycles(member, cluster).await?;
-        if let Some((_, reason)) = self.failure.as_ref().filter(|(time, _)| time.elapsed() < RECHECK_INTERVAL) {
+        if let Some((failed_at, reason)) = &self.failure
+            && failed_at.elapsed() < RECHECK_INTERVAL
+        {
             return Err(reason.clone());
         }
         let result = create(member, cluster, leader).await;
@@ -59,12 +63,16 @@ impl Creation {
         let mut is_complete = true;
         for name in cluster.members() {
             let seen = self.cycles.entry(name.to_owned()).or_default();
-            if seen.len() < 3 {
-                let status = member.api(cluster, name, Method::GET, "/patroni", None).await?;
-                seen.extend(serde_json::from_slice::<Value>(&status).unwrap_or_default()["dcs_last_seen"].as_i64());
-                seen.dedup();
+            if seen.len() < CYCLE_STARTS {
+                let response = member.api(cluster, name, Method::GET, "/patroni", None).await?;
+                let status: Value = serde_json::from_slice(&response).unwrap_or_default();
+                if let Some(started) = status["dcs_last_seen"].as_i64()
+                    && seen.last() != Some(&started)
+                {
+                    seen.push(started);
+                }
             }
-            is_complete &= seen.len() == 3;
+            is_complete &= seen.len() == CYCLE_STARTS;
         }
         if is_complete { Ok(()) } else { Err("not every member's Patroni has finished a cycle yet".to_owned()) }
     }
