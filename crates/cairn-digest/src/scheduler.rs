@@ -497,18 +497,24 @@ impl<A: Algorithm> Queue<A> {
         if let [lane] = &mut lanes[..] {
             A::compress(&mut lane.hash.words, &lane.piece.as_chunks().0[..count]);
         } else {
-            // Unused lanes repeat the last body, and their results are discarded.
-            let of = |lane: usize| lanes.get(lane).or(lanes.last());
-            let blocks = std::array::from_fn(|lane| of(lane).map_or(&[][..], |lane| lane.piece.as_chunks().0));
-            let mut states =
-                std::array::from_fn(|word| std::array::from_fn(|lane| of(lane).map_or(0, |lane| lane.hash.words[word])));
-            A::compress_lanes(self.level, &mut states, blocks, count);
-            for (index, lane) in lanes.iter_mut().enumerate() {
-                lane.hash.words = states.map(|word| word[index]);
-            }
+            self.compress_together(lanes, count);
         }
         for lane in lanes {
             lane.piece.advance(count * 64);
+        }
+    }
+
+    /// Hashes `count` blocks of two or more bodies with SIMD.
+    fn compress_together(&self, lanes: &mut [Lane<A>], count: usize) {
+        // Unused lanes repeat the last body, and their results are discarded.
+        let last = lanes.len() - 1;
+        let filled: [&Lane<A>; LANES] = std::array::from_fn(|index| &lanes[index.min(last)]);
+        let blocks: [&[Block]; LANES] = filled.map(|lane| lane.piece.as_chunks().0);
+        // Indexed by word, then by lane.
+        let mut states: [[u32; LANES]; 8] = std::array::from_fn(|word| filled.map(|lane| lane.hash.words[word]));
+        A::compress_lanes(self.level, &mut states, blocks, count);
+        for (index, lane) in lanes.iter_mut().enumerate() {
+            lane.hash.words = states.map(|word| word[index]);
         }
     }
 
