@@ -1,7 +1,8 @@
 //! An HTTP/1.1 client for one server, such as a gateway's admin API, etcd or the source of an import.
 //!
-//! Every request has a deadline, and every buffered response a size limit. The client follows no redirect and uses no proxy, so
-//! it connects only to the server that it was created for. It never repeats a request that the server may have received.
+//! Every request has a deadline, and every buffered response a size limit. The client follows no redirect, so it connects only
+//! to the [`Server`] that it was created for, or to that server's [`Proxy`]. It never repeats a request that the server may have
+//! received.
 //!
 //! Request bodies are buffered. The SeaweedFS zone has its own client, which streams them.
 
