@@ -350,9 +350,9 @@ fn check_empty(directories: &[&Path], data: &Path, backup: &Path) -> ClientResul
         };
         for entry in entries {
             let path = entry.map_err(failed)?.path();
-            let is_bookkeeping = BOOKKEEPING.iter().any(|name| path.ends_with(name));
-            if !(path.ends_with("lost+found") || is_bookkeeping || kept.contains(&path) || directories.contains(&path.as_path()))
-            {
+            let is_bookkeeping = path.ends_with("lost+found") || BOOKKEEPING.iter().any(|name| path.ends_with(name));
+            let is_of_new_store = kept.contains(&path) || directories.contains(&path.as_path());
+            if !is_bookkeeping && !is_of_new_store {
                 return Err(refused("is not empty. Move its contents away, or name other directories with --data and --zone"));
             }
         }

@@ -20,9 +20,12 @@ pub fn store_variables(arguments: &[OsString]) -> Vec<(OsString, OsString)> {
         return Vec::new();
     }
     let variables = std::fs::read("/proc/1/cmdline").map_or_default(|line| of_gateway(&line));
+    if variables.is_empty() {
+        return variables;
+    }
     // The gateway's flags override the container's own variables, but not one that was set for this command.
-    let is_own = |name| cairn_config::variable(name).is_some_and(|value| !is_inherited(name, &value));
-    if variables.is_empty() || SELECTORS.iter().any(|(_, name)| is_own(name)) { Vec::new() } else { variables }
+    let is_set_for_command = |name| cairn_config::variable(name).is_some_and(|value| !is_inherited(name, &value));
+    if SELECTORS.iter().any(|(_, name)| is_set_for_command(name)) { Vec::new() } else { variables }
 }
 
 fn is_inherited(name: &str, value: &str) -> bool {
@@ -41,9 +44,16 @@ fn of_gateway(command_line: &[u8]) -> Vec<(OsString, OsString)> {
     let words: Vec<&OsStr> = command_line.split(|byte| *byte == 0).map(OsStr::from_bytes).collect();
     let is_gateway = |pair: &[&OsStr]| Path::new(pair[0]).ends_with("cairn") && pair[1] == "serve";
     let Some(start) = words.windows(2).position(is_gateway) else { return Vec::new() };
-    SELECTORS.iter().filter_map(|&(flag, variable)| Some((variable.into(), value_of(&words[start..], flag)?.into()))).collect()
+    let mut variables = Vec::new();
+    for (flag, variable) in SELECTORS {
+        if let Some(value) = value_of(&words[start..], flag) {
+            variables.push((OsString::from(variable), value.to_owned()));
+        }
+    }
+    variables
 }
 
+/// The value of the first `FLAG VALUE` or `FLAG=VALUE`.
 fn value_of<'a>(words: &[&'a OsStr], flag: &str) -> Option<&'a OsStr> {
     words.iter().enumerate().find_map(|(index, &word)| match word.as_bytes().strip_prefix(flag.as_bytes())? {
         [] => words.get(index + 1).copied(),

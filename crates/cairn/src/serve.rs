@@ -336,7 +336,8 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     config.has_history = true;
     // Reads and writes that wait for additional databases each get a quarter of the gateway's requests.
     let requests_max = options.limits.limits(Budget::of_process()).requests_max;
-    config.waiting_requests_max = (requests_max / 4 / (databases - 1).max(1)).max(1);
+    let additional_databases = engines.additional().len().max(1);
+    config.waiting_requests_max = (requests_max / 4 / additional_databases).max(1);
     config.replicator.preference = preference;
     config.replicator.has_own_zone = options.own_zone.is_some();
     if let Some(bytes) = options.chunk_cache_size {

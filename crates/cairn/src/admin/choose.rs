@@ -88,12 +88,7 @@ impl Summary {
 
 /// Describes each history, with the command that chooses it.
 pub fn advice(zones: &[ZoneLocation; ZONE_COUNT], histories: &[History]) -> String {
-    let data = zones[0].path.parent().filter(|data| zone_locations(data, &[]).is_ok_and(|default| default == *zones));
-    let location = if let Some(data) = data {
-        format!(" --data {}", quoted(&data.to_string_lossy()))
-    } else {
-        zones.iter().flat_map(|zone| [" --zone ".to_owned(), quoted(&format!("{}={}", zone.name, zone.path.display()))]).collect()
-    };
+    let location = location_options(zones);
     let mut text = String::new();
     for history in histories {
         let is_only_here = |zone: &&ZoneName| histories.iter().filter(|other| other.zones.contains(zone)).count() == 1;
@@ -104,6 +99,21 @@ pub fn advice(zones: &[ZoneLocation; ZONE_COUNT], histories: &[History]) -> Stri
     }
     text + "The command sets the other zones' contents aside and deletes nothing. Without --apply, it shows how much data \
             the choice abandons. If a zone has the wrong directory, put the right one back instead.\n"
+}
+
+/// The options that select these zones: `--data` if they have the default layout, and otherwise `--zone` for each.
+fn location_options(zones: &[ZoneLocation; ZONE_COUNT]) -> String {
+    if let Some(data) = zones[0].path.parent()
+        && zone_locations(data, &[]).is_ok_and(|default| default == *zones)
+    {
+        return format!(" --data {}", quoted(&data.to_string_lossy()));
+    }
+    let mut options = String::new();
+    for zone in zones {
+        options += " --zone ";
+        options += &quoted(&format!("{}={}", zone.name, zone.path.display()));
+    }
+    options
 }
 
 /// Lists the histories, or chooses one.

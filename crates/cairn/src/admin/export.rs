@@ -156,14 +156,7 @@ pub async fn run(options: ZoneExportOptions, output: Output) -> ClientResult<()>
         None => None,
     };
     let file = options.keys.read().await.map_err(Failure::invalid)?;
-    let mut scratch = tempfile::tempdir();
-    if scratch.is_err()
-        && let Some(parent) = to.as_deref().and_then(Path::parent)
-    {
-        scratch = tempfile::tempdir_in(parent);
-    }
-    let scratch =
-        scratch.map_err(|error| Failure::invalid(format!("Cannot create a temporary directory: {error}. Set TMPDIR.")))?;
+    let scratch = scratch_directory(to.as_deref())?;
     let config = Budget::of_process().store(StoreConfig::default());
     let history =
         Box::pin(Diverged::open(&options.directories, &file, scratch.path(), config)).await.map_err(Failure::invalid)?;
@@ -173,18 +166,14 @@ pub async fn run(options: ZoneExportOptions, output: Output) -> ClientResult<()>
     for problem in &history.unreadable_logs {
         output.warning(&format!("The latest writes may be missing, because a log cannot be read: {problem}."));
     }
-    let is_too_old = |version: &Version| Duration::from_millis(version.record.summary.last_modified.0) < since;
-    let entries = rows::versions(&rows).filter_map(|version| {
-        if version.as_ref().is_ok_and(is_too_old) {
-            return None;
-        }
-        let entry = version.and_then(|version| Ok((ExportedVersion::of(&rows, &version)?, version)));
-        if let Err(error) = &entry {
+    let report_unreadable = |entry: &rows::Result<(ExportedVersion, Version)>| {
+        if let Err(error) = entry {
             is_complete = false;
             output.warning(&format!("Some rows of the catalog cannot be read: {error}."));
         }
-        entry.ok()
-    });
+    };
+    // The iterator is lazy, so `is_complete` is final only after the copy or the listing.
+    let entries = versions_since(&rows, since).inspect(report_unreadable).flatten();
     let mut not_exported = 0;
     if let Some(to) = &to {
         let unwritable = |error| {
@@ -209,6 +198,29 @@ pub async fn run(options: ZoneExportOptions, output: Output) -> ClientResult<()>
         "The history may have other versions".to_owned()
     };
     Err(Failure::new(FailureCode::Other, format!("{problem}; see the warnings above. Keep the diverged directories.")))
+}
+
+/// Creates a temporary directory. On a machine without a writable one, it goes beside the destination `to`.
+fn scratch_directory(to: Option<&Path>) -> ClientResult<tempfile::TempDir> {
+    let mut scratch = tempfile::tempdir();
+    if scratch.is_err()
+        && let Some(parent) = to.and_then(Path::parent)
+    {
+        scratch = tempfile::tempdir_in(parent);
+    }
+    scratch.map_err(|error| Failure::invalid(format!("Cannot create a temporary directory: {error}. Set TMPDIR.")))
+}
+
+/// The versions that were written at or after `since`, and an error for each row that cannot be read.
+fn versions_since(rows: &Rows, since: Duration) -> impl Iterator<Item = rows::Result<(ExportedVersion, Version)>> {
+    let recent = rows::versions(rows).filter(move |version| match version {
+        Ok(version) => Duration::from_millis(version.record.summary.last_modified.0) >= since,
+        Err(_) => true,
+    });
+    recent.map(move |version| -> rows::Result<_> {
+        let version = version?;
+        Ok((ExportedVersion::of(rows, &version)?, version))
+    })
 }
 
 fn read_customer_key(path: &Path) -> ClientResult<CustomerKey> {

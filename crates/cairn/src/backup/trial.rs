@@ -104,13 +104,7 @@ async fn restore_and_audit(backup: &Backup, store: &Store, output: Output) -> Cl
     let report = audit(store, output).await?;
     let objects = report.objects;
     let contents = report.contents.clone().unwrap_or_default();
-    let is_lacking = |version: &&DamagedVersion| {
-        let is_same = |object: &NamedObject| {
-            (&object.bucket, &object.key, object.version_id.as_ref())
-                == (&version.bucket, &version.key, Some(&version.version_id))
-        };
-        findings.lacking.iter().any(is_same)
-    };
+    let is_lacking = |version: &DamagedVersion| findings.lacking.iter().any(|object| is_same_version(object, version));
     let unexpected: Vec<&DamagedVersion> = report.damaged.iter().filter(|version| !is_lacking(version)).collect();
     let has_only_known_gaps = !findings.lacking.is_empty()
         && unexpected.is_empty()
@@ -118,8 +112,8 @@ async fn restore_and_audit(backup: &Backup, store: &Store, output: Output) -> Cl
         && contents.is_whole();
     if !(report.is_intact() || has_only_known_gaps) {
         let versions = unexpected.iter().map(|version| format!("{:?} in {}: {}", version.key, version.bucket, version.problem));
-        let problems: Vec<String> =
-            versions.chain(report.wrong.iter().map(|problem| format!("{:?}", problem.words))).take(NAMED_MAX).collect();
+        let others = report.wrong.iter().map(|problem| format!("{:?}", problem.words));
+        let problems: Vec<String> = versions.chain(others).take(NAMED_MAX).collect();
         return Err(failed(format!(
             "the audit of the restored store found problems: {}. The original may have them too, so run `cairn admin data-audit \
              start`",
@@ -128,6 +122,10 @@ async fn restore_and_audit(backup: &Backup, store: &Store, output: Output) -> Cl
     }
     let unchecked = contents.customer_key + contents.key_unavailable + contents.no_digest;
     Ok(Restored { versions: objects.versions, bytes: objects.bytes, verified: contents.verified, unchecked })
+}
+
+fn is_same_version(object: &NamedObject, version: &DamagedVersion) -> bool {
+    object.bucket == version.bucket && object.key == version.key && object.version_id.as_ref() == Some(&version.version_id)
 }
 
 async fn audit(store: &Store, output: Output) -> ClientResult<AuditReport> {

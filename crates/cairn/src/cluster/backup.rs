@@ -139,17 +139,6 @@ impl Bucket {
         let text = read_file("credentials_file", credentials, &|path| {
             read_text(path, CREDENTIALS_BYTES_MAX).map(|text| text.to_string()).map_err(|error| error.to_string())
         })?;
-        let is_unquoted_word =
-            |value: &str| !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"'".contains(&byte));
-        let single_value = |name: &str| {
-            let values: Vec<_> = crate::root_key::values_of(&text, name).collect();
-            if let [value] = values[..]
-                && is_unquoted_word(value)
-            {
-                return Ok(value.to_owned());
-            }
-            error_at(credentials.span().start, format!("credentials_file must have one line `{name} = ...`: {CREDENTIALS_RULE}"))
-        };
         if crate::root_key::values_of(&text, "aws_session_token").next().is_some() {
             return error_at(
                 credentials.span().start,
@@ -162,10 +151,23 @@ impl Bucket {
                 read_pem(path).map(|text| text.to_string()).map_err(|error| error.to_string())
             })
         });
-        let access_key_id = single_value("aws_access_key_id")?;
-        let secret = single_value("aws_secret_access_key")?;
+        let access_key_id = single_value(&text, "aws_access_key_id", credentials.span().start)?;
+        let secret = single_value(&text, "aws_secret_access_key", credentials.span().start)?;
         Ok(Self { name: name.to_owned(), host, port, region, access_key_id, secret, ca: ca.transpose()? })
     }
+}
+
+/// The value of the only line `name = value` in the text of a credentials file. An error points to `offset`.
+fn single_value(text: &str, name: &str, offset: usize) -> Result<String, ParseError> {
+    let is_unquoted_word =
+        |value: &str| !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"'".contains(&byte));
+    let values: Vec<_> = crate::root_key::values_of(text, name).collect();
+    if let [value] = values[..]
+        && is_unquoted_word(value)
+    {
+        return Ok(value.to_owned());
+    }
+    error_at(offset, format!("credentials_file must have one line `{name} = ...`: {CREDENTIALS_RULE}"))
 }
 
 fn endpoint(text: &str, layout: &ClusterFile) -> Result<(String, u16), String> {

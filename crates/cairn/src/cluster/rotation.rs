@@ -21,7 +21,14 @@ pub enum Step {
     Back,
 }
 
-/// The number of steps since the installation, whose secrets are generation 1.
+/// The number of steps since the installation, whose secrets are generation 1. A rotation has three steps.
+///
+/// | Position | Step | Generation in use | Accepted generations |
+/// |---|---|---|---|
+/// | 0 | None | 1 | 1 |
+/// | 1 | Trust | 1 | 1 and 2 |
+/// | 2 | Switch | 2 | 1 and 2 |
+/// | 3 | Retire | 2 | 2 |
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Rotation(pub u16);
 
@@ -52,11 +59,18 @@ impl Rotation {
 
     /// The generation that the hosts present.
     pub fn used(self) -> u16 {
-        self.0.saturating_add(1) / 3 + 1
+        // The switch comes one step before a rotation ends.
+        let switches = self.0.saturating_add(1) / 3;
+        switches + 1
     }
 
+    /// The generations that the hosts accept: two during a rotation, and otherwise one.
     pub fn accepted(self) -> RangeInclusive<u16> {
-        self.0 / 3 + 1..=self.0.div_ceil(3) + 1
+        let finished_rotations = self.0 / 3;
+        let begun_rotations = self.0.div_ceil(3);
+        let oldest = finished_rotations + 1;
+        let newest = begun_rotations + 1;
+        oldest..=newest
     }
 }
 

@@ -85,6 +85,20 @@ pub fn settings(text: &str, directory: &Path) -> Result<FileSettings, ParseError
     Ok(reader.settings)
 }
 
+/// A key of the file, and the flag of the same option.
+struct KnownKey<'a> {
+    table: &'a str,
+    name: &'a str,
+    flag: &'a str,
+}
+
+impl<'a> KnownKey<'a> {
+    fn new(key: &'a str, flag: &'a str) -> Self {
+        let (table, name) = split(key);
+        Self { table, name, flag }
+    }
+}
+
 struct Reader<'a> {
     options: &'a [Arg],
     directory: &'a Path,
@@ -135,17 +149,17 @@ impl Reader<'_> {
 
     fn unknown_key(&self, table: &str, name: &str) -> String {
         let location = |table: &str| if table.is_empty() { "at the top level".to_owned() } else { format!("in [{table}]") };
-        let current = self.options.iter().map(|arg| (split(arg.get_id().as_str()), arg.get_long().unwrap_or_default()));
-        let old = RENAMED.iter().filter(|old| !old.key.is_empty()).map(|old| (split(old.key), old.flag));
+        let current = self.options.iter().map(|arg| KnownKey::new(arg.get_id().as_str(), arg.get_long().unwrap_or_default()));
+        let old = RENAMED.iter().filter(|old| !old.key.is_empty()).map(|old| KnownKey::new(old.key, old.flag));
         let mut keys = current.chain(old);
-        let names_in_table = keys.clone().filter(|((key_table, _), _)| *key_table == table).map(|((_, key_name), _)| key_name);
+        let names_in_table = keys.clone().filter(|key| key.table == table).map(|key| key.name);
         let mut suggestion = nearest(name, names_in_table).map(str::to_owned);
         // The key may belong in another table, or have the name of its flag.
         let as_flag = name.replace('_', "-");
         if suggestion.is_none()
-            && let Some(((key_table, key_name), _)) = keys.find(|((_, key_name), flag)| *key_name == name || *flag == as_flag)
+            && let Some(key) = keys.find(|key| key.name == name || key.flag == as_flag)
         {
-            suggestion = Some(format!("{key_name} {}", location(key_table)));
+            suggestion = Some(format!("{} {}", key.name, location(key.table)));
         }
         let looks_secret = ["secret", "password", "token", "access_key"].iter().any(|word| name.contains(word));
         let advice = if suggestion.is_none() && looks_secret {

@@ -62,6 +62,41 @@ pub(super) fn mark_if_unused(data: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// What the zones' directories hold.
+#[derive(Default)]
+struct ZoneSurvey {
+    /// The number of directories in which a start would create a zone.
+    empty: usize,
+    /// The number of directories that do not respond.
+    hung: usize,
+    /// The store's ID, once for each zone that holds one.
+    stores: Vec<String>,
+}
+
+/// Inspects the zones. `has_record` says whether the data directory names its last store.
+async fn survey(environment: &Environment, zones: &[ZoneLocation; ZONE_COUNT], has_record: bool) -> ZoneSurvey {
+    let mut found = ZoneSurvey::default();
+    let mut inspections = zones.iter().map(|zone| inspect(environment, zone)).collect::<FuturesUnordered<_>>();
+    while let Some(inspection) = inspections.next().await {
+        match inspection {
+            Ok(Inspection::Empty { .. }) => found.empty += 1,
+            Ok(Inspection::Identity(identity)) if identity.state == ZoneState::Forming => {
+                // Without a record, this is the first start of an earlier release, which was interrupted.
+                found.empty += usize::from(has_record);
+            }
+            Ok(Inspection::Identity(identity)) => found.stores.push(identity.store.to_string()),
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => found.hung += 1,
+            // Startup reports these.
+            Ok(Inspection::NoIdentity(_) | Inspection::Foreign(_)) | Err(_) => {}
+        }
+        // Two zones of one store decide the matter, and the third may hang.
+        if matches!(&found.stores[..], [one, two] if one == two) {
+            break;
+        }
+    }
+    found
+}
+
 /// Fails if a start would put another store in the place of the one that the data directory has served. Changes nothing.
 pub async fn check(environment: &Environment, data: &Path, zones: &[ZoneLocation; ZONE_COUNT]) -> Result<(), ServeError> {
     if may_create(data) {
@@ -69,24 +104,7 @@ pub async fn check(environment: &Environment, data: &Path, zones: &[ZoneLocation
     }
     let last = read(data);
     let now = directories(zones);
-    let mut empty = 0;
-    let mut stores = Vec::<String>::new();
-    let mut inspections = zones.iter().map(|zone| inspect(environment, zone)).collect::<FuturesUnordered<_>>();
-    let mut hung = 0;
-    // Two zones of one store decide the matter, and the third may hang.
-    while !matches!(&stores[..], [one, two] if one == two)
-        && let Some(inspection) = inspections.next().await
-    {
-        match inspection {
-            Ok(Inspection::Empty { .. }) => empty += 1,
-            // Without a record, this is the first start of an earlier release, which was interrupted.
-            Ok(Inspection::Identity(identity)) if identity.state == ZoneState::Forming => empty += usize::from(last.is_some()),
-            Ok(Inspection::Identity(identity)) => stores.push(identity.store.to_string()),
-            Err(error) if error.kind() == io::ErrorKind::TimedOut => hung += 1,
-            // Startup reports these.
-            Ok(Inspection::NoIdentity(_) | Inspection::Foreign(_)) | Err(_) => {}
-        }
-    }
+    let ZoneSurvey { empty, hung, stores } = survey(environment, zones, last.is_some()).await;
     let served = match &last {
         Some(last) => format!("last served the store {}, in {}", last.store, last.directories.join(", ")),
         None => "has been used before".to_owned(),

@@ -356,6 +356,7 @@ fn disk_speed(location: &ZoneLocation) -> Finding {
                 Finding::good("disk", found)
             }
         }
+        // EOPNOTSUPP, EISDIR and EINVAL.
         Err(error) if matches!(error.raw_os_error(), Some(95 | 21 | 22)) => Finding::warning(
             "disk",
             format!("Cannot test the disk of zone {name} without leaving a file behind ({error})."),
@@ -451,21 +452,43 @@ async fn root_keys(data: &Path) -> Vec<Finding> {
     warnings.into_iter().map(|found| Finding::warning("rootKey", found, means, remedy)).collect()
 }
 
+/// Whether a gateway could listen on its address, when none is running.
+fn stopped_service(data: &Path, listen: std::net::SocketAddr) -> Finding {
+    match std::net::TcpListener::bind(listen) {
+        Ok(_) => Finding::good("service", format!("No gateway is running on {}, and {listen} is free.", data.display())),
+        Err(error) => Finding::problem(
+            "service",
+            format!("No gateway is running on {}, and none can listen on {listen}: {error}.", data.display()),
+            "`cairn serve` does not start with this configuration.",
+            "Stop the process that listens there, or choose another address with --listen.",
+        ),
+    }
+}
+
+/// The state of a zone, as the running gateway reports it.
+fn zone_state(zone: &cairn_admin_api::Zone) -> Finding {
+    let is_online = zone.phase.is_online();
+    if is_online && let Some(notices) = super::redundancy::notices(zone) {
+        return notices;
+    }
+    let serves_chunks = zone.chunks.is_some() && zone.takes_writes && zone.takes_reads;
+    if is_online && serves_chunks && zone.rebuild.is_none() {
+        return Finding::good("zoneState", format!("Zone {} is online and accepts reads and writes.", zone.name));
+    }
+    Finding::warning(
+        "zoneState",
+        format!("Zone {} is not healthy.", zone.name),
+        "New data is stored only in the other two zones.",
+        "Run `cairn admin zone status`, which shows the next step for each zone.",
+    )
+}
+
 /// Reports the status of the running gateway or, if none is running, whether one could start.
 async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
     let status = match Client::of_data(data).call(endpoints::GetZones()).await {
         Ok(status) => status,
         Err(failure) if failure.code == FailureCode::Unavailable && !data.join("admin.sock").exists() => {
-            let listen = options.listen;
-            return vec![match std::net::TcpListener::bind(listen) {
-                Ok(_) => Finding::good("service", format!("No gateway is running on {}, and {listen} is free.", data.display())),
-                Err(error) => Finding::problem(
-                    "service",
-                    format!("No gateway is running on {}, and none can listen on {listen}: {error}.", data.display()),
-                    "`cairn serve` does not start with this configuration.",
-                    "Stop the process that listens there, or choose another address with --listen.",
-                ),
-            }];
+            return vec![stopped_service(data, options.listen)];
         }
         Err(failure) => {
             let means = "It is starting, is hung, or runs as another user.";
@@ -488,35 +511,15 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
         ),
     }];
     findings.extend(super::redundancy::additional_databases(&status));
-    for zone in &status.zones {
-        let is_healthy =
-            zone.phase.is_online() && zone.chunks.is_some() && zone.takes_writes && zone.takes_reads && zone.rebuild.is_none();
-        findings.push(
-            if zone.phase.is_online()
-                && let Some(notices) = super::redundancy::notices(zone)
-            {
-                notices
-            } else if is_healthy {
-                Finding::good("zoneState", format!("Zone {} is online and accepts reads and writes.", zone.name))
-            } else {
-                Finding::warning(
-                    "zoneState",
-                    format!("Zone {} is not healthy.", zone.name),
-                    "New data is stored only in the other two zones.",
-                    "Run `cairn admin zone status`, which shows the next step for each zone.",
-                )
-            },
-        );
-    }
+    findings.extend(status.zones.iter().map(zone_state));
     findings.push(super::redundancy::data(&status));
     findings.extend(status.erasure_coding.as_ref().map(super::redundancy::erasure_coding));
-    if status.reason.is_none() {
-        findings.extend(root_keys(data).await);
+    if status.reason.is_some() {
+        return findings;
     }
+    findings.extend(root_keys(data).await);
     // An older gateway lacks this route, and a catalog that is unavailable is reported above.
-    if status.reason.is_none()
-        && let Ok(encryption) = Client::of_data(data).call(endpoints::GetEncryption()).await
-    {
+    if let Ok(encryption) = Client::of_data(data).call(endpoints::GetEncryption()).await {
         findings.extend(super::master_key::findings(&encryption));
         if let Ok(catalog) = Client::of_data(data).call(endpoints::GetCatalog()).await {
             findings.extend(super::redundancy::catalog_backups(&catalog));

@@ -107,9 +107,11 @@ impl Machine {
     /// Whether `O_DIRECT` is known to bypass the page cache here. Others, such as ZFS and tmpfs, can accept and ignore it. A loop
     /// device reads through the cache of its file.
     pub fn honours_direct_reads(&self, path: &Path) -> bool {
-        self.mount_of(path).is_some_and(|mount| {
-            matches!(mount.kind, "ext4" | "xfs") && !mount.options.contains("data=journal") && !mount.device.starts_with("7:")
-        })
+        let Some(mount) = self.mount_of(path) else { return false };
+        // Loop devices have the major number 7.
+        let is_loop_device = mount.device.starts_with("7:");
+        let journals_data = mount.options.contains("data=journal");
+        matches!(mount.kind, "ext4" | "xfs") && !journals_data && !is_loop_device
     }
 
     /// Whether a zone's file system keeps what Cairn has synced.

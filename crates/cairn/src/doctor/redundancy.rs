@@ -36,16 +36,19 @@ pub fn weak_points(environment: &Environment, foundation: &Foundation, places: O
     }
     let databases = foundation.catalog_settings();
     Box::new(move |unavailable| {
-        let check =
-            |(number, settings): (usize, &PostgresSettings)| standbys(number, settings.clone(), unavailable.contains(&number));
-        let checks: Vec<_> = databases.iter().enumerate().map(check).collect();
+        let mut checks = Vec::new();
+        for (number, settings) in databases.iter().enumerate() {
+            checks.push(standbys(number, settings.clone(), unavailable.contains(&number)));
+        }
         let checks = futures::future::join_all(checks);
         let places = places.clone();
         Box::pin(async move {
             let locating = async { Some(places.as_ref()?.run(GATEWAY_TIMEOUT).await) };
             let (of_standbys, found) = tokio::join!(checks, locating);
-            let shared = found.as_ref().map_or_default(placement);
-            WeakPoints { reasons: of_standbys.into_iter().flatten().chain(reasons(&shared)).collect(), placement: found }
+            let placement_findings = found.as_ref().map_or_default(placement);
+            let mut all_reasons: Vec<String> = of_standbys.into_iter().flatten().collect();
+            all_reasons.extend(reasons(&placement_findings));
+            WeakPoints { reasons: all_reasons, placement: found }
         })
     })
 }
@@ -76,7 +79,11 @@ pub(super) fn placement(found: &Placement) -> Vec<Finding> {
 /// The verdict on the stored data (B16).
 pub(super) fn data(status: &StoreStatus) -> Finding {
     let figures = status.verdict.as_ref().map_or_default(cairn_admin_client::verdict_sentences);
-    let found = |summary: &str| [&[summary.to_owned()][..], &figures].concat().join(" ");
+    let found = |summary: &str| {
+        let mut sentences = vec![summary.to_owned()];
+        sentences.extend_from_slice(&figures);
+        sentences.join(" ")
+    };
     let wait = "Do not take a zone offline until `cairn admin zone wait` succeeds.";
     match status.data_state() {
         state if state != DataState::Unreadable && status.repair.wrong_versions > 0 => Finding::problem(

@@ -46,12 +46,12 @@ pub fn improve(mut error: Error, root: &Command, words: &[OsString]) -> Error {
         }
         ErrorKind::InvalidSubcommand => {
             let unknown = error.get(ContextKind::InvalidSubcommand).map_or_default(ToString::to_string);
-            let rest = words.iter().filter_map(|word| word.to_str()).skip_while(|word| *word != unknown);
-            let before = &words[..words.iter().position(|word| *word == *unknown).unwrap_or(words.len())];
-            let (command, path) = invoked(root, before);
+            let rest: Vec<&str> = words.iter().filter_map(|word| word.to_str()).skip_while(|word| *word != unknown).collect();
+            let unknown_at = words.iter().position(|word| *word == *unknown).unwrap_or(words.len());
+            let (command, path) = invoked(root, &words[..unknown_at]);
             // clap also suggests hidden commands, some of which act without a preview.
             error.remove(ContextKind::SuggestedSubcommand);
-            vec![for_command(command, &path, &rest.collect::<Vec<_>>().join(" ").to_lowercase())]
+            vec![for_command(command, &path, &rest.join(" ").to_lowercase())]
         }
         ErrorKind::UnknownArgument => {
             let unknown = error.get(ContextKind::InvalidArg).map_or_default(ToString::to_string);
@@ -80,19 +80,18 @@ fn essential(line: &str) -> Vec<&str> {
     line.split(' ').skip_while(|word| ["cairn", "admin"].contains(word)).collect()
 }
 
+/// How many leading words of `line` the user has typed, perhaps in the plural.
+fn matching_words(line: &str, typed: &[&str]) -> usize {
+    let is_same = |word: &str, typed: &str| typed == word || typed.strip_suffix('s') == Some(word);
+    essential(line).into_iter().zip(typed.iter().copied()).take_while(|&(word, typed)| is_same(word, typed)).count()
+}
+
 /// `rest` starts with the word that `command` does not know.
 fn for_command(command: &Command, path: &str, rest: &str) -> String {
     let line = format!("{path} {rest}");
     let typed = essential(&line);
     let known = essential(path).len();
-    // How many leading words of another line the user has typed, perhaps in the plural.
-    let matching = |other: &str| {
-        essential(other)
-            .iter()
-            .zip(&typed)
-            .take_while(|(word, typed)| word == typed || typed.strip_suffix('s') == Some(**word))
-            .count()
-    };
+    let matching = |other: &str| matching_words(other, &typed);
     let typed_phrases = phrases().filter(|(phrase, _)| matching(phrase) == essential(phrase).len());
     let longest_phrase = typed_phrases.max_by_key(|(phrase, _)| matching(phrase));
     if let Some((phrase, advice)) = longest_phrase

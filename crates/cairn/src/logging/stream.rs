@@ -87,11 +87,15 @@ impl Stream {
     pub fn flush_briefly(&self) {
         let mut state = self.state.lock();
         let started = Instant::now();
-        let debt = state.spent_until.saturating_duration_since(started) / BRIEF_WAIT_SHARE;
-        if state.error.is_none() && debt < BRIEF_WAIT {
-            self.wait(&mut state, BRIEF_WAIT.saturating_sub(debt));
-            state.spent_until = state.spent_until.max(started) + started.elapsed().min(BRIEF_WAIT) * BRIEF_WAIT_SHARE;
+        // A wait of 1 ms moves `spent_until` by `BRIEF_WAIT_SHARE` ms, so the allowance refills at that fraction of real time.
+        let spent = state.spent_until.saturating_duration_since(started) / BRIEF_WAIT_SHARE;
+        let allowance = BRIEF_WAIT.saturating_sub(spent);
+        if state.error.is_some() || allowance.is_zero() {
+            return;
         }
+        self.wait(&mut state, allowance);
+        let waited = started.elapsed().min(BRIEF_WAIT);
+        state.spent_until = state.spent_until.max(started) + waited * BRIEF_WAIT_SHARE;
     }
 
     fn wait(&self, state: &mut MutexGuard<'_, StreamState>, at_most: Duration) {
@@ -161,10 +165,11 @@ impl<W: Write> Output<W> {
         let text = lines.iter().map(|line| &line.text[..]).collect::<Vec<_>>().concat();
         let mut rest = &text[..];
         let result = self.write(&mut rest);
-        let mut end = 0;
+        let written_bytes = text.len() - rest.len();
+        let mut line_end = 0;
         lines.retain(|line| {
-            end += line.text.len();
-            end > text.len() - rest.len()
+            line_end += line.text.len();
+            line_end > written_bytes
         });
         result
     }

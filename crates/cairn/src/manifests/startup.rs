@@ -42,6 +42,35 @@ pub struct Startup {
     logged: BTreeSet<String>,
 }
 
+/// What one attempt has achieved. A bucket is identified by its tenant and its name.
+#[derive(Default)]
+struct AttemptResults {
+    findings: Vec<String>,
+    /// The number of buckets without an error.
+    succeeded: usize,
+    /// The buckets that need no retry.
+    done: BTreeSet<[String; 2]>,
+    /// The buckets that an administrator has deleted.
+    deleted: BTreeSet<[String; 2]>,
+}
+
+impl AttemptResults {
+    fn add(&mut self, outcome: &Outcome) {
+        let finding = |cause| format!("The {} was not applied in full: {cause}", outcome.declaration);
+        self.findings.extend(outcome.errors.iter().chain(&outcome.skipped).map(finding));
+        let name = || [outcome.tenant.clone(), outcome.bucket.clone()];
+        if outcome.is_deleted {
+            self.deleted.insert(name());
+        }
+        if outcome.errors.is_empty() {
+            self.succeeded += 1;
+            if outcome.skipped.is_empty() {
+                self.done.insert(name());
+            }
+        }
+    }
+}
+
 impl Startup {
     /// Reads the files before the store opens. A file that no release has accepted ends the start.
     pub fn read(options: &ServeOptions) -> Result<Option<Self>, ServeError> {
@@ -111,32 +140,23 @@ impl Startup {
     /// Reports each success on `progress`, and closes it at the end.
     async fn attempt(&mut self, admin: &Admin, gateway: &Gateway, directory: &Path, progress: Option<watch::Sender<()>>) {
         let mut pending = std::mem::take(&mut self.pending);
-        let mut done = BTreeSet::new();
-        let mut deleted = BTreeSet::new();
-        let mut findings = self.refusals.clone();
-        let mut failed = pending.len();
+        let mut results = AttemptResults { findings: self.refusals.clone(), ..AttemptResults::default() };
         let report = |outcome: Outcome| {
             self.log(&outcome);
-            let finding = |cause| format!("The {} was not applied in full: {cause}", outcome.declaration);
-            findings.extend(outcome.errors.iter().chain(&outcome.skipped).map(finding));
-            if outcome.is_deleted {
-                deleted.insert([outcome.tenant.clone(), outcome.bucket.clone()]);
-            }
-            if outcome.errors.is_empty() {
-                failed -= 1;
-                if outcome.skipped.is_empty() {
-                    done.insert([outcome.tenant, outcome.bucket]);
-                }
-                if let Some(progress) = &progress {
-                    progress.send_replace(());
-                }
+            results.add(&outcome);
+            if outcome.errors.is_empty()
+                && let Some(progress) = &progress
+            {
+                progress.send_replace(());
             }
         };
         if let Err(failure) = manifest::apply(gateway, &pending, Mode::CreateMissing, Some(directory), report).await {
             self.warn(format!("cannot apply the manifests, and will retry: {}", failure.message));
-            findings.push(format!("The buckets of the manifests were not created: {}", failure.message));
+            results.findings.push(format!("The buckets of the manifests were not created: {}", failure.message));
         }
+        let AttemptResults { findings, succeeded, done, deleted } = results;
         admin.set_manifest_findings(findings);
+        let failed = pending.len() - succeeded;
         let name_of = |manifest: &Manifest| [manifest.tenant.clone(), manifest.name.to_string()];
         pending.retain(|manifest| !done.contains(&name_of(manifest)));
         for manifest in &mut pending {

@@ -26,14 +26,20 @@ struct Monitor {
     keys: FileKeys,
     /// The token of the last login, so that the checks do not fill Vault with leases. Locked during a check.
     token: tokio::sync::Mutex<Option<HeaderValue>>,
-    last: parking_lot::Mutex<(Instant, Option<Problem>)>,
+    last: parking_lot::Mutex<LastCheck>,
+}
+
+#[derive(Clone)]
+struct LastCheck {
+    at: Instant,
+    problem: Option<Problem>,
 }
 
 /// Starts the job `vault-check` if a key is wrapped. The caller stops the runner.
 pub fn start(options: &VaultOptions, keys: FileKeys, admin: &Admin, store: &Store) -> Runner {
     let jobs = Runner::default();
     if keys.has_wrapped() {
-        let last = parking_lot::Mutex::new((Instant::now(), None));
+        let last = parking_lot::Mutex::new(LastCheck { at: Instant::now(), problem: None });
         let monitor = Arc::new(Monitor { options: options.clone(), keys, token: tokio::sync::Mutex::default(), last });
         admin.set_vault(monitor.clone());
         jobs.start(Registration::new("vault-check", CHECK_INTERVAL, move |_| Check(monitor.clone())).cancellable());
@@ -87,7 +93,7 @@ impl Monitor {
         self.keys.set_doubted(problem.is_some());
         let state = |problem: &Option<Problem>| problem.as_ref().map(|(state, _)| *state);
         let mut last = self.last.lock();
-        let before = state(&last.1);
+        let before = state(&last.problem);
         let now = state(&problem);
         // An outage does not bring the key back, so it must not end the alert.
         if before == Some(VaultState::Rejected) && now == Some(VaultState::Unavailable) {
@@ -104,13 +110,13 @@ impl Monitor {
                 Some((_, error)) => tracing::warn!(error, "Vault is unavailable; no gateway can start until it returns"),
             }
         }
-        *last = (Instant::now(), problem);
+        *last = LastCheck { at: Instant::now(), problem };
     }
 }
 
 impl KeyVault for Monitor {
     fn last_check(&self) -> VaultCheck {
-        let (at, problem) = self.last.lock().clone();
+        let LastCheck { at, problem } = self.last.lock().clone();
         let (state, problem) = problem.unzip();
         VaultCheck { state: state.unwrap_or(VaultState::Unwraps), problem, age_seconds: at.elapsed().as_secs() }
     }

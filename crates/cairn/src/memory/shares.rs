@@ -14,9 +14,13 @@ use super::{Budget, MIB, MINIMUM, STANDARD, Source, cores};
 const LARGEST: u64 = 16 * STANDARD;
 
 impl Budget {
+    /// Interpolates between `least` at the minimum budget and `standard` at the standard one. It never exceeds `standard`.
     fn between(self, least: u64, standard: u64) -> u64 {
-        let above = (self.bytes.clamp(MINIMUM, STANDARD) - MINIMUM) / MIB;
-        least.min(standard) + standard.saturating_sub(least) * above / ((STANDARD - MINIMUM) / MIB)
+        // Budgets are counted in MiB, so that the product cannot overflow.
+        let mib_above_minimum = (self.bytes.clamp(MINIMUM, STANDARD) - MINIMUM) / MIB;
+        let mib_up_to_standard = (STANDARD - MINIMUM) / MIB;
+        let full_increase = standard.saturating_sub(least);
+        least.min(standard) + full_increase * mib_above_minimum / mib_up_to_standard
     }
 
     /// Like [`Budget::between`], and in proportion to a larger budget that belongs to this process alone.

@@ -38,8 +38,15 @@ impl Part {
     /// The places without which it does not work.
     fn needed(&self, place_of: PlaceOf) -> BTreeSet<&str> {
         let votes: Vec<&str> = self.voters.iter().filter_map(place_of).collect();
-        let has_half = |place: &&str| 2 * votes.iter().filter(|vote| *vote == place).count() >= self.voters.len();
-        self.servers.iter().filter_map(place_of).chain(votes.iter().copied().filter(has_half)).collect()
+        let mut needed: BTreeSet<&str> = self.servers.iter().filter_map(place_of).collect();
+        for &place in &votes {
+            // Without a place that has half of the voters, the others are no majority.
+            let votes_here = votes.iter().filter(|vote| **vote == place).count();
+            if 2 * votes_here >= self.voters.len() {
+                needed.insert(place);
+            }
+        }
+        needed
     }
 }
 

@@ -86,7 +86,8 @@ async fn count_into(
     data: &Path,
 ) -> Result<()> {
     let environment = Environment::real();
-    for zone in zones.iter().filter(|zone| !candidates.histories.iter().any(|history| history.zones.contains(&zone.name))) {
+    let has_history = |zone: &ZoneLocation| candidates.histories.iter().any(|history| history.zones.contains(&zone.name));
+    for zone in zones.iter().filter(|zone| !has_history(zone)) {
         let files = environment.disk.read_directory(&zone.path).await.unwrap_or_default();
         if files.iter().any(|name| name.starts_with("log-") || name.starts_with("checkpoint-")) {
             cost.unknown.push(format!("zone {} has a catalog that cannot be read, and may have later writes", zone.name));
@@ -167,30 +168,37 @@ async fn count_protection(cost: &mut Cost, kept: &Rows, disks: &Disks) -> Result
 
 /// Counts the versions after the sequence number `shared` that none of the `known` catalogs has.
 fn count_missing(cost: &mut Cost, rows: &Rows, shared: u64, known: &[&Rows]) -> Result<()> {
-    // Two histories assign the same sequence numbers.
-    let identity = |version: &VersionSummary| (version.sequence, version.last_modified, version.length, version.etag);
-    'versions: for version in versions(rows) {
-        let Version { bucket, key, record: version, .. } = version?;
-        let sequence = version.summary.sequence;
-        if sequence <= shared {
+    for version in versions(rows) {
+        let version = version?;
+        if version.record.summary.sequence <= shared || is_in_any(known, &version)? {
             continue;
         }
-        let row_keys =
-            [(CURRENT, tables::current_key(bucket, &key)), (NONCURRENT, tables::noncurrent_key(bucket, &key, sequence))];
-        for &catalog in known {
-            for (table, row_key) in &row_keys {
-                if let Some(VersionRow::Version(other)) = record::<VersionRow>(catalog, *table, row_key)?
-                    && identity(&other.summary) == identity(&version.summary)
-                {
-                    continue 'versions;
-                }
-            }
-        }
-        cost.only_in_other_histories.add(&version);
+        cost.only_in_other_histories.add(&version.record);
         let earliest_ms = cost.abandoned_since_ms.unwrap_or(u64::MAX);
-        cost.abandoned_since_ms = Some(earliest_ms.min(version.summary.last_modified.0));
+        cost.abandoned_since_ms = Some(earliest_ms.min(version.record.summary.last_modified.0));
     }
     Ok(())
+}
+
+/// Whether one of the catalogs has this version, as a current or a noncurrent one.
+fn is_in_any(catalogs: &[&Rows], version: &Version) -> Result<bool> {
+    // Two histories assign the same sequence numbers.
+    let identity = |version: &VersionSummary| (version.sequence, version.last_modified, version.length, version.etag);
+    let summary = &version.record.summary;
+    let row_keys = [
+        (CURRENT, tables::current_key(version.bucket, &version.key)),
+        (NONCURRENT, tables::noncurrent_key(version.bucket, &version.key, summary.sequence)),
+    ];
+    for &catalog in catalogs {
+        for (table, row_key) in &row_keys {
+            if let Some(VersionRow::Version(other)) = record::<VersionRow>(catalog, *table, row_key)?
+                && identity(&other.summary) == identity(summary)
+            {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 fn blobs(rows: &Rows, body: &Body) -> Result<Vec<BlobId>> {
