@@ -126,7 +126,8 @@ impl Episode {
             self.confirmations = self.confirmations.saturating_add(1);
         }
         self.is_avoided |= self.score >= AVOIDED_FROM;
-        self.is_reported |= self.score == SCORE_MAX && self.confirmations >= CONFIRMATIONS && now - self.began >= REPORTED_AFTER;
+        let is_confirmed = self.confirmations >= CONFIRMATIONS && now - self.began >= REPORTED_AFTER;
+        self.is_reported |= self.score == SCORE_MAX && is_confirmed;
         self.last = late;
         self.sampled = now;
         self.next_test = now + if self.is_reported { TEST_INTERVAL_MAX } else { TEST_INTERVAL_MIN };
@@ -165,15 +166,21 @@ struct DiskTimings {
 impl DiskTimings {
     /// The median time of the other disks, for the most similar requests that any of them has had.
     fn usual(&self, disk: &str, operation: Operation, bytes: usize) -> Option<Duration> {
-        let median = |operation: Operation, class: usize| {
-            let others = self.disks.iter().filter(|(name, _)| *name != disk);
-            let mut times: Vec<Duration> =
-                others.filter_map(|(_, other)| other.tracks[operation as usize].times[class]).collect();
-            let middle = times.len().checked_sub(1)? / 2;
-            Some(*times.select_nth_unstable(middle).1)
-        };
         let class = size_class(bytes);
-        [operation, Operation::Write].into_iter().find_map(|kind| median(kind, class).or_else(|| median(kind, 1 - class)))
+        let other_class = 1 - class;
+        // Writes stand in for reads if no other disk has had a read.
+        let by_similarity =
+            [(operation, class), (operation, other_class), (Operation::Write, class), (Operation::Write, other_class)];
+        by_similarity.into_iter().find_map(|(operation, class)| self.median_of_others(disk, operation, class))
+    }
+
+    /// The lower median time of the other disks, for one kind and size class of requests.
+    fn median_of_others(&self, disk: &str, operation: Operation, class: usize) -> Option<Duration> {
+        let others = self.disks.iter().filter(|(name, _)| *name != disk);
+        let mut times: Vec<Duration> = others.filter_map(|(_, other)| other.tracks[operation as usize].times[class]).collect();
+        let middle = times.len().checked_sub(1)? / 2;
+        let (_, median, _) = times.select_nth_unstable(middle);
+        Some(*median)
     }
 }
 
@@ -244,8 +251,14 @@ impl DiskHealth {
         let time = (now - timer.began) / timer.units;
         let floor = self.floor(timer.operation);
         let state = &mut *self.state.lock();
-        let usual = if time > floor { state.usual(&timer.disk, timer.operation, timer.bytes) } else { None };
-        let late = usual.filter(|usual| time > *usual * SLOWER_TIMES).map(|usual| Late { bytes: timer.bytes, time, usual });
+        let late = if time > floor
+            && let Some(usual) = state.usual(&timer.disk, timer.operation, timer.bytes)
+            && time > usual * SLOWER_TIMES
+        {
+            Some(Late { bytes: timer.bytes, time, usual })
+        } else {
+            None
+        };
         let Some(disk) = state.disks.get_mut(&timer.disk) else { return };
         disk.pending_bytes -= timer.bytes;
         // The time of a failed or cancelled request is only a lower bound.
@@ -294,9 +307,12 @@ impl DiskHealth {
     pub fn claim_trial_read(&self, disk: &str) -> bool {
         let now = Instant::now();
         let mut state = self.state.lock();
-        let idle = state.disks.get_mut(disk).filter(|disk| disk.pending_bytes == 0);
-        let episode = idle.and_then(|disk| disk.tracks[Operation::Read as usize].episode.as_mut());
-        let Some(episode) = episode.filter(|episode| episode.avoids() && episode.next_trial <= now) else { return false };
+        let Some(disk) = state.disks.get_mut(disk) else { return false };
+        let is_idle = disk.pending_bytes == 0;
+        let Some(episode) = &mut disk.tracks[Operation::Read as usize].episode else { return false };
+        if !is_idle || !episode.avoids() || episode.next_trial > now {
+            return false;
+        }
         episode.next_trial = now + TRIAL_INTERVAL;
         true
     }

@@ -35,7 +35,10 @@ pub struct ChangedFile {
 enum Expected {
     Sealed(IndexHeader),
     /// Its least length, and some of its records.
-    Unsealed(u64, Vec<Entry>),
+    Unsealed {
+        length_min: u64,
+        samples: Vec<Entry>,
+    },
 }
 
 impl Expected {
@@ -49,8 +52,10 @@ impl Expected {
             Index::Stored(index) => Self::Sealed(*index),
             Index::Memory(entries) => {
                 let last = entries.last().filter(|last| Some(last.offset) != inner.cut_record);
-                let samples = entries.iter().step_by(entries.len() / SAMPLES_MAX + 1).chain(last);
-                Self::Unsealed(last.map_or(0, Entry::payload_end).max(inner.capacity), samples.copied().collect())
+                let step = entries.len() / SAMPLES_MAX + 1;
+                let samples = entries.iter().step_by(step).chain(last).copied().collect();
+                let length_min = last.map_or(0, Entry::payload_end).max(inner.capacity);
+                Self::Unsealed { length_min, samples }
             }
         })
     }
@@ -59,7 +64,7 @@ impl Expected {
         let length = file.metadata().await?.length;
         match self {
             Self::Sealed(index) => Ok(index_file::read_header(file, length).await? == Some(*index)),
-            Self::Unsealed(length_min, samples) => {
+            Self::Unsealed { length_min, samples } => {
                 for entry in samples {
                     let record = lookup::parse(segment, entry.offset, &file.read_at(entry.offset, RECORD_HEADER_BYTES).await?);
                     if record.is_none_or(|record| record.sequence != entry.sequence) {
@@ -85,6 +90,15 @@ async fn is_unchanged(shared: &Shared, segment: &Segment) -> io::Result<bool> {
     Ok(is_its && expected.is_met(segment, &*file).await?)
 }
 
+/// Compares a checked segment with its file. A difference must show twice, because the zone's own workers may have sealed or
+/// retired the segment during the first comparison. An I/O error does not count, because reads report it.
+async fn differs_twice(shared: &Shared, segment: &Segment) -> bool {
+    if segment.check() == Check::Pending {
+        return false;
+    }
+    matches!(is_unchanged(shared, segment).await, Ok(false)) && matches!(is_unchanged(shared, segment).await, Ok(false))
+}
+
 /// Checks that all files exist, and compares some with their segments: the unsealed ones, and the sealed ones from `from` on.
 /// Returns the changed files, and where the next check starts. Without `compares`, it only lists the directory.
 pub(super) async fn find(shared: Arc<Shared>, from: u64, compares: bool) -> io::Result<(Vec<ChangedFile>, u64)> {
@@ -101,12 +115,8 @@ pub(super) async fn find(shared: Arc<Shared>, from: u64, compares: bool) -> io::
             sealed += 1;
             next = if sealed == SEALED_MAX { segment.generation + 1 } else { 0 };
         }
-        let mut is_changed = !names.contains(&name);
-        if is_due && compares && !is_changed && segment.check() != Check::Pending {
-            // The zone's own workers may have sealed or retired it during the first look. Reads report an I/O error.
-            is_changed = matches!(is_unchanged(&shared, &segment).await, Ok(false))
-                && matches!(is_unchanged(&shared, &segment).await, Ok(false));
-        }
+        let is_missing = !names.contains(&name);
+        let is_changed = is_missing || (is_due && compares && differs_twice(&shared, &segment).await);
         if is_changed && !segment.inner.lock().retired {
             changed.push(ChangedFile { name, generation: segment.generation });
         }

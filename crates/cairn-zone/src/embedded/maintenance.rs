@@ -244,12 +244,14 @@ impl Maintenance {
             let head = file.read_at(entry.offset, 2 * BLOCK).await?;
             // The index alone may be wrong, and punching cannot be undone.
             let is_dead = lookup::parse(segment, entry.offset, &head).is_some_and(|record| record.state == RecordState::Dead);
+            if !is_dead {
+                continue;
+            }
             let has_bytes = |block: &[u8]| block.iter().any(|byte| *byte != 0);
+            let first_block = head.get(BLOCK..).unwrap_or_default();
+            let last_block_offset = start + length - BLOCK_BYTES;
             // A payload may start with zeros but does not end with them, because its last checksum is there.
-            let is_there = is_dead
-                && (has_bytes(head.get(BLOCK..).unwrap_or_default())
-                    || has_bytes(&file.read_at(start + length - BLOCK_BYTES, BLOCK).await?));
-            if is_there {
+            if has_bytes(first_block) || has_bytes(&file.read_at(last_block_offset, BLOCK).await?) {
                 found.push(DeletionTarget {
                     call: 0,
                     at: found.len(),

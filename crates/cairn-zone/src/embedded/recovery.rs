@@ -73,6 +73,7 @@ pub(super) async fn recover(
             Content::Scanned(scan, file) => (scan, file),
         };
         let reported_before = corruption.len();
+        // Records above the base of the next generation are invalid.
         let limit = later.map_or(u64::MAX, |later| later.header.base_position);
         let must_reach = known.min(limit);
         for gap in &scan.gaps {
@@ -83,23 +84,15 @@ pub(super) async fn recover(
         let mut entries = Vec::new();
         let mut unsynced = Vec::new();
         for entry in scan.entries.iter().take_while(|entry| entry.sequence <= limit) {
-            let is_cut = entry.payload_end() > candidate.length;
             if entry.sequence <= known {
-                // A truncated deleted chunk loses no data, and the file is extended again. An impossible length is still
-                // corruption.
-                let is_dispensable = entry.state == RecordState::Dead && entry.payload_length as usize <= chunk_bytes_max;
-                if is_cut && !is_dispensable {
-                    let missing = Some(entry.sequence..=entry.sequence);
-                    corruption.push(Corruption {
-                        chunk: Some(entry.id),
-                        ..candidate.corruption(entry.offset, "a chunk's end is missing", missing)
-                    });
+                corruption.extend(candidate.truncated_chunk(entry, chunk_bytes_max));
+            } else {
+                let may_continue_tail = entry.sequence == tail_next && entry.payload_end() <= candidate.length;
+                if !may_continue_tail || read_intact(&**file, entry).await?.is_none() {
+                    break;
                 }
-            } else if entry.sequence == tail_next && !is_cut && read_intact(&**file, entry).await?.is_some() {
                 tail_next = tail_next.saturating_add(1);
                 unsynced.push(*entry);
-            } else {
-                break;
             }
             entries.push(*entry);
         }
@@ -139,6 +132,17 @@ impl Candidate {
             Content::Scanned(scan, _) => scan.durable,
         };
         self.header.base_position.max(content)
+    }
+
+    /// The corruption to report if the file ends within this durable record.
+    fn truncated_chunk(&self, entry: &Entry, chunk_bytes_max: usize) -> Option<Corruption> {
+        // A truncated deleted chunk loses no data, and the file is extended again. An impossible length is still corruption.
+        let is_dispensable = entry.state == RecordState::Dead && entry.payload_length as usize <= chunk_bytes_max;
+        if entry.payload_end() <= self.length || is_dispensable {
+            return None;
+        }
+        let missing = Some(entry.sequence..=entry.sequence);
+        Some(Corruption { chunk: Some(entry.id), ..self.corruption(entry.offset, "a chunk's end is missing", missing) })
     }
 
     /// The sequences of the unreadable records after `last`, this segment's last valid one. `later` is the next segment.

@@ -68,21 +68,25 @@ async fn step(shared: &Shared, zeros: &Bytes) -> io::Result<bool> {
             let spares = std::mem::take(&mut pool.ready);
             pool.retired.extend(spares.into_iter().map(|(slot, _)| slot));
         }
-        (pool.retired.pop_front(), pays && has_grown && has_space && held < shared.settings.reserve_bytes)
+        let lacks_spares = held < shared.settings.reserve_bytes;
+        let wanted = pays && has_grown && has_space && lacks_spares;
+        (pool.retired.pop_front(), wanted)
     };
-    if let Some(slot) = retired {
-        let is_reused = wanted && shared.summary_guard.get().is_none();
-        if !is_reused {
+    let (slot, file) = match retired {
+        // A zone with a summary reuses no file (B17).
+        Some(slot) if !wanted || shared.summary_guard.get().is_some() => {
             shared.file_if(slot, is_unused).await?;
             shared.remove_file(slot).await?;
             return Ok(true);
         }
-    } else if !wanted {
-        return Ok(false);
-    }
-    let slot = retired.unwrap_or_else(|| shared.slot_next.fetch_add(1, Ordering::Relaxed));
-    // If this fails, the file may not be ours, so it stays.
-    let file = if retired.is_some() { shared.file_if(slot, is_unused).await? } else { shared.create_file(slot).await? };
+        // If opening or creating fails, the file may not be ours, so it stays.
+        Some(slot) => (slot, shared.file_if(slot, is_unused).await?),
+        None if wanted => {
+            let slot = shared.slot_next.fetch_add(1, Ordering::Relaxed);
+            (slot, shared.create_file(slot).await?)
+        }
+        None => return Ok(false),
+    };
     match prepare(shared, slot, file, zeros).await {
         Ok(true) => {
             shared.pool.lock().ready.push_back((slot, segment_bytes));

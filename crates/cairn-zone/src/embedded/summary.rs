@@ -58,6 +58,7 @@ pub(super) async fn check(shared: &Shared, segment: &Segment) {
     let mut inner = segment.inner.lock();
     match found {
         Ok(live) if inner.check == Check::Pending => {
+            // `fetch_add` wraps too, so a negative difference lowers the counter.
             shared.chunks.fetch_add(live.count.wrapping_sub(inner.live.count), Ordering::Relaxed);
             shared.bytes.fetch_add(live.bytes.wrapping_sub(inner.live.bytes), Ordering::Relaxed);
             inner.live = live;

@@ -358,22 +358,26 @@ async fn append(shared: &Shared, active: &mut Active, batch: &[Request]) -> Resu
     if let Err(error) = shared.sync_segment(segment, &*active.file).await {
         return Err(shared.go_offline(format!("syncing a write failed: {error}")));
     }
-    let first = active.header.take().is_some();
+    let is_first_batch = active.header.take().is_some();
     let length = offset - active.offset;
     active.offset = offset;
     active.records += batch.len();
     let addresses = entries.iter().map(|entry| shared.address(segment, entry)).collect();
     count(shared, segment, entries, offset);
-    {
-        let bytes_per_sync = &mut shared.pool.lock().bytes_per_sync;
-        *bytes_per_sync = Some(bytes_per_sync.map_or(length, |mean| (mean * 15 + length) / 16));
-    }
-    if first {
+    record_sync(shared, length);
+    if is_first_batch {
         shared.table.write().segments.insert(segment.generation, segment.clone());
         shared.pool_changed.notify_one();
     }
     shared.set_position(sequence);
     Ok(addresses)
+}
+
+/// Adds a sync of `length` bytes to the moving average, with a weight of 1/16.
+fn record_sync(shared: &Shared, length: u64) {
+    let mut pool = shared.pool.lock();
+    let average = pool.bytes_per_sync.map_or(length, |before| (before * 15 + length) / 16);
+    pool.bytes_per_sync = Some(average);
 }
 
 /// Adds durable records to the index and the counters.

@@ -96,14 +96,18 @@ impl Balancer {
     /// Sets the servers that have room.
     pub fn set_servers(&mut self, free_bytes: &BTreeMap<&str, u64>) {
         let total = free_bytes.values().copied().fold(0, u64::saturating_add);
-        let unit = (total / free_bytes.len().max(1) as u64 / WEIGHT_AVERAGE).max(1);
+        let average = total / free_bytes.len().max(1) as u64;
+        let bytes_per_weight = (average / WEIGHT_AVERAGE).max(1);
         let start = self.median_sent(Instant::now());
         self.accounts.values_mut().for_each(|account| account.weight = 0);
         for (server, free) in free_bytes {
+            // A new account starts at the median. The small offset gives each gateway its own order of the servers.
             let mut hasher = DefaultHasher::new();
             (self.seed, server).hash(&mut hasher);
-            let new = Account { sent: start + hasher.finish() % 4096, ..Account::default() };
-            self.accounts.entry((*server).to_owned()).or_insert(new).weight = (free / unit).clamp(WEIGHT_MIN, WEIGHT_MAX);
+            let offset = hasher.finish() % 4096;
+            let new = Account { sent: start + offset, ..Account::default() };
+            let account = self.accounts.entry((*server).to_owned()).or_insert(new);
+            account.weight = (free / bytes_per_weight).clamp(WEIGHT_MIN, WEIGHT_MAX);
         }
         self.accounts.retain(|_, account| account.weight > 0 || account.pending_bytes > 0);
     }
@@ -139,7 +143,11 @@ impl Balancer {
         let lasts = turn.bytes < TURN_BYTES
             && turn.writes < self.settings.assign_count
             && now < turn.began + self.settings.assignment_age_max;
-        (lasts && self.accounts.get(&turn.server)?.is_available(now)).then_some(turn.server.as_str())
+        if !lasts {
+            return None;
+        }
+        let account = self.accounts.get(&turn.server)?;
+        if account.is_available(now) { Some(turn.server.as_str()) } else { None }
     }
 
     pub fn begin_turn(&mut self, server: &str, now: Instant) {

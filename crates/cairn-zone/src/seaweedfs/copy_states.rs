@@ -67,8 +67,12 @@ impl Core {
     /// See [`crate::Zone::fault_signature`].
     pub fn fault_signature(&self) -> Option<u64> {
         let Some(faults) = self.volume_faults() else { return Some(signature([self.incarnation.0])) };
+        if faults.is_empty() {
+            return None;
+        }
+        // Each value has the volume's number above one byte for the state.
         let values = faults.iter().map(|(volume, state)| u64::from(*volume) << 8 | *state as u64);
-        (!faults.is_empty()).then(|| signature(values.chain([self.incarnation.0])))
+        Some(signature(values.chain([self.incarnation.0])))
     }
 
     /// See [`crate::Zone::volume_faults`].
@@ -107,13 +111,11 @@ impl Core {
         let check = async {
             let mut located = self.volumes.look_up_all(&lost).await.unwrap_or_default();
             // A volume that has returned needs no further check while the master lists it.
-            located.retain(|volume, _| {
-                let has_returned = self.volume_state(*volume) == CopyState::Retired && absent.contains(volume);
-                if has_returned {
+            for volume in &lost {
+                if self.volume_state(*volume) == CopyState::Retired && located.remove(volume).is_some() {
                     absent.remove(volume);
                 }
-                !has_returned
-            });
+            }
             let check_seal = |(volume, servers): (u32, Vec<_>)| async move {
                 let sealed = self.sealed(volume, &servers, &record.volumes.get(&volume)?.first_seal).await;
                 matches!(sealed, Sealed::Everywhere | Sealed::Partly(1.., _) | Sealed::Unreadable(_)).then_some(volume)

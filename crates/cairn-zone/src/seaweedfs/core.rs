@@ -176,7 +176,10 @@ impl Core {
     /// Whether the key's counter is one that [`Core::new_fid`] has used.
     pub fn has_generated(&self, fid: Fid) -> bool {
         let used = self.counter.load(Ordering::Relaxed).wrapping_sub(self.first_counter);
-        fid.key.wrapping_sub(self.first_counter) & ((1 << format::COUNTER_BITS) - 1) < used
+        // A key holds only the low bits of the counter, so the distance is taken modulo their range.
+        let counter_mask: u64 = (1 << format::COUNTER_BITS) - 1;
+        let distance_from_first = fid.key.wrapping_sub(self.first_counter) & counter_mask;
+        distance_from_first < used
     }
 
     /// The authorization header for one needle, if the cluster uses signing keys.

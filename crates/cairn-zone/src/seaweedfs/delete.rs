@@ -141,17 +141,16 @@ impl Core {
     /// holds the recorded volume and can read it.
     async fn remove_from(&self, volume: u32, server: &Server, fids: &[Fid]) -> Vec<Result<(), ZoneError>> {
         let mut reported = self.request_deletion(server, fids, false).await;
-        let claimed: Vec<usize> = (0..reported.len()).filter(|at| matches!(reported.get(*at), Some(Removed::Gone))).collect();
-        if !claimed.is_empty() {
-            let again: Vec<Fid> = claimed.iter().filter_map(|at| fids.get(*at)).copied().collect();
-            let second = match self.holds(server, volume).await {
-                Ok(()) => self.request_deletion(server, &again, false).await,
-                Err(why) => vec![Removed::Not(why); again.len()],
+        let said_gone: Vec<Fid> =
+            fids.iter().zip(&reported).filter(|(_, first)| **first == Removed::Gone).map(|(fid, _)| *fid).collect();
+        if !said_gone.is_empty() {
+            let second_results = match self.holds(server, volume).await {
+                Ok(()) => self.request_deletion(server, &said_gone, false).await,
+                Err(why) => vec![Removed::Not(why); said_gone.len()],
             };
-            for (at, second) in claimed.into_iter().zip(second) {
-                if let Some(first) = reported.get_mut(at) {
-                    *first = second;
-                }
+            let unconfirmed = reported.iter_mut().filter(|first| **first == Removed::Gone);
+            for (first, second) in unconfirmed.zip(second_results) {
+                *first = second;
             }
         }
         let mut results = Vec::with_capacity(reported.len());

@@ -97,13 +97,12 @@ impl SeaweedZone {
             ));
         }
         let is_staying = |http: &String| http != address && !recorded.record.draining.contains(http);
-        let slots = listing.slots.iter().filter(|(server, _)| is_staying(&server.http)).map(|(_, slots)| slots);
-        let room: u64 = slots
-            .map(|slots| {
-                let unfilled: u64 = slots.volume_sizes.iter().map(|size| listing.volume_bytes_max.saturating_sub(*size)).sum();
-                slots.free.saturating_mul(listing.volume_bytes_max).saturating_add(unfilled)
-            })
-            .fold(0, u64::saturating_add);
+        let mut room: u64 = 0;
+        for (_, slots) in listing.slots.iter().filter(|(server, _)| is_staying(&server.http)) {
+            let in_volumes: u64 = slots.volume_sizes.iter().map(|size| listing.volume_bytes_max.saturating_sub(*size)).sum();
+            let in_free_slots = slots.free.saturating_mul(listing.volume_bytes_max);
+            room = room.saturating_add(in_free_slots).saturating_add(in_volumes);
+        }
         let needed = plan.bytes;
         if room <= needed {
             return refuse(format!(

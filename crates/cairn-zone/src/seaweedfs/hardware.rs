@@ -45,9 +45,12 @@ const STORED_MARGIN_BYTES: u64 = 8192;
 /// The servers from which volumes are removed concurrently.
 const REMOVALS_MAX: usize = 256;
 
-/// A new store ID that marks its collections as test data, and holds the time.
+/// A new store ID that marks its collections as test data. From the top, it has the mark (64 bits), the time in Unix seconds (32
+/// bits) and a random number (32 bits).
 pub fn test_store(environment: &Environment) -> StoreId {
-    let run = environment.clock.wall().as_secs() << 32 | environment.random.next_u64() >> 32;
+    let seconds = environment.clock.wall().as_secs();
+    let random = environment.random.next_u64() >> 32;
+    let run = seconds << 32 | random;
     StoreId(u128::from(TEST_MARK) << 64 | u128::from(run))
 }
 

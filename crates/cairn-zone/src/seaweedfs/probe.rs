@@ -399,8 +399,13 @@ impl Core {
             for (volume, known, why) in &behind {
                 mark_quarantined(record, *volume, known, why);
             }
-            let applied = verified.iter().filter(|(volume, found)| apply_result(record, *volume, found));
-            applied.map(|(volume, _)| *volume).collect::<BTreeSet<u32>>()
+            let mut applied = BTreeSet::new();
+            for (volume, found) in &verified {
+                if apply_result(record, *volume, found) {
+                    applied.insert(*volume);
+                }
+            }
+            applied
         };
         let assigned: Vec<u32> = self.recent_assignments().iter().map(|assigned| assigned.volume).collect();
         let deleted_from = std::mem::take(&mut *self.trust.deleted_from.lock()).into_iter().take(self.settings.volumes_per_probe);
@@ -414,18 +419,21 @@ impl Core {
             if found.has_refused_seal {
                 schedule.request_listing();
             }
-            if applied.contains(&volume) {
-                if !found.is_unsealed {
-                    self.record_cache.end_watch(volume, began);
+            if !applied.contains(&volume) {
+                if let Some(seal) = found.seal {
+                    // Another gateway sealed it in the meantime. The next write checks that seal first.
+                    self.trust.distrust(volume);
+                    let _ = self.remove(&[seal.fid(volume)]).await;
                 }
-                self.trust.forget(&found.covered);
-                if !is_large || assigned.contains(&volume) || !self.trust.fresh(volume).is_empty() {
-                    self.trust.trust(volume, found.failures);
-                }
-            } else if let Some(seal) = found.seal {
-                // Another gateway sealed it in the meantime. The next write checks that seal first.
-                self.trust.distrust(volume);
-                let _ = self.remove(&[seal.fid(volume)]).await;
+                continue;
+            }
+            if !found.is_unsealed {
+                self.record_cache.end_watch(volume, began);
+            }
+            self.trust.forget(&found.covered);
+            // In a large zone, the gateway trusts only the volumes that it writes to.
+            if !is_large || assigned.contains(&volume) || !self.trust.fresh(volume).is_empty() {
+                self.trust.trust(volume, found.failures);
             }
         }
         for (volume, _, why) in behind.into_iter().filter(|(_, known, _)| known.quarantine.is_none()) {

@@ -103,16 +103,14 @@ impl Schedule {
 
     pub fn needs_listing(&self, recorded: &VersionedRecord) -> bool {
         let record = &recorded.record;
-        let volumes = recorded.record.volumes.size();
         let is_closed = |volume| recorded.closed_volumes.contains(&volume) || record.expected_volume(volume).is_none();
         let is_draining = self.listing.servers.iter().any(|server| record.draining.contains(&server.http));
-        self.is_listing_requested
-            || self.always_renewed.is_some_and(is_closed)
-            || (is_draining && self.checked_since_listing >= DRAIN_LISTING_PROBES * self.per_probe)
-            || !recorded.has_entries()
-            || recorded.reloads != self.reloads
-            || self.checked_since_listing >= volumes
-            || recorded.record.expected().next().is_none()
+        let is_due_for_drain = is_draining && self.checked_since_listing >= DRAIN_LISTING_PROBES * self.per_probe;
+        let has_cycle_ended = self.checked_since_listing >= record.volumes.size();
+        let is_due = self.is_listing_requested || is_due_for_drain || has_cycle_ended;
+        let is_outdated = recorded.reloads != self.reloads || self.always_renewed.is_some_and(is_closed);
+        // Every probe lists a zone whose record has format 1, or has no volume yet.
+        is_due || is_outdated || !recorded.has_entries() || record.expected().next().is_none()
     }
 
     /// Whether one probe is too little to check the volumes that have changed while this process was not probing.
@@ -208,11 +206,18 @@ impl Schedule {
     pub fn due(&self, recorded: &VersionedRecord, in_use: Vec<u32>) -> Vec<u32> {
         let most = self.suspects_max();
         let mut due = BTreeSet::from_iter(in_use);
-        let sampled = self.next_sample.map_or(usize::MAX, |_| SAMPLES_PER_PROBE).min(self.samples.len());
         due.extend(self.always_renewed);
-        due.extend(self.samples.values().cycle().skip(self.next_sample.unwrap_or(0)).take(sampled));
-        due.extend(self.unchecked.iter().take(most).chain(self.backlog.iter().take(most)));
-        due.extend(from_around(&self.findings, self.next_finding).take(most).chain(self.in_turn(recorded)));
+        match self.next_sample {
+            Some(first) => {
+                let count = SAMPLES_PER_PROBE.min(self.samples.len());
+                due.extend(self.samples.values().cycle().skip(first).take(count));
+            }
+            None => due.extend(self.samples.values()),
+        }
+        due.extend(self.unchecked.iter().take(most));
+        due.extend(self.backlog.iter().take(most));
+        due.extend(from_around(&self.findings, self.next_finding).take(most));
+        due.extend(self.in_turn(recorded));
         due.into_iter().filter(|volume| recorded.record.expected_volume(*volume).is_some()).collect()
     }
 
@@ -335,15 +340,11 @@ fn samples(record: &ClusterRecord, listing: &Listing) -> BTreeMap<Server, u32> {
 /// list. A first seal is never deleted, so a volume that has no other reveals nothing to a copy.
 fn always_renewed(recorded: &ClusterRecord, listing: &Listing) -> Option<u32> {
     let is_writable = |volume: &u32, known: &VolumeRecord| {
-        let found = listing.volumes.get(volume);
-        known.quarantine.is_none()
-            && !recorded.is_draining(known)
-            && found.is_some_and(|found| {
-                !found.read_only
-                    && !found.erasure_coded
-                    && found.servers.len() >= known.copies
-                    && (listing.volume_bytes_max == 0 || found.size < listing.volume_bytes_max)
-            })
+        let Some(found) = listing.volumes.get(volume) else { return false };
+        let is_closed = known.quarantine.is_some() || recorded.is_draining(known);
+        let takes_writes = !found.read_only && !found.erasure_coded && found.servers.len() >= known.copies;
+        let has_room = listing.volume_bytes_max == 0 || found.size < listing.volume_bytes_max;
+        !is_closed && takes_writes && has_room
     };
     let writable = recorded.expected().filter(|(volume, known)| is_writable(volume, known));
     writable

@@ -1,6 +1,6 @@
 //! A zone's used and free capacity, from the current counters of its volume servers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -102,9 +102,14 @@ impl Core {
         let listing = self.volumes.list(&recorded).await?;
         let servers: BTreeSet<&Server> = listing.volumes.values().flat_map(|volume| &volume.servers).collect();
         let reported = try_join_all(servers.clone().into_iter().map(|server| self.status(server))).await?;
-        let free_of = |status: &Status| status.disk_statuses.iter().flatten().map(|disk| disk.free).reduce(u64::saturating_add);
-        self.disks.lock().reported_free_bytes =
-            servers.iter().zip(&reported).filter_map(|(server, status)| Some((server.http.clone(), free_of(status)?))).collect();
+        let mut free_by_server = HashMap::new();
+        for (server, status) in servers.iter().zip(&reported) {
+            let free_on_disks = status.disk_statuses.iter().flatten().map(|disk| disk.free);
+            if let Some(free) = free_on_disks.reduce(u64::saturating_add) {
+                free_by_server.insert(server.http.clone(), free);
+            }
+        }
+        self.disks.lock().reported_free_bytes = free_by_server;
         let mut volumes: BTreeMap<u32, LiveChunks> = BTreeMap::new();
         let disks = reported.iter().flat_map(|status| status.disk_statuses.iter().flatten());
         let reported_free_bytes = disks.map(|disk| disk.free).fold(0, u64::saturating_add);

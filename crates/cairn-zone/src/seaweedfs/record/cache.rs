@@ -138,7 +138,8 @@ impl RecordCache {
     /// The volume's last announcement, if no gateway can write to the volume without a new one.
     pub fn announcement_if_idle(&self, volume: u32) -> Option<u64> {
         let announced = self.seen().record.volumes.get(&volume)?.announced;
-        (self.is_large() && !self.announcements.lock().is_watched(volume)).then_some(announced)
+        let is_idle = self.is_large() && !self.announcements.lock().is_watched(volume);
+        if is_idle { Some(announced) } else { None }
     }
 
     /// Reloads the record.
@@ -245,12 +246,15 @@ impl RecordCache {
                 None => announcements.forget(volume),
             }
         }
+        // Newest announcements first, because a reload watches only the newest.
         announced.sort_unstable();
-        for (_, volume) in announced.into_iter().rev().take(if is_reload { WATCHED_AT_FIRST } else { usize::MAX }) {
+        announced.reverse();
+        let watched_max = if is_reload { WATCHED_AT_FIRST } else { usize::MAX };
+        for (_, volume) in announced.into_iter().take(watched_max) {
             announcements.add(volume, earliest);
         }
-        let recorded =
-            Arc::new(VersionedRecord { revision, record, closed_volumes, reloads: before.reloads + u64::from(is_reload) });
+        let reloads = before.reloads + u64::from(is_reload);
+        let recorded = Arc::new(VersionedRecord { revision, record, closed_volumes, reloads });
         *self.seen.write() = recorded.clone();
         recorded
     }
