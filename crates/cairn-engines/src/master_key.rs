@@ -120,7 +120,21 @@ fn next_generation(found: &[KeyShare]) -> u64 {
 /// Whether these zones hold their share of the newest generation. Two histories of a store may each have issued that generation
 /// (L12), so the shares must also fit together.
 fn is_held_by(found: &[KeyShare], zones: ZoneSet) -> bool {
-    recover(found).is_ok_and(|recovered| recovered.generation + 1 == next_generation(found) && recovered.zones == zones)
+    let Ok(recovered) = recover(found) else { return false };
+    let is_newest = recovered.generation + 1 == next_generation(found);
+    is_newest && recovered.zones == zones
+}
+
+/// The generations of these keys' shares that may be removed. Shares of any other key stay. Even a single one may be what an
+/// administrator needs to restore that key (C5).
+fn replaced_generations(keys: &[MasterKey], found: &[KeyShare]) -> BTreeSet<(MasterKeyId, u64)> {
+    let mut replaced = BTreeSet::new();
+    for id in keys.iter().map(MasterKey::id) {
+        for generation in removable(&shares_of(found, id), id) {
+            replaced.insert((id, generation));
+        }
+    }
+    replaced
 }
 
 /// Keeps the shares of the current and the retired master keys in the zones.
@@ -355,13 +369,7 @@ impl ShareSupervisor {
             }
             return result;
         }
-        // Shares of any other key stay. Even a single one may be what an administrator needs to restore that key (C5).
-        let mut replaced: BTreeSet<(MasterKeyId, u64)> = BTreeSet::new();
-        for id in keys.iter().map(MasterKey::id) {
-            for generation in removable(&shares_of(&found, id), id) {
-                replaced.insert((id, generation));
-            }
-        }
+        let replaced = replaced_generations(&keys, &found);
         let (obsolete, kept): (Vec<_>, Vec<_>) =
             found.into_iter().partition(|share| replaced.contains(&(share.key_id, share.generation)));
         self.remove(&directories, &obsolete).await?;

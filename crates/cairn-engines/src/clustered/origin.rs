@@ -25,7 +25,11 @@ pub(super) async fn check(catalog: &PostgresCatalog, random: &dyn Random) -> Cat
     let recorded: Option<Routes> = origin::load(catalog).await?;
     let catalog: &Catalog = catalog;
     origin::skip_numbers(catalog, random).await?;
-    let is_known = recorded.is_none_or(|routes| routes.iter().any(|route| !route.is_disjoint(&names)));
+    let is_known = match recorded {
+        Some(routes) => routes.iter().any(|route| !route.is_disjoint(&names)),
+        // The store is new, or an earlier release has served it.
+        None => true,
+    };
     // The gateways of a new store start together, and none of them may have a session yet.
     if is_known || catalog.assigned_numbers().await?.session == 0 || is_in_use(catalog).await? {
         return origin::record(catalog, |routes: Option<Routes>| with_route(routes.unwrap_or_default(), &names)).await;

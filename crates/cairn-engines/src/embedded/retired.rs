@@ -126,7 +126,8 @@ impl RetiredContents {
         let is_short = self.free_bytes().await? < self.free_bytes_min;
         let are_all_online = ZoneIndex::ALL.into_iter().all(|zone| self.votes(zone) && replicator.zones().serves_reads(zone));
         let is_healthy = are_all_online && replicator.needs_no_retired_copy().await;
-        if !holds(Rule::B14) || (is_healthy && self.remove_verified(&replicator, &retired, context).await?) {
+        let is_nothing_needed = !holds(Rule::B14) || (is_healthy && self.remove_verified(&replicator, &retired, context).await?);
+        if is_nothing_needed {
             for directory in &retired {
                 tracing::info!(zone = %self.name, contents = directory.name, "the store is healthy again: deleting retired contents");
                 self.remove(directory, Removal::Everything).await?;
@@ -166,27 +167,36 @@ impl RetiredContents {
     }
 
     async fn free_space(&self, replicator: &Replicator, retired: &[RetiredDirectory]) -> Result<(), JobError> {
-        if ZoneIndex::ALL.into_iter().all(|zone| zone == self.zone || self.votes(zone)) {
+        let do_others_vote = ZoneIndex::ALL.into_iter().all(|zone| zone == self.zone || self.votes(zone));
+        if do_others_vote {
             for directory in retired {
                 self.remove(directory, Removal::Catalog).await?;
             }
         }
         for directory in retired {
-            'files: for file in self.chunks.files(&self.path.join(&directory.name)) {
+            for file in self.chunks.files(&self.path.join(&directory.name)) {
                 if self.free_bytes().await? >= self.free_bytes_min.saturating_mul(FREED_FACTOR) {
                     return Ok(());
                 }
-                let Some(chunks) = self.chunks.chunks(&file).await else { continue };
-                for id in chunks {
-                    if !replicator.is_safe_elsewhere(id).await? {
-                        continue 'files;
-                    }
+                if !self.is_safe_elsewhere(replicator, &file).await? {
+                    continue;
                 }
                 tracing::warn!(zone = %self.name, file = %file.display(), "low on space: deleting a retired segment that is safe elsewhere");
                 self.remove(directory, segment(&file)).await?;
             }
         }
         Ok(())
+    }
+
+    /// Whether the store has every chunk of a retired segment elsewhere. False if the chunks cannot be listed.
+    async fn is_safe_elsewhere(&self, replicator: &Replicator, file: &Path) -> Result<bool, JobError> {
+        let Some(chunks) = self.chunks.chunks(file).await else { return Ok(false) };
+        for id in chunks {
+            if !replicator.is_safe_elsewhere(id).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     async fn remove(&self, directory: &RetiredDirectory, removal: Removal) -> io::Result<()> {

@@ -250,7 +250,9 @@ impl Supervisor {
                         *self.changed.lock() = changed;
                         return "a segment file has vanished or changed";
                     }
-                    next_file_check = Instant::now() + (next_file_check.elapsed() * 100).max(FILE_CHECK_PAUSE_MIN);
+                    let now = Instant::now();
+                    let check_time = next_file_check.elapsed();
+                    next_file_check = now + (check_time * 100).max(FILE_CHECK_PAUSE_MIN);
                 }
                 _ = position.changed() => {}
                 () = tokio::time::sleep(self.supervision.check_interval) => {

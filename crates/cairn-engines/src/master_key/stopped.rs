@@ -76,16 +76,16 @@ impl MissingShares {
     ) -> Result<Self, ServeError> {
         let KeyFiles { found, wrapped, generation } = read_key_files(environment, zones).await;
         let is_in_zones = |id: MasterKeyId| copy_has(&wrapped, id) || recover(&shares_of(&found, id)).is_ok();
-        let own: BTreeSet<MasterKeyId> =
-            found.iter().filter(|share| chosen.contains(&zones[share.zone.get()].name)).map(|share| share.key_id).collect();
+        let chosen_shares = found.iter().filter(|share| chosen.contains(&zones[share.zone.get()].name));
+        let with_share: BTreeSet<MasterKeyId> = chosen_shares.map(|share| share.key_id).collect();
         // The store ran without a key of which it has no share, and it can start without one that no record names.
-        let both: BTreeSet<MasterKeyId> = own.intersection(in_use).copied().collect();
-        let needed = if !both.is_empty() {
-            &both
+        let in_use_with_share: BTreeSet<MasterKeyId> = with_share.intersection(in_use).copied().collect();
+        let needed = if !in_use_with_share.is_empty() {
+            &in_use_with_share
         } else if !in_use.is_empty() {
             in_use
         } else {
-            &own
+            &with_share
         };
         if let Some(id) = needed.iter().find(|id| !is_in_zones(**id) && !file.contains(**id)) {
             return Err(cannot_reconstruct(&format!("Master key {id}"), file));
@@ -93,7 +93,10 @@ impl MissingShares {
         if needed.is_empty() && wrapped.is_empty() && recover(&found).is_err() {
             return Err(cannot_reconstruct("The master key", file));
         }
-        let needs_shares = |id| (own.contains(&id) || in_use.contains(&id)) && !is_in_zones(id) && !file.is_wrapped(id);
+        let needs_shares = |id: MasterKeyId| {
+            let is_of_history = with_share.contains(&id) || in_use.contains(&id);
+            is_of_history && !is_in_zones(id) && !file.is_wrapped(id)
+        };
         Ok(Self { keys: file.keys().filter(|key| needs_shares(key.id())).cloned().collect(), generation })
     }
 
