@@ -44,7 +44,9 @@ impl Preallocation {
     #[must_use]
     pub fn length(self, needed_bytes: u64, stored_bytes: u64, free_bytes: u64) -> u64 {
         let ahead = if self.is_short(free_bytes) { 0 } else { stored_bytes.min(self.file_bytes) };
-        (needed_bytes + ahead.max(self.step_bytes())).next_multiple_of(BLOCK_BYTES).min(self.file_bytes).max(needed_bytes)
+        let wanted = (needed_bytes + ahead.max(self.step_bytes())).next_multiple_of(BLOCK_BYTES);
+        // A file exceeds its full size only if it needs more.
+        wanted.min(self.file_bytes).max(needed_bytes)
     }
 }
 

@@ -32,18 +32,25 @@ pub(super) fn reopen(file: &File, access: OFlags) -> Option<File> {
     rustix::fs::open(format!("/proc/self/fd/{}", file.as_raw_fd()), flags, Mode::empty()).ok().map(File::from)
 }
 
+/// The distance from the start of a buffer to its first aligned address.
+fn bytes_before_alignment(buffer: &[u8]) -> usize {
+    buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT
+}
+
 /// Reads the aligned blocks around a range, and returns the part of the range that is in the file.
 pub(super) fn read(file: &File, buffers: &ReadBuffers, offset: u64, length: usize) -> io::Result<Bytes> {
+    // The bytes of the first block that precede the range.
     let lead = (offset % ALIGNMENT as u64) as usize;
-    let blocks = (lead + length).next_multiple_of(ALIGNMENT);
+    let aligned_offset = offset - lead as u64;
+    let aligned_length = (lead + length).next_multiple_of(ALIGNMENT);
     let mut padding = 0;
-    let bytes = buffers.read(blocks + ALIGNMENT, |buffer| {
-        padding = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
-        let buffer = &mut buffer[padding..padding + blocks];
+    let bytes = buffers.read(aligned_length + ALIGNMENT, |buffer| {
+        padding = bytes_before_alignment(buffer);
+        let buffer = &mut buffer[padding..padding + aligned_length];
         let mut filled = 0;
         // Only the end of the file leaves a partial block.
-        while filled < blocks && filled.is_multiple_of(ALIGNMENT) {
-            match file.read_at(&mut buffer[filled..], offset - lead as u64 + filled as u64) {
+        while filled < aligned_length && filled.is_multiple_of(ALIGNMENT) {
+            match file.read_at(&mut buffer[filled..], aligned_offset + filled as u64) {
                 Ok(0) => break,
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -52,14 +59,16 @@ pub(super) fn read(file: &File, buffers: &ReadBuffers, offset: u64, length: usiz
         }
         Ok(padding + filled)
     })?;
-    let start = padding + lead;
-    Ok(bytes.slice(start.min(bytes.len())..(start + length).min(bytes.len())))
+    // The file may end before the range does, or before it starts.
+    let start = (padding + lead).min(bytes.len());
+    let end = (padding + lead + length).min(bytes.len());
+    Ok(bytes.slice(start..end))
 }
 
 /// Writes the pieces through an aligned buffer.
 pub(super) fn write(file: &File, mut offset: u64, pieces: &[Bytes]) -> io::Result<()> {
     BUFFER.with_borrow_mut(|buffer| {
-        let start = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+        let start = bytes_before_alignment(buffer);
         let buffer = &mut buffer[start..start + BUFFER_BYTES];
         let mut filled = 0;
         for mut rest in pieces.iter().map(Bytes::as_ref) {

@@ -107,11 +107,13 @@ impl Layout {
 
 /// Whether a file that begins with `head` has one of the markers, or was never written. One byte in eight may be corrupt.
 fn is_marked(head: &[u8], markers: Markers) -> bool {
-    let has = |(offset, marker): &(usize, &[u8])| {
-        let Some(found) = head.get(*offset..offset + marker.len()) else { return false };
-        found.iter().zip(*marker).filter(|(one, other)| one != other).count() <= marker.len() / 8
+    let has = |&(offset, marker): &(usize, &[u8])| {
+        let Some(found) = head.get(offset..offset + marker.len()) else { return false };
+        let wrong_bytes = found.iter().zip(marker).filter(|(one, other)| one != other).count();
+        wrong_bytes <= marker.len() / 8
     };
-    markers.iter().any(has) || head.iter().take(SECTOR_BYTES as usize).all(|byte| *byte == 0)
+    let is_unwritten = head.iter().take(SECTOR_BYTES as usize).all(|byte| *byte == 0);
+    is_unwritten || markers.iter().any(has)
 }
 
 async fn has_marker(disk: &dyn Disk, path: &Path, markers: Markers) -> io::Result<bool> {
