@@ -39,24 +39,28 @@ fn advice(pattern: &str) -> Option<&'static str> {
     let Some((scheme, authority)) = scheme_and_authority(pattern) else { return Some(NO_SCHEME) };
     let port = authority.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.contains([']', '*']));
     let is_web = matches!(scheme, "http" | "https") || scheme.contains('*');
-    Some(if scheme.is_empty() {
-        NO_SCHEME
-    } else if authority.contains(['/', '?', '#']) {
-        "Browsers send no path, so end it after the host or the port, without a slash"
-    } else if !pattern.is_ascii() {
-        "Write its host name in the xn-- form"
-    } else if scheme.contains(char::is_uppercase) || (is_web && authority.contains(char::is_uppercase)) {
-        "Write it in lower case"
-    } else if matches!((scheme, port), ("http", Some("80")) | ("https", Some("443"))) {
-        "Browsers omit the default port, so remove it"
-    } else if (is_web && authority.is_empty())
-        || pattern.contains(['@', '"', '\'', '\\', '^', '|', '<', '>', '%'])
-        || port.is_some_and(|port| port.starts_with('0') || port.parse::<u16>().is_err())
-    {
-        "Write it as scheme://host or scheme://host:port"
-    } else {
-        return None;
-    })
+    if scheme.is_empty() {
+        return Some(NO_SCHEME);
+    }
+    if authority.contains(['/', '?', '#']) {
+        return Some("Browsers send no path, so end it after the host or the port, without a slash");
+    }
+    if !pattern.is_ascii() {
+        return Some("Write its host name in the xn-- form");
+    }
+    if scheme.contains(char::is_uppercase) || (is_web && authority.contains(char::is_uppercase)) {
+        return Some("Write it in lower case");
+    }
+    if matches!((scheme, port), ("http", Some("80")) | ("https", Some("443"))) {
+        return Some("Browsers omit the default port, so remove it");
+    }
+    let lacks_host = is_web && authority.is_empty();
+    let has_invalid_character = pattern.contains(['@', '"', '\'', '\\', '^', '|', '<', '>', '%']);
+    let has_invalid_port = port.is_some_and(|port| port.starts_with('0') || port.parse::<u16>().is_err());
+    if lacks_host || has_invalid_character || has_invalid_port {
+        return Some("Write it as scheme://host or scheme://host:port");
+    }
+    None
 }
 
 #[cfg(test)]

@@ -44,8 +44,10 @@ impl Layout {
         match self {
             Self::ThreeCopies => ZoneIndex::ALL.map(|zone| (chunk, zone)).into(),
             Self::ErasureCoded => {
-                let slot = |index| (FIRST_SHARD + chunk * SHARDS as u32 + index, ZoneIndex(((index + chunk) % 3) as u8));
-                (0..SHARDS as u32).map(slot).collect()
+                let first_ordinal = FIRST_SHARD + chunk * SHARDS as u32;
+                // The shards go to the zones in turn. Each chunk starts one zone after the previous chunk.
+                let zone_of = |index: u32| ZoneIndex(((index + chunk) % 3) as u8);
+                (0..SHARDS as u32).map(|index| (first_ordinal + index, zone_of(index))).collect()
             }
         }
     }
@@ -60,17 +62,26 @@ impl Layout {
     }
 }
 
+/// Set in the counter of a blob's ID to name the record of its replaced copies.
+const SUPERSEDED_COPIES: u64 = 1 << 63;
+/// Set in the counter of a blob's ID to name the record of its replaced shards.
+const SUPERSEDED_SHARDS: u64 = 1 << 62;
+
 impl BlobId {
     /// The record that holds this blob's replaced copies or shards of a layout until they are deleted (B10).
     #[must_use]
     pub fn superseded(self, layout: Layout) -> Self {
-        Self { counter: self.counter | if layout == Layout::ThreeCopies { 1 << 63 } else { 1 << 62 }, ..self }
+        let flag = match layout {
+            Layout::ThreeCopies => SUPERSEDED_COPIES,
+            Layout::ErasureCoded => SUPERSEDED_SHARDS,
+        };
+        Self { counter: self.counter | flag, ..self }
     }
 
     /// The blob that a record's chunk IDs name. The inverse of [`BlobId::superseded`].
     #[must_use]
     pub fn original(self) -> Self {
-        Self { counter: self.counter & (u64::MAX >> 2), ..self }
+        Self { counter: self.counter & !(SUPERSEDED_COPIES | SUPERSEDED_SHARDS), ..self }
     }
 }
 
@@ -163,7 +174,8 @@ impl BlobContent {
             Layout::ThreeCopies => self.chunks.get_mut(ordinal as usize)?,
             Layout::ErasureCoded => self.shards.get_mut(ordinal.checked_sub(FIRST_SHARD)? as usize)?,
         };
-        let is_slot = self.layout.slots(Layout::of_stored(ordinal).1).contains(&(ordinal, zone));
+        let (_, chunk) = Layout::of_stored(ordinal);
+        let is_slot = self.layout.slots(chunk).contains(&(ordinal, zone));
         if is_slot { stored.replicas.get_mut(zone.get()) } else { None }
     }
 

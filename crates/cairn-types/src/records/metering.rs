@@ -103,7 +103,13 @@ pub struct ByClass(pub [u64; StorageClass::ALL.len()]);
 /// One bit for each class that is not zero, and then their numbers.
 impl Field for ByClass {
     fn write(&self, out: &mut Vec<u8>) {
-        out.push(self.0.iter().rev().fold(0, |bits, number| bits << 1 | u8::from(*number > 0)));
+        let mut bits = 0_u8;
+        for (class, number) in self.0.iter().enumerate() {
+            if *number > 0 {
+                bits |= 1 << class;
+            }
+        }
+        out.push(bits);
         for number in self.0.iter().filter(|number| **number > 0) {
             number.write(out);
         }
@@ -203,14 +209,15 @@ impl Field for MeterRecord {
     fn read(from: &mut Bytes) -> Result<Self, Problem> {
         let (tenant, bucket) = Field::read(from)?;
         let mut record = Self { tenant, bucket, periods: Field::read(from)?, sample: Field::read(from)? };
-        let added: (Vec<_>, _) = read_added(from)?;
-        for ((_, meter), own) in record.periods.iter_mut().zip(&added.0) {
+        let (of_periods, of_sample): (Vec<(u64, OtherBytes)>, OtherBytes) = read_added(from)?;
+        for ((_, meter), own) in record.periods.iter_mut().zip(&of_periods) {
             (meter.traffic.bytes_replicated, meter.other_byte_hours) = *own;
         }
         if let Some(sample) = &mut record.sample {
-            sample.other = added.1;
+            sample.other = of_sample;
         }
-        if record.added() == added { Ok(record) } else { Err(Problem::Long) }
+        // Only the encoding that `write` produces is valid.
+        if record.added() == (of_periods, of_sample) { Ok(record) } else { Err(Problem::Long) }
     }
 }
 

@@ -56,7 +56,8 @@ impl ReleasedNamesRecord {
         self.names.retain(|(other, _)| other != name);
         self.names.push((name.to_owned(), until));
         if self.names.len() > Self::NAMES_MAX {
-            self.forgotten = self.names.remove(0).1;
+            let (_, oldest_release) = self.names.remove(0);
+            self.forgotten = oldest_release;
         }
     }
 
@@ -65,7 +66,10 @@ impl ReleasedNamesRecord {
         let released = self.names.iter().find(|(other, _)| other == name).map_or(self.forgotten, |(_, tick)| *tick);
         // If no other user has had the name in between, the user's earlier period continues.
         let earlier = user.former.iter().position(|former| former.name == name && former.until == released);
-        user.since = earlier.map_or(released, |index| user.former.remove(index).since);
+        user.since = match earlier {
+            Some(index) => user.former.remove(index).since,
+            None => released,
+        };
     }
 }
 

@@ -343,7 +343,12 @@ impl Field for ObjectMetadata {
     fn write(&self, out: &mut Vec<u8>) {
         let headers = self.headers();
         // One byte records which headers are present. Most objects have one or none.
-        let bits = headers.iter().enumerate().filter(|(_, header)| header.is_some()).fold(0, |bits, (bit, _)| bits | 1 << bit);
+        let mut bits = 0_u8;
+        for (bit, header) in headers.iter().enumerate() {
+            if header.is_some() {
+                bits |= 1 << bit;
+            }
+        }
         out.push(if self.attributes.is_empty() { bits } else { bits | HAS_ATTRIBUTES });
         for header in headers.into_iter().flatten() {
             header.write(out);
