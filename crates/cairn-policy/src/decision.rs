@@ -30,9 +30,7 @@ impl Decision {
 
 /// Decides a request. An allow with [`Object::Unknown`] holds for every existing version, and a denial also for a missing one.
 pub fn decide(request: &Request<'_>) -> Decision {
-    let decide =
-        |request: &Request<'_>| evaluate(request, None).unwrap_or_else(|record| Decision::Deny(Reason::Unreadable(record)));
-    let own = decide(request);
+    let own = evaluate_or_deny(request);
     // A4: policies can tell temporary credentials from their parent key, so the key must be allowed too. A role sends no request
     // of its own that could be compared.
     let temporary = request.identity.key().filter(|key| key.session.is_some() && key.role().is_none());
@@ -40,12 +38,18 @@ pub fn decide(request: &Request<'_>) -> Decision {
     if is_explicit_deny(own) {
         return own;
     }
-    let of_parent = decide(&Request { identity: Identity::Key(KeyFacts { session: None, ..*key }), ..*request });
+    let parent = Identity::Key(KeyFacts { session: None, ..*key });
+    let of_parent = evaluate_or_deny(&Request { identity: parent, ..*request });
     // Callers tell an explicit Deny from other denials.
     if is_explicit_deny(of_parent) {
         return of_parent;
     }
     if of_parent.is_allowed() || matches!(own, Decision::Deny(_)) { own } else { of_parent }
+}
+
+/// Denies the request if a record that it depends on is unreadable.
+fn evaluate_or_deny(request: &Request<'_>) -> Decision {
+    evaluate(request, None).unwrap_or_else(|record| Decision::Deny(Reason::Unreadable(record)))
 }
 
 fn is_explicit_deny(decision: Decision) -> bool {
@@ -90,7 +94,10 @@ fn evaluate(request: &Request<'_>, list_prefix: Option<&str>) -> Result<Decision
     if action.resource_type() == ResourceType::Object && request.key.is_none() {
         return Ok(Decision::Deny(Reason::NothingAllows));
     }
-    if action.manages_policy() && principal.zip(bucket).is_some_and(|(key, bucket)| recovers_policy(key, bucket)) {
+    if action.manages_policy()
+        && let (Some(key), Some(bucket)) = (principal, bucket)
+        && recovers_policy(key, bucket)
+    {
         return Ok(Decision::Allow(Reason::PolicyRecovery));
     }
 
@@ -180,14 +187,15 @@ fn scope_denial(key: &KeyFacts<'_>, input: &Input<'_>) -> Option<Reason> {
     let is_harmless = match action {
         // Without a bypass, retention can only be extended.
         Action::PutObject | Action::ReplicateObject | Action::AbortMultipartUpload | Action::PutObjectRetention => true,
-        Action::DeleteObject => {
-            input.request.key.zip(key.scope.deletable_prefix.as_deref()).is_some_and(|(key, prefix)| key.starts_with(prefix))
-        }
+        Action::DeleteObject => match (input.request.key, key.scope.deletable_prefix.as_deref()) {
+            (Some(object_key), Some(prefix)) => object_key.starts_with(prefix),
+            _ => false,
+        },
         // On an existing version, a new tag or a released hold could let a lifecycle rule delete it.
         Action::PutObjectTagging | Action::PutObjectAcl | Action::PutObjectLegalHold => matches!(input.object, Object::New),
         _ => action.access() == Access::Read,
     };
-    (key.scope.no_delete && !is_harmless).then_some(Reason::NoDelete)
+    if key.scope.no_delete && !is_harmless { Some(Reason::NoDelete) } else { None }
 }
 
 /// A2: only the key's grants count.

@@ -268,9 +268,8 @@ impl Policy {
     }
 
     fn search_within(&self, budget: &Budget, effect: Effect, input: &Input<'_>) -> Search {
-        let action = input.request.action.bit();
-        let applies = |truth| effect.applies_if(truth);
-        if input.own_key_action.is_none() && self.actions[effect as usize] & action == 0 {
+        let has_action = self.actions[effect as usize] & input.request.action.bit() != 0;
+        if input.own_key_action.is_none() && !has_action {
             return Search::NotFound;
         }
         let full_path = if self.depends_on_bucket_name() { resource::path(input.request) } else { String::new() };
@@ -278,19 +277,7 @@ impl Policy {
         let path = Text::new(&full_path, budget);
         let mut result = Search::NotFound;
         for (index, statement) in self.statements.iter().enumerate() {
-            let is_principal = |principal: &Principal| {
-                principal.matches(input.principal, statement.denies_to_principals(), self.binding.as_ref()).into()
-            };
-            let is_candidate = statement.effect == effect
-                && match input.own_key_action {
-                    Some(action) => statement.own_keys.as_ref().is_some_and(|own| applies(own.matches(action, input, budget))),
-                    None => {
-                        statement.actions & action != 0
-                            && applies(statement.principals.matches(is_principal))
-                            && applies(statement.resources.matches(|resource| resource.matches(input, &key, &path)))
-                    }
-                };
-            if !is_candidate {
+            if statement.effect != effect || !self.covers_request(statement, input, &key, &path, budget) {
                 continue;
             }
             match self.test_conditions(statement, input, budget) {
@@ -300,6 +287,20 @@ impl Policy {
             }
         }
         result
+    }
+
+    /// Whether the statement covers the request's action, principal and resource. Its conditions are not tested.
+    fn covers_request(&self, statement: &Statement, input: &Input<'_>, key: &Text<'_>, path: &Text<'_>, budget: &Budget) -> bool {
+        let applies = |truth| statement.effect.applies_if(truth);
+        if let Some(action) = input.own_key_action {
+            return statement.own_keys.as_ref().is_some_and(|own| applies(own.matches(action, input, budget)));
+        }
+        let is_principal = |principal: &Principal| -> Truth {
+            principal.matches(input.principal, statement.denies_to_principals(), self.binding.as_ref()).into()
+        };
+        statement.actions & input.request.action.bit() != 0
+            && applies(statement.principals.matches(is_principal))
+            && applies(statement.resources.matches(|resource| resource.matches(input, key, path)))
     }
 
     /// Returns `Found` if all conditions of the statement apply.

@@ -104,8 +104,9 @@ fn group_actions(
             Effect::Allow => is_covered,
         };
         // MinIO falls back to `s3:ListBucket` for a listing of versions, and ignores the actions for a version.
+        let has_fallback = action == Action::ListBucketVersions && parsed.names("ListBucket");
         let is_narrower = match effect {
-            Effect::Allow => !applies && (is_covered || action == Action::ListBucketVersions && parsed.names("ListBucket")),
+            Effect::Allow => !applies && (is_covered || has_fallback),
             Effect::Deny => is_named && name.contains("Version"),
         };
         if is_narrower {
@@ -181,16 +182,17 @@ fn extent(parsed: &Statement, bucket: &str, action: Action, effect: Effect, note
             }
             _ => {
                 note(&format!("the resource {resource:?}"));
-                let start = key.and_then(|key| key.split(['?', '$']).next()).unwrap_or_default();
                 if restricts {
-                    keys.insert(format!("{start}*"));
+                    let literal_start = key.and_then(|key| key.split(['?', '$']).next()).unwrap_or_default();
+                    keys.insert(format!("{literal_start}*"));
+                    has_bucket |= key.is_none();
                 }
-                has_bucket |= restricts && key.is_none();
             }
         }
     }
     if action.resource_type() == ResourceType::Bucket {
-        return (has_bucket != is_negated).then(|| Extent::of([bucket.to_owned()]));
+        let covers_bucket = has_bucket != is_negated;
+        return covers_bucket.then(|| Extent::of([bucket.to_owned()]));
     }
     if keys.is_empty() {
         return is_negated.then(|| Extent::of([format!("{bucket}/*")]));

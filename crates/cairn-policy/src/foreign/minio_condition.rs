@@ -25,22 +25,20 @@ pub(super) fn conditions(element: &Value, action: Action, subject: Subject<'_>, 
             continue;
         };
         for (key, values) in keys {
-            let values = items(values).iter().map(|value| match value {
-                Value::String(text) => subject.substitute(text),
-                Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
-                _ => None,
-            });
-            let values = values.collect::<Option<BTreeSet<_>>>().filter(|values| !values.is_empty());
-            match values.filter(|values| is_equivalent(operator, key, values, action, subject)) {
-                None => missing.push(format!("the condition {operator:?} on {key:?}")),
-                // Only listings have these keys, and Cairn rejects them in a statement without one.
-                Some(values) if ["s3:prefix", "s3:delimiter", "s3:max-keys"].contains(&key.as_str()) && !has_listing(action) => {
-                    let holds = if operator == "Null" { values.contains("true") } else { operator.contains("Not") };
-                    if !holds {
-                        return Translated::NeverHolds;
-                    }
+            let values = texts_of(values, subject);
+            let Some(values) = values.filter(|values| is_equivalent(operator, key, values, action, subject)) else {
+                missing.push(format!("the condition {operator:?} on {key:?}"));
+                continue;
+            };
+            // Only listings have these keys, and Cairn rejects them in a statement without one.
+            let is_listing_key = ["s3:prefix", "s3:delimiter", "s3:max-keys"].contains(&key.as_str());
+            if is_listing_key && !has_listing(action) {
+                let holds_without_key = if operator == "Null" { values.contains("true") } else { operator.contains("Not") };
+                if !holds_without_key {
+                    return Translated::NeverHolds;
                 }
-                Some(values) => _ = kept.entry(operator.clone()).or_default().insert(key.clone(), values),
+            } else {
+                kept.entry(operator.clone()).or_default().insert(key.clone(), values);
             }
         }
     }
@@ -48,6 +46,20 @@ pub(super) fn conditions(element: &Value, action: Action, subject: Subject<'_>, 
         note(cause);
     }
     if missing.is_empty() { Translated::Exact(kept) } else { Translated::Partial(kept) }
+}
+
+/// The values of a condition key, with their variables replaced. `None` if there is none, or if one has no translation.
+fn texts_of(values: &Value, subject: Subject<'_>) -> Option<BTreeSet<String>> {
+    let mut texts = BTreeSet::new();
+    for value in items(values) {
+        let text = match value {
+            Value::String(text) => subject.substitute(text)?,
+            Value::Bool(_) | Value::Number(_) => value.to_string(),
+            _ => return None,
+        };
+        texts.insert(text);
+    }
+    if texts.is_empty() { None } else { Some(texts) }
 }
 
 /// `HeadBucket` has the name `s3:ListBucket` in policies.

@@ -30,8 +30,10 @@ impl Subject<'_> {
     pub fn substitute(self, text: &str) -> Option<String> {
         let replaced = text.replace(USERNAME, self.user).replace("${aws:userid}", self.user);
         let has_new_wildcard = replaced != text && self.user.contains(['*', '?']);
-        let kept = if self.user == USERNAME { USERNAME } else { "" };
-        (!has_new_wildcard && !replaced.replace(kept, "").contains("${")).then_some(replaced)
+        let keeps_variable = self.user == USERNAME;
+        let has_other_variable =
+            if keeps_variable { replaced.replace(USERNAME, "").contains("${") } else { replaced.contains("${") };
+        if has_new_wildcard || has_other_variable { None } else { Some(replaced) }
     }
 }
 
@@ -103,10 +105,11 @@ pub(super) fn add_policy(
 
 impl Statement {
     pub fn is_valid(&self) -> bool {
-        ["Allow", "Deny"].contains(&self.effect.as_str())
-            && self.action.is_empty() != self.not_action.is_empty()
-            && (self.resource.is_empty() || self.not_resource.is_empty())
-            && (self.condition.is_null() || self.condition.is_object())
+        let has_effect = ["Allow", "Deny"].contains(&self.effect.as_str());
+        let has_one_action_element = self.action.is_empty() != self.not_action.is_empty();
+        let has_both_resource_elements = !self.resource.is_empty() && !self.not_resource.is_empty();
+        let is_condition_valid = self.condition.is_null() || self.condition.is_object();
+        has_effect && has_one_action_element && !has_both_resource_elements && is_condition_valid
     }
 
     /// Whether the statement covers an action of MinIO, which is given without `s3:`.
@@ -197,11 +200,14 @@ const MINIO_ACTIONS: &str = "
 
 /// The pattern in a resource, or `None` if it has no exact translation.
 fn path(resource: &str, subject: Subject<'_>) -> Option<String> {
-    let path = subject.substitute(if resource == "*" { resource } else { resource.strip_prefix("arn:aws:s3:::")? })?;
+    let pattern = if resource == "*" { resource } else { resource.strip_prefix("arn:aws:s3:::")? };
+    let path = subject.substitute(pattern)?;
     let bucket = path.split('/').next().unwrap_or_default();
     // A `?` there could match the slash that MinIO appends to a bucket's name.
-    let is_exact = !bucket.is_empty() && !bucket.contains('?');
-    is_exact.then(|| if path == "*/*" { "*".to_owned() } else { path })
+    if bucket.is_empty() || bucket.contains('?') {
+        return None;
+    }
+    Some(if path == "*/*" { "*".to_owned() } else { path })
 }
 
 /// The buckets that a pattern matches. MinIO matches it against `BUCKET/`, so `photos/*` includes the bucket itself.

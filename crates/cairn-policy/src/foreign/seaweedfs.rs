@@ -101,6 +101,19 @@ pub fn from_seaweedfs(text: &str) -> Result<ForeignExport, InvalidExport> {
     Ok(finish(identities, users))
 }
 
+impl ServiceAccount {
+    /// When the key expires, in seconds since 1970. SeaweedFS writes 0, or nothing, for a key that does not expire.
+    fn expires(&self) -> Result<Option<u64>, String> {
+        let seconds = match &self.expiration {
+            Value::Null => return Ok(None),
+            Value::String(text) => text.parse::<u64>().ok(),
+            other => other.as_u64(),
+        };
+        let seconds = seconds.ok_or("Its expiration is not a valid time.")?;
+        Ok(if seconds == 0 { None } else { Some(seconds) })
+    }
+}
+
 impl Configuration {
     fn rules(&self, identity: &Identity, notes: &mut Notes) -> Result<Rules, String> {
         let applies = |group: &Group| !group.disabled && !group.policy_names.is_empty() && group.members.contains(&identity.name);
@@ -129,12 +142,7 @@ impl Configuration {
                 notes.insert("It is limited to its own actions, although SeaweedFS gives it all of its parent's.".to_owned());
                 allowed = allowed.intersect(rules(&account.actions, notes), notes);
             }
-            let expires = match &account.expiration {
-                Value::Null => Some(0),
-                Value::String(text) => text.parse().ok(),
-                other => other.as_u64(),
-            };
-            let expires = Some(expires.ok_or("Its expiration is not a valid time.")?).filter(|seconds| *seconds > 0);
+            let expires = account.expires()?;
             Ok(ForeignKey { policy: allowed.into_policy(notes)?, expires })
         };
         let identity = ForeignIdentity::new(&account.parent_user, Some(&credential.access_key), |notes| {
@@ -189,14 +197,16 @@ enum Path<'a> {
 impl<'a> Path<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let has_wildcard = |text: &str| text.contains(['*', '?']);
-        match text.split_once('/') {
-            _ if text.is_empty() || text.contains("${") => None,
-            None => (!has_wildcard(text.trim_end_matches('*'))).then_some(Self::Buckets(text)),
-            // Without a wildcard, SeaweedFS compares the whole text with the bucket's name, so it allows nothing.
-            Some((bucket, keys)) => {
-                (!bucket.is_empty() && !has_wildcard(bucket) && has_wildcard(keys)).then_some(Self::Keys(bucket, keys))
-            }
+        if text.is_empty() || text.contains("${") {
+            return None;
         }
+        let Some((bucket, keys)) = text.split_once('/') else {
+            let has_inner_wildcard = has_wildcard(text.trim_end_matches('*'));
+            return if has_inner_wildcard { None } else { Some(Self::Buckets(text)) };
+        };
+        let names_one_bucket = !bucket.is_empty() && !has_wildcard(bucket);
+        // Without a wildcard, SeaweedFS compares the whole text with the bucket's name, so it allows nothing.
+        if names_one_bucket && has_wildcard(keys) { Some(Self::Keys(bucket, keys)) } else { None }
     }
 
     fn extent(&self, action: Action) -> Option<Extent> {

@@ -225,13 +225,18 @@ impl Condition {
 
     /// Whether it needs a value that no request has.
     pub fn never_holds(&self) -> bool {
-        matches!(self.key, Key::AwsOrigin | Key::Absent)
-            && match (&self.test, self.qualifier) {
-                (Test::Null(expected), _) => !expected.contains(&true),
-                (_, Some(Qualifier::ForAllValues)) => false,
-                (_, Some(Qualifier::ForAnyValue)) => !self.if_exists,
-                (_, None) => !self.if_exists && !self.is_negated,
-            }
+        if !matches!(self.key, Key::AwsOrigin | Key::Absent) {
+            return false;
+        }
+        if let Test::Null(expected) = &self.test {
+            return !expected.contains(&true);
+        }
+        let holds_without_value = match self.qualifier {
+            Some(Qualifier::ForAllValues) => true,
+            Some(Qualifier::ForAnyValue) => self.if_exists,
+            None => self.if_exists || self.is_negated,
+        };
+        !holds_without_value
     }
 
     /// `None` if the result depends on an object that has not been looked up.
@@ -256,9 +261,10 @@ impl Condition {
         }
         let results = values.map(|value| self.passes(value, input, budget).negated_if(self.is_negated));
         // Without a qualifier, a negated operator is true for an absent key, and every other operator is false.
-        match (self.qualifier, self.is_negated) {
-            (Some(Qualifier::ForAllValues), _) | (None, true) => Truth::all(results),
-            (Some(Qualifier::ForAnyValue), _) | (None, false) => Truth::any(results),
+        let default = if self.is_negated { Qualifier::ForAllValues } else { Qualifier::ForAnyValue };
+        match self.qualifier.unwrap_or(default) {
+            Qualifier::ForAllValues => Truth::all(results),
+            Qualifier::ForAnyValue => Truth::any(results),
         }
     }
 

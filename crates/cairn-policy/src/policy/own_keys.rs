@@ -31,6 +31,12 @@ fn check_spelling(text: &str) -> Result<(), String> {
     meant.map_or(Ok(()), |meant| Err(format!("unknown action {}; did you mean \"iam:{meant}\"?", quote(text))))
 }
 
+/// Whether a resource may match a user's ARN, whose account is an ID or a number and never a name.
+fn may_name_user(resource: &str) -> bool {
+    let Some([_, _, account, _]) = split_arn(resource) else { return true };
+    account.contains(['*', '?', '$']) || AccountNumber::parse(account).is_some() || AccountId::parse(account).is_some()
+}
+
 /// What a statement says about these actions.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct OwnKeys {
@@ -54,16 +60,17 @@ impl OwnKeys {
             let name = format!("iam:{}", name.to_ascii_lowercase());
             globs.iter().any(|glob| glob.matches_fixed(&name)) != actions.is_negated
         };
-        let set = NAMES.iter().enumerate().filter(|(_, name)| is_covered(name)).fold(0, |set, (index, _)| set | 1 << index);
+        let mut set = 0_u8;
+        for (index, name) in NAMES.into_iter().enumerate() {
+            if is_covered(name) {
+                set |= 1 << index;
+            }
+        }
         if set == 0 {
             return Ok(None);
         }
-        let of_iam = resources.values.iter().filter(|text| split_arn(text).is_none_or(|[service, ..]| service != "s3"));
-        let is_account = |text: &str| {
-            text.contains(['*', '?', '$']) || AccountNumber::parse(text).is_some() || AccountId::parse(text).is_some()
-        };
-        let can_match = resources.is_negated
-            || of_iam.clone().any(|text| split_arn(text).is_none_or(|[_, _, account, _]| is_account(account)));
+        let of_iam = resources.values.iter().filter(|text| !matches!(split_arn(text), Some(["s3", ..])));
+        let can_match = resources.is_negated || of_iam.clone().any(|text| may_name_user(text));
         let values = of_iam.map(|text| patterns.parse(text, true)).collect::<Result<_, _>>()?;
         Ok(Some(Self { actions: set, users: Selection { values, is_negated: resources.is_negated }, can_match }))
     }

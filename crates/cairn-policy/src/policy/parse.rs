@@ -43,27 +43,37 @@ pub(super) fn statements(text: &str, kind: PolicyKind, bucket: Option<&str>) -> 
         return Err("The policy must have at least one Statement".into());
     }
     let mut patterns = PatternParser::new(has_variables);
-    let parse = |(index, item): (usize, &Json)| {
+    let mut statements: Vec<Statement> = Vec::new();
+    for (index, item) in items.iter().enumerate() {
         let Json::Object(members) = item else { return Err(format!("Statement {} must be a JSON object", index + 1)) };
-        statement(members, kind, bucket, &mut patterns).map_err(|problem| {
-            let line = json::line_of(text, index, &problem).filter(|line| *line > 1);
-            let line = line.map_or_default(|line| format!(" (line {line})"));
-            match optional_string(members, "Sid") {
-                Ok(Some(sid)) if !sid.is_empty() => format!("Statement {} (Sid {}): {problem}{line}", index + 1, quote(sid)),
-                _ => format!("Statement {}: {problem}{line}", index + 1),
-            }
-        })
-    };
-    let statements: Vec<Statement> = items.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
-    let mut sids = std::collections::BTreeSet::new();
-    let repeated = statements.iter().filter_map(|statement| statement.sid.as_deref()).find(|sid| !sids.insert(*sid));
+        let parsed = statement(members, kind, bucket, &mut patterns);
+        statements.push(parsed.map_err(|problem| in_statement(text, index, members, &problem))?);
+    }
     if kind == PolicyKind::Identity
-        && let Some(sid) = repeated
+        && let Some(sid) = repeated_sid(&statements)
     {
         return Err(in_document(format!("two statements have the Sid {}", quote(sid))));
     }
     let since = items.iter().map(format_of).chain(statements.iter().map(|statement| statement.since)).max();
     Ok((statements, since.unwrap_or(StoreFormat::V2)))
+}
+
+/// Adds the statement's number, its `Sid` and the line in the policy's `text` to a problem.
+fn in_statement(text: &str, index: usize, members: &Members, problem: &str) -> String {
+    let line = match json::line_of(text, index, problem) {
+        Some(line) if line > 1 => format!(" (line {line})"),
+        _ => String::new(),
+    };
+    match optional_string(members, "Sid") {
+        Ok(Some(sid)) if !sid.is_empty() => format!("Statement {} (Sid {}): {problem}{line}", index + 1, quote(sid)),
+        _ => format!("Statement {}: {problem}{line}", index + 1),
+    }
+}
+
+/// The first `Sid` that an earlier statement has too.
+fn repeated_sid(statements: &[Statement]) -> Option<&str> {
+    let mut seen = std::collections::BTreeSet::new();
+    statements.iter().filter_map(|statement| statement.sid.as_deref()).find(|sid| !seen.insert(*sid))
 }
 
 /// The format that a valid statement needs for an action of another service, or for a key in a condition or a variable.
@@ -121,8 +131,9 @@ fn statement(
     if !of_others.is_empty() || own_keys.is_some() {
         resources.retain(|text| split_arn(text).is_none_or(|[service, ..]| !actions::is_other_service(service)));
     }
-    let names_lacking_action = || of_s3.iter().any(|text| actions::parse(&[text], false) == Ok(0));
-    if kind != PolicyKind::Bucket && resources.iter().copied().any(resource::is_lacking) && names_lacking_action() {
+    // A resource that Cairn lacks, such as an access point, is accepted only beside an action that Cairn never checks.
+    let names_unchecked_action = || of_s3.iter().any(|text| actions::parse(&[text], false) == Ok(0));
+    if kind != PolicyKind::Bucket && resources.iter().copied().any(resource::is_lacking) && names_unchecked_action() {
         resources.retain(|text| !resource::is_lacking(text));
         since = StoreFormat::V5;
     }

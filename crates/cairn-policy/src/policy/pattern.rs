@@ -182,9 +182,16 @@ impl Pattern {
         budget: &Budget,
         test: impl Fn(&[Vec<Piece<'_>>]) -> Result<bool, Uncomputable>,
     ) -> Result<bool, Uncomputable> {
-        let passes = |uses_numbers| self.substitute(input, budget, uses_numbers)?.map_or(Ok(false), |segments| test(&segments));
+        let passes = |uses_numbers: bool| -> Result<bool, Uncomputable> {
+            let Some(segments) = self.substitute(input, budget, uses_numbers)? else { return Ok(false) };
+            test(&segments)
+        };
+        if passes(false)? {
+            return Ok(true);
+        }
         let names_account = |piece: &Piece<'_>| matches!(piece, Piece::Variable(key, _) if key.names_account());
-        Ok(passes(false)? || (self.segments.iter().flatten().any(names_account) && passes(true)?))
+        let has_account_variable = self.segments.iter().flatten().any(names_account);
+        if has_account_variable { passes(true) } else { Ok(false) }
     }
 
     /// `None` if a variable has neither a value nor a default.

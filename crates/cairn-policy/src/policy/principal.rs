@@ -50,33 +50,38 @@ impl Principal {
                 return Err(unknown("principal type", kind, KINDS.into_iter()));
             }
             for text in values.strings("a principal")? {
-                principals.push(match kind.as_str() {
-                    "AWS" if text == "*" => Self::Anyone,
-                    _ if text.contains(['*', '?']) || text.contains("${") => {
-                        return Err(format!(
-                            "the principal {} has a wildcard or a variable; use \"*\" with a condition on aws:PrincipalArn",
-                            quote(text)
-                        ));
-                    }
-                    "AWS" => Self::parse_aws(text).ok_or_else(|| {
-                        format!(
-                            "invalid principal {}; use an account's name or ID, or arn:aws:iam::ACCOUNT: followed by root, \
-                             user/NAME, user/ACCESS_KEY_ID or role/ROLE",
-                            quote(text)
-                        )
-                    })?,
-                    "CanonicalUser" => match Account::parse(text) {
-                        Some(account @ Account::Id(_)) => {
-                            Self::Account { text: text.into(), account, credentials: Credentials::All }
-                        }
-                        _ => return Err(format!("the CanonicalUser {} must have 64 hexadecimal digits", quote(text))),
-                    },
-                    "Service" => Self::Service(text.into()),
-                    _ => return Err("Federated principals are not supported; name the workload's role ARN".into()),
-                });
+                principals.push(Self::parse(kind, text)?);
             }
         }
         Ok(principals)
+    }
+
+    /// Parses one principal. `kind` is one of [`KINDS`].
+    fn parse(kind: &str, text: &str) -> Result<Self, String> {
+        if kind == "AWS" && text == "*" {
+            return Ok(Self::Anyone);
+        }
+        if text.contains(['*', '?']) || text.contains("${") {
+            return Err(format!(
+                "the principal {} has a wildcard or a variable; use \"*\" with a condition on aws:PrincipalArn",
+                quote(text)
+            ));
+        }
+        match kind {
+            "AWS" => Self::parse_aws(text).ok_or_else(|| {
+                format!(
+                    "invalid principal {}; use an account's name or ID, or arn:aws:iam::ACCOUNT: followed by root, user/NAME, \
+                     user/ACCESS_KEY_ID or role/ROLE",
+                    quote(text)
+                )
+            }),
+            "CanonicalUser" => match Account::parse(text) {
+                Some(account @ Account::Id(_)) => Ok(Self::Account { text: text.into(), account, credentials: Credentials::All }),
+                _ => Err(format!("the CanonicalUser {} must have 64 hexadecimal digits", quote(text))),
+            },
+            "Service" => Ok(Self::Service(text.into())),
+            _ => Err("Federated principals are not supported; name the workload's role ARN".into()),
+        }
     }
 
     fn parse_aws(text: &str) -> Option<Self> {
@@ -146,11 +151,11 @@ pub(super) fn user_name(text: &str) -> &str {
 
 /// The tick since which the bucket's policies have denied something to this name.
 pub(super) fn denied_since(binding: Option<&PolicyBinding>, name: &str) -> u64 {
-    binding.map_or(0, |binding| {
-        let earlier =
-            binding.denied_since.binary_search_by(|(own, _)| own.bytes().cmp(name.bytes().map(|byte| byte.to_ascii_lowercase())));
-        earlier.map_or(binding.tick, |index| binding.denied_since[index].1)
-    })
+    let Some(binding) = binding else { return 0 };
+    let lower_name = || name.bytes().map(|byte| byte.to_ascii_lowercase());
+    let Ok(index) = binding.denied_since.binary_search_by(|(own, _)| own.bytes().cmp(lower_name())) else { return binding.tick };
+    let (_, tick) = &binding.denied_since[index];
+    *tick
 }
 
 impl Account {

@@ -40,10 +40,11 @@ impl Statement {
             // Its first wildcard or variable is in the bucket's name.
             Resource::Path(pattern) => bucket.starts_with(pattern.start()),
         };
-        actions::members(self.actions).filter(|action| included(*action)).map(Action::resource_type).any(|kind| {
-            kind != ResourceType::Service
-                && (self.resources.is_negated || self.resources.values.iter().any(|one| one.has_type(kind) && may_match(one)))
-        })
+        let may_cover_type = |kind: ResourceType| {
+            self.resources.is_negated || self.resources.values.iter().any(|one| one.has_type(kind) && may_match(one))
+        };
+        let mut types = actions::members(self.actions).filter(|action| included(*action)).map(Action::resource_type);
+        types.any(|kind| kind != ResourceType::Service && may_cover_type(kind))
     }
 }
 

@@ -9,6 +9,9 @@ use cairn_types::AccountId;
 
 use super::key::{COPY_SOURCE, KMS_KEY, RETAIN_UNTIL, Value, parse_time};
 
+/// Stands for a variable while a pattern is normalized. No header has this character.
+const MASK: char = '\0';
+
 /// Normalizes a value of the header with this lower-case name.
 pub(super) fn of_value<'a>(header: &str, text: &'a str) -> Cow<'a, str> {
     match header {
@@ -22,11 +25,29 @@ pub(super) fn of_value<'a>(header: &str, text: &'a str) -> Cow<'a, str> {
 
 /// Normalizes a pattern for the header's value. The text within a variable stays as it is.
 pub(super) fn of_pattern<'a>(header: &str, text: &'a str) -> Cow<'a, str> {
-    /// Stands for a variable. No header has this character.
-    const MASK: char = '\0';
     if text.contains(MASK) {
         return text.into();
     }
+    let (masked, variables) = mask_variables(text);
+    // An ARN has five colons before its resource.
+    let is_cut_short = masked.starts_with("arn:") && !masked.contains('/') && masked.matches(':').count() < 5;
+    if header == KMS_KEY && is_cut_short && masked.ends_with('*') {
+        return "*".into();
+    }
+    let normalized = of_value(header, &masked);
+    // Only the start of a pattern can have been removed, so the last variables remain.
+    let removed_count = variables.len().saturating_sub(normalized.matches(MASK).count());
+    let mut remaining = variables.into_iter().skip(removed_count);
+    let mut pattern = String::new();
+    for part in normalized.split(MASK) {
+        pattern.push_str(part);
+        pattern.push_str(remaining.next().unwrap_or_default());
+    }
+    pattern.into()
+}
+
+/// Returns the text with [`MASK`] in the place of each variable, and the variables in their order.
+fn mask_variables(text: &str) -> (String, Vec<&str>) {
     let mut masked = String::new();
     let mut variables = Vec::new();
     let mut rest = text;
@@ -40,19 +61,7 @@ pub(super) fn of_pattern<'a>(header: &str, text: &'a str) -> Cow<'a, str> {
         rest = after;
     }
     masked.push_str(rest);
-    let is_cut_short = masked.starts_with("arn:") && !masked.contains('/') && masked.matches(':').count() < 5;
-    if header == KMS_KEY && is_cut_short && masked.ends_with('*') {
-        return "*".into();
-    }
-    let normalized = of_value(header, &masked);
-    // Only the start of a pattern can have been removed, so the last variables remain.
-    let mut remaining = variables.into_iter().rev().take(normalized.matches(MASK).count()).rev();
-    let mut pattern = String::new();
-    for part in normalized.split(MASK) {
-        pattern.push_str(part);
-        pattern.push_str(remaining.next().unwrap_or_default());
-    }
-    pattern.into()
+    (masked, variables)
 }
 
 /// Reduces `key/NAME` and `alias/NAME` to `NAME`. The rest of an ARN does not matter, because keys belong to the bucket's tenant.
