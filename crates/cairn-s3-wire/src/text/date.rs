@@ -128,11 +128,14 @@ pub fn parse_iso8601(text: &str) -> Option<u64> {
     let bytes = whole.as_bytes();
     let has_marks =
         [(4, b'-'), (7, b'-'), (10, b'T'), (13, b':'), (16, b':')].iter().all(|(at, mark)| bytes.get(*at) == Some(mark));
-    if bytes.len() != 19 || !has_marks || fraction.is_empty() || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
+    let is_fraction_valid = !fraction.is_empty() && fraction.bytes().all(|byte| byte.is_ascii_digit());
+    if bytes.len() != "YYYY-MM-DDThh:mm:ss".len() || !has_marks || !is_fraction_valid {
         return None;
     }
     let compact: String = whole.chars().filter(|character| !matches!(character, '-' | ':')).chain(['Z']).collect();
-    let seconds = parse_compact(compact.as_bytes())?.checked_add_signed(-offset_minutes * 60)?;
+    let local_seconds = parse_compact(compact.as_bytes())?;
+    let seconds = local_seconds.checked_add_signed(-offset_minutes * 60)?;
+    // The fraction is padded with zeros, or truncated, to three digits.
     let thousandths = fraction.bytes().chain(*b"00").take(3).fold(0, |value, digit| value * 10 + u64::from(digit - b'0'));
     // An offset can push the time past the year 9999, which could not be formatted again.
     (seconds <= SECONDS_MAX).then_some(seconds * 1000 + thousandths)
@@ -143,9 +146,11 @@ fn split_offset(text: &str) -> Option<(&str, i64)> {
     if let Some(local) = text.strip_suffix('Z') {
         return Some((local, 0));
     }
-    let (local, offset) = text.split_at_checked(text.len().checked_sub(6)?)?;
-    let [sign, hours @ .., b':', _, _] = offset.as_bytes() else { return None };
-    let minutes = i64::try_from(number(hours)? * 60 + number(&offset.as_bytes()[4..])?).ok()?;
+    let offset_start = text.len().checked_sub("+HH:MM".len())?;
+    let (local, offset) = text.split_at_checked(offset_start)?;
+    let &[sign, hour_tens, hour_ones, b':', minute_tens, minute_ones] = offset.as_bytes() else { return None };
+    let minutes = number(&[hour_tens, hour_ones])? * 60 + number(&[minute_tens, minute_ones])?;
+    let minutes = i64::try_from(minutes).ok()?;
     match sign {
         b'+' => Some((local, minutes)),
         b'-' => Some((local, -minutes)),

@@ -79,15 +79,16 @@ impl XmlWriter {
     /// Writes an element that may echo client input. Text longer than any key is truncated and ends in `…`.
     pub fn excerpt(&mut self, name: &str, text: &str) {
         let mut written_bytes = 0;
-        let beyond = text.char_indices().find(|(_, character)| {
-            let is_escaped = u8::try_from(*character).ok().and_then(escape_of).is_some();
+        for (at, character) in text.char_indices() {
+            let is_escaped = u8::try_from(character).ok().and_then(escape_of).is_some();
+            // Every escaped character counts as the longest escape sequence.
             written_bytes += if is_escaped { "&quot;".len() } else { character.len_utf8() };
-            written_bytes > EXCERPT_BYTES_MAX
-        });
-        match beyond {
-            Some((at, _)) => self.text(name, &format!("{}…", text.split_at(at).0)),
-            None => self.text(name, text),
+            if written_bytes > EXCERPT_BYTES_MAX {
+                self.text(name, &format!("{}…", &text[..at]));
+                return;
+            }
         }
+        self.text(name, text);
     }
 
     /// Writes escaped text into the open element.
