@@ -39,12 +39,16 @@ impl Authenticator {
             None => return Ok(None),
             Some(policy) => policy,
         };
-        let key = match (is_v4, is_v2) {
-            (true, true) => Err(S3Error::invalid_request("Only one auth mechanism allowed in a form.")),
-            (true, false) => self.form_v4(store, fields, policy, now).await,
-            (false, true) => form_v2(store, fields, policy, now).await,
-            (false, false) => Err(missing("AWSAccessKeyId")),
-        }?;
+        if is_v4 && is_v2 {
+            return Err(S3Error::invalid_request("Only one auth mechanism allowed in a form."));
+        }
+        let key = if is_v4 {
+            self.form_v4(store, fields, policy, now).await?
+        } else if is_v2 {
+            form_v2(store, fields, policy, now).await?
+        } else {
+            return Err(missing("AWSAccessKeyId"));
+        };
         keys::record_use(store, &key, now);
         Ok(Some(key))
     }

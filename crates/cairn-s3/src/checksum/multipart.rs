@@ -89,10 +89,12 @@ impl CrcShifts {
         let mut shifts = Self { polynomial, bits, factors: [0; 64] };
         // One byte shifts by x^8. Each further factor is the square of the one before it.
         let mut factor = 1 << (bits - 1 - u8::BITS);
-        shifts.factors = std::array::from_fn(|_| {
-            let square = shifts.product(factor, factor);
-            std::mem::replace(&mut factor, square)
-        });
+        let mut factors = [0; 64];
+        for slot in &mut factors {
+            *slot = factor;
+            factor = shifts.product(factor, factor);
+        }
+        shifts.factors = factors;
         shifts
     }
 
@@ -106,8 +108,11 @@ impl CrcShifts {
     fn product(&self, one: u64, mut other: u64) -> u64 {
         let mut product = 0;
         for bit in (0..self.bits).rev() {
-            product ^= other * (one >> bit & 1);
-            other = (other >> 1) ^ (self.polynomial * (other & 1));
+            let coefficient = one >> bit & 1;
+            product ^= other * coefficient;
+            // Multiply `other` by x. If its highest term overflows, subtract the polynomial.
+            let overflow = other & 1;
+            other = (other >> 1) ^ (self.polynomial * overflow);
         }
         product
     }

@@ -109,15 +109,13 @@ impl UnknownHost {
     /// Adds the cause to an error that the addressing style may have caused. The code stays, for path-style clients.
     pub(crate) async fn explain(&self, shared: &Shared, parts: &Parts, key: Option<&AccessKey>, error: S3Error) -> S3Error {
         let is_denial = *error.code() == code::ACCESS_DENIED;
-        let is_typical = [&code::NO_SUCH_BUCKET, &code::INVALID_BUCKET_NAME].contains(&error.code())
-            || (*error.code() == code::METHOD_NOT_ALLOWED && parts.uri.path() == "/")
-            || (is_denial && key.is_none())
-            // Signature Version 2 covers the bucket's name.
-            || (*error.code() == code::SIGNATURE_DOES_NOT_MATCH && is_signed_with_version_2(parts));
+        let is_anonymous_denial = is_denial && key.is_none();
+        let is_typical = is_anonymous_denial || is_typical_of_misreading(&error, parts);
         let is_bad_bucket_request =
             REFUSALS.contains(&error.code().status) && Endpoint::PathStyle.target(parts).is_ok_and(|target| target.key.is_none());
         let has_cause = error.fields().iter().any(|(name, _)| *name == HOST_FIELD);
-        if has_cause || !(is_typical || is_denial || is_bad_bucket_request) {
+        let may_be_misread = is_typical || is_denial || is_bad_bucket_request;
+        if has_cause || !may_be_misread {
             return error;
         }
         let mut bucket = self.visible_bucket(shared, key).await.ok().flatten();
@@ -139,6 +137,18 @@ impl UnknownHost {
              endpoint, --domain {host} declares that."
         ))
     }
+}
+
+/// Whether a virtual-hosted-style request often gets this error when the gateway reads it as path-style.
+fn is_typical_of_misreading(error: &S3Error, parts: &Parts) -> bool {
+    if *error.code() == code::METHOD_NOT_ALLOWED {
+        return parts.uri.path() == "/";
+    }
+    if *error.code() == code::SIGNATURE_DOES_NOT_MATCH {
+        // Signature Version 2 covers the bucket's name.
+        return is_signed_with_version_2(parts);
+    }
+    [&code::NO_SUCH_BUCKET, &code::INVALID_BUCKET_NAME].contains(&error.code())
 }
 
 /// Whether no path-style client could have sent this request for `operation`.

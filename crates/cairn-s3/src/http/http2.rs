@@ -91,10 +91,11 @@ pub async fn serve(
     let mut is_closing = false;
     let mut wide = WideWindows::new(&service);
     let large_body = Arc::new(Notify::new());
-    // At zero, the gateway sends `GOAWAY`. A negative value counts the requests that have ended since.
-    let mut untrusted_left = i64::from(limits.http2.untrusted_requests_max);
+    // The requests that were unauthenticated or reset. At the limit, the gateway sends `GOAWAY`.
+    let mut untrusted_count: u64 = 0;
+    let untrusted_max = u64::from(limits.http2.untrusted_requests_max);
     // The requests that a client may have sent before it receives `GOAWAY`.
-    let in_flight_max = 2 * i64::from(limits.http2.streams_max) + i64::from(limits.http2.resets_max);
+    let in_flight_max = 2 * u64::from(limits.http2.streams_max) + u64::from(limits.http2.resets_max);
     loop {
         let retry_after = wide.try_widen(&mut connection, requests.is_empty());
         let is_idle = requests.is_empty();
@@ -103,15 +104,16 @@ pub async fn serve(
             biased;
             Some(ended) = requests.join_next(), if !is_idle => {
                 if !matches!(ended, Ok(StreamOutcome::Served)) {
-                    untrusted_left -= 1;
-                    if untrusted_left == 0 {
+                    untrusted_count += 1;
+                    if untrusted_count == untrusted_max {
                         connection.graceful_shutdown();
-                    } else if untrusted_left < -in_flight_max {
+                    } else if untrusted_count > untrusted_max + in_flight_max {
                         tracing::debug!(?peer, "closing a connection: the client kept sending requests after GOAWAY");
                         return;
                     }
                 }
-                if ended.is_ok_and(|ended| ended == StreamOutcome::Reset) && reset_budget.is_exceeded_by_next() {
+                let was_reset = ended.is_ok_and(|ended| ended == StreamOutcome::Reset);
+                if was_reset && reset_budget.is_exceeded_by_next() {
                     tracing::debug!(?peer, "closing a connection: the client reset too many streams");
                     connection.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
                     is_closing = true;
@@ -277,6 +279,7 @@ impl ResetBudget {
     /// Counts a reset. Returns whether the budget is exceeded.
     fn is_exceeded_by_next(&mut self) -> bool {
         let now = Instant::now();
+        // A tenth of the budget refills each second.
         let refill = self.full / 10.0 * now.saturating_duration_since(self.since).as_secs_f64();
         self.since = now;
         self.left = (self.left + refill).min(self.full) - 1.0;

@@ -62,13 +62,19 @@ pub fn bucket_of_host(host: &str, domains: &[String]) -> Option<String> {
 #[must_use]
 pub fn subdomain<'a>(host: &'a str, domains: &[String]) -> Option<&'a str> {
     let host = without_port(host);
-    let before_domains = domains.iter().filter(|domain| !domain.is_empty()).filter_map(|domain| {
-        let (head, tail) = host.split_at_checked(host.len().checked_sub(domain.len())?)?;
-        let labels = if head.is_empty() { head } else { head.strip_suffix('.')? };
-        tail.eq_ignore_ascii_case(domain).then_some(labels)
-    });
+    let candidates = domains.iter().filter_map(|domain| labels_before(host, domain));
     // If several domains match, the longest wins, whatever their order.
-    before_domains.min_by_key(|labels| labels.len())
+    candidates.min_by_key(|labels| labels.len())
+}
+
+/// Returns the labels of `host` before `domain`, or `None` if the host is not in that domain.
+fn labels_before<'a>(host: &'a str, domain: &str) -> Option<&'a str> {
+    let domain_start = host.len().checked_sub(domain.len())?;
+    let (head, tail) = host.split_at_checked(domain_start)?;
+    if domain.is_empty() || !tail.eq_ignore_ascii_case(domain) {
+        return None;
+    }
+    if head.is_empty() { Some(head) } else { head.strip_suffix('.') }
 }
 
 fn without_port(host: &str) -> &str {
@@ -119,8 +125,10 @@ pub fn parse_copy_source(value: &[u8]) -> S3Result<CopySource> {
     let decode = |text| percent::decode_query(text).map_err(|_| invalid("Invalid copy source encoding"));
     let path = decode(path)?;
     let url = ["http://", "https://"].iter().find_map(|scheme| path.strip_prefix(scheme)?.split_once('/'));
-    let authority = url.map(|(authority, _)| authority.to_owned());
-    let path = url.map_or_else(|| path.strip_prefix('/').unwrap_or(&path), |(_, path)| path);
+    let (authority, path) = match url {
+        Some((authority, url_path)) => (Some(authority.to_owned()), url_path),
+        None => (None, path.strip_prefix('/').unwrap_or(&path)),
+    };
     let (bucket, key) = path.split_once('/').ok_or_else(|| invalid("Invalid copy source object key"))?;
     if bucket.is_empty() {
         return Err(invalid("Invalid copy source bucket name"));

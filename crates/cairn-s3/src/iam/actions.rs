@@ -25,6 +25,19 @@ fn position(entity: &Entity) -> String {
     entity.record.name.to_ascii_lowercase()
 }
 
+/// The position of a policy's version in a list. As on AWS, the newest comes first.
+fn version_position(version: &PolicyDocument) -> String {
+    // A version is named `v1`, `v2` and so on. The complement of its number sorts in descending order.
+    let number: u32 = version.name[1..].parse().unwrap_or(0);
+    format!("{:08x}", !number)
+}
+
+/// Returns the name in `arn:aws:iam::ACCOUNT:policy/[PATH/]NAME`.
+fn policy_name_in(arn: &str) -> Option<&str> {
+    let (_account, path_and_name) = arn.strip_prefix("arn:aws:iam::")?.split_once(":policy/")?;
+    path_and_name.rsplit('/').next()
+}
+
 impl Call<'_> {
     pub(super) async fn execute(&mut self, author: &Author, action: &str) -> S3Result<Content> {
         let kind = [User, Group].into_iter().find(|kind| action.contains(xml::element(*kind))).unwrap_or(Policy);
@@ -57,8 +70,10 @@ impl Call<'_> {
         let parameters = &mut self.parameters;
         let edits = match action {
             "UpdateUser" | "UpdateGroup" => {
-                let name = parameters.optional(&format!("New{}Name", xml::element(kind)))?.map(|name| Edit::Rename(name.into()));
-                name.into_iter().chain(parameters.optional("NewPath")?.map(|path| Edit::Move(path.into()))).collect()
+                let rename =
+                    parameters.optional(&format!("New{}Name", xml::element(kind)))?.map(|name| Edit::Rename(name.into()));
+                let relocate = parameters.optional("NewPath")?.map(|path| Edit::Move(path.into()));
+                rename.into_iter().chain(relocate).collect()
             }
             "AddUserToGroup" => vec![Edit::Link(Group, parameters.owned("GroupName")?)],
             "RemoveUserFromGroup" => vec![Edit::Unlink(Group, parameters.owned("GroupName")?)],
@@ -91,8 +106,8 @@ impl Call<'_> {
     /// Consumes `PolicyArn`.
     async fn policy(&mut self) -> S3Result<Entity> {
         let arn = self.parameters.required("PolicyArn")?;
-        let name = arn.strip_prefix("arn:aws:iam::").and_then(|rest| rest.split_once(":policy/")?.1.rsplit('/').next());
-        let name = name.ok_or_else(|| invalid("PolicyArn must have the form arn:aws:iam::ACCOUNT:policy/NAME."))?;
+        let name =
+            policy_name_in(arn).ok_or_else(|| invalid("PolicyArn must have the form arn:aws:iam::ACCOUNT:policy/NAME."))?;
         let found = self.entities.find(Policy, name).await?;
         if !found.arn().eq_ignore_ascii_case(arn) {
             return Err(Refusal::Missing.because(format!("No policy has this ARN. That of {name} is {}.", found.arn())).into());
@@ -127,13 +142,18 @@ impl Call<'_> {
     async fn delete(&mut self, author: &Author, kind: EntityKind) -> S3Result<Content> {
         let found = self.subject(kind).await?;
         let EntityRecord { name, links, documents, .. } = &found.record;
-        let remaining = match kind {
-            Policy => (documents.len() > 1).then_some("versions besides the default. Delete"),
-            _ if !documents.is_empty() => Some("inline policies. Delete"),
-            _ => links.first().map(|(of, _)| if *of == Group { "groups. Leave" } else { "attached policies. Detach" }),
+        let obstacle = match kind {
+            Policy if documents.len() > 1 => Some("versions besides the default. Delete them first."),
+            Policy => None,
+            _ if !documents.is_empty() => Some("inline policies. Delete them first."),
+            _ => match links.first() {
+                Some((Group, _)) => Some("groups. Leave them first."),
+                Some(_) => Some("attached policies. Detach them first."),
+                None => None,
+            },
         };
-        if let Some(remaining) = remaining {
-            return Err(Refusal::InUse.because(format!("The {kind} {name} has {remaining} them first.")).into());
+        if let Some(obstacle) = obstacle {
+            return Err(Refusal::InUse.because(format!("The {kind} {name} has {obstacle}")).into());
         }
         self.entities.replace(author, &found, None).await?;
         Ok(Content::empty())
@@ -221,7 +241,10 @@ impl Call<'_> {
         self.parameters.choice("PolicyUsageFilter", &["PermissionsPolicy"])?;
         let policy = self.subject(Policy).await?;
         let mut all = Vec::new();
-        for kind in [Group, User].into_iter().filter(|kind| only.is_none_or(|only| only == xml::element(*kind))) {
+        for kind in [Group, User] {
+            if only.is_some_and(|only| only != xml::element(kind)) {
+                continue;
+            }
             let marker = paging.marker.and_then(|marker| marker.strip_prefix(kind.noun())?.strip_prefix('/'));
             let is_wanted = |found: &Entity| found.record.path.starts_with(prefix);
             all.extend(self.scan(kind, Some(policy.id), Paging { marker, ..paging }, is_wanted).await?);
@@ -242,9 +265,7 @@ impl Call<'_> {
             let page = Items::page(documents, paging, |inline| inline.name.to_ascii_lowercase());
             return Ok(page.content("PolicyNames", |writer, inline| writer.content(&inline.name)));
         }
-        // As on AWS, the newest comes first.
-        let descending = |version: &PolicyDocument| format!("{:08x}", !version.name[1..].parse::<u32>().unwrap_or(0));
-        Ok(Items::page(documents, paging, descending).content("Versions", xml::version))
+        Ok(Items::page(documents, paging, version_position).content("Versions", xml::version))
     }
 
     async fn get_document(&mut self, kind: EntityKind) -> S3Result<Content> {

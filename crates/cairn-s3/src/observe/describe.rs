@@ -223,12 +223,10 @@ impl Shared {
     /// Finds the tenant and the bucket of a request that ended before it looked its bucket up. This authorizes nothing.
     pub(crate) async fn attribute(&self, parts: &Parts, info: &mut RequestInfo, error: Option<&S3Error>) {
         // An oversized request was rejected before its host was resolved.
-        let is_hopeless = error.is_some_and(|error| {
-            let status = error.code().status;
-            (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
-                || *error.code() == code::REQUEST_HEADER_SECTION_TOO_LARGE
-        });
-        if !info.is_resolved && !is_hopeless {
+        let is_oversized = error.is_some_and(|error| *error.code() == code::REQUEST_HEADER_SECTION_TOO_LARGE);
+        let status = error.map(|error| error.code().status);
+        let is_server_failure = status.is_some_and(|status| status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED);
+        if !info.is_resolved && !is_oversized && !is_server_failure {
             let _ = Box::pin(tokio::time::timeout(LOOKUP_TIMEOUT, self.find_addressed(parts, info, error))).await;
         }
     }
@@ -246,8 +244,9 @@ impl Shared {
             }
         };
         // Without a tenant, a plain name must not lead to the default tenant's bucket, whose owner would see the request.
-        let name = info.endpoint.target(parts)?.bucket.filter(|name| tenant.is_some() || alias_bucket_id(name).is_some());
-        if let Some(name) = name {
+        if let Some(name) = info.endpoint.target(parts)?.bucket
+            && (tenant.is_some() || alias_bucket_id(&name).is_some())
+        {
             info.addressed = self.resolve_bucket(tenant.unwrap_or(self.default_tenant), &name).await?;
         }
         Ok(())

@@ -101,6 +101,11 @@ fn accounts_of(grants: &[AclGrant]) -> impl Iterator<Item = AccountId> {
     grants.iter().filter_map(|grant| if let Grantee::Account(account) = grant.grantee { Some(account) } else { None })
 }
 
+/// Returns `None` if the grantee is not a group.
+fn group_uri(grantee: Grantee) -> Option<&'static str> {
+    GROUPS.iter().find(|(_, group)| *group == grantee).map(|(uri, _)| *uri)
+}
+
 fn acls_disabled() -> S3Error {
     S3Error::with_message(
         &code::ACCESS_CONTROL_LIST_NOT_SUPPORTED,
@@ -161,7 +166,7 @@ fn headers_of(acl: &AclRecord, bucket_owner: AccountId) -> Vec<(&'static str, St
     }
     let text = |grant: &AclGrant| match grant.grantee {
         Grantee::Account(account) => format!("id={account}"),
-        group => GROUPS.iter().filter(|(_, known)| *known == group).flat_map(|(uri, _)| ["uri=", uri]).collect(),
+        group => group_uri(group).map_or_default(|uri| format!("uri={uri}")),
     };
     let mut headers = Vec::new();
     for (name, permission) in GRANT_HEADERS {
@@ -265,11 +270,13 @@ async fn read_request(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<Option
         |error: S3Error| if is_enabled || *error.code() == code::MALFORMED_ACL { error } else { acls_disabled() };
     let in_headers = parse_acl_headers(call.headers).map_err(unless_disabled)?;
     let document = call.document(call.limits().xml_bytes_max).await?;
-    let requested = match (in_headers, document.is_empty()) {
-        (Some(requested), true) => requested,
-        (Some(_), false) => return Err(S3Error::new(&code::UNEXPECTED_CONTENT)),
-        (None, true) => return Err(S3Error::new(&code::MISSING_SECURITY_HEADER).field("MissingHeaderName", "x-amz-acl")),
-        (None, false) => parse_acl(&document).map_err(unless_disabled)?,
+    let requested = match in_headers {
+        Some(requested) if document.is_empty() => requested,
+        Some(_) => return Err(S3Error::new(&code::UNEXPECTED_CONTENT)),
+        None if document.is_empty() => {
+            return Err(S3Error::new(&code::MISSING_SECURITY_HEADER).field("MissingHeaderName", "x-amz-acl"));
+        }
+        None => parse_acl(&document).map_err(unless_disabled)?,
     };
     if_enabled(call, bucket, requested)
 }
@@ -301,7 +308,7 @@ async fn document_of(call: &S3Call<'_>, bucket: &Bucket, acl: &AclRecord) -> S3R
             writer.optional("DisplayName", names.get(account));
         } else {
             writer.open(&format!("{GRANTEE}\"Group\""));
-            writer.optional("URI", GROUPS.iter().find(|(_, group)| *group == grant.grantee).map(|(uri, _)| *uri));
+            writer.optional("URI", group_uri(grant.grantee));
         }
         writer.close("Grantee");
         writer.text("Permission", grant.permission.name());

@@ -54,15 +54,19 @@ fn parse(document: &[u8]) -> S3Result<BucketConfigChange> {
     let mut rules: Vec<NotificationRule> = Vec::new();
     for rule in root.children.iter().map(parse_rule) {
         let rule = rule?;
-        let effect = |rule: &NotificationRule| (rule.arn.clone(), rule.subscription(0));
+        let is_duplicate = |known: &NotificationRule| known.arn == rule.arn && known.subscription(0) == rule.subscription(0);
         // `mc event add` appends a rule without an ID, even if the bucket has it. A second copy would have no effect.
-        match rules.iter_mut().find(|known| rule.id.is_empty() && effect(known) == effect(&rule)) {
-            Some(known) => known.events = rule.events,
-            None => rules.push(rule),
+        if rule.id.is_empty()
+            && let Some(known) = rules.iter_mut().find(|known| is_duplicate(known))
+        {
+            known.events = rule.events;
+        } else {
+            rules.push(rule);
         }
     }
     assign_ids("Id", rules.iter_mut().map(|rule| &mut rule.id).collect())?;
-    if rules.iter().map(|rule| &rule.remote).collect::<BTreeSet<_>>().len() > REMOTES_MAX {
+    let remote_count = rules.iter().map(|rule| &rule.remote).collect::<BTreeSet<_>>().len();
+    if remote_count > REMOTES_MAX {
         return Err(S3Error::invalid_request(format!("A bucket can notify at most {REMOTES_MAX} destinations.")));
     }
     Ok(if rules.is_empty() { (DOCUMENT.delete)() } else { BucketConfigChange::put(&NotificationRecord { rules }) })
@@ -77,6 +81,7 @@ pub(super) fn assign_ids(element: &'static str, ids: Vec<&mut String>) -> S3Resu
             return Err(S3Error::invalid_argument(element, id.as_str(), message));
         }
     }
+    // Each rule has taken at most one of these IDs, so enough of them are free.
     let free = (1..=2 * ids.len()).map(|number| format!("rule-{number}")).filter(|id| !used.contains(id));
     for (id, free) in ids.into_iter().filter(|id| id.is_empty()).zip(free) {
         *id = free;

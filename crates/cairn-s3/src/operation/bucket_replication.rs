@@ -26,13 +26,9 @@ const STATUS: &str = "x-amz-replication-status";
 /// Every commit to the bucket evaluates every rule's prefix.
 const RULES_MAX: usize = 100;
 /// What replication reads of a version.
-const READS: [Action; 5] = [
-    Action::GetObject,
-    Action::GetObjectVersion,
-    Action::GetObjectVersionTagging,
-    Action::GetObjectRetention,
-    Action::GetObjectLegalHold,
-];
+const READS: &[Action] = &[Action::GetObject, Action::GetObjectVersion, Action::GetObjectVersionTagging];
+/// What it also reads in a bucket with Object Lock.
+const LOCK_READS: &[Action] = &[Action::GetObjectRetention, Action::GetObjectLegalHold];
 
 pub(super) const DOCUMENT: ConfigDocument = ConfigDocument {
     name: "replication",
@@ -52,11 +48,11 @@ pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
     // Replication uses the tenant's KMS keys, which only the tenant's own access keys may use (C6).
     call.key_in(bucket).ok_or_else(|| denied("only an access key of the bucket's tenant can configure replication"))?;
     let every_key = Values { key_is_prefix: true, ..Values::default() };
+    let lock_reads: &[Action] = if bucket.lock.is_some() { LOCK_READS } else { &[] };
     let mut slice = TimeSlice::new(call.permit);
     for rule in &record.rules {
         let prefix = rule.filter.prefix.as_deref().unwrap_or_default();
-        // Only a bucket with Object Lock has the last two.
-        for action in READS.into_iter().take(if bucket.lock.is_some() { 5 } else { 3 }) {
+        for &action in READS.iter().chain(lock_reads) {
             slice.yield_if_ended().await;
             if !call.decide(&call.access_request(action, Some(bucket), Some(prefix)), Some(&every_key)).is_allowed() {
                 let message = format!("Access Denied. A replication rule needs {action} on every possible key under {prefix:?}.");

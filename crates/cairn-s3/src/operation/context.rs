@@ -171,15 +171,17 @@ impl Context for RequestContext<'_> {
             Parameter::Prefix => is_listing().then(|| query.get("prefix").unwrap_or_default().into()),
             Parameter::Delimiter => of_listing("delimiter"),
             Parameter::MaxKeys if operation == Operation::ListMultipartUploads => None,
-            Parameter::MaxKeys => of_listing("max-keys")
-                .filter(|text| !text.is_empty())
-                .map(|text| text.parse::<i64>().map_or(text, |number| number.to_string().into())),
-            Parameter::VersionId => match self.values {
-                Some(values) => values.version_id.as_deref(),
-                None if operation.describes_new_object() => None,
-                None => query.get("versionId"),
+            Parameter::MaxKeys => {
+                let text = of_listing("max-keys").filter(|text| !text.is_empty())?;
+                // `+5` and `05` are the same limit as `5`.
+                let Ok(number) = text.parse::<i64>() else { return Some(text) };
+                Some(number.to_string().into())
             }
-            .map(Cow::Borrowed),
+            Parameter::VersionId => match self.values {
+                Some(values) => values.version_id.as_deref().map(Cow::Borrowed),
+                None if operation.describes_new_object() => None,
+                None => query.get("versionId").map(Cow::Borrowed),
+            },
             Parameter::LocationConstraint => self.values().find_map(|values| values.location.as_deref()).map(Cow::Borrowed),
             Parameter::AuthType => Some(self.signature()?.auth_type.into()),
             Parameter::SignatureVersion => Some(self.signature()?.version.into()),

@@ -160,8 +160,9 @@ async fn rewrite(
 /// Returns the requested algorithm if its checksum must be computed. A copy has a full-object checksum, as on AWS, so only such a
 /// checksum of the source can be reused.
 fn new_algorithm(head: &ObjectHead, requested: Option<ChecksumAlgorithm>) -> Option<ChecksumAlgorithm> {
-    let has = |own: Checksum, requested| own.algorithm() == requested && own.checksum_type() == ChecksumType::FullObject;
-    requested.filter(|requested| head.checksum.is_none_or(|own| !has(own, *requested)))
+    let requested = requested?;
+    let is_reusable = |own: Checksum| own.algorithm() == requested && own.checksum_type() == ChecksumType::FullObject;
+    if head.checksum.is_some_and(is_reusable) { None } else { Some(requested) }
 }
 
 /// Returns the source's checksum, or computes the requested one. Fails if the source is unreadable.

@@ -26,11 +26,13 @@ const LEGACY_REGION: &str = "us-east-1";
 
 pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Result<S3Response> {
     let request = call.access_request(Action::CreateBucket, None, None);
-    match call.decide(&request, None) {
-        // A key's policy may depend on the location constraint, which is in the body.
-        Decision::Deny(Reason::DenyStatement(..) | Reason::NotInPolicy(_) | Reason::UserDeny(..) | Reason::NotInUserPolicies) => {
-        }
-        _ => authorize(call).await?,
+    // A key's policy may depend on the location constraint, which is in the body. Such a denial is not final yet.
+    let is_denied_by_policy = matches!(
+        call.decide(&request, None),
+        Decision::Deny(Reason::DenyStatement(..) | Reason::NotInPolicy(_) | Reason::UserDeny(..) | Reason::NotInUserPolicies)
+    );
+    if !is_denied_by_policy {
+        authorize(call).await?;
     }
     let Some(owner) = call.access_key().map(|key| key.account) else { return Err(S3Error::new(&code::ACCESS_DENIED)) };
     let name = parse_name(call.bucket_name)?;
@@ -49,7 +51,10 @@ pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Resu
     let lock = is_locked.then(LockConfiguration::default);
     let wanted = ownership.unwrap_or(call.shared.config.default_object_ownership);
     let acl = initial_acl(call, owner, wanted).await?;
-    let is_plain = tags.is_empty() && ownership.is_none() && lock.is_none() && acl.is_none();
+    let has_settings = !tags.is_empty() || ownership.is_some() || lock.is_some() || acl.is_some();
+    // "If you re-create an existing bucket that you already own in us-east-1, Amazon S3 returns 200 OK" (AWS, "CreateBucket").
+    // If the request has tags or settings, 200 would falsely claim that they were applied.
+    let may_repeat = is_legacy && !has_settings;
     let mut config: Vec<_> = acl.iter().map(BucketConfigChange::put).collect();
     if wanted != ObjectOwnership::BucketOwnerEnforced {
         if ownership.is_some() {
@@ -68,9 +73,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Resu
     };
     match created {
         Ok(bucket) => info.resolved(Some(&bucket)),
-        // "If you re-create an existing bucket that you already own in us-east-1, Amazon S3 returns 200 OK" (AWS,
-        // "CreateBucket"). If the request has tags or settings, 200 would falsely claim that they were applied.
-        Err(StoreError::BucketExists { owner: other }) if other == owner && is_plain && is_legacy && !has_acl(call).await? => {}
+        Err(StoreError::BucketExists { owner: other }) if other == owner && may_repeat && !has_acl(call).await? => {}
         Err(StoreError::BucketExists { owner: other }) => {
             let code = if other == owner { &code::BUCKET_ALREADY_OWNED_BY_YOU } else { &code::BUCKET_ALREADY_EXISTS };
             return Err(S3Error::new(code).field("BucketName", call.bucket_name));

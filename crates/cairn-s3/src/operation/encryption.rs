@@ -33,18 +33,29 @@ const CONTEXT: &str = "x-amz-server-side-encryption-context";
 const BUCKET_KEY: &str = "x-amz-server-side-encryption-bucket-key-enabled";
 
 /// The names of the headers with SSE-C's algorithm, key and key MD5.
-type CustomerHeaders = [&'static str; 3];
+#[derive(Clone, Copy)]
+struct CustomerHeaders {
+    algorithm: &'static str,
+    key: &'static str,
+    md5: &'static str,
+}
 
-const CUSTOMER: CustomerHeaders = [
-    "x-amz-server-side-encryption-customer-algorithm",
-    "x-amz-server-side-encryption-customer-key",
-    "x-amz-server-side-encryption-customer-key-md5",
-];
-const SOURCE_CUSTOMER: CustomerHeaders = [
-    "x-amz-copy-source-server-side-encryption-customer-algorithm",
-    "x-amz-copy-source-server-side-encryption-customer-key",
-    "x-amz-copy-source-server-side-encryption-customer-key-md5",
-];
+impl CustomerHeaders {
+    fn all(self) -> [&'static str; 3] {
+        [self.algorithm, self.key, self.md5]
+    }
+}
+
+const CUSTOMER: CustomerHeaders = CustomerHeaders {
+    algorithm: "x-amz-server-side-encryption-customer-algorithm",
+    key: "x-amz-server-side-encryption-customer-key",
+    md5: "x-amz-server-side-encryption-customer-key-md5",
+};
+const SOURCE_CUSTOMER: CustomerHeaders = CustomerHeaders {
+    algorithm: "x-amz-copy-source-server-side-encryption-customer-algorithm",
+    key: "x-amz-copy-source-server-side-encryption-customer-key",
+    md5: "x-amz-copy-source-server-side-encryption-customer-key-md5",
+};
 
 /// The maximum length of the encryption context in Base64 (AWS, "Using server-side encryption with AWS KMS keys").
 const CONTEXT_LENGTH_MAX: usize = 2048;
@@ -57,7 +68,9 @@ const KEY_ARN_LENGTH_MAX: usize = 512;
 
 /// Whether this is one of the headers that this module reads.
 pub(super) fn is_known_header(name: &str) -> bool {
-    [ALGORITHM, KMS_KEY, CONTEXT, BUCKET_KEY].iter().chain(&CUSTOMER).chain(&SOURCE_CUSTOMER).any(|known| *known == name)
+    matches!(name, ALGORITHM | KMS_KEY | CONTEXT | BUCKET_KEY)
+        || CUSTOMER.all().contains(&name)
+        || SOURCE_CUSTOMER.all().contains(&name)
 }
 
 /// A customer's key from a request, with its MD5 in Base64.
@@ -95,7 +108,7 @@ fn is_private_channel(call: &S3Call<'_>) -> bool {
 }
 
 fn customer_key(call: &S3Call<'_>, names: CustomerHeaders) -> S3Result<Option<SuppliedKey>> {
-    let [algorithm, key, md5] = names.map(|name| call.header(name));
+    let [algorithm, key, md5] = names.all().map(|name| call.header(name));
     if algorithm.or(key).or(md5).is_none() {
         return Ok(None);
     }
@@ -139,7 +152,7 @@ pub(super) fn kms_key_of_write<'a>(header: impl Fn(&str) -> Option<&'a [u8]>, bu
     }
     match header(ALGORITHM) {
         Some(b"aws:kms") => Some(MANAGED_KEY.into()),
-        None if header(CUSTOMER[0]).is_none() => default_kms_key(bucket?),
+        None if header(CUSTOMER.algorithm).is_none() => default_kms_key(bucket?),
         _ => None,
     }
 }
@@ -206,7 +219,7 @@ fn check_key_access(call: &S3Call<'_>, mode: Option<&EncryptionMode>) -> S3Resul
 
 /// Whether a copy onto itself changes the encryption, which makes it legal. As on AWS, naming any counts as a change.
 pub(super) fn is_named(call: &S3Call<'_>, bucket: &Bucket) -> bool {
-    [ALGORITHM, CUSTOMER[0], SOURCE_CUSTOMER[0]].iter().any(|name| call.headers.has(name))
+    [ALGORITHM, CUSTOMER.algorithm, SOURCE_CUSTOMER.algorithm].iter().any(|name| call.headers.has(name))
         || matches!(bucket.config.get(), Ok(Some(EncryptionRecord { default: Some(_), .. })))
 }
 
@@ -422,8 +435,12 @@ impl Encryption {
         key: &DataKey,
     ) -> StoreResult<Option<ObjectEncryptionRecord>> {
         let Some(mode) = self.mode.clone() else { return Ok(None) };
-        let is_same_customer = self.customer.iter().zip(&source.customer).all(|(one, other)| one.key.matches(&other.key));
-        if std::mem::discriminant(&mode) != std::mem::discriminant(&record.mode) || !is_same_customer {
+        if let (Some(own), Some(of_source)) = (&self.customer, &source.customer)
+            && !own.key.matches(&of_source.key)
+        {
+            return Ok(None);
+        }
+        if std::mem::discriminant(&mode) != std::mem::discriminant(&record.mode) {
             return Ok(None);
         }
         let rewrapped = key.wrap(mode, self.wrapping_key(store)).await?;
@@ -475,10 +492,10 @@ impl Encryption {
             }
         }
         if let Some(customer) = &self.customer {
-            set(CUSTOMER[0], "AES256");
-            set(CUSTOMER[2], &customer.md5);
+            set(CUSTOMER.algorithm, "AES256");
+            set(CUSTOMER.md5, &customer.md5);
             // An HTTP cache must not serve this response to a request without the key (C6).
-            headers.append(VARY, HeaderValue::from_static(CUSTOMER[1]));
+            headers.append(VARY, HeaderValue::from_static(CUSTOMER.key));
         }
     }
 }

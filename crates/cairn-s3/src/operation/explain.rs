@@ -141,7 +141,8 @@ fn operation_of(question: &Question<'_>) -> S3Result<(Method, Operation)> {
     let is_on_object = action.resource_type() == ResourceType::Object;
     let route_of = |action: Action| {
         let mut routes = ROUTES.iter().chain(STUBS).filter(|route| (route.resource == Resource::Object) == is_on_object);
-        routes.find(|route| [false, true].into_iter().any(|names_version| route.operation.action(names_version) == action))
+        // An operation can need another action if the request names a version.
+        routes.find(|route| route.operation.action(false) == action || route.operation.action(true) == action)
     };
     let general = if action.access() == Access::Read { Action::GetBucketConfiguration } else { Action::PutBucketConfiguration };
     let route = route_of(action).or_else(|| route_of(general)).ok_or_else(|| S3Error::new(&code::METHOD_NOT_ALLOWED))?;
@@ -206,7 +207,8 @@ async fn check_version(call: &S3Call<'_>, bucket: &Bucket, tags: Tags) -> S3Resu
         call.authorization.body.get_or_init(|| Values { tags: Some(tags), headers, ..Values::default() });
     }
     let found = call.head_version(bucket).await?;
-    if operation != Operation::GetObject || (found.is_err() && call.query.has("versionId")) {
+    let lacks_named_version = found.is_err() && call.query.has("versionId");
+    if operation != Operation::GetObject || lacks_named_version {
         found.map_err(tagging::version_error)?;
         return if operation == Operation::PutObjectAcl { acl::check_headers(call, bucket).await } else { Ok(()) };
     }
@@ -232,7 +234,7 @@ async fn check_write(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<()> {
     {
         return Err(StoreError::QuotaExceeded.into());
     }
-    // A5.
+    // A key that cannot delete must not destroy data by an overwrite (A5).
     if call.access_key().is_some_and(|key| key.scope.no_delete) && bucket.versioning != Versioning::Enabled {
         for version_id in [None, Some(VersionId::Null)] {
             if find(call, bucket, version_id).await?.is_some() {
@@ -333,8 +335,9 @@ fn of_missing(
         let attributes = ExtendedAttributes::default();
         let object = Object::Found(ObjectFacts { attributes: &attributes, tags: &[] });
         let request = call.access_request(trace.action, bucket, call.key.as_ref().map(ObjectKey::as_str));
-        let is_allowed = call.decide(&AccessRequest { object, ..request }, None).is_allowed();
-        if !(is_allowed && decision.is_allowed()) {
+        let is_allowed_if_present = call.decide(&AccessRequest { object, ..request }, None).is_allowed();
+        // The trace now has that decision as its latest. It replaces the first one, unless both allow the action.
+        if !is_allowed_if_present || !decision.is_allowed() {
             (decision, cause) = trace.own_decision()?;
         }
     }

@@ -48,6 +48,15 @@ impl Route {
         self.conditions.iter().find_map(|condition| if let Condition::Subresource(name) = condition { Some(*name) } else { None })
     }
 
+    /// Whether one of the conditions names this query parameter. A subresource counts for every method.
+    fn is_selected_by(&self, method: &Method, name: &str) -> bool {
+        self.conditions.iter().any(|condition| match *condition {
+            Condition::Subresource(known) => known == name,
+            Condition::Parameter(known) | Condition::ParameterIs(known, _) => known == name && self.method == method,
+            Condition::Header(_) => false,
+        })
+    }
+
     fn matches(&self, query: &Query<'_>, headers: &HeaderMap) -> bool {
         self.conditions.iter().all(|condition| match *condition {
             Condition::Subresource(name) | Condition::Parameter(name) => query.has(name),
@@ -63,10 +72,12 @@ fn routes_of(resource: Resource) -> impl Iterator<Item = &'static Route> {
 
 /// Finds the operation of a request. The matching route with the most conditions wins, and the earlier one among equals.
 pub fn route(method: &Method, has_bucket: bool, has_key: bool, query: &Query<'_>, headers: &HeaderMap) -> S3Result<Operation> {
-    let (resource, resource_type) = match (has_bucket, has_key) {
-        (false, _) => (Resource::Service, "SERVICE"),
-        (true, false) => (Resource::Bucket, "BUCKET"),
-        (true, true) => (Resource::Object, "OBJECT"),
+    let (resource, resource_type) = if !has_bucket {
+        (Resource::Service, "SERVICE")
+    } else if has_key {
+        (Resource::Object, "OBJECT")
+    } else {
+        (Resource::Bucket, "BUCKET")
     };
     let subresource = if query.as_slice().is_empty() {
         None
@@ -124,24 +135,16 @@ fn unknown_subresource<'a>(method: &Method, resource: Resource, query: &'a Query
     if method == Method::GET && resource == Resource::Object {
         return None;
     }
-    let selects_route = |name: &str| {
-        routes_of(resource).any(|route| {
-            route.conditions.iter().any(|condition| match *condition {
-                Condition::Subresource(known) => known == name,
-                Condition::Parameter(known) | Condition::ParameterIs(known, _) => known == name && route.method == method,
-                Condition::Header(_) => false,
-            })
-        })
-    };
-    let is_known = |name: &str| {
-        let lower = name.to_ascii_lowercase();
-        name == "x-id"
-            || arguments(method, resource).contains(&name)
-            || lower.starts_with("x-amz-")
-            || lower.starts_with("response-")
-            || selects_route(name)
-    };
-    query.iter().find(|(name, value)| value.is_empty() && !name.is_empty() && !is_known(name)).map(|(name, _)| name)
+    let mut without_value = query.iter().filter(|(name, value)| value.is_empty() && !name.is_empty()).map(|(name, _)| name);
+    without_value.find(|name| !is_known_parameter(method, resource, name))
+}
+
+/// Whether a query parameter has a meaning for this method and resource.
+fn is_known_parameter(method: &Method, resource: Resource, name: &str) -> bool {
+    let lower = name.to_ascii_lowercase();
+    let stands_for_header = lower.starts_with("x-amz-") || lower.starts_with("response-");
+    let is_argument = name == "x-id" || arguments(method, resource).contains(&name);
+    stands_for_header || is_argument || routes_of(resource).any(|route| route.is_selected_by(method, name))
 }
 
 /// Returns the parameters that handlers read. They are not mistaken for subresources when they are empty.

@@ -199,7 +199,11 @@ impl ServerLogs {
         loop {
             if taken.is_empty() || last_sealed.elapsed() >= POLL_INTERVAL {
                 let due = self.backlog.queues.lock().seal(age, |batch| self.key_of(batch));
-                waiting.extend(due.into_iter().filter(|bucket| taken.insert(*bucket)));
+                for bucket in due {
+                    if taken.insert(bucket) {
+                        waiting.push_back(bucket);
+                    }
+                }
                 last_sealed = Instant::now();
             }
             while running.len() < CONCURRENCY
@@ -208,12 +212,9 @@ impl ServerLogs {
                 running.push(async move { (bucket, self.attempt(bucket, age, context).await) });
             }
             match tokio::time::timeout(POLL_INTERVAL, running.next()).await {
-                Ok(Some((bucket, can_continue))) => {
-                    if can_continue {
-                        waiting.push_back(bucket);
-                    } else {
-                        taken.remove(&bucket);
-                    }
+                Ok(Some((bucket, can_continue))) if can_continue => waiting.push_back(bucket),
+                Ok(Some((bucket, _))) => {
+                    taken.remove(&bucket);
                 }
                 Ok(None) => return,
                 Err(_) => {}
@@ -246,7 +247,9 @@ impl ServerLogs {
                     self.postpone(bucket);
                     return false;
                 };
-                if opened.elapsed() < (4 * age).min(REFUSED_AGE_MAX) {
+                // A refused batch is retried for four intervals. A flush has the age zero, so it does not retry.
+                let retry_period = (4 * age).min(REFUSED_AGE_MAX);
+                if opened.elapsed() < retry_period {
                     // A gap without lines reports the refusal, although nothing is lost yet.
                     self.backlog.queues.lock().unsaved.add(Gap { lines: 0, ..gap });
                     self.postpone(bucket);
@@ -339,11 +342,13 @@ impl ServerLogs {
             _ => environment.clock.wall().as_millis() as u64,
         };
         let time = date::iso8601_string(time);
-        let name = format!("{}-{:016X}", time[..19].replace(['T', ':'], "-"), environment.random.next_u64());
+        let timestamp = time[.."YYYY-MM-DDThh:mm:ss".len()].replace(['T', ':'], "-");
+        let name = format!("{timestamp}-{:016X}", environment.random.next_u64());
         match format {
             None | Some(LogKeyFormat::Simple) => format!("{prefix}{name}"),
             Some(_) => {
-                format!("{prefix}{}/{region}/{}/{}/{name}", source.owner.number(), source.name, time[..10].replace('-', "/"))
+                let partition = time[.."YYYY-MM-DD".len()].replace('-', "/");
+                format!("{prefix}{}/{region}/{}/{partition}/{name}", source.owner.number(), source.name)
             }
         }
     }

@@ -101,14 +101,17 @@ struct Queue {
 }
 
 impl Queue {
+    /// Charges lines to the allowance for denied requests. Returns `false`, and charges nothing, if they exceed it.
     fn spend(&mut self, denied: Denied, bytes: usize, now: Instant) -> bool {
+        // The cost is the time in which the allowance grows by this many bytes.
         let cost = Duration::from_hours(1).saturating_mul(u32::try_from(bytes).unwrap_or(u32::MAX)) / denied.bytes_per_hour();
-        let until = self.spent[denied as usize].map_or(now, |until| until.max(now)) + cost;
-        let is_allowed = until <= now + BURST;
-        if is_allowed {
-            self.spent[denied as usize] = Some(until);
+        let spent_until = &mut self.spent[denied as usize];
+        let new_until = spent_until.unwrap_or(now).max(now) + cost;
+        if new_until > now + BURST {
+            return false;
         }
-        is_allowed
+        *spent_until = Some(new_until);
+        true
     }
 }
 
@@ -132,8 +135,11 @@ impl Queues {
     pub fn add(&mut self, source: &Arc<Bucket>, time: WallTime, lines: &Lines, counts: &LineCounts) {
         let queue = self.by_bucket.entry(source.id).or_default();
         let day = WallTime(time.0 - time.0 % DAY_MS);
-        if lines.denied.is_some_and(|denied| !queue.spend(denied, lines.text.len(), Instant::now())) {
-            return counts.capped.add(lines.count);
+        if let Some(denied) = lines.denied
+            && !queue.spend(denied, lines.text.len(), Instant::now())
+        {
+            counts.capped.add(lines.count);
+            return;
         }
         let takes = |batch: &&mut Batch| {
             let has_same_target = Arc::ptr_eq(&batch.source, source) || logging_of(&batch.source) == logging_of(source);
@@ -189,11 +195,12 @@ impl Queues {
 
     /// A gap that has grown during the write keeps its new lines.
     pub fn marked(&mut self, written: &[Gap]) {
-        self.unmarked.0.retain_mut(|gap| {
-            let same = written.iter().find(|other| other.bucket == gap.bucket && other.cause == gap.cause);
-            gap.lines = gap.lines.saturating_sub(same.map_or(0, |same| same.lines));
-            gap.lines > 0
-        });
+        for gap in &mut self.unmarked.0 {
+            if let Some(same) = written.iter().find(|other| other.bucket == gap.bucket && other.cause == gap.cause) {
+                gap.lines = gap.lines.saturating_sub(same.lines);
+            }
+        }
+        self.unmarked.0.retain(|gap| gap.lines > 0);
     }
 
     /// Removes every sealed batch.

@@ -62,7 +62,8 @@ impl Claims {
             Value::Bool(_) | Value::Number(_) => expected.parse::<Value>().is_ok_and(|expected| expected == *value),
             _ => false,
         };
-        match if name.starts_with('/') { self.all.pointer(name) } else { self.all.get(name) } {
+        let claim = if name.starts_with('/') { self.all.pointer(name) } else { self.all.get(name) };
+        match claim {
             Some(Value::Array(values)) => values.iter().any(matches),
             value => value.is_some_and(matches),
         }
@@ -103,7 +104,9 @@ fn check_time(claims: &Value, now: f64) -> S3Result<()> {
     if claims["exp"].as_f64().is_none_or(|expires| expires + CLOCK_SKEW_SECONDS <= now) {
         return Err(S3Error::new(&code::EXPIRED_IDENTITY_TOKEN));
     }
-    if claims.get("nbf").is_some_and(|start| start.as_f64().is_none_or(|start| now + CLOCK_SKEW_SECONDS < start)) {
+    let Some(not_before) = claims.get("nbf") else { return Ok(()) };
+    let has_started = not_before.as_f64().is_some_and(|start| start <= now + CLOCK_SKEW_SECONDS);
+    if !has_started {
         return Err(invalid("The token is not valid yet. Check the clocks of the issuer and the gateway."));
     }
     Ok(())
@@ -126,7 +129,8 @@ impl Issuer {
 
     /// Checks that a token is from this issuer and for its audience, and is valid now.
     pub async fn verify(&self, token: &str, clock: &dyn Clock) -> S3Result<Claims> {
-        let claims = self.decode(token, &unverified(token)?.0, clock).await?;
+        let (header, _) = unverified(token)?;
+        let claims = self.decode(token, &header, clock).await?;
         check_time(&claims.all, clock.wall().as_secs_f64())?;
         Ok(claims)
     }

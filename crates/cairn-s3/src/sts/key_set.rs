@@ -56,9 +56,10 @@ pub(super) struct PublicKey {
 
 impl PublicKey {
     pub(super) fn may_verify(&self, header: &Header) -> bool {
-        (header.kid.is_none() || self.id.is_none() || header.kid == self.id)
-            && self.decoding.family() == header.alg.family()
-            && self.algorithm.is_none_or(|algorithm| algorithm == KeyAlgorithm::from(header.alg))
+        let id_fits = header.kid.is_none() || self.id.is_none() || header.kid == self.id;
+        let family_fits = self.decoding.family() == header.alg.family();
+        let algorithm_fits = self.algorithm.is_none_or(|algorithm| algorithm == KeyAlgorithm::from(header.alg));
+        id_fits && family_fits && algorithm_fits
     }
 }
 
@@ -266,8 +267,13 @@ impl KeyCache {
         if let Some(keys) = fitting(REFRESH_AFTER) {
             return Some(keys);
         }
-        let waits_if_slow = self.start_fetch(now) && fitting(AGE_MAX).is_none();
-        let may_proceed = |state: &KeyCacheState| state.fetch == Fetch::Idle || (state.fetch == Fetch::Slow && !waits_if_slow);
+        let has_started_fetch = self.start_fetch(now);
+        let waits_if_slow = has_started_fetch && fitting(AGE_MAX).is_none();
+        let may_proceed = |state: &KeyCacheState| match state.fetch {
+            Fetch::Idle => true,
+            Fetch::Running => false,
+            Fetch::Slow => !waits_if_slow,
+        };
         let has_ended = self.state.subscribe().wait_for(may_proceed).await.is_ok_and(|state| state.fetch == Fetch::Idle);
         // A running fetch may yet return the token's key, so the client must get an error that it retries.
         if has_ended { self.younger_than(AGE_MAX, now) } else { fitting(AGE_MAX) }

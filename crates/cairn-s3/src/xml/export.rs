@@ -17,8 +17,11 @@ pub(crate) fn to_json(schema: &Schema, element: &Element) -> Value {
             let mut members = Map::new();
             for child in known {
                 let mut values: Vec<_> = element.children_named(child.name).map(|found| to_json(child, found)).collect();
-                let value = if child.is_repeated && !values.is_empty() { Some(Value::Array(values)) } else { values.pop() };
-                members.extend(value.map(|value| (child.json_name.to_owned(), value)));
+                if child.is_repeated && !values.is_empty() {
+                    members.insert(child.json_name.to_owned(), Value::Array(values));
+                } else if let Some(value) = values.pop() {
+                    members.insert(child.json_name.to_owned(), value);
+                }
             }
             Value::Object(members)
         }
