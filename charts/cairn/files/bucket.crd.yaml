@@ -263,8 +263,8 @@ spec:
                     type: string
                   prefix:
                     description: >-
-                      The start of the keys of the log objects, of at most 512 bytes. Empty by
-                      default.
+                      The start of the keys of the log objects, of at most 256 characters and 512
+                      bytes. Empty by default.
                     maxLength: 256
                     nullable: true
                     pattern: ^[^\x00-\x1f\x7f]*$

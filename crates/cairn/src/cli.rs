@@ -540,7 +540,8 @@ pub struct PostgresqlOptions {
     pub primary_wait: Duration,
     /// Whether a commit must reach a synchronous standby: required, or waived
     ///
-    /// Waive it only for tests: the server may then run without fsync, and losing it loses the store.
+    /// Waive it only for tests, or at your own risk for a service that replicates its disks. The server may then run without
+    /// fsync, and losing it loses the store.
     #[arg(id = "postgresql.replication", long = "postgresql-replication", env = "CAIRN_POSTGRESQL_REPLICATION")]
     #[arg(value_name = "MODE", default_value = "required", value_parser = choice::<PostgresqlReplication>())]
     #[arg(hide_possible_values = true, hide_short_help = true)]

@@ -227,7 +227,7 @@ pub struct Logging {
     /// Another bucket of this namespace.
     #[schemars(length(min = 3, max = 63))]
     pub bucket: String,
-    /// The start of the keys of the log objects, of at most 512 bytes. Empty by default.
+    /// The start of the keys of the log objects, of at most 256 characters and 512 bytes. Empty by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefix: Option<Prefix>,
     /// Adds the account, the region, the bucket and a date to the keys: that of the requests, or that of the delivery.

@@ -21,8 +21,8 @@
 //! ```
 //!
 //! A header is valid only if its generation, nonce and offset match the location it was read from. The nonce is random for each
-//! use of a file and never leaves the disk. A client therefore cannot upload a payload that passes for a record, not even a copy
-//! of one of this store's own files.
+//! use of a file, and half of it never leaves the disk. A client therefore cannot upload a payload that passes for a record, not
+//! even a copy of one of this store's own files.
 
 use bytes::{Buf, BufMut};
 use cairn_types::{ChunkId, SessionId, crc};
