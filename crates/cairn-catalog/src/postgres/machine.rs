@@ -438,13 +438,12 @@ impl MachineInner {
             Err(failure) => {
                 let lane = connection.lane;
                 self.pool.release_after_failure(connection, &failure).await;
-                match failure {
-                    Failure::Unknown(reason) => match committing {
-                        Some(outcome) => Ok(Attempt::Unresolved { lane, number, outcome, reason }),
-                        None => Ok(Attempt::Retry(reason)),
-                    },
-                    Failure::Retry(reason) | Failure::Unreachable(reason) => Ok(Attempt::Retry(reason)),
-                    Failure::Rejected(error) => Err(error),
+                match (failure, committing) {
+                    (Failure::Unknown(reason), Some(outcome)) => Ok(Attempt::Unresolved { lane, number, outcome, reason }),
+                    (Failure::Unknown(reason) | Failure::Retry(reason) | Failure::Unreachable(reason), _) => {
+                        Ok(Attempt::Retry(reason))
+                    }
+                    (Failure::Rejected(error), _) => Err(error),
                 }
             }
         }

@@ -183,11 +183,7 @@ impl Pool {
                     primary = self.monitor.primary(for_writing, until) => drop(primary?),
                 }
             }
-            let permit = match tokio::time::timeout_at(until, self.free.clone().acquire_owned()).await {
-                Ok(Ok(permit)) => permit,
-                Ok(Err(_)) => return Err(CatalogError::Unavailable("the catalog is closed".to_owned())),
-                Err(_) => return Err(CatalogError::Busy("no connection to the catalog database is free".to_owned())),
-            };
+            let permit = self.acquire_permit(until).await?;
             let (server, standbys) = if let Some(primary) = self.monitor.primary_now(for_writing) {
                 (primary, None)
             } else {
@@ -216,6 +212,15 @@ impl Pool {
                     tokio::time::sleep(RECONNECT_DELAY).await;
                 }
             }
+        }
+    }
+
+    /// Waits until the pool is below its limit of connections in use.
+    async fn acquire_permit(&self, until: Instant) -> CatalogResult<OwnedSemaphorePermit> {
+        match tokio::time::timeout_at(until, self.free.clone().acquire_owned()).await {
+            Ok(Ok(permit)) => Ok(permit),
+            Ok(Err(_)) => Err(CatalogError::Unavailable("the catalog is closed".to_owned())),
+            Err(_) => Err(CatalogError::Busy("no connection to the catalog database is free".to_owned())),
         }
     }
 
@@ -295,6 +300,7 @@ impl Pool {
     /// Runs a statement that is its own commit, and returns the number of rows that it changed or returned.
     pub(super) async fn execute(&self, text: &str, parameters: &[&(dyn ToSql + Sync)]) -> CatalogResult<u64> {
         let connection = self.take(Access::Write, Instant::now() + self.settings.wait_max).await?;
+        // Clears earlier warnings.
         connection.has_warned();
         let executed = self.under_lease(&connection, connection.client().execute(text, parameters)).await;
         let changed = match executed.map_err(|reason| CatalogError::OutcomeUnknown(reason.to_owned()))? {
@@ -372,6 +378,7 @@ impl Pool {
 }
 
 async fn fence_lane(connection: &Connection, lane: i64, number: i64) -> Result<Row, Failure> {
+    // Clears earlier warnings.
     connection.has_warned();
     let statement = connection.statement("SELECT * FROM fence_lane($1, $2)").await?;
     let row = connection.client().query_one(&statement, &[&lane, &number]).await?;

@@ -240,6 +240,7 @@ fn read_access_key(reader: &(impl StateReader + ?Sized), id: &str, with_policies
     let Some(record) = record::<AccessKeyRecord>(reader, ACCESS_KEYS, id.as_bytes())? else {
         return Ok(None);
     };
+    // Every read is attempted before an error is returned, so that PostgreSQL fetches all missing rows in one round trip.
     let account_name = account_name(reader, record.account);
     let entities = entities::of_key(reader, &record, with_policies);
     let tenant_name = tenant_name(reader, record.tenant)?;
@@ -424,6 +425,22 @@ fn account_bucket_key(account: AccountId, bucket: BucketId) -> Bytes {
     Key::of(&account.0).then_number(bucket.0).bytes()
 }
 
+/// Assigns the ID of a new bucket. A name record takes the ID that the bucket's body already has.
+fn new_bucket_id(transaction: &mut Transaction<'_>, part: BucketPart) -> CatalogResult<BucketId> {
+    let refused = |message: &str| CatalogError::Refused(message.to_owned());
+    match part {
+        BucketPart::Whole => Ok(BucketId(transaction.next_sequence()?)),
+        BucketPart::Body(database) => BucketId::in_database(database, transaction.next_sequence()?)
+            .ok_or_else(|| refused("the database number is out of range")),
+        BucketPart::Name(id) | BucketPart::RestoredName(id, _) => {
+            if id.database() == 0 || transaction.get(BUCKETS, &bucket_key(id))?.is_some() {
+                return Err(refused("a name record must point to an unnamed bucket in an additional database"));
+            }
+            Ok(id)
+        }
+    }
+}
+
 pub(super) fn create_bucket(transaction: &mut Transaction<'_>, request: CreateBucket) -> CatalogResult<FoundBucket> {
     let CreateBucket { tenant: scope, name, owner, versioning, tags, config: changes, object_ownership, lock, part } = request;
     if lock.is_some() && versioning != Versioning::Enabled {
@@ -444,18 +461,7 @@ pub(super) fn create_bucket(transaction: &mut Transaction<'_>, request: CreateBu
             check_bucket_count(transaction, &tenant)?;
         }
     }
-    let refused = |message: &str| CatalogError::Refused(message.to_owned());
-    let id = match part {
-        BucketPart::Whole => BucketId(transaction.next_sequence()?),
-        BucketPart::Body(database) => BucketId::in_database(database, transaction.next_sequence()?)
-            .ok_or_else(|| refused("the database number is out of range"))?,
-        BucketPart::Name(id) | BucketPart::RestoredName(id, _) => {
-            if id.database() == 0 || transaction.get(BUCKETS, &bucket_key(id))?.is_some() {
-                return Err(refused("a name record must point to an unnamed bucket in an additional database"));
-            }
-            id
-        }
-    };
+    let id = new_bucket_id(transaction, part)?;
     let record = BucketRecord {
         name,
         tenant: scope,
@@ -531,6 +537,22 @@ fn retained_until(transaction: &Transaction<'_>, id: BucketId) -> CatalogResult<
     read_retained_key(&key).map(Some)
 }
 
+/// Fails if the bucket is not empty and a retention period or a legal hold may still apply (K3).
+fn check_no_retention(transaction: &Transaction<'_>, id: BucketId) -> CatalogResult<()> {
+    let has_versions = any(transaction, CURRENT, &bucket_key(id))? || any(transaction, NONCURRENT, &bucket_key(id))?;
+    if !has_versions {
+        return Ok(());
+    }
+    let Some(until) = retained_until(transaction, id)? else { return Ok(()) };
+    let now = transaction.now();
+    if until <= now.catalog {
+        return Ok(());
+    }
+    let is_legal_hold = until.0 == u64::MAX;
+    let until = if is_legal_hold { None } else { Some(now.date_of(until)) };
+    Err(LockRefusal::Locked { until }.into())
+}
+
 pub(super) fn trash_bucket(transaction: &mut Transaction<'_>, request: TrashBucket) -> CatalogResult<FoundBucket> {
     let id = request.bucket;
     let mut found = bucket(transaction, id)?.ok_or(CatalogError::NoSuchBucket)?;
@@ -540,11 +562,7 @@ pub(super) fn trash_bucket(transaction: &mut Transaction<'_>, request: TrashBuck
     if id.database() != 0 && has_name(transaction, id, &found.record)? {
         return Err(CatalogError::Refused("only the database of a bucket's body can move it to the trash".to_owned()));
     }
-    let holds_something = any(transaction, CURRENT, &bucket_key(id))? || any(transaction, NONCURRENT, &bucket_key(id))?;
-    if holds_something && let Some(until) = retained_until(transaction, id)?.filter(|until| *until > transaction.now().catalog) {
-        let until = (until.0 != u64::MAX).then(|| transaction.now().date_of(until));
-        return Err(LockRefusal::Locked { until }.into());
-    }
+    check_no_retention(transaction, id)?;
     let name = format!("trash-{}", id.0).parse().map_err(|_| CatalogError::Refused("invalid bucket id".to_owned()))?;
     let trashed =
         Trashed { tenant: found.record.tenant, name: found.record.name.clone(), since: transaction.now(), is_over: false };

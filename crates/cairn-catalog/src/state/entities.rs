@@ -285,7 +285,7 @@ fn check_name(transaction: &Transaction<'_>, tenant: TenantId, id: EntityId, new
     if id_of(transaction, tenant, new.kind, &new.name)?.is_some() {
         return Err(CatalogError::Exists(new.kind.noun()));
     }
-    // A policy would take the user for that key (A6).
+    // A policy could not tell the user from an access key whose ID is the same as its name (A6).
     let key = record::<AccessKeyRecord>(transaction, ACCESS_KEYS, new.name.as_bytes())?;
     if new.kind == EntityKind::User && key.is_some_and(|key| key.tenant == tenant && key.details.origin.user() != Some(id)) {
         return Err(CatalogError::Exists("access key"));

@@ -230,9 +230,13 @@ pub(super) fn page<Key, Value: Record>(
     limit: u32,
     read_key: impl Fn(&[u8]) -> CatalogResult<Key>,
 ) -> CatalogResult<Page<(Key, Value)>> {
-    let read = |row: CatalogResult<(Bytes, Bytes)>| row.and_then(|(key, value)| Ok((read_key(&key)?, Value::decode(&value)?)));
-    let entries = rows.by_ref().take(limit.max(1) as usize).map(read).collect::<CatalogResult<Vec<_>>>()?;
-    let is_truncated = entries.len() == limit.max(1) as usize && rows.next().transpose()?.is_some();
+    let limit = limit.max(1) as usize;
+    let mut entries = Vec::new();
+    for row in rows.by_ref().take(limit) {
+        let (key, value) = row?;
+        entries.push((read_key(&key)?, Value::decode(&value)?));
+    }
+    let is_truncated = entries.len() == limit && rows.next().transpose()?.is_some();
     Ok(Page { entries, is_truncated })
 }
 

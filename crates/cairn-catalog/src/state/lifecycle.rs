@@ -9,7 +9,7 @@ use cairn_mutation::{Rule, holds};
 use cairn_types::codec::Record;
 use cairn_types::lifecycle::{Action, Moment, Standing};
 use cairn_types::records::{
-    Candidate, Event, LifecycleCounts, LifecyclePass, LifecycleProgress, LifecycleRecord, OfBucket, Registered,
+    Candidate, Event, LifecycleCounts, LifecycleCursor, LifecyclePass, LifecycleProgress, LifecycleRecord, OfBucket, Registered,
     ReplicationRecord, ReplicationStatus, VersionRow, Versioning,
 };
 use cairn_types::{BucketId, CatalogTime, Now, ObjectKey, UploadId, VersionId};
@@ -135,19 +135,24 @@ pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) 
     }
     outcome?;
 
-    let mut pass = match &expected.running {
-        Some((running, _)) => LifecyclePass { updated: now, ..*running },
-        None => LifecyclePass { started: now, updated: now, counts: LifecycleCounts::default() },
-    };
-    pass.counts += batch.counts;
-    let progress = match next {
-        Some(cursor) => LifecycleProgress { running: Some((pass, cursor)), ..expected },
-        None => LifecycleProgress { running: None, finished: Some(pass), ..expected },
-    };
+    let progress = advance(&expected, batch.counts, next, now);
     if once.is_none() {
         transaction.put_record(LIFECYCLE, bucket_key(bucket), &progress);
     }
     Ok(LifecycleApplied { counts: batch.counts, progress, expired: batch.expired })
+}
+
+/// Adds one commit's counts to the running pass. Without a `next` cursor, the pass is finished.
+fn advance(expected: &LifecycleProgress, counts: LifecycleCounts, next: Option<LifecycleCursor>, now: Now) -> LifecycleProgress {
+    let mut pass = match &expected.running {
+        Some((running, _)) => LifecyclePass { updated: now, ..*running },
+        None => LifecyclePass { started: now, updated: now, counts: LifecycleCounts::default() },
+    };
+    pass.counts += counts;
+    match next {
+        Some(cursor) => LifecycleProgress { running: Some((pass, cursor)), ..*expected },
+        None => LifecycleProgress { running: None, finished: Some(pass), ..*expected },
+    }
 }
 
 /// The bucket's rules, unless they or their progress have changed since the scan (E1).
@@ -353,17 +358,27 @@ impl Batch {
         if successor <= sequence {
             return Ok(None);
         }
+        let newer_versions = self.count_newer_versions(reader, key, sequence)?;
+        Ok(Some((row, Standing::Noncurrent { since: newer.created(), newer_versions })))
+    }
+
+    /// The number of the key's noncurrent versions that are newer than `sequence`. It stops at the most that any rule keeps.
+    fn count_newer_versions(&self, reader: &Transaction<'_>, key: &[u8], sequence: u64) -> CatalogResult<u32> {
         let needed = self.rules.newer_versions_max(key);
+        if needed == 0 {
+            return Ok(0);
+        }
         let mut newer_versions = 0;
-        if needed > 0 {
-            for other in queue_with_prefix(reader, NONCURRENT, &rows_of_key(self.bucket, key)).take(NEWER_ROWS_MAX) {
-                let other = VersionRow::decode_summary(&other?.1)?;
-                if other.sequence() <= sequence || newer_versions == needed {
-                    break;
-                }
-                newer_versions += u32::from(matches!(other, VersionRow::Version(_)));
+        for row in queue_with_prefix(reader, NONCURRENT, &rows_of_key(self.bucket, key)).take(NEWER_ROWS_MAX) {
+            let (_, value) = row?;
+            let other = VersionRow::decode_summary(&value)?;
+            if other.sequence() <= sequence || newer_versions == needed {
+                break;
+            }
+            if matches!(other, VersionRow::Version(_)) {
+                newer_versions += 1;
             }
         }
-        Ok(Some((row, Standing::Noncurrent { since: newer.created(), newer_versions })))
+        Ok(newer_versions)
     }
 }

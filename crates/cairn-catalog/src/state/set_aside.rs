@@ -62,6 +62,7 @@ pub(super) fn list(reader: &dyn StateReader, limit_max: u32, request: &ListSetAs
     let limit = request.limit.min(limit_max) as usize;
     let from = request.after.as_ref().map(|(key, sequence)| row_key(request.queue, key.as_bytes(), sequence.saturating_add(1)));
     let mut entries = Vec::new();
+    // The rejection of the current key. Its row precedes the key's changes, so a resumed listing must look it up.
     let mut last = None;
     if let Some((key, _)) = &request.after {
         last = rejection(reader, request.queue, key)?;

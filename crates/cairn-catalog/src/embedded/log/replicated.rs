@@ -175,25 +175,10 @@ impl<M: Machine> Replicated<M> {
 
     /// Waits for two zones to agree. Times out only if there is no progress, however long a copy takes.
     async fn establish(&self, source: ZoneIndex, others_are_quorum: bool, stuck_after: Duration) -> Established {
-        let mut furthest_batch = [0; ZONE_COUNT];
-        let mut furthest_rows = [0; ZONE_COUNT];
-        let mut progressed_at = Instant::now();
-        let mut applying = 0;
+        let mut progress = StartupProgress::new();
         let mut source_waits_since = Instant::now();
         while self.shared.reader.read().is_none() {
-            for (index, zone) in self.zones.iter().enumerate() {
-                match zone.borrow().phase {
-                    ZonePhase::CatchingUp { at, .. } if at > furthest_batch[index] => furthest_batch[index] = at,
-                    ZonePhase::Rebuilding { rows, .. } if rows > furthest_rows[index] => furthest_rows[index] = rows,
-                    _ => continue,
-                }
-                progressed_at = Instant::now();
-            }
-            let applied = self.shared.applying.load(Ordering::Relaxed);
-            if applied != applying {
-                applying = applied;
-                progressed_at = Instant::now();
-            }
+            progress.observe(&self.zones, &self.shared);
             let stuck = match self.zones[source.get()].borrow().phase.clone() {
                 ZonePhase::Offline(reason) | ZonePhase::Refused(reason) | ZonePhase::Rebuilding { reason, .. } => Some(reason),
                 ZonePhase::Voting => {
@@ -206,7 +191,7 @@ impl<M: Machine> Replicated<M> {
             if others_are_quorum && let Some(reason) = stuck {
                 return Established::WithoutSource(reason);
             }
-            if progressed_at.elapsed() >= ESTABLISH_TIMEOUT {
+            if progress.advanced_at.elapsed() >= ESTABLISH_TIMEOUT {
                 return Established::No;
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
@@ -371,6 +356,38 @@ async fn supervisor_stopped(mut status: watch::Receiver<ZoneStatus>) {
     while status.changed().await.is_ok() {}
 }
 
+/// How far the zones have come while startup waits for a quorum.
+struct StartupProgress {
+    furthest_batch: [u64; ZONE_COUNT],
+    furthest_rows: [u64; ZONE_COUNT],
+    /// The last value of the appliers' shared counter.
+    applying: u64,
+    /// When any of these last changed.
+    advanced_at: Instant,
+}
+
+impl StartupProgress {
+    fn new() -> Self {
+        Self { furthest_batch: [0; ZONE_COUNT], furthest_rows: [0; ZONE_COUNT], applying: 0, advanced_at: Instant::now() }
+    }
+
+    fn observe(&mut self, zones: &[watch::Receiver<ZoneStatus>; ZONE_COUNT], shared: &Shared) {
+        for (index, zone) in zones.iter().enumerate() {
+            match zone.borrow().phase {
+                ZonePhase::CatchingUp { at, .. } if at > self.furthest_batch[index] => self.furthest_batch[index] = at,
+                ZonePhase::Rebuilding { rows, .. } if rows > self.furthest_rows[index] => self.furthest_rows[index] = rows,
+                _ => continue,
+            }
+            self.advanced_at = Instant::now();
+        }
+        let applying = shared.applying.load(Ordering::Relaxed);
+        if applying != self.applying {
+            self.applying = applying;
+            self.advanced_at = Instant::now();
+        }
+    }
+}
+
 /// What startup found and prepared.
 struct Decided {
     store: StoreId,
@@ -420,23 +437,7 @@ impl Decided {
                 *role = Role::Out("it could not join with the newest log".to_owned());
             }
         }
-        let mut logs = probed.each_mut().map(|probed| probed.log.take());
-        let mut pending_starts = Vec::new();
-        for location in locations {
-            let index = location.zone.get();
-            let log = logs[index].take();
-            if roles[index] == Role::Voter {
-                let Probed { found, lock, .. } = &probed[index];
-                pending_starts.push(async move { (index, make_ready(location, found, lock.clone(), log, epoch, limit).await) });
-            }
-        }
-        let mut ready = [const { None }; ZONE_COUNT];
-        for (index, made) in futures::future::join_all(pending_starts).await {
-            match made {
-                Ok(made) => ready[index] = Some(made),
-                Err(reason) => roles[index] = Role::Out(reason),
-            }
-        }
+        let ready = prepare_voters(locations, &mut probed, &mut roles, epoch, limit).await;
         let Some((source, history)) = newest(&ready) else { return Err(too_few_promises(names, &roles)) };
         if awaits_chosen_history(&ready, &history) {
             return Err(StartError::Failed("only one zone holds the chosen history so far, and it is not available".to_owned()));
@@ -446,6 +447,34 @@ impl Decided {
         }
         Ok(Self { store, epoch, source, history, roles, probed, ready, mount_points })
     }
+}
+
+/// Opens all voters concurrently, and makes each promise the epoch. A voter that fails gets the role `Out`.
+async fn prepare_voters(
+    locations: &[Location; ZONE_COUNT],
+    probed: &mut [Probed; ZONE_COUNT],
+    roles: &mut [Role; ZONE_COUNT],
+    epoch: u64,
+    limit: Duration,
+) -> [Option<Ready>; ZONE_COUNT] {
+    let mut logs = probed.each_mut().map(|probed| probed.log.take());
+    let mut pending_starts = Vec::new();
+    for location in locations {
+        let index = location.zone.get();
+        let log = logs[index].take();
+        if roles[index] == Role::Voter {
+            let Probed { found, lock, .. } = &probed[index];
+            pending_starts.push(async move { (index, make_ready(location, found, lock.clone(), log, epoch, limit).await) });
+        }
+    }
+    let mut ready = [const { None }; ZONE_COUNT];
+    for (index, made) in futures::future::join_all(pending_starts).await {
+        match made {
+            Ok(made) => ready[index] = Some(made),
+            Err(reason) => roles[index] = Role::Out(reason),
+        }
+    }
+    ready
 }
 
 /// Zones that an administrator has emptied for another history have a later incarnation than their own logs record.

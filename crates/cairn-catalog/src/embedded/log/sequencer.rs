@@ -332,7 +332,7 @@ impl<M: Machine> Sequencer<M> {
             return Linked::Behind;
         }
         let missing: Vec<Arc<Batch>> = self.recent.iter().filter(|batch| batch.position.index > last.index).cloned().collect();
-        let waiting_since = (!missing.is_empty()).then(Instant::now);
+        let waiting_since = if missing.is_empty() { None } else { Some(Instant::now()) };
         if !missing.is_empty() && worker.append(missing).is_err() {
             return Linked::Behind;
         }
@@ -456,8 +456,8 @@ impl<M: Machine> Sequencer<M> {
             release(Ok(()));
         }
         // Only the next batch records that this one is durable. If none follows, an empty batch does.
-        let empty = in_flight.writes.is_empty();
-        self.idle_mark_due = (!empty).then(|| Instant::now() + self.settings.idle_mark_after);
+        let is_empty = in_flight.writes.is_empty();
+        self.idle_mark_due = if is_empty { None } else { Some(Instant::now() + self.settings.idle_mark_after) };
     }
 
     fn choose_primary(&mut self) {

@@ -1,5 +1,6 @@
 //! Reads the logs of a zone whose identity file is missing or corrupt. They show whose zone it is, and how new (L15).
 
+use std::path::Path;
 use std::sync::atomic::AtomicU64;
 
 use cairn_disk::{OpenMode, zone_directory};
@@ -18,9 +19,7 @@ impl Location {
             let path = self.path.join(log);
             let names = disk.read_directory(&path).await.unwrap_or_default();
             for name in names.iter().filter(|name| generation_of(name).is_some()) {
-                let read =
-                    async { disk.open(&path.join(name), OpenMode::Read).await?.read_at(0, FILE_HEADER_LENGTH as usize).await };
-                if let Some(header) = read.await.ok().and_then(|bytes| FileHeader::decode(&bytes))
+                if let Some(header) = self.read_header(&path.join(name)).await
                     && header.store != store
                 {
                     return Some(header.store);
@@ -28,6 +27,13 @@ impl Location {
             }
         }
         None
+    }
+
+    /// The header of a log file. `None` if it cannot be read.
+    async fn read_header(&self, path: &Path) -> Option<FileHeader> {
+        let file = self.environment.disk.open(path, OpenMode::Read).await.ok()?;
+        let bytes = file.read_at(0, FILE_HEADER_LENGTH as usize).await.ok()?;
+        FileHeader::decode(&bytes)
     }
 
     /// The last batch and the outline of each log. `None` unless the zone has a log, and each is an intact one of this store.

@@ -73,16 +73,17 @@ impl<M: Machine> Work<M> {
         match self {
             Self::Evaluate(evaluate) => Done::Evaluated(evaluate.run()),
             Self::Apply { state, writes, applied } => Done::Applied(state.apply(&writes, applied)),
-            Self::Snapshot(states) => {
-                let fullest = states.into_iter().max_by_key(|state| state.applied().map(|applied| applied.index));
-                Done::Snapshot(fullest.and_then(|state| {
-                    let snapshot = state.snapshot();
-                    let applied = snapshot.applied()?;
-                    Some((View { state: Arc::downgrade(&state), snapshot }, applied))
-                }))
-            }
+            Self::Snapshot(states) => Done::Snapshot(most_advanced_snapshot(states)),
         }
     }
+}
+
+/// A snapshot of the store that has applied the most batches, and the last of those batches.
+fn most_advanced_snapshot(states: Vec<Arc<dyn KeyValue>>) -> Option<(View, Position)> {
+    let state = states.into_iter().max_by_key(|state| state.applied().map(|applied| applied.index))?;
+    let snapshot = state.snapshot();
+    let applied = snapshot.applied()?;
+    Some((View { state: Arc::downgrade(&state), snapshot }, applied))
 }
 
 impl<M: Machine> Evaluate<M> {

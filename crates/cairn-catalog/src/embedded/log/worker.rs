@@ -97,6 +97,15 @@ impl LogWorker {
     }
 }
 
+/// Adds the batches of the appends at the front of the queue. Returns the first other request, which must be handled next.
+fn take_queued_appends(requests: &mut mpsc::UnboundedReceiver<Request>, batches: &mut Vec<Arc<Batch>>) -> Option<Request> {
+    while let Ok(queued) = requests.try_recv() {
+        let Request::Append(more) = queued else { return Some(queued) };
+        batches.extend(more);
+    }
+    None
+}
+
 async fn run(
     mut log: ZoneLog,
     statistics: Arc<Statistics>,
@@ -110,13 +119,7 @@ async fn run(
         match request {
             Request::Append(mut batches) => {
                 // All queued appends share this sync. It does not wait for more.
-                while let Ok(queued) = requests.try_recv() {
-                    let Request::Append(more) = queued else {
-                        following = Some(queued);
-                        break;
-                    };
-                    batches.extend(more);
-                }
+                following = take_queued_appends(&mut requests, &mut batches);
                 let appended = log.append(&batches).await;
                 let before = Instant::now();
                 let synced = match appended {

@@ -380,15 +380,10 @@ fn read(response: &Value, prefix: &str) -> Result<LeaderState, LeaderLockError> 
     let entry = entry.ok_or_else(|| format!("{leader} holds the leader lock but is not a member"))?;
     let member = document(entry, "a member")?;
     let revision = text(lock, "/mod_revision")?.to_owned();
-    let mut votes = BTreeMap::new();
-    for vote in vote_rows {
-        let (key, against) = row(vote)?;
-        if against == revision {
-            votes.insert(key.strip_prefix(prefix).unwrap_or(&key).to_owned(), text(vote, "/mod_revision")?.to_owned());
-        }
-    }
+    let votes = votes_against(&revision, vote_rows, prefix)?;
     let sync = sync_rows.first().and_then(|sync| document(sync, "the synchronous state").ok()).unwrap_or_default();
     let history = history_rows.first().and_then(|history| document(history, "the history").ok()).unwrap_or_default();
+    // Each line of the history starts with the timeline that a promotion has ended.
     let parent = history.as_array().and_then(|lines| lines.last()?.get(0)?.as_i64());
     Ok(LeaderState {
         term: text(response, "/header/raft_term")?.to_owned(),
@@ -412,6 +407,19 @@ fn read(response: &Value, prefix: &str) -> Result<LeaderState, LeaderLockError> 
             lease: text(entry, "/lease").unwrap_or("0").to_owned(),
         },
     })
+}
+
+/// The keys of the votes against this revision of the leader key, each with its own revision.
+fn votes_against(revision: &str, vote_rows: &[Value], prefix: &str) -> Result<BTreeMap<String, String>, String> {
+    let mut votes = BTreeMap::new();
+    for vote in vote_rows {
+        let (key, against) = row(vote)?;
+        if against == revision {
+            let name = key.strip_prefix(prefix).unwrap_or(&key);
+            votes.insert(name.to_owned(), text(vote, "/mod_revision")?.to_owned());
+        }
+    }
+    Ok(votes)
 }
 
 /// The number of this leader's voting standbys, if a candidate must compare its position with all the others.

@@ -53,17 +53,22 @@ impl History {
     }
 }
 
+/// Whether the server with the missing changes now follows the primary, and has therefore lost them.
+fn is_void(hold: &Hold, others: &[History], listed: usize) -> bool {
+    // Only a server that follows the primary can show the hold. Its address may have changed when it was rebuilt.
+    let followers: Vec<&History> = others.iter().filter(|other| other.holds.contains(hold)).collect();
+    let do_all_follow = followers.len() >= listed.max(STANDBYS_MIN);
+    let does_holder_follow = followers.iter().any(|follower| follower.server == hold.server);
+    do_all_follow || does_holder_follow
+}
+
 /// The part of [`compare`](crate::postgres::decisions::compare) that finds the holds and the void holds.
 pub(in crate::postgres) fn find_holds(primary: &History, others: &[History], listed: usize, own: &[Receipt]) -> Comparison {
     let stored = others.iter().chain([primary]).flat_map(|server| &server.receipts);
     let lacking: Vec<&Receipt> = own.iter().chain(stored).filter(|receipt| primary.lacks(receipt)).collect();
     let mut comparison = Comparison::default();
     for hold in primary.holds.iter().filter(|hold| !hold.is_accepted) {
-        // Only a server that follows the primary can show the hold. Its address may have changed when it was rebuilt.
-        let followers: Vec<&History> = others.iter().filter(|other| other.holds.contains(hold)).collect();
-        let do_all_follow = followers.len() >= listed.max(STANDBYS_MIN);
-        let does_holder_follow = followers.iter().any(|follower| follower.server == hold.server);
-        if do_all_follow || does_holder_follow {
+        if is_void(hold, others, listed) {
             comparison.void_holds.push(hold.clone());
         } else {
             comparison.holds.push(hold.clone());

@@ -187,6 +187,7 @@ impl Patroni {
                 }
                 None => break,
                 Some(_) if Instant::now() >= deadline => {
+                    // Revoking the lease deletes the request. The next round shows whether the driver acted on it first.
                     self.etcd.post("/v3/lease/revoke", json!({ "ID": keys.0[REQUEST_KEY].lease })).await?;
                 }
                 Some(_) => sleep(POLL_INTERVAL).await,
