@@ -390,14 +390,19 @@ fn lock_error(refusal: LockRefusal) -> S3Error {
                 "Access Denied because object protected by object lock. The retain-until date has passed by the server's clock, \
                  but the store was stopped or its clock was changed, and that time does not count towards the retention \
                  period. The lock ends in about {}.",
-                match remaining.as_secs() + 1 {
-                    seconds @ ..120 => format!("{seconds} s"),
-                    seconds @ ..7200 => format!("{} minutes", seconds.div_ceil(60)),
-                    seconds @ ..172_800 => format!("{} hours", seconds.div_ceil(3600)),
-                    seconds => format!("{} days", seconds.div_ceil(86_400)),
-                }
+                in_rough_units(remaining.as_secs() + 1)
             ),
         ),
+    }
+}
+
+/// Formats a period in the largest unit of which it has at least two, rounded up.
+fn in_rough_units(seconds: u64) -> String {
+    match seconds {
+        ..120 => format!("{seconds} s"),
+        120..7200 => format!("{} minutes", seconds.div_ceil(60)),
+        7200..172_800 => format!("{} hours", seconds.div_ceil(3600)),
+        _ => format!("{} days", seconds.div_ceil(86_400)),
     }
 }
 

@@ -16,11 +16,12 @@ pub(super) const CLOUDFRONT_ID: &str = "x-amz-cf-id";
 pub fn require_signed(headers: &HeaderMap, signed_headers: &str) -> S3Result<()> {
     let names = sorted_names(headers, signed_headers)?;
     let is_signed = |name: &str| names.binary_search(&name).is_ok();
-    // The payload hash is always signed, even if its header is not listed.
     let must_be_signed = |name: &HeaderName| {
-        (name.as_str().starts_with("x-amz-") && name != "x-amz-content-sha256" && name != CLOUDFRONT_ID)
-            || name == HOST
-            || OVERRIDES.iter().any(|(own, other)| name == own && is_signed(other))
+        // The payload hash is always signed, even if its header is not listed.
+        let is_exempt = name == "x-amz-content-sha256" || name == CLOUDFRONT_ID;
+        let is_amazon_header = name.as_str().starts_with("x-amz-") && !is_exempt;
+        let overrides_signed = || OVERRIDES.iter().any(|(overriding, overridden)| name == overriding && is_signed(overridden));
+        is_amazon_header || name == HOST || overrides_signed()
     };
     let mut missing: Vec<&str> =
         headers.keys().filter(|name| must_be_signed(name) && !is_signed(name.as_str())).map(HeaderName::as_str).collect();
@@ -46,8 +47,13 @@ fn sorted_names<'a>(headers: &HeaderMap, signed_headers: &'a str) -> S3Result<Ve
     let mut names: Vec<&str> = signed_headers.split(';').take(names_max + 1).collect();
     // Count the separator, so that empty values count too.
     let bytes = |value: &HeaderValue| value.len() + 1;
-    let named_bytes = names.iter().flat_map(|name| headers.get_all(*name)).map(bytes);
-    if names.len() > names_max || named_bytes.sum::<usize>() > 2 * headers.values().map(bytes).sum::<usize>() {
+    let repeats_too_much = || {
+        let named_bytes: usize = names.iter().flat_map(|name| headers.get_all(*name)).map(bytes).sum();
+        let sent_bytes: usize = headers.values().map(bytes).sum();
+        // A client may list each header twice.
+        named_bytes > 2 * sent_bytes
+    };
+    if names.len() > names_max || repeats_too_much() {
         return Err(S3Error::invalid_request(
             "SignedHeaders must list only headers that the request contains, each at most once.",
         ));

@@ -65,23 +65,26 @@ pub fn parse_presigned_query<'a>(query: &'a Query<'_>) -> S3Result<PresignedQuer
             timestamp.get(..8).unwrap_or_default()
         )));
     }
-    let expires_seconds = match expires.parse::<i128>() {
-        Err(_) => return Err(malformed("X-Amz-Expires should be a number")),
-        Ok(value) if value < 0 => return Err(malformed("X-Amz-Expires must be non-negative")),
-        Ok(value) => match u64::try_from(value) {
-            Ok(value) if value <= EXPIRES_SECONDS_MAX => value,
-            _ => {
-                return Err(malformed(
-                    "X-Amz-Expires must be less than a week (in seconds); that is, the given X-Amz-Expires must be less than 604800 seconds",
-                ));
-            }
-        },
-    };
+    let expires_seconds = parse_expires(expires)?;
     Ok(PresignedQuery {
         authorization: AuthorizationHeader { scope, signed_headers, signature: parse_signature(signature)? },
         timestamp: timestamp_seconds,
         expires_seconds,
     })
+}
+
+/// Parses `X-Amz-Expires`, the lifetime of a URL in seconds.
+fn parse_expires(text: &str) -> S3Result<u64> {
+    let seconds: i128 = text.parse().map_err(|_| malformed("X-Amz-Expires should be a number"))?;
+    if seconds < 0 {
+        return Err(malformed("X-Amz-Expires must be non-negative"));
+    }
+    match u64::try_from(seconds) {
+        Ok(seconds) if seconds <= EXPIRES_SECONDS_MAX => Ok(seconds),
+        _ => Err(malformed(
+            "X-Amz-Expires must be less than a week (in seconds); that is, the given X-Amz-Expires must be less than 604800 seconds",
+        )),
+    }
 }
 
 impl PresignedQuery<'_> {

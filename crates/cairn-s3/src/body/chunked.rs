@@ -203,9 +203,10 @@ impl ChunkedDecoder {
 
     /// Returns the next line without its CRLF, or `None` if it is incomplete.
     fn take_line(&mut self, input: &mut Bytes, length_max: usize, error: ChunkedError) -> Result<Option<Bytes>, ChunkedError> {
-        let end = input.iter().take((length_max + 2).saturating_sub(self.line.len())).position(|byte| *byte == b'\n');
-        let Some(end) = end else {
-            if self.line.len() + input.len() >= length_max + 2 {
+        let bytes_max = length_max + "\r\n".len();
+        let unbuffered_max = bytes_max.saturating_sub(self.line.len());
+        let Some(end) = input.iter().take(unbuffered_max).position(|byte| *byte == b'\n') else {
+            if self.line.len() + input.len() >= bytes_max {
                 return Err(error);
             }
             self.line.extend_from_slice(input);

@@ -230,8 +230,8 @@ impl AdmissionState {
 
     /// Evicts the newest waiter of the longest queue. In a tie, `last` loses.
     fn evict_one(&mut self, last: Requester) {
-        let of = |requester: &Requester, queue: &VecDeque<Waiter>| (queue.len(), *requester == last);
-        let Some((longest, queue)) = self.queues.iter().max_by_key(|(requester, queue)| of(requester, queue)) else { return };
+        let by_length = self.queues.iter().max_by_key(|(requester, queue)| (queue.len(), **requester == last));
+        let Some((longest, queue)) = by_length else { return };
         let longest = *longest;
         let number = queue.back().map_or(0, |waiter| waiter.number);
         if let Some(waiter) = self.remove(longest, number) {
@@ -241,6 +241,7 @@ impl AdmissionState {
 
     /// Admits queued requests round-robin while there is capacity.
     fn admit_waiters(&mut self, limits: &AdmissionLimits) {
+        // Set once a request earlier in the round waits for memory.
         let mut is_memory_awaited = false;
         let mut index = 0;
         while self.running < limits.running_max {

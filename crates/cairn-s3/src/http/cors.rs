@@ -49,20 +49,7 @@ impl<'a> Preflight<'a> {
                 Some(std::str::from_utf8(text).ok().and_then(CorsMethod::parse).ok_or_else(|| invalid_method(requested))?)
             }
         };
-        let mut names = Vec::new();
-        for value in headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
-            for name in value.as_bytes().split(|byte| *byte == b',').filter(|name| !name.trim_ascii().is_empty()) {
-                let known = HeaderName::from_bytes(name.trim_ascii()).map_err(|_| {
-                    let shown = String::from_utf8_lossy(name);
-                    bad(format!("Access-Control-Request-Headers \"{shown}\" contains invalid character."))
-                })?;
-                names.push(known.as_str().to_owned());
-            }
-        }
-        if names.len() > REQUESTED_HEADERS_MAX {
-            return Err(bad("Invalid Access-Control-Request-Headers".to_owned()));
-        }
-        Ok(Self { origin, method, headers: names })
+        Ok(Self { origin, method, headers: requested_headers(headers)? })
     }
 
     /// Evaluates the bucket's rules and builds the response. `is_object` selects the resource type that errors report.
@@ -93,6 +80,25 @@ impl<'a> Preflight<'a> {
         set_vary(headers);
         Ok(response)
     }
+}
+
+/// Parses `Access-Control-Request-Headers` into lower-case names.
+fn requested_headers(headers: &HeaderMap) -> S3Result<Vec<String>> {
+    let mut names = Vec::new();
+    for value in headers.get_all(ACCESS_CONTROL_REQUEST_HEADERS) {
+        for name in value.as_bytes().split(|byte| *byte == b',').filter(|name| !name.trim_ascii().is_empty()) {
+            let Ok(parsed) = HeaderName::from_bytes(name.trim_ascii()) else {
+                let shown = String::from_utf8_lossy(name);
+                let message = format!("Access-Control-Request-Headers \"{shown}\" contains invalid character.");
+                return Err(S3Error::with_message(&code::BAD_REQUEST, message));
+            };
+            names.push(parsed.as_str().to_owned());
+        }
+    }
+    if names.len() > REQUESTED_HEADERS_MAX {
+        return Err(S3Error::with_message(&code::BAD_REQUEST, "Invalid Access-Control-Request-Headers"));
+    }
+    Ok(names)
 }
 
 /// Returns the error for a missing or unknown `Access-Control-Request-Method`.

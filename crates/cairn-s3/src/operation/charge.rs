@@ -50,7 +50,7 @@ impl S3Call<'_> {
         }
     }
 
-    /// Whether the request is allowed, whatever its handler finds.
+    /// Whether authorization is complete: the request is allowed, whatever its handler finds.
     fn is_decided(&self) -> bool {
         !(self.authorization.is_pending() || self.is_batch())
     }

@@ -130,12 +130,7 @@ pub fn parse_part_list(document: &[u8]) -> S3Result<Vec<ListedPart>> {
     let mut parts: Vec<ListedPart> = Vec::new();
     for part in root.children_named("Part") {
         let number = part.child_text("PartNumber").ok_or_else(reader::malformed)?;
-        let part_number = match number.trim().parse::<i64>() {
-            Ok(number) => u32::try_from(number).ok().filter(|number| (1..=10_000).contains(number)).ok_or_else(|| {
-                S3Error::invalid_argument("PartNumber", number.to_string(), "PartNumber must be between 1 and 10000")
-            })?,
-            Err(_) => return Err(reader::malformed()),
-        };
+        let part_number = parse_part_number(number)?;
         let etag = part.child_text("ETag").ok_or_else(reader::malformed)?.to_owned();
         let mut checksums = Vec::new();
         for algorithm in ChecksumAlgorithm::ALL {
@@ -158,6 +153,14 @@ pub fn parse_part_list(document: &[u8]) -> S3Result<Vec<ListedPart>> {
         return Err(reader::malformed());
     }
     Ok(parts)
+}
+
+fn parse_part_number(text: &str) -> S3Result<u32> {
+    let number: i64 = text.trim().parse().map_err(|_| reader::malformed())?;
+    match u32::try_from(number) {
+        Ok(part_number @ 1..=10_000) => Ok(part_number),
+        _ => Err(S3Error::invalid_argument("PartNumber", number.to_string(), "PartNumber must be between 1 and 10000")),
+    }
 }
 
 fn invalid_checksum(part_number: u32) -> S3Error {
@@ -219,9 +222,10 @@ fn select<'p>(call: &S3Call<'_>, listed: &[ListedPart], stored: &'p [FoundUpload
         }
         // An upload without an algorithm stores only the default checksum, but SDKs list the checksum that they sent with the
         // part. That one was verified on upload, and the ETag proves that the part is unchanged. AWS rejects such a list.
-        let is_own =
-            |claimed: &Checksum| part.checksum.is_none_or(|own| claimed.algorithm() != own.algorithm() || *claimed == own);
-        if !name.checksums.iter().all(is_own) {
+        let contradicts_stored = |claimed: &Checksum| {
+            part.checksum.is_some_and(|stored| claimed.algorithm() == stored.algorithm() && *claimed != stored)
+        };
+        if name.checksums.iter().any(contradicts_stored) {
             return Err(invalid());
         }
         parts.push(part);

@@ -63,7 +63,7 @@ impl ConfigDocument {
     }
 }
 
-/// They compare every rule with every other, so they stay with the cached record, unless they would inflate it.
+/// Computing these warnings compares every rule with every other, so they are cached with the record, unless they are too large.
 fn lifecycle_warnings(config: &cairn_store::api::BucketConfig) -> Option<Vec<String>> {
     const KEPT_BYTES_MAX: usize = 16 << 10;
     let mut just_computed = None;

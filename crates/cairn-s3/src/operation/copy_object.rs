@@ -40,11 +40,8 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, recorded: &mut Optio
     let encryption = Encryption::of_write(call, bucket).await?;
     let key = call.key()?;
     let is_same = source.bucket.id == bucket.id && source.name.key == *key && source.version_id.is_none();
-    // On AWS, naming a storage class counts as a change even if the object already has it.
-    let names_class = call.headers.contains_key("x-amz-storage-class");
-    let changes_something =
-        || replaces || names_class || encryption::is_named(call, bucket) || new_metadata.website_redirect_location.is_some();
-    if is_same && !changes_something() {
+    let changes_metadata = replaces || new_metadata.website_redirect_location.is_some();
+    if is_same && !changes_metadata && !names_class_or_encryption(call, bucket) {
         return Err(S3Error::invalid_request(
             "This copy request is illegal because it is trying to copy an object to itself without changing the object's metadata, storage \
              class, website redirect location or encryption attributes.",
@@ -100,6 +97,11 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, recorded: &mut Optio
             Err(error) => return Err(error.into()),
         }
     }
+}
+
+/// Either counts as a change, even if the object already has it. AWS treats a named storage class alike.
+fn names_class_or_encryption(call: &S3Call<'_>, bucket: &Bucket) -> bool {
+    call.headers.contains_key("x-amz-storage-class") || encryption::is_named(call, bucket)
 }
 
 /// Parses `x-amz-metadata-directive`.

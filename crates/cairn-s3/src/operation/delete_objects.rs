@@ -70,8 +70,11 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket, deletions: &mut 
             Err(error) => Err(error),
         };
         names.push(CheckedEntry { key: entry.key, version_id: entry.version_id, refused: outcome.as_ref().err().cloned() });
-        allowed.extend(outcome.ok());
+        if let Ok(target) = outcome {
+            allowed.push(target);
+        }
     }
+    // The request's record lists the entries before the store is called, so it has them even if that call fails.
     deletions.extend(names.iter().map(|CheckedEntry { key, version_id, refused }| Deletion {
         key: key.chars().take(ObjectKey::LENGTH_MAX).collect(),
         version_id: version_id.as_deref().and_then(VersionId::parse_any),
@@ -157,7 +160,8 @@ pub fn parse_delete(document: &[u8]) -> S3Result<DeleteRequest> {
     };
     // A literal control character is not valid XML. botocore sends one, but cannot parse a response that repeats its key. It
     // would report a failure for objects that were deleted. A quiet response repeats no deleted key.
-    if !is_quiet && document.iter().any(|byte| *byte < b' ' && !b"\t\n\r".contains(byte)) {
+    let is_invalid_in_xml = |byte: &u8| *byte < b' ' && !b"\t\n\r".contains(byte);
+    if !is_quiet && document.iter().any(is_invalid_in_xml) {
         return Err(reader::malformed());
     }
     let targets: Vec<_> = root.children_named("Object").take(OBJECTS_MAX + 1).map(parse_object).collect::<Result<_, _>>()?;

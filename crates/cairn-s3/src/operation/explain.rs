@@ -49,7 +49,7 @@ pub struct Question<'a> {
     pub action: Action,
     /// The tenant in which to find the bucket. A real client would use the bucket's alias to leave its own tenant.
     pub tenant: TenantId,
-    /// Whether the buckets of other tenants count as missing, because the one who asks may not learn of them.
+    /// Whether the buckets of other tenants count as missing, because the caller may not learn of them.
     pub is_confined: bool,
     /// The bucket's name or alias. It is empty for `ListBuckets`.
     pub bucket: &'a str,

@@ -130,7 +130,7 @@ fn set_overrides(call: &S3Call<'_>, headers: &mut HeaderMap) -> S3Result<()> {
     Ok(())
 }
 
-/// The range that the store may read before it has found the version, if that has this length.
+/// The range that the store may prefetch while it looks up the version, assuming that the version has `length` bytes.
 fn expected_range(call: &S3Call<'_>, length: u64) -> Option<Range<u64>> {
     // A cache that revalidates its copy usually gets no data.
     let revalidates = call.headers.contains_key(IF_NONE_MATCH) || call.headers.contains_key(IF_MODIFIED_SINCE);

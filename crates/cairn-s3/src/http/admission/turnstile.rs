@@ -39,7 +39,8 @@ impl Turnstiles {
     /// Records a request of `party`. Returns its turnstile if other parties are active.
     pub fn of(&self, party: Party) -> Option<Turnstile> {
         let mut state = self.0.lock();
-        if state.last.replace(party).is_some_and(|last| last != party) {
+        let previous = state.last.replace(party);
+        if previous.is_some_and(|previous| previous != party) {
             state.contended_until = Some(Instant::now() + CONTENTION);
         }
         if state.contended_until.is_none_or(|until| until <= Instant::now()) {
@@ -48,6 +49,7 @@ impl Turnstiles {
         }
         if state.each.len() >= state.each_max {
             state.each.retain(|_, turnstile| Arc::strong_count(turnstile) > 1);
+            // Doubling the threshold keeps the average cost of this cleanup constant.
             state.each_max = 2 * state.each.len() + 16;
         }
         let new = || Arc::new(Semaphore::new(tokio::runtime::Handle::current().metrics().num_workers()));

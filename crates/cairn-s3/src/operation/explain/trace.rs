@@ -17,7 +17,7 @@ use crate::auth::authorizer::{AccessRequest, Action};
 pub struct Cause {
     /// A stable identifier.
     pub code: &'static str,
-    /// The same for people.
+    /// The cause as a sentence for the caller.
     pub reason: String,
     /// The position of the deciding statement in its policy, counted from 1.
     pub statement: Option<u64>,
@@ -59,7 +59,7 @@ struct Records {
     is_suspended: bool,
 }
 
-/// What was asked, and what has been decided.
+/// The request to explain, and the access decisions that it has caused so far.
 pub(in crate::operation) struct Trace {
     pub action: Action,
     /// The tenant in which bucket names are resolved.
@@ -75,7 +75,7 @@ impl Trace {
         Self { action, tenant, is_confined, headers: headers.clone(), has_tags, records: Mutex::default() }
     }
 
-    /// Whether the one who asks may learn of this bucket.
+    /// Whether the caller may learn of this bucket.
     pub fn may_reveal(&self, bucket: &Bucket) -> bool {
         !self.is_confined || bucket.tenant == self.tenant
     }

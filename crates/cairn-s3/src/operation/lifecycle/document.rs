@@ -73,18 +73,25 @@ pub fn parse_lifecycle(document: &[u8]) -> S3Result<LifecycleRecord> {
     for (position, element) in (1..).zip(&root.children) {
         rules.push(parse_rule(element).map_err(|error| with_position(error, position))?);
     }
+    assign_ids(&mut rules)?;
+    Ok(LifecycleRecord { rules, minimum_size_varies: false })
+}
+
+/// Checks that the rules' IDs differ, and gives each rule without an ID the first free one of the form `rule-N`.
+fn assign_ids(rules: &mut [LifecycleRule]) -> S3Result<()> {
     let mut ids = BTreeSet::new();
-    for rule in &rules {
-        if !rule.id.is_empty() && !ids.insert(rule.id.clone()) {
+    for rule in rules.iter().filter(|rule| !rule.id.is_empty()) {
+        if !ids.insert(rule.id.clone()) {
             let message = "Rule ID must be unique. Found same ID for more than one rule";
             return Err(S3Error::invalid_argument("ID", &rule.id, message));
         }
     }
+    // Each rule has taken at most one of these IDs, so enough of them are free.
     let free = (1..=2 * RULES_MAX).map(|number| format!("rule-{number}")).filter(|id| !ids.contains(id));
     for (rule, id) in rules.iter_mut().filter(|rule| rule.id.is_empty()).zip(free) {
         rule.id = id;
     }
-    Ok(LifecycleRecord { rules, minimum_size_varies: false })
+    Ok(())
 }
 
 /// Adds the rule's position to a `MalformedXML` error. Other errors keep AWS's wording.
@@ -151,6 +158,18 @@ pub(in crate::operation) fn parse_filter(rule: &Element) -> S3Result<LifecycleFi
     if prefix.as_ref().is_some_and(|prefix| prefix.len() > PREFIX_BYTES_MAX) {
         return Err(S3Error::invalid_request("The maximum size of a prefix is 1024"));
     }
+    let tags = parse_filter_tags(conditions)?;
+    let larger_than = integer::<u64>(conditions, LARGER, 0)?;
+    let smaller_than = integer::<u64>(conditions, SMALLER, 1)?;
+    if let (Some(lower), Some(upper)) = (larger_than, smaller_than)
+        && lower >= upper
+    {
+        return Err(S3Error::invalid_request(format!("'{SMALLER}' has to be a value greater than '{LARGER}'.")));
+    }
+    Ok(LifecycleFilter { form, prefix, tags, larger_than, smaller_than })
+}
+
+fn parse_filter_tags(conditions: &Element) -> S3Result<Vec<(String, String)>> {
     let mut tags: Vec<(String, String)> = Vec::new();
     for tag in conditions.children_named("Tag") {
         let key = required(text(tag, "Key"), tag, "Key")?;
@@ -166,12 +185,7 @@ pub(in crate::operation) fn parse_filter(rule: &Element) -> S3Result<LifecycleFi
         }
         tags.push((key.to_owned(), value.to_owned()));
     }
-    let larger_than = integer::<u64>(conditions, LARGER, 0)?;
-    let smaller_than = integer::<u64>(conditions, SMALLER, 1)?;
-    if larger_than.zip(smaller_than).is_some_and(|(lower, upper)| lower >= upper) {
-        return Err(S3Error::invalid_request(format!("'{SMALLER}' has to be a value greater than '{LARGER}'.")));
-    }
-    Ok(LifecycleFilter { form, prefix, tags, larger_than, smaller_than })
+    Ok(tags)
 }
 
 fn parse_schedule(action: &Element, days_min: i64) -> S3Result<Option<Schedule>> {
