@@ -52,6 +52,7 @@ impl Variant {
 
     fn alternatives(request: Signable<'_>, signed_headers: &str) -> Vec<Self> {
         let any_value = |test: fn(&[u8]) -> bool| request.headers.values().any(|value| test(value.as_bytes()));
+        // Each detail that can matter to this request is combined with all variants so far.
         let mut all = vec![Self::default()];
         if request.raw_path.as_bytes().windows(3).any(|window| window.eq_ignore_ascii_case(b"%2f")) {
             all.extend(all.clone().into_iter().map(|base| Self { keeps_slashes: true, ..base }));
@@ -76,6 +77,7 @@ impl Variant {
         for base in all.clone() {
             all.extend(ports.iter().map(|port| Self { default_port: Some(port), ..base }));
         }
+        // The caller has already tried the first, which is the standard variant.
         all.split_off(1)
     }
 }
@@ -150,7 +152,7 @@ fn write_header_values(out: &mut Vec<u8>, headers: &HeaderMap, name: &str, varia
         if index > 0 {
             out.push(b',');
         }
-        let mut value = value.as_bytes().trim_ascii();
+        let value = value.as_bytes().trim_ascii();
         if let Some(port) = variant.default_port
             && name == HOST
         {
@@ -158,21 +160,25 @@ fn write_header_values(out: &mut Vec<u8>, headers: &HeaderMap, name: &str, varia
             out.extend_from_slice(port.as_bytes());
             continue;
         }
-        let utf8 = variant.signs_utf8.then(|| latin1::decode_unless_utf8(value));
-        if let Some(text) = &utf8 {
-            value = text.as_bytes();
+        if variant.signs_utf8 {
+            write_collapsed(out, latin1::decode_unless_utf8(value).as_bytes(), variant);
+        } else {
+            write_collapsed(out, value, variant);
         }
-        // Collapse each run of spaces into one.
-        let mut pending_space = false;
-        for byte in value {
-            if *byte == b' ' || *byte == b'\t' && !variant.keeps_tabs {
-                pending_space = true;
-                continue;
-            }
-            if std::mem::take(&mut pending_space) {
+    }
+}
+
+/// Writes a header's value with each run of spaces collapsed into one. A tab counts as a space, unless the variant keeps tabs.
+fn write_collapsed(out: &mut Vec<u8>, value: &[u8], variant: Variant) {
+    let mut follows_space = false;
+    for &byte in value {
+        let is_space = byte == b' ' || (byte == b'\t' && !variant.keeps_tabs);
+        if !is_space {
+            if follows_space {
                 out.push(b' ');
             }
-            out.push(*byte);
+            out.push(byte);
         }
+        follows_space = is_space;
     }
 }

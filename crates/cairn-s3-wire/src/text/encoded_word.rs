@@ -9,13 +9,13 @@ use super::{base64, hexadecimal, latin1};
 /// encoded word. A value that was uploaded as an encoded word is decoded first.
 #[must_use]
 pub fn show(value: &Bytes) -> Bytes {
-    let decoded = decode(value);
-    let text = decoded.as_deref().unwrap_or(value);
-    if is_printable(text) {
-        return if decoded.is_some() { Bytes::copy_from_slice(text) } else { value.clone() };
+    match decode(value) {
+        Some(decoded) if is_printable(&decoded) => Bytes::copy_from_slice(&decoded),
+        // An encoded word declares UTF-8, so only a raw value can be ISO 8859-1.
+        Some(decoded) => encode(&String::from_utf8_lossy(&decoded)).into(),
+        None if is_printable(value) => value.clone(),
+        None => encode(&latin1::decode_unless_utf8(value)).into(),
     }
-    // An encoded word declares UTF-8, so only a raw value can be ISO 8859-1.
-    encode(&if decoded.is_some() { String::from_utf8_lossy(text) } else { latin1::decode_unless_utf8(text) }).into()
 }
 
 fn is_printable(text: &[u8]) -> bool {

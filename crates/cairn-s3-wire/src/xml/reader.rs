@@ -49,7 +49,9 @@ impl Element {
     #[must_use]
     pub fn word(&self) -> &str {
         let trimmed = self.text.trim_matches(|character| matches!(character, '\n' | '\r' | '\t'));
-        if trimmed.trim().is_empty() && trimmed.len() != self.text.len() { "" } else { trimmed }
+        let was_trimmed = trimmed.len() != self.text.len();
+        let is_only_indentation = was_trimmed && trimmed.trim().is_empty();
+        if is_only_indentation { "" } else { trimmed }
     }
 
     /// Returns the [`Element::word`] of the first child with this name.
