@@ -47,6 +47,33 @@ struct OfAction {
     denied: BTreeSet<Extent>,
 }
 
+impl OfAction {
+    fn is_unlimited(&self) -> bool {
+        self.allowed.iter().any(Extent::is_everything)
+    }
+
+    /// Keeps the `Allow` of one side, and applies the other side as a limit. Returns `None` if nothing can stay allowed.
+    fn intersect(self, other: Self, name: &str, notes: &mut Notes) -> Option<Self> {
+        // The limit should be the side that needs no `Deny`, or else the one whose paths alone can express it.
+        let is_other_plain = other.allowed.iter().all(Extent::is_plain);
+        let other_is_limit = other.is_unlimited() || (!self.is_unlimited() && is_other_plain);
+        let (mut kept, limit) = if other_is_limit { (self, other) } else { (other, self) };
+        if !limit.is_unlimited() && kept.allowed != limit.allowed {
+            let (plain, complex): (Vec<_>, Vec<_>) = limit.allowed.into_iter().partition(Extent::is_plain);
+            if !complex.is_empty() {
+                notes.insert(format!("{name} is narrowed: the user and the service account both have conditions for it."));
+            }
+            let outside = Extent { is_negated: true, ..Extent::of(plain.into_iter().flat_map(|extent| extent.paths)) };
+            if outside.paths.is_empty() {
+                return None;
+            }
+            kept.denied.insert(outside);
+        }
+        kept.denied.extend(limit.denied);
+        Some(kept)
+    }
+}
+
 /// The rules of each action, by its IAM name.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rules(BTreeMap<&'static str, OfAction>);
@@ -104,26 +131,11 @@ impl Rules {
     /// Allows only what both allow. A key has one policy, so one side's `Allow` becomes a `Deny` of all other resources.
     pub fn intersect(self, mut other: Self, notes: &mut Notes) -> Self {
         let mut both = Self::default();
-        for (name, mut kept) in self.0 {
-            let Some(mut limit) = other.0.remove(name) else { continue };
-            let is_unlimited = |rules: &OfAction| rules.allowed.iter().any(Extent::is_everything);
-            // The limit should be the side that needs no `Deny`, or else the one whose paths alone can express it.
-            if !is_unlimited(&limit) && (is_unlimited(&kept) || !limit.allowed.iter().all(Extent::is_plain)) {
-                std::mem::swap(&mut kept, &mut limit);
+        for (name, own) in self.0 {
+            let Some(of_other) = other.0.remove(name) else { continue };
+            if let Some(rules) = own.intersect(of_other, name, notes) {
+                both.0.insert(name, rules);
             }
-            if !is_unlimited(&limit) && kept.allowed != limit.allowed {
-                let (plain, complex): (Vec<_>, Vec<_>) = limit.allowed.into_iter().partition(Extent::is_plain);
-                if !complex.is_empty() {
-                    notes.insert(format!("{name} is narrowed: the user and the service account both have conditions for it."));
-                }
-                let outside = Extent { is_negated: true, ..Extent::of(plain.into_iter().flat_map(|extent| extent.paths)) };
-                if outside.paths.is_empty() {
-                    continue;
-                }
-                kept.denied.insert(outside);
-            }
-            kept.denied.extend(limit.denied);
-            both.0.insert(name, kept);
         }
         both
     }

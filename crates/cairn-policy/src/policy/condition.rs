@@ -110,12 +110,7 @@ pub(super) fn parse_all(json: &Json, patterns: &mut PatternParser) -> Result<Vec
     let Json::Object(operators) = json else { return Err("Condition must be an object whose keys are operators".into()) };
     let mut conditions = Vec::new();
     for (full_name, keys) in operators {
-        let (qualifier, name) = match full_name.split_once(':') {
-            Some(("ForAllValues", name)) => (Some(Qualifier::ForAllValues), name),
-            Some(("ForAnyValue", name)) => (Some(Qualifier::ForAnyValue), name),
-            Some((other, _)) => return Err(unknown("set qualifier", other, ["ForAllValues", "ForAnyValue"].into_iter())),
-            None => (None, full_name.as_str()),
-        };
+        let (qualifier, name) = split_qualifier(full_name)?;
         let (name, if_exists) = name.strip_suffix("IfExists").map_or((name, false), |name| (name, true));
         let Some(&(_, operator, is_negated)) = OPERATORS.iter().find(|(known, ..)| *known == name) else {
             return Err(unknown("condition operator", name, OPERATORS.iter().map(|(known, ..)| *known)));
@@ -137,6 +132,16 @@ pub(super) fn parse_all(json: &Json, patterns: &mut PatternParser) -> Result<Vec
         }
     }
     Ok(conditions)
+}
+
+/// Splits a name such as `ForAnyValue:StringLike` into its set qualifier and the rest.
+fn split_qualifier(full_name: &str) -> Result<(Option<Qualifier>, &str), String> {
+    match full_name.split_once(':') {
+        Some(("ForAllValues", name)) => Ok((Some(Qualifier::ForAllValues), name)),
+        Some(("ForAnyValue", name)) => Ok((Some(Qualifier::ForAnyValue), name)),
+        Some((other, _)) => Err(unknown("set qualifier", other, ["ForAllValues", "ForAnyValue"].into_iter())),
+        None => Ok((None, full_name)),
+    }
 }
 
 fn parse_test(operator: Operator, key: &Key, values: &Json, patterns: &mut PatternParser) -> Result<Test, String> {
@@ -199,7 +204,8 @@ fn parse_boolean(text: &str) -> Option<bool> {
 
 fn parse_network(text: &str) -> Option<IpNet> {
     let network: IpNet = text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from))?;
-    // Clients' addresses are compared in their canonical form, so an IPv4-mapped range would never match.
+    // Clients' addresses are compared in their canonical form, so an IPv4-mapped range would never match. The IPv4 address
+    // follows a prefix of 96 bits.
     match (network, network.addr().to_canonical()) {
         (IpNet::V6(_), address @ IpAddr::V4(_)) if network.prefix_len() >= 96 => {
             IpNet::new(address, network.prefix_len() - 96).ok()
@@ -330,6 +336,7 @@ impl Condition {
             return Audience::Public;
         }
         let is_fixed = |pattern: &Pattern| pattern.literal().is_some_and(|text| !text.eq_ignore_ascii_case("anonymous"));
+        // As on AWS, a range broader than /8 or, for IPv6, /32 is public. The private IPv6 range is a /7.
         let is_narrow = |network: &IpNet| match network {
             IpNet::V4(network) => network.prefix_len() >= 8,
             IpNet::V6(network) => network.prefix_len() >= if network.addr().is_unique_local() { 7 } else { 32 },

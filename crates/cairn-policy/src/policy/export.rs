@@ -21,8 +21,11 @@ pub fn exported_policy(text: &str) -> Cow<'_, str> {
     let Ok(export) = parse_json(text.trim_start_matches('\u{feff}')) else { return text.into() };
     // A statement beside the policy must not be dropped, and one of two policies must not be chosen.
     let has_statement = export.as_object().is_some_and(|members| members.keys().any(|key| key.eq_ignore_ascii_case("Statement")));
-    match POINTERS.iter().filter_map(|path| export.pointer(path)).collect::<Vec<_>>().as_slice() {
-        _ if has_statement => text.into(),
+    if has_statement {
+        return text.into();
+    }
+    let policies: Vec<&Value> = POINTERS.iter().filter_map(|path| export.pointer(path)).collect();
+    match policies.as_slice() {
         [Value::String(policy)] => policy.clone().into(),
         [policy @ Value::Object(_)] => policy.to_string().into(),
         _ => text.into(),

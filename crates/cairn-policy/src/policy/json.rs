@@ -99,6 +99,7 @@ pub(super) fn line_of(text: &str, statement: usize, problem: &str) -> Option<usi
     let starts = statement_starts(text);
     let start = *starts.get(statement)?;
     let end = starts.get(statement + 1).copied().unwrap_or(text.len());
+    // Every second piece of the message is between quotation marks.
     let mut quoted = problem.split('"').skip(1).step_by(2);
     let offset = quoted.find_map(|quoted| text[start..end].find(&format!("\"{quoted}\""))).unwrap_or(0);
     Some(text[..start + offset].matches('\n').count() + 1)
