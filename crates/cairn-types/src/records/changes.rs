@@ -62,7 +62,10 @@ impl Event {
     pub fn selected_by(name: &str) -> u32 {
         let Some(name) = name.strip_prefix("s3:") else { return 0 };
         let group = name.strip_suffix('*').filter(|group| group.ends_with(':'));
-        let is_selected = |event: &&Self| group.map_or(event.name() == name, |group| event.name().starts_with(group));
+        let is_selected = |event: &&Self| match group {
+            Some(group) => event.name().starts_with(group),
+            None => event.name() == name,
+        };
         Self::ALL.iter().filter(is_selected).fold(0, |set, event| set | event.bit())
     }
 

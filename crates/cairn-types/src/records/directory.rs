@@ -354,9 +354,11 @@ impl Record for BucketRecord {
         let versioning = Field::read(from)?;
         let (lock, quota, trashed) = match format {
             1 => {
-                let lock: Option<Option<(RetentionMode, u32)>> = Field::read(from)?;
-                let default = |(mode, days)| DefaultRetention { mode, period: RetentionPeriod::Days(days) };
-                (lock.map(|days| LockConfiguration { default_retention: days.map(default) }), Quota::default(), None)
+                // The outer option says whether Object Lock is enabled. The inner one holds the default retention in days.
+                let stored: Option<Option<(RetentionMode, u32)>> = Field::read(from)?;
+                let in_days = |(mode, days)| DefaultRetention { mode, period: RetentionPeriod::Days(days) };
+                let lock = stored.map(|retention| LockConfiguration { default_retention: retention.map(in_days) });
+                (lock, Quota::default(), None)
             }
             2 => (Field::read(from)?, Field::read(from)?, Field::read(from)?),
             other => return Err(Problem::Format(other)),
