@@ -363,29 +363,9 @@ impl Importer {
         Ok(())
     }
 
-    /// Merges a page of the source's listing with the key records, and imports the keys that differ.
+    /// Imports the keys of the pass's next page that differ from the source.
     async fn page(&self, import: &Arc<Import>, pass: &mut ImportPass) -> RemoteResult<()> {
-        let after = pass.position.clone();
-        let request = ListImportedKeys { bucket: import.bucket.id, only_reported: false, after: after.clone(), limit: PAGE };
-        let records = import.store.list_imported_keys(request).await?;
-        let listed = import.source.page("", None, after.as_deref(), PAGE).await?;
-        import.check_identity(Duration::ZERO).await?;
-        if listed.entries.is_empty() && !records.entries.is_empty() && pass.phase != ImportPhase::Complete {
-            import.check_not_empty().await?;
-        }
-        let last_record = match records.entries.last() {
-            Some((key, _)) if records.is_truncated => Some(key.as_str().to_owned()),
-            _ => None,
-        };
-        let mut through = last_record.into_iter().chain(listed.through).min();
-        let mut keys: BTreeMap<ObjectKey, Known> = BTreeMap::new();
-        for (key, record) in records.entries {
-            keys.insert(key.clone(), Known { key, record: Some(record), versions: None });
-        }
-        for (key, versions) in listed.entries.into_iter().filter_map(Entry::into_key) {
-            keys.entry(key.clone()).or_insert(Known { key, record: None, versions: None }).versions = Some(versions);
-        }
-        keys.retain(|key, _| through.as_deref().is_none_or(|through| key.as_str() <= through));
+        let MergedPage { keys, mut through } = merged_page(import, pass).await?;
 
         // The pass skips a page that applications have written since its start, unless it is the last page (I10).
         let is_new = through.is_some() && keys.values().all(|known| known.record.is_none());
@@ -440,6 +420,39 @@ impl Importer {
         }
         Ok(())
     }
+}
+
+/// The keys that both a page of the source's listing and a page of the key records cover.
+struct MergedPage {
+    keys: BTreeMap<ObjectKey, Known>,
+    /// The end of that range; `None` for the last one.
+    through: Option<String>,
+}
+
+/// Reads the key records after the pass's position, and then the source's listing (I2).
+async fn merged_page(import: &Import, pass: &ImportPass) -> RemoteResult<MergedPage> {
+    let after = pass.position.clone();
+    let request = ListImportedKeys { bucket: import.bucket.id, only_reported: false, after: after.clone(), limit: PAGE };
+    let records = import.store.list_imported_keys(request).await?;
+    let listed = import.source.page("", None, after.as_deref(), PAGE).await?;
+    import.check_identity(Duration::ZERO).await?;
+    if listed.entries.is_empty() && !records.entries.is_empty() && pass.phase != ImportPhase::Complete {
+        import.check_not_empty().await?;
+    }
+    let last_record = match records.entries.last() {
+        Some((key, _)) if records.is_truncated => Some(key.as_str().to_owned()),
+        _ => None,
+    };
+    let through = last_record.into_iter().chain(listed.through).min();
+    let mut keys: BTreeMap<ObjectKey, Known> = BTreeMap::new();
+    for (key, record) in records.entries {
+        keys.insert(key.clone(), Known { key, record: Some(record), versions: None });
+    }
+    for (key, versions) in listed.entries.into_iter().filter_map(Entry::into_key) {
+        keys.entry(key.clone()).or_insert(Known { key, record: None, versions: None }).versions = Some(versions);
+    }
+    keys.retain(|key, _| through.as_deref().is_none_or(|through| key.as_str() <= through));
+    Ok(MergedPage { keys, through })
 }
 
 /// Deletes some of the records of an import that is closed or has no bucket. Returns whether it has more work now.

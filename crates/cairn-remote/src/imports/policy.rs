@@ -51,13 +51,14 @@ pub fn translate(
     let mut kept = Vec::new();
     if software != Software::Conformant {
         let translated = read_as_minio(&statements, bucket, software, notes);
-        match parse(&translated) {
-            _ if translated.is_empty() => {}
-            Ok(policy) if policy.is_public() && blocks_public => {
-                notes.push("The policy's grants are left out: Block Public Access forbids them".to_owned());
+        if !translated.is_empty() {
+            match parse(&translated) {
+                Ok(policy) if policy.is_public() && blocks_public => {
+                    notes.push("The policy's grants are left out: Block Public Access forbids them".to_owned());
+                }
+                Ok(_) => kept = translated,
+                Err(error) => notes.push(format!("The policy's grants are left out: {error}")),
             }
-            Ok(_) => kept = translated,
-            Err(error) => notes.push(format!("The policy's grants are left out: {error}")),
         }
     }
     let is_read_as_aws = |statement: &Value| match software {
@@ -88,13 +89,14 @@ pub fn translate(
     let text = if kept == statements { text.to_owned() } else { document(&kept) };
     let fallback = document(&[deny_all]);
     // The first of these that fits is stored.
-    [text, document(&kept), fallback.clone()].into_iter().find_map(|text| {
-        let policy = Policy::parse_bucket_policy(&text, bucket).ok()?;
+    for text in [text, document(&kept), fallback.clone()] {
+        let Ok(policy) = Policy::parse_bucket_policy(&text, bucket) else { continue };
         if text == fallback && kept.len() > 1 {
             notes.push("The policy is too large, and now denies everything, so correct it".to_owned());
         }
-        Some(policy.bucket_change(&text))
-    })
+        return Some(policy.bucket_change(&text));
+    }
+    None
 }
 
 /// Rewrites the statements so that they allow nothing that MinIO denies, and notes a change.

@@ -161,21 +161,22 @@ impl Destination {
             Check::OtherEtag if version.receipt.is_none() && self.hides_etags.load(Ordering::Relaxed) => {
                 Ok(Some(Check::SameSize))
             }
-            // A listing can show another ETag than the object has.
-            Check::OtherEtag => Ok(Some(match self.head(key.as_str(), Some(id)).await? {
-                None => Check::Missing,
-                // The ETag of an encrypted object need not be its MD5.
-                Some(replica) if version.receipt.is_none() && replica.contains_key(ENCRYPTION) => {
-                    self.hides_etags.store(true, Ordering::Relaxed);
-                    Check::SameSize
-                }
-                Some(replica) => {
-                    let found = Stored::of(&replica);
-                    Check::of(version, &found, self.sealed(version, found.receipt).await)
-                }
-            })),
+            Check::OtherEtag => self.check_by_head(key, id, version).await.map(Some),
             check => Ok(Some(check)),
         }
+    }
+
+    /// Asks for the replica itself, because a listing can show another ETag than the object has.
+    async fn check_by_head(&self, key: &ObjectKey, id: &str, version: &Version) -> RemoteResult<Check> {
+        let Some(replica) = self.head(key.as_str(), Some(id)).await? else { return Ok(Check::Missing) };
+        // The ETag of an encrypted object need not be its MD5.
+        if version.receipt.is_none() && replica.contains_key(ENCRYPTION) {
+            self.hides_etags.store(true, Ordering::Relaxed);
+            return Ok(Check::SameSize);
+        }
+        let found = Stored::of(&replica);
+        let receipt = self.sealed(version, found.receipt).await;
+        Ok(Check::of(version, &found, receipt))
     }
 
     /// The check of each row.
@@ -219,24 +220,32 @@ fn difference(version: &Version, check: Option<Check>) -> Option<(DifferenceKind
 pub fn differences<'a>(rows: &'a [Row], checks: &[Option<Check>], stored: &[Stored]) -> Vec<Finding<'a>> {
     let mut findings = Vec::new();
     for (row, check) in rows.iter().zip(checks) {
-        let found = row.version().and_then(|version| difference(version, *check));
-        findings.extend(found.map(|(kind, detail)| Finding { row, kind, detail }));
+        let Some(version) = row.version() else { continue };
+        if let Some((kind, detail)) = difference(version, *check) {
+            findings.push(Finding { row, kind, detail });
+        }
     }
-    // Tags that are on their way do not make a version current.
-    let is_reported = |row: &Row| {
-        findings.iter().any(|finding| finding.row.sequence == row.sequence && finding.kind != DifferenceKind::Pending)
-    };
-    if let Some(row) = expected_current(rows).map(|index| &rows[index]).filter(|row| !is_reported(row)) {
-        let detail = match (row.version(), stored.first().filter(|current| !current.is_marker)) {
-            (None, None) => return findings,
-            (Some(own), Some(found)) if found.is_replica_of(own) => return findings,
-            (None, Some(_)) => "it is deleted here, but the destination has a current object",
-            (Some(_), None) => "the destination has no current object",
-            (Some(_), Some(_)) => "another version is current at the destination",
-        };
+    let Some(index) = expected_current(rows) else { return findings };
+    let row = &rows[index];
+    // A pending finding does not count: tags that are on their way do not make a version current.
+    let is_reported =
+        findings.iter().any(|finding| finding.row.sequence == row.sequence && finding.kind != DifferenceKind::Pending);
+    if !is_reported && let Some(detail) = current_difference(row, stored) {
         findings.push(Finding { row, kind: DifferenceKind::Current, detail: detail.to_owned() });
     }
     findings
+}
+
+/// How the destination's current object differs from the row that must be current.
+fn current_difference(row: &Row, stored: &[Stored]) -> Option<&'static str> {
+    let current = stored.first().filter(|current| !current.is_marker);
+    match (row.version(), current) {
+        (None, None) => None,
+        (Some(own), Some(found)) if found.is_replica_of(own) => None,
+        (None, Some(_)) => Some("it is deleted here, but the destination has a current object"),
+        (Some(_), None) => Some("the destination has no current object"),
+        (Some(_), Some(_)) => Some("another version is current at the destination"),
+    }
 }
 
 /// A key's versions on both sides.

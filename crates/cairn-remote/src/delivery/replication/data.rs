@@ -131,19 +131,7 @@ impl<'a> Reader<'a> {
         if self.destination.check(replica.key, version, &stored).await?.is_some_and(Check::is_loss) {
             return Ok(Outcome::Skipped);
         }
-        let mut offset = start;
-        let mut attempt = 0;
-        let outcome = loop {
-            attempt += 1;
-            match self.compare_from(replica, row, &mut offset).await {
-                Ok(outcome) => break outcome,
-                Err(RemoteError::Store(error)) if is_gone(&error) => break Outcome::Skipped,
-                Err(error) if attempt == ATTEMPTS => break Outcome::Unreadable(format!("its data cannot be compared: {error}")),
-                // The next step has time for all attempts.
-                Err(_) if Instant::now() >= self.deadline && (attempt == 1 || offset > start) => break Outcome::Stopped(offset),
-                Err(_) => {}
-            }
-        };
+        let outcome = self.compare_with_retries(replica, row, start).await;
         match outcome {
             Outcome::Altered if !version.has_other_data => self.mark_altered(replica, row, version).await?,
             // A version that was sent before store format 5 gets its receipt, unless it has changed or the format refuses it.
@@ -154,6 +142,28 @@ impl<'a> Reader<'a> {
             _ => {}
         }
         Ok(outcome)
+    }
+
+    /// Each attempt continues at the byte where the previous one has failed.
+    async fn compare_with_retries(&self, replica: Replica<'_>, row: &Row, start: u64) -> Outcome {
+        let mut offset = start;
+        let mut attempt = 0;
+        loop {
+            attempt += 1;
+            let error = match self.compare_from(replica, row, &mut offset).await {
+                Ok(outcome) => return outcome,
+                Err(RemoteError::Store(error)) if is_gone(&error) => return Outcome::Skipped,
+                Err(error) => error,
+            };
+            if attempt == ATTEMPTS {
+                return Outcome::Unreadable(format!("its data cannot be compared: {error}"));
+            }
+            // The next step has time for all attempts. Retries that make no progress go on, so that they reach a verdict.
+            let may_postpone = attempt == 1 || offset > start;
+            if Instant::now() >= self.deadline && may_postpone {
+                return Outcome::Stopped(offset);
+            }
+        }
     }
 
     async fn compare_from(&self, Replica { key, id, .. }: Replica<'_>, row: &Row, offset: &mut u64) -> RemoteResult<Outcome> {
@@ -179,9 +189,12 @@ impl<'a> Reader<'a> {
             let piece = piece.ok_or_else(|| RemoteError::Unavailable("the replica has ended early".to_owned()))?;
             for slice in piece.chunks(SLICE_BYTES) {
                 let count = slice.len() as u64;
-                if *offset > start && *offset < head.length && Instant::now() >= self.deadline {
+                let may_stop = *offset > start && *offset < head.length;
+                if may_stop && Instant::now() >= self.deadline {
                     return Ok(Outcome::Stopped(*offset));
-                } else if *offset + count > head.length || data.take(count).await? != slice {
+                }
+                let is_too_long = *offset + count > head.length;
+                if is_too_long || data.take(count).await? != slice {
                     return Ok(Outcome::Altered);
                 }
                 self.destination.pace(count).await?;

@@ -152,10 +152,13 @@ impl Remotes {
     /// Starts an upload at the destination, and looks for it in the bucket. Only a key of the bucket's own tenant can lead there.
     async fn is_itself(&self, bucket: &Bucket, rules: &ReplicationRecord, destination: &Destination) -> RemoteResult<bool> {
         let RemoteService::S3 { access_key_id, .. } = &destination.remote.record.service else { return Ok(false) };
-        if self.objects.access_key(access_key_id).await?.is_none_or(|key| key.tenant != bucket.tenant)
-            || self.objects.bucket(bucket.tenant, &rules.bucket).await?.is_some_and(|named| named.id != bucket.id)
-            || destination.remote.uploads.is_known_as_other(rules.queue)
-        {
+        let has_key_of_tenant = self.objects.access_key(access_key_id).await?.is_some_and(|key| key.tenant == bucket.tenant);
+        if !has_key_of_tenant {
+            return Ok(false);
+        }
+        let names_other_bucket =
+            self.objects.bucket(bucket.tenant, &rules.bucket).await?.is_some_and(|named| named.id != bucket.id);
+        if names_other_bucket || destination.remote.uploads.is_known_as_other(rules.queue) {
             return Ok(false);
         }
         let name = probe_key(rules);

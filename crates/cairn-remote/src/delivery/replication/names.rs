@@ -113,9 +113,11 @@ impl Destination {
         let mut names = self.remote.uploads.names.lock();
         let below = format!("{name}/");
         let has_child = names.range(below.clone()..).take(2).any(|other| other.starts_with(&below) && *other != below);
-        if has_child || parents(&name).any(|parent| names.contains(parent)) || !names.insert(name.clone()) {
+        let has_parent = parents(&name).any(|parent| names.contains(parent));
+        if has_child || has_parent || names.contains(&name) {
             return Err(RemoteError::Busy("a key above or below it is being uploaded".to_owned()));
         }
+        names.insert(name.clone());
         Ok(name)
     }
 

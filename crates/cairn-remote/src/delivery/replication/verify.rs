@@ -166,7 +166,8 @@ impl Remotes {
         cursor.add(&found);
         let time = WallTime(cursor.started);
         let locks = if cursor.totals.has_unknown_locks { None } else { locks };
-        if after.is_none() && prefix == replication.scope() && !cursor.was_comparing {
+        let has_covered_bucket = after.is_none() && prefix == replication.scope();
+        if has_covered_bucket && !cursor.was_comparing {
             let Totals { versions, uncovered, unlocked, checked, .. } = cursor.totals;
             let left_out = uncovered + checked.received;
             let locks_checked = checked.locks_checked;
@@ -264,8 +265,8 @@ impl Verifier<'_> {
         let later = rows.partition_point(|row| row.sequence > self.queued.last);
         let is_deleted = rows.get(later).is_some_and(|row| row.kind == Kind::Marker { is_covered: false });
         let is_current_there = stored.first().is_some_and(|current| !current.is_marker);
-        found.checked.uncovered_deletions =
-            u64::from(is_deleted && is_current_there && rows[later..].iter().any(|row| row.replica().is_some()));
+        let is_uncovered_deletion = is_deleted && is_current_there && rows[later..].iter().any(|row| row.replica().is_some());
+        found.checked.uncovered_deletions = u64::from(is_uncovered_deletion);
         for (index, row) in rows.iter().enumerate().skip(later) {
             found.uncovered += u64::from(row.kind == Kind::Uncovered);
             found.checked.received += u64::from(row.kind == Kind::Received);
@@ -329,7 +330,9 @@ impl Verifier<'_> {
         let is_unversioned = id_of(&current) == NULL && !key.as_str().ends_with('/');
         let shows_marks =
             self.destination.marks_replicas && matches!(self.destination.software, Software::Minio | Software::Conformant);
-        if header(&current, "x-amz-replication-status") == Some("REPLICA") || !(shows_marks || is_unversioned) {
+        let is_marked_as_replica = header(&current, "x-amz-replication-status") == Some("REPLICA");
+        let is_foreign = !is_marked_as_replica && (shows_marks || is_unversioned);
+        if !is_foreign {
             return Ok(None);
         }
         let is_origin = bucket.config.get::<ImportRecord>()?.is_some_and(|import| import.source_bucket == rules.bucket);

@@ -232,17 +232,14 @@ impl Import {
             names.insert(key.as_str().to_owned(), rows(key, versions, skipped, false));
         }
         for entry in page.entries {
-            let folder = match listing.folder(entry.name()) {
-                Some(folder) => folder.to_owned(),
-                None => match entry {
-                    Entry::Prefix(folder) => folder,
-                    Entry::Key((key, versions)) => {
-                        names.insert(key.as_str().to_owned(), rows(&key, versions, 0, listing.is_current));
-                        continue;
-                    }
-                },
+            if let Some(folder) = listing.folder(entry.name()) {
+                names.insert(folder.to_owned(), vec![ListEntry::Prefix(folder.to_owned())]);
+                continue;
+            }
+            match entry {
+                Entry::Prefix(folder) => names.insert(folder.clone(), vec![ListEntry::Prefix(folder)]),
+                Entry::Key((key, versions)) => names.insert(key.as_str().to_owned(), rows(&key, versions, 0, listing.is_current)),
             };
-            names.insert(folder.clone(), vec![ListEntry::Prefix(folder)]);
         }
         // The source may repeat the common prefix that contains the marker.
         if let Some(marker) = &marker {

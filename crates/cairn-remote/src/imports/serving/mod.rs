@@ -153,38 +153,48 @@ impl ImportingStore {
         }
         loop {
             let (phase, known) = self.state(bucket, Some(key)).await?;
-            let Some(mut known) = known else { return Ok(phase) };
+            let Some(known) = known else { return Ok(phase) };
             let import = self.switched(bucket).await?;
-            let settling = {
-                let mut running = self.settling.lock();
-                let name = (bucket, key.clone());
-                let is_full = running.len() >= SETTLING_MAX && !running.contains_key(&name);
-                if is_full || Instant::now() >= until {
-                    return Err(slow());
-                }
-                let registry = self.settling.clone();
-                let start = || {
-                    let name = name.clone();
-                    let task = cairn_jobs::spawn_bounded(async move {
-                        let result = cairn_jobs::catch_panic(Box::pin(import.import_key(&mut known))).await;
-                        registry.lock().remove(&name);
-                        result.unwrap_or_else(|_| Err(slow().into()))
-                    });
-                    let ended = |joined: Result<RemoteResult<()>, _>| match joined {
-                        Ok(Err(RemoteError::Store(StoreError::PreconditionFailed))) => Err(StoreError::PreconditionFailed),
-                        Ok(result) => result.map_err(RemoteError::for_client),
-                        Err(_) => Err(slow()),
-                    };
-                    task.map(ended).boxed().shared()
-                };
-                running.entry(name.clone()).or_insert_with(start).clone()
-            };
+            let settling = self.join_or_start_settling((bucket, key.clone()), import, known, until)?;
             match timeout_at(until, settling).await.map_err(|_| slow())? {
                 // The phase has advanced.
                 Err(StoreError::PreconditionFailed) => {}
                 settled => return settled.map(|()| phase),
             }
         }
+    }
+
+    /// Returns the running import of a key, or starts one. It fails after `until`, or if too many other keys are settling.
+    fn join_or_start_settling(
+        &self,
+        name: (BucketId, ObjectKey),
+        import: Import,
+        mut known: Known,
+        until: Instant,
+    ) -> StoreResult<Settling> {
+        let mut running = self.settling.lock();
+        let is_full = running.len() >= SETTLING_MAX && !running.contains_key(&name);
+        if is_full || Instant::now() >= until {
+            return Err(slow());
+        }
+        if let Some(settling) = running.get(&name) {
+            return Ok(settling.clone());
+        }
+        let registry = self.settling.clone();
+        let registered_name = name.clone();
+        let task = cairn_jobs::spawn_bounded(async move {
+            let result = cairn_jobs::catch_panic(Box::pin(import.import_key(&mut known))).await;
+            registry.lock().remove(&registered_name);
+            result.unwrap_or_else(|_| Err(slow().into()))
+        });
+        let ended = |joined: Result<RemoteResult<()>, _>| match joined {
+            Ok(Err(RemoteError::Store(StoreError::PreconditionFailed))) => Err(StoreError::PreconditionFailed),
+            Ok(result) => result.map_err(RemoteError::for_client),
+            Err(_) => Err(slow()),
+        };
+        let settling: Settling = task.map(ended).boxed().shared();
+        running.insert(name, settling.clone());
+        Ok(settling)
     }
 
     /// Admits a change of a key (I1).

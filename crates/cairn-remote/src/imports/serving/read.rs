@@ -46,6 +46,15 @@ impl ObjectReader for SourceReader {
 }
 
 impl Import {
+    /// Asks the source where a part is in its object.
+    async fn part_range(&self, key: &ObjectKey, version: Option<&str>, number: u32) -> RemoteResult<Range<u64>> {
+        let response = self.source.get(key.as_str(), version, Some(number)).await?;
+        let Some((range, _)) = content_range(response.headers()) else {
+            return Err(RemoteError::Invalid("the source has no parts".to_owned()));
+        };
+        Ok(range)
+    }
+
     /// Opens a version. The inner error is the source's confirmed answer.
     pub(super) async fn read(self, request: GetObject) -> RemoteResult<StoreResult<OpenObject>> {
         let GetObject { key, version_id, part_number, .. } = request;
@@ -74,13 +83,7 @@ impl Import {
             if number > part_count {
                 return Ok(Err(StoreError::NoSuchPart));
             }
-            let mut range = 0..length;
-            if part_count > 1 {
-                let response = self.source.get(key.as_str(), version.as_deref(), Some(number)).await?;
-                range = content_range(response.headers())
-                    .ok_or_else(|| RemoteError::Invalid("the source has no parts".to_owned()))?
-                    .0;
-            }
+            let range = if part_count > 1 { self.part_range(&key, version.as_deref(), number).await? } else { 0..length };
             let span =
                 PartSpan { ordinal: number - 1, number, offset: range.start, length: range.end.saturating_sub(range.start) };
             part = Some(FoundPart { span, part_count, checksum: None });

@@ -161,16 +161,10 @@ impl SourceBucket {
                 }
                 versions.extend(found);
             }
-            if is_complete && page.is_truncated && page.may_skip {
-                // SeaweedFS keeps the versions in this directory, which may come after the end of the page.
-                let mut rest = self.request(&format!("{key}{VERSIONS_SUFFIX}"), Some("/"), None, None, PAGE_MAX).await?;
-                let rest = rest.entries.remove(key).unwrap_or_default();
-                if !rest.is_empty() && versions.len() <= PAGE_MAX as usize {
-                    versions.retain(|version| rest.iter().all(|other| other.id != version.id));
-                    versions.splice(..0, rest);
-                }
-            }
             if is_complete {
+                if page.is_truncated && page.may_skip {
+                    self.add_from_versions_directory(key, &mut versions).await?;
+                }
                 return self.ordered(key, versions, page.may_skip).await;
             }
             if versions.len() > KEY_VERSIONS_MAX {
@@ -180,6 +174,17 @@ impl SourceBucket {
             }
             limit = PAGE_MAX;
         }
+    }
+
+    /// SeaweedFS keeps a key's versions in a directory, which may come after the end of the key's page. They are put first.
+    async fn add_from_versions_directory(&self, key: &str, versions: &mut Vec<SourceVersion>) -> RemoteResult<()> {
+        let mut page = self.request(&format!("{key}{VERSIONS_SUFFIX}"), Some("/"), None, None, PAGE_MAX).await?;
+        let found = page.entries.remove(key).unwrap_or_default();
+        if !found.is_empty() && versions.len() <= PAGE_MAX as usize {
+            versions.retain(|version| found.iter().all(|other| other.id != version.id));
+            versions.splice(..0, found);
+        }
+        Ok(())
     }
 
     /// SeaweedFS lists a `null` version last, even if it was written while versioning was suspended and is the newest.
@@ -363,7 +368,9 @@ fn interleave(versions: &mut Vec<SourceVersion>, latest: Option<VersionId>) {
     if versions[split..].iter().all(|version| version.is_marker != versions[0].is_marker) {
         let mut second = versions.split_off(split).into_iter().peekable();
         for version in std::mem::take(versions) {
-            versions.extend(std::iter::from_fn(|| second.next_if(|other| other.last_modified > version.last_modified)));
+            while let Some(newer) = second.next_if(|other| other.last_modified > version.last_modified) {
+                versions.push(newer);
+            }
             versions.push(version);
         }
         versions.extend(second);
