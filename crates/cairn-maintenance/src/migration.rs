@@ -522,14 +522,7 @@ impl StoreMigration {
         let mut pending = PendingRows::default();
         let mut blobs = Vec::new();
         let mut changed = 0;
-        loop {
-            let source_row = source.first().await?;
-            let target_row = target.first().await?;
-            let key = match (source_row, target_row) {
-                (None, None) => break,
-                (Some((source_key, _)), Some((target_key, _))) => source_key.min(target_key).clone(),
-                (Some((key, _)), None) | (None, Some((key, _))) => key.clone(),
-            };
+        while let Some(key) = next_key(&mut source, &mut target).await? {
             let source_row = source.take(&key);
             let target_row = target.take(&key);
             self.report.lock().rows_compared += 1;
@@ -630,6 +623,17 @@ impl StoreMigration {
         let value = Some(AccessKeyRecord { sealed_secret, ..wanted }.encode());
         Ok(Some(ImportedRow::Plain { table, key, value }))
     }
+}
+
+/// The lowest key that either store has left. `None` at the end of both tables.
+async fn next_key(source: &mut Rows<'_>, target: &mut Rows<'_>) -> Result<Option<Bytes>, MigrationError> {
+    let source_row = source.first().await?;
+    let target_row = target.first().await?;
+    Ok(match (source_row, target_row) {
+        (None, None) => None,
+        (Some((source_key, _)), Some((target_key, _))) => Some(source_key.min(target_key).clone()),
+        (Some((key, _)), None) | (None, Some((key, _))) => Some(key.clone()),
+    })
 }
 
 fn unavailable(side: Side) -> impl Fn(PortError) -> MigrationError {

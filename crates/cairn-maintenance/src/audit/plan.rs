@@ -55,7 +55,7 @@ enum Stage {
     Differing,
 }
 
-/// What an audit has that release 0.6.0 has not started.
+/// The state of the comparison of contents. An audit that release 0.6.0 has started has none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Comparing {
     stage: Stage,
@@ -277,7 +277,8 @@ impl Run {
     pub fn rate(&self, worker: u64, now: CatalogTime) -> u64 {
         let claims = self.tasks.iter().filter(|task| task.work.reads_data()).filter_map(|task| task.claim);
         let others = claims.filter(|claim| claim.worker != worker && !claim.is_settling && claim.until_ms > now.0).count();
-        self.options.bytes_per_second / if self.options.is_rate_per_gateway { 1 } else { 1 + others as u64 }
+        let sharing_workers = if self.options.is_rate_per_gateway { 1 } else { 1 + others as u64 };
+        self.options.bytes_per_second / sharing_workers
     }
 
     /// Adds an outcome, unless its work is no longer to be done. Returns whether it did.

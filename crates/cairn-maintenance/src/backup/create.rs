@@ -68,6 +68,15 @@ fn erasure_coded_classes(store: &Store) -> Vec<ErasureCodedClass> {
     coded
 }
 
+/// Names the first objects, and counts the others.
+fn name_some(needs: &[&Need]) -> String {
+    let mut names: Vec<String> = needs.iter().take(NAMED_MAX).map(|need| need.object.to_string()).collect();
+    if needs.len() > NAMED_MAX {
+        names.push(format!("{} more", needs.len() - NAMED_MAX));
+    }
+    names.join(", and ")
+}
+
 /// How far a run is.
 #[derive(Debug, Clone, Default)]
 pub struct BackupProgress {
@@ -290,10 +299,6 @@ impl BackupRun {
         let refused: Vec<&Need> = needs.iter().filter(|need| worst(need) > Some(Gap::Accepted)).collect();
         let has_unaccepted_gap = !refused.is_empty() && holds(Rule::S5Accepted);
         if has_unaccepted_gap || (!gaps.is_empty() && !holds(Rule::S5Gaps)) {
-            let mut names: Vec<String> = refused.iter().take(NAMED_MAX).map(|need| need.object.to_string()).collect();
-            if refused.len() > NAMED_MAX {
-                names.push(format!("{} more", refused.len() - NAMED_MAX));
-            }
             let step = if refused.iter().all(|need| worst(need) == Some(Gap::Lost)) {
                 "The data is lost: see `cairn admin loss list`. To back up everything else, run `cairn admin loss accept \
                  --apply` or delete what is lost, and repeat the backup"
@@ -302,7 +307,7 @@ impl BackupRun {
             } else {
                 "Some copies are unavailable. Run `cairn admin zone status`, bring the zones back, and repeat the backup"
             };
-            return Err(BackupError::Refused(format!("cannot read {}. {step}", names.join(", and "))));
+            return Err(BackupError::Refused(format!("cannot read {}. {step}", name_some(&refused))));
         }
         let (lacking, preserved): (Vec<_>, Vec<_>) = needs.into_iter().partition(|need| worst(need).is_some());
         manifest.lacking_objects = lacking.len() as u64;

@@ -217,25 +217,24 @@ impl Backup {
         let mut blob = Blob { id, content: record.content.clone(), pending_deletion: false };
         let mut gaps = Vec::new();
         let mut damage = None;
-        match self.directory.reader(self.manifest.store, &blob_name(id)).await {
-            Ok(mut file) => {
-                for (ordinal, chunk) in (0..).zip(&record.content.chunks) {
-                    match file.next_chunk(chunk.data_length).await {
-                        Ok(Some(data)) => {
-                            if let Some(Target { store, session }) = target {
-                                write_chunk(store.storage().replicator(), session, &mut blob, ordinal, vec![data]).await?;
-                            }
-                        }
-                        Ok(None) => gaps.push(ChunkId { blob: id, ordinal }),
-                        Err(error) => damage = Some(error),
+        let mut file = match self.directory.reader(self.manifest.store, &blob_name(id)).await {
+            Ok(file) => file,
+            Err(error) => return Ok(ReadRow { row: ImportedRow::Blob { id, record: Some(record) }, damage: Some(error), gaps }),
+        };
+        for (ordinal, chunk) in (0..).zip(&record.content.chunks) {
+            match file.next_chunk(chunk.data_length).await {
+                Ok(Some(data)) => {
+                    if let Some(Target { store, session }) = target {
+                        write_chunk(store.storage().replicator(), session, &mut blob, ordinal, vec![data]).await?;
                     }
                 }
-                // The file must end with an empty record.
-                let end_error = file.next_chunk(0).await.err();
-                damage = damage.or(end_error).or(file.damage());
+                Ok(None) => gaps.push(ChunkId { blob: id, ordinal }),
+                Err(error) => damage = Some(error),
             }
-            Err(error) => damage = Some(error),
         }
+        // The file must end with an empty record.
+        let end_error = file.next_chunk(0).await.err();
+        let damage = damage.or(end_error).or(file.damage());
         Ok(ReadRow { row: ImportedRow::Blob { id, record: Some(BlobRecord { content: blob.content, ..record }) }, damage, gaps })
     }
 }
