@@ -44,6 +44,24 @@ struct UserPolicy {
 /// The descriptions of the keys that a user, a group or a managed policy applies to, by its name.
 type Members = BTreeMap<String, BTreeSet<String>>;
 
+/// The entities that those read so far refer to.
+#[derive(Default)]
+struct Links {
+    groups: Members,
+    managed_policies: Members,
+}
+
+struct EntityKind {
+    /// Its name in the admin API.
+    name: &'static str,
+    /// What a description calls a policy of such an entity, before the entity's name.
+    source: &'static str,
+}
+
+const USERS: EntityKind = EntityKind { name: "users", source: "an inline policy of" };
+const GROUPS: EntityKind = EntityKind { name: "groups", source: "an inline policy of the group" };
+const MANAGED_POLICIES: EntityKind = EntityKind { name: "policies", source: "the policy" };
+
 /// Adds the keys to each of the named groups or managed policies.
 fn add_members(members: &mut Members, names: &[String], keys: &BTreeSet<String>) {
     for name in names {
@@ -112,21 +130,30 @@ impl Clients {
 
     /// Follows the links from users to groups, and from both to managed policies.
     async fn read_policies(&mut self, gateway: &Gateway, tenant: &str, users: Members) -> GatewayResult<()> {
-        // Each level adds members to the later ones.
-        const GROUPS: usize = 1;
-        const MANAGED_POLICIES: usize = 2;
-        let mut members = [users, Members::new(), Members::new()];
-        let kinds = [("users", "an inline policy of"), ("groups", "an inline policy of the group"), ("policies", "the policy")];
-        for (level, (kind, source)) in kinds.into_iter().enumerate() {
-            let named = std::mem::take(&mut members[level]);
-            let reads: Vec<_> = named.keys().map(|name| gateway.entity(tenant, kind, name)).collect();
-            let entities: Vec<_> = stream::iter(reads).buffered(CONCURRENCY).try_collect().await?;
-            for (entity, keys) in entities.into_iter().zip(named.values()) {
-                let Some(entity) = entity else { continue };
-                add_members(&mut members[GROUPS], &entity.groups, keys);
-                add_members(&mut members[MANAGED_POLICIES], &entity.policies, keys);
-                self.add_policies(entity, source, keys);
-            }
+        let mut links = Links::default();
+        self.read_entities(gateway, tenant, &USERS, &users, &mut links).await?;
+        let groups = std::mem::take(&mut links.groups);
+        self.read_entities(gateway, tenant, &GROUPS, &groups, &mut links).await?;
+        let managed_policies = std::mem::take(&mut links.managed_policies);
+        self.read_entities(gateway, tenant, &MANAGED_POLICIES, &managed_policies, &mut links).await
+    }
+
+    /// Adds the policies of the named entities, and notes in `links` which others apply to their keys.
+    async fn read_entities(
+        &mut self,
+        gateway: &Gateway,
+        tenant: &str,
+        kind: &EntityKind,
+        named: &Members,
+        links: &mut Links,
+    ) -> GatewayResult<()> {
+        let reads: Vec<_> = named.keys().map(|name| gateway.entity(tenant, kind.name, name)).collect();
+        let entities: Vec<_> = stream::iter(reads).buffered(CONCURRENCY).try_collect().await?;
+        for (entity, keys) in entities.into_iter().zip(named.values()) {
+            let Some(entity) = entity else { continue };
+            add_members(&mut links.groups, &entity.groups, keys);
+            add_members(&mut links.managed_policies, &entity.policies, keys);
+            self.add_policies(entity, kind.source, keys);
         }
         Ok(())
     }
