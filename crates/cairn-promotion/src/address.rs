@@ -20,7 +20,10 @@ impl Address {
         };
         let last = |name: &str| settings.iter().rfind(|(keyword, _)| keyword == name).map(|(_, value)| value.as_str());
         let host = last("hostaddr").or(last("host")).filter(|host| !host.is_empty() && !host.contains([',', '/']))?;
-        let port = last("port").filter(|port| !port.is_empty()).map_or(Some(DEFAULT_PORT), |port| port.parse().ok())?;
+        let port = match last("port") {
+            None | Some("") => DEFAULT_PORT,
+            Some(port) => port.parse().ok()?,
+        };
         Some(Self { host: host.to_ascii_lowercase(), port })
     }
 }

@@ -118,10 +118,9 @@ impl Hook<'_> {
         let Member { name, keys, .. } = self.member;
         let (reason, _) = explain(refusal, name, record, survey);
         let timeline = record.approved.timeline;
-        let may_catch_up = !record.excludes(name)
-            && survey
-                .report(name)
-                .is_some_and(|own| !own.is_primary && own.timeline < timeline && own.newest_timeline == timeline);
+        let is_heading_for_timeline =
+            survey.report(name).is_some_and(|own| !own.is_primary && own.timeline < timeline && own.newest_timeline == timeline);
+        let may_catch_up = is_heading_for_timeline && !record.excludes(name);
         Ok(match refusal {
             Refusal::Silent(_) | Refusal::NoSecondServer | Refusal::NotFenced => Outcome::Pending(reason),
             Refusal::WrongTimeline(_) if may_catch_up => Outcome::Pending(reason),

@@ -44,13 +44,7 @@ async fn execute(member: &Member, entry: &Entry, request: &Request) -> Result<()
         let is_fenced = fenced_at.is_some_and(|time| time.elapsed() >= LEASE);
         let reports = Survey::take(member, &cluster).await.reports;
         if let Err(refusal) = check(&cluster, request, &reports) {
-            tracing::warn!(refusal, "refused an administrator's request to override the gate");
-            let value = json!(Request { refusal: Some(refusal), ..request.clone() }).to_string();
-            let mut changes = vec![Change::Put { key: REQUEST_KEY.to_owned(), value, lease: entry.lease.clone() }];
-            if cluster.leader() == Some(FENCE) {
-                changes.push(Change::Delete(LEADER.to_owned()));
-            }
-            return member.keys.transact(&cluster, &[REQUEST_KEY, LEADER], &changes).await.map(drop);
+            return refuse(member, &cluster, entry, request, refusal).await;
         }
         let others = request.others.each_ref().map(|other| format!("members/{other}"));
         let unchanged = [REQUEST_KEY, RECORD_KEY, LEADER, &others[0], &others[1]];
@@ -73,6 +67,17 @@ async fn execute(member: &Member, entry: &Entry, request: &Request) -> Result<()
     }
 }
 
+/// Adds the reason to the request for the administrator, and lifts the fence.
+async fn refuse(member: &Member, cluster: &Cluster, entry: &Entry, request: &Request, refusal: String) -> Result<(), String> {
+    tracing::warn!(refusal, "refused an administrator's request to override the gate");
+    let value = json!(Request { refusal: Some(refusal), ..request.clone() }).to_string();
+    let mut changes = vec![Change::Put { key: REQUEST_KEY.to_owned(), value, lease: entry.lease.clone() }];
+    if cluster.leader() == Some(FENCE) {
+        changes.push(Change::Delete(LEADER.to_owned()));
+    }
+    member.keys.transact(cluster, &[REQUEST_KEY, LEADER], &changes).await.map(drop)
+}
+
 fn check(cluster: &Cluster, request: &Request, reports: &[gate::WalReport<String>]) -> Result<(), String> {
     let record = cluster.record()?.ok_or("the gate has been turned off. Preview the promotion again")?;
     request.check(&record, reports, promote::now())?;
@@ -90,7 +95,8 @@ fn check(cluster: &Cluster, request: &Request, reports: &[gate::WalReport<String
 async fn take_lock(member: &Member, cluster: &Cluster) -> Result<(), String> {
     let Some(record) = cluster.record()? else { return Ok(()) };
     let is_alone = record.approved.server == member.name && record.excluded.iter().all(Option::is_some);
-    if is_alone && cluster.leader().is_none() && !cluster.is_paused() && cluster.member(&member.name)["state"] == "running" {
+    let is_lock_available = cluster.leader().is_none() && !cluster.is_paused();
+    if is_alone && is_lock_available && cluster.member(&member.name)["state"] == "running" {
         let lease = member.keys.grant(cluster.ttl().as_secs()).await?;
         let lock = Change::Put { key: LEADER.to_owned(), value: member.name.clone(), lease: Some(lease) };
         member.keys.transact(cluster, &[RECORD_KEY, LEADER], &[lock]).await?;

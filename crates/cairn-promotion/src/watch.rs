@@ -163,11 +163,13 @@ impl Watcher {
         if !member.keys.transact(cluster, &[RECORD_KEY, LEADER], &[change]).await? {
             return Ok(false);
         }
-        match &view.problem {
-            problem if self.published.as_ref().is_some_and(|(_, last)| last == problem) => {}
-            Some(problem) if cluster.entry(RECORD_KEY).is_some() => tracing::warn!("no promotion is approved, because {problem}"),
-            Some(problem) => tracing::info!("the promotion gate is off, because {problem}"),
-            None => {}
+        let is_logged = self.published.as_ref().is_some_and(|(_, last)| *last == view.problem);
+        if !is_logged && let Some(problem) = &view.problem {
+            if cluster.entry(RECORD_KEY).is_some() {
+                tracing::warn!("no promotion is approved, because {problem}");
+            } else {
+                tracing::info!("the promotion gate is off, because {problem}");
+            }
         }
         self.published = Some((Instant::now(), view.problem));
         Ok(true)
