@@ -34,11 +34,7 @@ pub struct ChangedFile {
 /// What a segment's file must contain.
 enum Expected {
     Sealed(IndexHeader),
-    /// Its least length, and some of its records.
-    Unsealed {
-        length_min: u64,
-        samples: Vec<Entry>,
-    },
+    Unsealed { length_min: u64, samples: Vec<Entry> },
 }
 
 impl Expected {

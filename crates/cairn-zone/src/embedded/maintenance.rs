@@ -111,6 +111,7 @@ impl Maintenance {
         unpunched: VecDeque<Arc<Segment>>,
         unchecked: Vec<Arc<Segment>>,
     ) -> Self {
+        // The summary lists the unchecked segments, and never the newest one.
         let unlisted = shared.table.read().segments.len().saturating_sub(unchecked.len() + 1);
         Self { shared, tasks, unsealed, all_dead, unpunched, recheck: None, punch_failed: BTreeSet::new(), unchecked, unlisted }
     }
@@ -119,18 +120,7 @@ impl Maintenance {
     pub(super) async fn run(mut self) {
         self.seal_and_retire().await;
         while let Some(first) = self.next_task().await {
-            let mut deletions = Vec::new();
-            let mut next = Some(first);
-            let mut taken = 0;
-            while let Some(task) = next {
-                match task {
-                    Task::Delete(deletion) => deletions.push(deletion),
-                    Task::Seal(segment) => self.unsealed.push(segment),
-                    Task::Discard(slot) => self.discard(slot).await,
-                }
-                taken += 1;
-                next = if taken < TASKS_MAX { self.tasks.try_recv().ok() } else { None };
-            }
+            let deletions = self.take_batch(first).await;
             if !deletions.is_empty() {
                 self.delete(deletions).await;
             }
@@ -138,6 +128,25 @@ impl Maintenance {
         }
         if self.shared.summary_guard.get().is_some() {
             summary::save(&self.shared).await;
+        }
+    }
+
+    /// Handles `first` and the tasks that are queued behind it, up to [`TASKS_MAX`]. Returns the deletions, which run together.
+    async fn take_batch(&mut self, first: Task) -> Vec<Deletion> {
+        let mut deletions = Vec::new();
+        self.accept(first, &mut deletions).await;
+        for _ in 1..TASKS_MAX {
+            let Ok(task) = self.tasks.try_recv() else { break };
+            self.accept(task, &mut deletions).await;
+        }
+        deletions
+    }
+
+    async fn accept(&mut self, task: Task, deletions: &mut Vec<Deletion>) {
+        match task {
+            Task::Delete(deletion) => deletions.push(deletion),
+            Task::Seal(segment) => self.unsealed.push(segment),
+            Task::Discard(slot) => self.discard(slot).await,
         }
     }
 
@@ -156,7 +165,7 @@ impl Maintenance {
         }
     }
 
-    /// Does for an unchecked segment what opening has done for the others.
+    /// Checks a segment that is known only from the summary, and queues it for retirement or hole punching if it needs that.
     async fn check(&mut self, segment: Arc<Segment>) {
         if segment.check() != Check::Pending {
             return;
@@ -385,21 +394,8 @@ impl Maintenance {
     async fn delete(&mut self, deletions: Vec<Deletion>) {
         let mut responses: Vec<Vec<Result<(), ZoneError>>> =
             deletions.iter().map(|deletion| vec![Ok(()); deletion.targets.len()]).collect();
-        let mut by_generation: BTreeMap<u64, Vec<DeletionTarget>> = BTreeMap::new();
-        for (call, deletion) in deletions.iter().enumerate() {
-            for (at, (address, id)) in deletion.targets.iter().enumerate() {
-                if address.incarnation != self.shared.owner.incarnation {
-                    continue;
-                }
-                by_generation.entry(address.generation).or_default().push(DeletionTarget {
-                    call,
-                    at,
-                    address: *address,
-                    id: *id,
-                });
-            }
-        }
         let mut touched = Vec::new();
+        let by_generation = self.targets_by_generation(&deletions);
         for (generation, targets) in by_generation {
             if let Some(segment) = self.shared.segment(generation) {
                 self.check(segment).await;
@@ -429,6 +425,19 @@ impl Maintenance {
                 self.all_dead.push(segment);
             }
         }
+    }
+
+    /// Groups the records by segment. It leaves out those of other incarnations, which are already gone.
+    fn targets_by_generation(&self, deletions: &[Deletion]) -> BTreeMap<u64, Vec<DeletionTarget>> {
+        let mut by_generation: BTreeMap<u64, Vec<DeletionTarget>> = BTreeMap::new();
+        for (call, deletion) in deletions.iter().enumerate() {
+            for (at, &(address, id)) in deletion.targets.iter().enumerate() {
+                if address.incarnation == self.shared.owner.incarnation {
+                    by_generation.entry(address.generation).or_default().push(DeletionTarget { call, at, address, id });
+                }
+            }
+        }
+        by_generation
     }
 
     /// Durably marks records of one segment as deleted. A returned error applies to all targets. Errors of single targets go to

@@ -383,7 +383,10 @@ impl Zone for EmbeddedZone {
 
     fn fault_signature(&self) -> Option<u64> {
         let random = *self.fault_signature.get_or_init(|| self.shared.environment.random.next_u64());
-        Some(random ^ u64::from(self.opening().is_some()) ^ (u64::from(self.is_read_only()) << 1))
+        // The states of the copies change when the opening ends or the disk turns read-only, so each flips one bit.
+        let opening_bit = u64::from(self.opening().is_some());
+        let read_only_bit = u64::from(self.is_read_only()) << 1;
+        Some(random ^ opening_bit ^ read_only_bit)
     }
 
     fn opening(&self) -> Option<OpeningProgress> {

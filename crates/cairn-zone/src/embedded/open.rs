@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use cairn_disk::Environment;
+use cairn_disk::{Environment, File};
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
 
 use super::format::summary::Summary;
@@ -140,19 +140,24 @@ async fn decide(
         slot_max = slot_max.max(Some(slot));
     }
     candidates.sort_by_key(|candidate| candidate.header.generation);
-    let duplicates =
-        candidates.iter().zip(candidates.iter().skip(1)).find(|(one, two)| one.header.generation == two.header.generation);
-    if let Some((one, two)) = duplicates {
-        let message = format!("{} and {} claim the same generation", file_name(one.slot), file_name(two.slot));
-        return Err(OpenError::Refused(message));
-    }
+    check_plausible(&candidates, slot_max, generation_max)?;
+    let recovered = recover(&candidates, opening.recorded_position, !unreadable.is_empty(), settings.chunk_bytes_max).await?;
+    Ok(Decision { candidates, leftovers, unreadable, retired, pool, slot_max, generation_max, guard, recovered })
+}
 
+/// Refuses files that Cairn cannot have written. `candidates` are sorted by generation.
+fn check_plausible(candidates: &[Box<Candidate>], slot_max: Option<u32>, generation_max: u64) -> Result<(), OpenError> {
+    for (one, two) in candidates.iter().zip(candidates.iter().skip(1)) {
+        if one.header.generation == two.header.generation {
+            let message = format!("{} and {} claim the same generation", file_name(one.slot), file_name(two.slot));
+            return Err(OpenError::Refused(message));
+        }
+    }
     if slot_max.is_some_and(|slot| slot > SLOT_MAX) || generation_max > COUNT_MAX {
         let last = slot_max.map_or_default(file_name);
         return Err(OpenError::Refused(format!("implausible file number or generation: {last}, generation {generation_max}")));
     }
-    let recovered = recover(&candidates, opening.recorded_position, !unreadable.is_empty(), settings.chunk_bytes_max).await?;
-    Ok(Decision { candidates, leftovers, unreadable, retired, pool, slot_max, generation_max, guard, recovered })
+    Ok(())
 }
 
 /// Opens the segments. The inner error means that the zone has lost all its segments.
@@ -178,7 +183,7 @@ pub(super) async fn open(opening: Opening, progress: Arc<Progress>) -> Result<Re
     if lost_records > 0 && candidates.is_empty() {
         return Ok(Err(Behind { position: position - lost_records }));
     }
-    // The files with those records may be put back, so their generations and numbers are not used again.
+    // The files with the lost records may be put back, so their generations and numbers are not used again.
     let generation_max = generation_max.saturating_add(lost_records);
     let slot_max = slot_max.map(|slot| slot.saturating_add(lost_records.min(SLOTS_SKIPPED_MAX) as u32));
     if position > COUNT_MAX {
@@ -268,17 +273,16 @@ async fn rewrite_retired_header(shared: &Shared, slot: u32, header: SegmentHeade
 /// Repairs one segment and loads it.
 async fn adopt(shared: &Shared, candidate: &Candidate, kept: Option<Kept>) -> Result<Segment, OpenError> {
     let header = candidate.header;
-    let make = |inner| Segment::new(candidate.slot, header.generation, header.nonce, header.base_position, inner);
-    let block = Bytes::from(header.encode_block());
-    let (file, kept) = match (&candidate.content, kept) {
-        (Content::Scanned(_, file), Some(kept)) => (file, kept),
+    let status = match (&candidate.content, kept) {
+        (Content::Scanned(_, file), Some(kept)) => repair_scanned(shared, candidate, &**file, kept).await?,
+        (Content::Scanned(..), None) => return Err(OpenError::Refused("recovery skipped a scanned segment".to_owned())),
         (Content::Indexed(index, live), _) => {
             if candidate.header_lost {
                 let file = shared.file_if(candidate.slot, |_| true).await?;
-                file.write_at(0, &[block]).await?;
+                file.write_at(0, &[Bytes::from(header.encode_block())]).await?;
                 shared.sync(&*file).await?;
             }
-            return Ok(make(SegmentStatus {
+            SegmentStatus {
                 index: Index::Stored(*index),
                 data_end: index.offset,
                 capacity: 0,
@@ -289,23 +293,28 @@ async fn adopt(shared: &Shared, candidate: &Candidate, kept: Option<Kept>) -> Re
                 cut_record: None,
                 retired: false,
                 check: candidate.check,
-            }));
+            }
         }
-        (Content::Scanned(..), None) => return Err(OpenError::Refused("recovery skipped a scanned segment".to_owned())),
     };
+    Ok(Segment::new(candidate.slot, header.generation, header.nonce, header.base_position, status))
+}
+
+/// Makes the kept records of a segment without an index durable. Unless the segment is corrupt, also truncates and seals it.
+async fn repair_scanned(shared: &Shared, candidate: &Candidate, file: &dyn File, kept: Kept) -> Result<SegmentStatus, OpenError> {
+    let header = candidate.header;
     debug_assert_eq!(header.state, SegmentState::InUse);
     // The header and the last batch may exist only in the page cache, and after a failed sync the kernel marks those pages clean.
     // Rewriting them makes them dirty again, so that the sync takes effect.
-    file.write_at(0, &[block]).await?;
+    file.write_at(0, &[Bytes::from(header.encode_block())]).await?;
     for entry in &kept.unsynced {
-        if let Some(record) = read_intact(&**file, entry).await? {
+        if let Some(record) = read_intact(file, entry).await? {
             file.write_at(entry.offset, &[record]).await?;
         }
     }
     if !kept.is_corrupt {
         file.set_length(kept.data_end.max(BLOCK_BYTES)).await?;
     }
-    shared.sync(&**file).await?;
+    shared.sync(file).await?;
     let cut = kept.entries.last().filter(|last| kept.is_corrupt && last.payload_end() > candidate.length);
     let cut_record = cut.map(|entry| entry.offset);
     let mut inner = SegmentStatus { cut_record, ..SegmentStatus::from_entries(kept.entries, kept.data_end) };
@@ -313,13 +322,13 @@ async fn adopt(shared: &Shared, candidate: &Candidate, kept: Option<Kept>) -> Re
     if let Index::Memory(entries) = &inner.index
         && !kept.is_corrupt
     {
-        match index_file::write(&**file, entries, kept.data_end, &header).await {
+        match index_file::write(file, entries, kept.data_end, &header).await {
             Ok(stored) => inner.index = Index::Stored(stored),
             Err(error) if is_full(&error) => {}
             Err(error) => return Err(error.into()),
         }
     }
-    Ok(make(inner))
+    Ok(inner)
 }
 
 /// Parameters for opening a zone's segments.

@@ -30,7 +30,11 @@ impl RecentReads {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((generation, offset, step));
         // 0 marks an empty slot.
         let mark = (hash >> 32) as u32 | 1;
-        self.0.lock().get_mut(hash as usize % SLOTS).is_some_and(|slot| std::mem::replace(slot, mark) != mark)
+        let mut slots = self.0.lock();
+        let Some(slot) = slots.get_mut(hash as usize % SLOTS) else { return false };
+        let is_new = *slot != mark;
+        *slot = mark;
+        is_new
     }
 }
 

@@ -13,6 +13,8 @@
 
 use std::ops::RangeInclusive;
 
+use cairn_disk::File;
+
 use super::format::{BLOCK_BYTES, Entry, RecordState, blocks_up};
 use super::inspect::{Candidate, Content};
 use super::scan::{SegmentScan, read_intact};
@@ -51,61 +53,15 @@ pub(super) async fn recover(
     chunk_bytes_max: usize,
 ) -> Result<Recovered, OpenError> {
     let known = candidates.iter().map(|candidate| candidate.known_durable()).max().unwrap_or(0).max(recorded);
-    let mut corruption = Vec::new();
+    let mut recovery =
+        Recovery { recorded, known, chunk_bytes_max, found: 0, tail_next: known.saturating_add(1), corruption: Vec::new() };
     let mut kept = Vec::new();
-    // The highest position that the files account for.
-    let mut found = 0;
-    // The sequence that continues the last batch before a crash.
-    let mut tail_next = known.saturating_add(1);
     for (at, candidate) in candidates.iter().enumerate() {
-        let later = candidates.get(at + 1);
-        let base = candidate.header.base_position;
-        found = found.max(base);
-        if candidate.header_lost {
-            corruption.push(candidate.corruption(0, "its header is unreadable and was reconstructed from its content", None));
-        }
-        let (scan, file) = match &candidate.content {
-            Content::Indexed(index, ..) => {
-                found = found.max(index.last_sequence);
-                kept.push(None);
-                continue;
-            }
-            Content::Scanned(scan, file) => (scan, file),
-        };
-        let reported_before = corruption.len();
-        // Records above the base of the next generation are invalid.
-        let limit = later.map_or(u64::MAX, |later| later.header.base_position);
-        let must_reach = known.min(limit);
-        for gap in &scan.gaps {
-            if let Some(missing) = up_to(&gap.missing, must_reach) {
-                corruption.push(candidate.corruption(gap.offset, "records are unreadable", Some(missing)));
-            }
-        }
-        let mut entries = Vec::new();
-        let mut unsynced = Vec::new();
-        for entry in scan.entries.iter().take_while(|entry| entry.sequence <= limit) {
-            if entry.sequence <= known {
-                corruption.extend(candidate.truncated_chunk(entry, chunk_bytes_max));
-            } else {
-                let may_continue_tail = entry.sequence == tail_next && entry.payload_end() <= candidate.length;
-                if !may_continue_tail || read_intact(&**file, entry).await?.is_none() {
-                    break;
-                }
-                tail_next = tail_next.saturating_add(1);
-                unsynced.push(*entry);
-            }
-            entries.push(*entry);
-        }
-        let last = entries.last().map_or(base, |entry| entry.sequence);
-        found = found.max(last);
-        let data_end = entries.last().map_or(BLOCK_BYTES, Entry::record_end);
-        if let Some(missing) = candidate.missing_at_end(scan, later.map(Box::as_ref), last, recorded) {
-            found = found.max(*missing.end());
-            corruption.push(candidate.corruption(scan.end, "records at the end are unreadable", Some(missing)));
-        }
-        let is_corrupt = corruption.len() > reported_before;
-        kept.push(Some(Kept { entries, data_end, is_corrupt, unsynced }));
+        let later = candidates.get(at + 1).map(Box::as_ref);
+        kept.push(recovery.add_segment(candidate, later).await?);
     }
+    let Recovery { found, mut corruption, .. } = recovery;
+    // An unreadable file may hold the records that the others lack.
     let lost_records = if unreadable { 0 } else { recorded.saturating_sub(found) };
     if lost_records > 0
         && let Some(last) = candidates.last()
@@ -120,6 +76,87 @@ pub(super) async fn recover(
     Ok(Recovered { position: found.max(recorded), corruption, kept, lost_records })
 }
 
+/// The state of a pass over the segments, from the oldest to the newest.
+struct Recovery {
+    /// The position that the catalog has recorded.
+    recorded: u64,
+    /// The known durable position.
+    known: u64,
+    chunk_bytes_max: usize,
+    /// The highest position that the files so far account for.
+    found: u64,
+    /// The sequence that continues the last batch before a crash.
+    tail_next: u64,
+    corruption: Vec<Corruption>,
+}
+
+impl Recovery {
+    /// Returns what to keep of a segment, or `None` if it has an index. `later` is the next segment.
+    async fn add_segment(&mut self, candidate: &Candidate, later: Option<&Candidate>) -> Result<Option<Kept>, OpenError> {
+        self.found = self.found.max(candidate.header.base_position);
+        if candidate.header_lost {
+            self.corruption.push(candidate.corruption(
+                0,
+                "its header is unreadable and was reconstructed from its content",
+                None,
+            ));
+        }
+        match &candidate.content {
+            Content::Indexed(index, ..) => {
+                self.found = self.found.max(index.last_sequence);
+                Ok(None)
+            }
+            Content::Scanned(scan, file) => self.add_scanned(candidate, later, scan, &**file).await.map(Some),
+        }
+    }
+
+    /// Selects the valid records of a segment without an index, and reports the missing ones.
+    async fn add_scanned(
+        &mut self,
+        candidate: &Candidate,
+        later: Option<&Candidate>,
+        scan: &SegmentScan,
+        file: &dyn File,
+    ) -> Result<Kept, OpenError> {
+        let reported_before = self.corruption.len();
+        // Records above the base of the next generation are invalid.
+        let limit = later.map_or(u64::MAX, |later| later.header.base_position);
+        let must_reach = self.known.min(limit);
+        for gap in &scan.gaps {
+            if let Some(missing) = up_to(&gap.missing, must_reach) {
+                self.corruption.push(candidate.corruption(gap.offset, "records are unreadable", Some(missing)));
+            }
+        }
+
+        let mut entries = Vec::new();
+        let mut unsynced = Vec::new();
+        for entry in scan.entries.iter().take_while(|entry| entry.sequence <= limit) {
+            if entry.sequence <= self.known {
+                self.corruption.extend(candidate.truncated_chunk(entry, self.chunk_bytes_max));
+            } else {
+                let may_continue_tail = entry.sequence == self.tail_next && entry.payload_end() <= candidate.length;
+                if !may_continue_tail || read_intact(file, entry).await?.is_none() {
+                    break;
+                }
+                self.tail_next = self.tail_next.saturating_add(1);
+                unsynced.push(*entry);
+            }
+            entries.push(*entry);
+        }
+
+        let last = entries.last().map_or(candidate.header.base_position, |entry| entry.sequence);
+        self.found = self.found.max(last);
+        if let Some(missing) = candidate.missing_at_end(scan, later, last, self.recorded) {
+            self.found = self.found.max(*missing.end());
+            self.corruption.push(candidate.corruption(scan.end, "records at the end are unreadable", Some(missing)));
+        }
+        let data_end = entries.last().map_or(BLOCK_BYTES, Entry::record_end);
+        let is_corrupt = self.corruption.len() > reported_before;
+        Ok(Kept { entries, data_end, is_corrupt, unsynced })
+    }
+}
+
+/// The part of a range up to `most`, unless that is empty.
 fn up_to(range: &RangeInclusive<u64>, most: u64) -> Option<RangeInclusive<u64>> {
     let cut = *range.start()..=(*range.end()).min(most);
     if cut.is_empty() { None } else { Some(cut) }

@@ -43,7 +43,9 @@ pub(super) struct Gap {
     pub(super) missing: RangeInclusive<u64>,
 }
 
+/// What a block starts with.
 enum Block {
+    /// A record, and the position that was durable when it was written.
     Record(Entry, u64),
     IndexHeader(IndexHeader),
     Neither,
@@ -56,39 +58,32 @@ pub(super) async fn scan(file: &dyn File, header: &SegmentHeader, length: u64) -
     let mut offset = BLOCK_BYTES;
     loop {
         let block = file.read_at(offset, RECORD_HEADER_BYTES.max(512)).await?;
-        let step = match classify_block(&block, header, offset, expected)? {
-            Block::Record(entry, _) if entry.sequence != expected => Block::Neither,
-            step => step,
-        };
-        let (entry, durable_position) = match step {
-            Block::Record(entry, durable_position) => (entry, durable_position),
+        let (entry, durable_position) = match classify_block(&block, header, offset, expected)? {
+            Block::Record(entry, durable_position) if entry.sequence == expected => (entry, durable_position),
             Block::IndexHeader(_) => {
                 found.sealed = true;
                 return Ok(found);
             }
-            Block::Neither => {
-                let recognisable = looks_like_record_of(&block, header.generation, header.nonce);
-                match resynchronise(file, header, offset, expected, length).await? {
-                    Some(Block::Record(entry, durable_position)) => {
-                        // Nothing is missing if this record has the expected sequence.
-                        if entry.sequence > expected {
-                            found.gaps.push(Gap { offset, missing: expected..=entry.sequence - 1 });
-                        }
-                        (entry, durable_position)
+            Block::Record(..) | Block::Neither => match resynchronise(file, header, offset, expected, length).await? {
+                Some(Block::Record(entry, durable_position)) => {
+                    // Nothing is missing if this record has the expected sequence.
+                    if entry.sequence > expected {
+                        found.gaps.push(Gap { offset, missing: expected..=entry.sequence - 1 });
                     }
-                    Some(Block::IndexHeader(index)) => {
-                        found.sealed = true;
-                        if index.last_sequence >= expected {
-                            found.gaps.push(Gap { offset, missing: expected..=index.last_sequence });
-                        }
-                        return Ok(found);
-                    }
-                    Some(Block::Neither) | None => {
-                        found.recognisable = recognisable;
-                        return Ok(found);
-                    }
+                    (entry, durable_position)
                 }
-            }
+                Some(Block::IndexHeader(index)) => {
+                    found.sealed = true;
+                    if index.last_sequence >= expected {
+                        found.gaps.push(Gap { offset, missing: expected..=index.last_sequence });
+                    }
+                    return Ok(found);
+                }
+                Some(Block::Neither) | None => {
+                    found.recognisable = looks_like_record_of(&block, header.generation, header.nonce);
+                    return Ok(found);
+                }
+            },
         };
         found.durable = found.durable.max(durable_position);
         if entry.state == RecordState::Dead {

@@ -374,7 +374,7 @@ impl Shared {
     }
 }
 
-/// The error for a chunk about which only an unchecked file could tell (B17).
+/// The error for a chunk whose state is unknown until all segment files have been checked (B17).
 pub(super) fn unchecked() -> ZoneError {
     ZoneError::VolumeUnavailable("the zone has not checked all its segments yet".to_owned())
 }

@@ -336,12 +336,7 @@ async fn append(shared: &Shared, active: &mut Active, batch: &[Request]) -> Resu
             payload_length: request.payload_length,
             payload_crc: request.payload_crc,
         };
-        pieces.push(Bytes::copy_from_slice(&header.encode()));
-        pieces.extend(request.pieces.iter().filter(|piece| !piece.is_empty()).cloned());
-        let padding = request.record_bytes() - RECORD_HEADER_BYTES as u64 - u64::from(request.payload_length);
-        if padding > 0 {
-            pieces.push(zeros(padding as usize));
-        }
+        push_record(&mut pieces, &header, request);
         entries.push(super::scan::entry_of(&header, RecordState::Live));
         offset += request.record_bytes();
     }
@@ -371,6 +366,16 @@ async fn append(shared: &Shared, active: &mut Active, batch: &[Request]) -> Resu
     }
     shared.set_position(sequence);
     Ok(addresses)
+}
+
+/// Adds a record's header, its payload and the padding up to the next block.
+fn push_record(pieces: &mut Vec<Bytes>, header: &RecordHeader, request: &Request) {
+    pieces.push(Bytes::copy_from_slice(&header.encode()));
+    pieces.extend(request.pieces.iter().filter(|piece| !piece.is_empty()).cloned());
+    let padding = request.record_bytes() - RECORD_HEADER_BYTES as u64 - u64::from(request.payload_length);
+    if padding > 0 {
+        pieces.push(zeros(padding as usize));
+    }
 }
 
 /// Adds a sync of `length` bytes to the moving average, with a weight of 1/16.

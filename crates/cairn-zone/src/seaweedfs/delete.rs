@@ -49,11 +49,12 @@ impl Core {
         for (at, fid) in fids.iter().enumerate() {
             by_volume.entry(fid.volume).or_default().push((at, *fid));
         }
-        let batches = by_volume.into_iter().flat_map(|(volume, fids)| {
-            let batches: Vec<_> =
-                fids.chunks(self.settings.delete_count_max.max(1)).map(|batch| (volume, batch.to_vec())).collect();
-            batches
-        });
+        let mut batches: Vec<(u32, Vec<(usize, Fid)>)> = Vec::new();
+        for (volume, needles) in by_volume {
+            for batch in needles.chunks(self.settings.delete_count_max.max(1)) {
+                batches.push((volume, batch.to_vec()));
+            }
+        }
         let mut responses: Vec<Option<Result<(), ZoneError>>> = vec![None; fids.len()];
         let mut removing = stream::iter(batches)
             .map(|(volume, batch)| async move {

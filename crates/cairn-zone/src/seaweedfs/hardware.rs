@@ -150,7 +150,7 @@ impl TestCluster {
 
     /// Lists the servers and all test volumes.
     pub async fn topology(&self) -> Result<Topology, ZoneError> {
-        // A lookup passes a hung master after a short timeout. Its result is no verdict, because a new leader rejects it.
+        // A lookup moves on from a hung master after a short timeout. Its result is ignored, because a new leader rejects it.
         let _ = self.masters.look_up(0).await;
         let response = self.masters.call(&VolumeListRequest::default(), MASTER_TIMEOUT).await?;
         let mut topology = Topology::default();

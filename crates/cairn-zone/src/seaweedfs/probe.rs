@@ -157,21 +157,8 @@ impl Core {
             };
         }
         if lists {
-            let listed = self.list_own_cluster(&mut recorded, began).await;
-            match listed {
-                Ok(Listed::Own(mut listing)) => {
-                    *self.retired.write() = std::mem::take(&mut listing.retired);
-                    schedule.take_listing(listing, &recorded, has_lapsed);
-                }
-                Ok(Listed::Refused(probed)) => {
-                    self.retired.write().clear();
-                    return Ok(probed);
-                }
-                Err(error) => {
-                    self.retired.write().clear();
-                    self.observed.write().is_online = false;
-                    return Err(error);
-                }
+            if let Some(refused) = self.renew_listing(&mut schedule, &mut recorded, began, has_lapsed).await? {
+                return Ok(refused);
             }
             due = schedule.due(&recorded, self.in_use(began, is_sealer));
         }
@@ -201,6 +188,33 @@ impl Core {
         }
         self.trust.set_verdict(Verdict::Own(began));
         Ok(probed)
+    }
+
+    /// Lists the cluster for the schedule. Returns the probe's result if the cluster must not be written to.
+    async fn renew_listing(
+        &self,
+        schedule: &mut Schedule,
+        recorded: &mut Arc<VersionedRecord>,
+        began: Instant,
+        has_lapsed: bool,
+    ) -> Result<Option<ProbeResult>, ZoneError> {
+        let listed = self.list_own_cluster(recorded, began).await;
+        match listed {
+            Ok(Listed::Own(mut listing)) => {
+                *self.retired.write() = std::mem::take(&mut listing.retired);
+                schedule.take_listing(listing, recorded, has_lapsed);
+                Ok(None)
+            }
+            Ok(Listed::Refused(probed)) => {
+                self.retired.write().clear();
+                Ok(Some(probed))
+            }
+            Err(error) => {
+                self.retired.write().clear();
+                self.observed.write().is_online = false;
+                Err(error)
+            }
+        }
     }
 
     /// Publishes which volumes can be read. `recorded` is the record that the findings refer to, so that a volume which was
@@ -302,9 +316,14 @@ impl Core {
         let volumes: Vec<u32> = suspects.iter().map(|suspect| suspect.volume).collect();
         let located = self.volumes.look_up_all(&volumes).await.unwrap_or_default();
         schedule.suspect_samples(volumes);
-        let has_stayed = |suspect: &Suspect| located.get(&suspect.volume).is_none_or(|servers| servers.contains(&suspect.server));
-        let result = |suspect: Suspect| Some((suspect.volume, VolumeResult::Unknown(suspect.error?.to_string(), false)));
-        suspects.into_iter().filter(has_stayed).filter_map(result).collect()
+        let mut unavailable = Vec::new();
+        for Suspect { volume, server, error } in suspects {
+            let has_moved = located.get(&volume).is_some_and(|servers| !servers.contains(&server));
+            if !has_moved && let Some(error) = error {
+                unavailable.push((volume, VolumeResult::Unknown(error.to_string(), false)));
+            }
+        }
+        unavailable
     }
 
     fn unverified(&self, probed: ProbeResult, why: String) -> ProbeResult {

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use futures::future::BoxFuture;
 
 use super::SeaweedZone;
-use super::masters::too_few_replicas;
-use super::record::ClusterRecord;
+use super::core::Core;
+use super::masters::{Server, too_few_replicas};
+use super::record::{ClusterRecord, VolumeRecord};
 use super::seal::Sealed;
 use crate::ZoneError;
 
@@ -93,30 +94,37 @@ impl SeaweedZone {
                     "volume {volume} is corrupt and read-only, so its chunks move to other volumes"
                 )));
             }
-            let marks = core.marks(volume, &servers).await?;
-            // A copy of the catalog that recorded one of these must not find the volume unchanged (P8). They are listed before
-            // the new seal is recorded, so none of them can become this catalog's latest seal.
-            let mut unrecorded = core.seals_in(volume).await?;
-            unrecorded.retain(|seal| *seal != known.first_seal && *seal != known.seal);
-            let fresh = core.trust.fresh(volume);
-            let seal = core.put_seal(volume, &servers).await?;
-            let release = |record: &mut ClusterRecord| {
-                let Some(now) = record.volumes.edit(volume) else { return false };
-                if now.seal != known.seal || now.quarantine != known.quarantine {
-                    return false;
-                }
-                now.take_seal(seal);
-                now.mark = marks.iter().min().copied().unwrap_or(now.mark);
-                now.quarantine = None;
-                true
-            };
-            if !core.record_cache.update(release).await? {
-                let _ = core.remove(&[seal.fid(volume)]).await;
-                return Err(ZoneError::Offline(format!("the record of volume {volume} changed concurrently")));
-            }
-            core.trust.forget(&fresh);
-            let _ = core.remove(&unrecorded.iter().map(|seal| seal.fid(volume)).collect::<Vec<_>>()).await;
-            Ok(())
+            core.seal_and_release(volume, known, &servers).await
         })
+    }
+}
+
+impl Core {
+    /// Writes a new seal and ends the quarantine, unless the volume's seal or quarantine is no longer that of `known`.
+    async fn seal_and_release(&self, volume: u32, known: &VolumeRecord, servers: &[Server]) -> Result<(), ZoneError> {
+        let marks = self.marks(volume, servers).await?;
+        // A copy of the catalog that recorded one of these must not find the volume unchanged (P8). They are listed before
+        // the new seal is recorded, so none of them can become this catalog's latest seal.
+        let mut unrecorded = self.seals_in(volume).await?;
+        unrecorded.retain(|seal| *seal != known.first_seal && *seal != known.seal);
+        let fresh = self.trust.fresh(volume);
+        let seal = self.put_seal(volume, servers).await?;
+        let release = |record: &mut ClusterRecord| {
+            let Some(now) = record.volumes.edit(volume) else { return false };
+            if now.seal != known.seal || now.quarantine != known.quarantine {
+                return false;
+            }
+            now.take_seal(seal);
+            now.mark = marks.iter().min().copied().unwrap_or(now.mark);
+            now.quarantine = None;
+            true
+        };
+        if !self.record_cache.update(release).await? {
+            let _ = self.remove(&[seal.fid(volume)]).await;
+            return Err(ZoneError::Offline(format!("the record of volume {volume} changed concurrently")));
+        }
+        self.trust.forget(&fresh);
+        let _ = self.remove(&unrecorded.iter().map(|seal| seal.fid(volume)).collect::<Vec<_>>()).await;
+        Ok(())
     }
 }

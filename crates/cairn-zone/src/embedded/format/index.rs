@@ -142,7 +142,9 @@ impl IndexHeader {
     /// File offset of the second header copy.
     #[must_use]
     pub fn second_offset(&self) -> u64 {
-        self.states_offset().saturating_add(u64::from(self.count)).saturating_add(SECTOR_BYTES - 1) / SECTOR_BYTES * SECTOR_BYTES
+        let states_end = self.states_offset().saturating_add(u64::from(self.count));
+        // Rounds up to a sector without overflow, because the fields may be corrupt.
+        states_end.saturating_add(SECTOR_BYTES - 1) / SECTOR_BYTES * SECTOR_BYTES
     }
 
     /// Length of the file.

@@ -35,7 +35,8 @@ impl Announcements {
 
     /// Whether this process may write to the volume at this time.
     pub fn permits(&self, volume: u32, at: Instant) -> bool {
-        self.watched.get(&volume).is_some_and(|watch| watch.permit > Some(at))
+        let permit_end = self.watched.get(&volume).and_then(|watch| watch.permit);
+        permit_end.is_some_and(|end| at < end)
     }
 
     /// Whether less than half of the volume's permit is left.

@@ -202,6 +202,7 @@ impl RecordCache {
                 changed.insert(volume, (stored, entry));
             }
             match page.entries.last() {
+                // The next page starts at the smallest key after this one.
                 Some((key, _)) if page.is_truncated => from = [key, &[0][..]].concat().into(),
                 _ => return Ok((page, changed)),
             }
