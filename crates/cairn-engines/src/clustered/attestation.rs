@@ -42,7 +42,7 @@ struct Attestation {
     noted: u64,
 }
 
-/// A clock that is far behind the note proves nothing either.
+/// A clock that is far behind `last_served` counts as a long outage too.
 fn is_short_outage(last_served: Option<u64>, now: u64) -> bool {
     last_served.is_some_and(|then| now.abs_diff(then) <= OUTAGE_SECONDS_MAX)
 }
@@ -81,7 +81,7 @@ impl Job for Attestation {
             if primary.is_none() || matches!(machine.protection().coverage, Coverage::Unsupported(_)) {
                 return Ok(false);
             }
-            // The note keeps the start of the outage for as long as a timeline depends on it.
+            // Until the attestation is done, `LAST_SERVED` must not change, because it shows how long the outage was.
             let is_settled = primary == self.settled || self.attest().await?;
             if !is_settled {
                 return Ok(false);

@@ -55,54 +55,57 @@ pub struct StoreCatalog<'a> {
 ///
 /// The first database's list is authoritative, so a database is marked only after it is listed.
 pub async fn join(first: StoreCatalog<'_>, number: usize, own: StoreCatalog<'_>) -> Result<(), ServeError> {
-    let mismatch = |message: String| {
-        Err(ServeError(format!("{message}. Nothing was changed. List the databases in the order in which they were added.")))
-    };
     if own.store == first.store {
-        return mismatch(format!("additional database {number} is the same as the first database"));
+        return mismatch(&format!("additional database {number} is the same as the first database"));
     }
     let expected = Member { format: MEMBERSHIP.version, first: first.store, number };
     let (_, found) = with_retries(CANNOT_READ, || MEMBER.load(own.catalog)).await?;
     match &found {
         Some(found) if *found != expected => {
             let Member { first, number: other, .. } = found;
-            return mismatch(format!("additional database {number} is database {other} of store {first}"));
+            return mismatch(&format!("additional database {number} is database {other} of store {first}"));
         }
         Some(_) => {}
         None => {
             // A database with tenants is a separate store.
             let tenants = || own.catalog.list_tenants(ListAfter { after: None, limit: 1 });
             if !with_retries("cannot query an additional database", tenants).await?.entries.is_empty() {
-                return mismatch(format!("additional database {number} holds a separate store, {}", own.store));
+                return mismatch(&format!("additional database {number} holds a separate store, {}", own.store));
             }
         }
     }
-    loop {
-        let (revision, list) = with_retries(CANNOT_READ, || LIST.load(first.catalog)).await?;
-        let mut list = list.unwrap_or_default();
-        match list.stores.get(number - 1) {
-            Some(store) if *store == own.store => break,
-            Some(store) => {
-                return mismatch(format!("the store's database {number} is {store}, but the configured one is {}", own.store));
-            }
-            None if list.stores.len() + 1 != number => {
-                return mismatch(format!(
-                    "the store has {} additional databases, so this one cannot be number {number}",
-                    list.stores.len()
-                ));
-            }
-            None => {
-                list.format = DATABASES.version;
-                list.stores.push(own.store);
-                with_retries(CANNOT_SAVE, || LIST.save(first.catalog, revision, &list)).await?;
-            }
-        }
-    }
+    add_to_list(first.catalog, number, own.store).await?;
     if found.is_none() {
         // Another gateway may already have saved the same note.
         with_retries(CANNOT_SAVE, || MEMBER.save(own.catalog, 0, &expected)).await?;
     }
     Ok(())
+}
+
+/// Lists `store` under `number` in the first database, unless it is listed there already.
+async fn add_to_list(first: &Catalog, number: usize, store: StoreId) -> Result<(), ServeError> {
+    // Another gateway may save first, so the list is read again after each save.
+    loop {
+        let (revision, list) = with_retries(CANNOT_READ, || LIST.load(first)).await?;
+        let mut list = list.unwrap_or_default();
+        if let Some(listed) = list.stores.get(number - 1) {
+            if *listed == store {
+                return Ok(());
+            }
+            return mismatch(&format!("the store's database {number} is {listed}, but the configured one is {store}"));
+        }
+        let count = list.stores.len();
+        if count + 1 != number {
+            return mismatch(&format!("the store has {count} additional databases, so this one cannot be number {number}"));
+        }
+        list.format = DATABASES.version;
+        list.stores.push(store);
+        with_retries(CANNOT_SAVE, || LIST.save(first, revision, &list)).await?;
+    }
+}
+
+fn mismatch(message: &str) -> Result<(), ServeError> {
+    Err(ServeError(format!("{message}. Nothing was changed. List the databases in the order in which they were added.")))
 }
 
 #[cfg(test)]

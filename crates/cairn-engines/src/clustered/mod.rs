@@ -186,7 +186,7 @@ impl Site {
         Ok(CheckedDatabase { catalog, store, incarnations })
     }
 
-    /// Starts the jobs of one database. Each zone is opened once its incarnation is known, which 0 is not.
+    /// Starts the jobs of one database. A zone is not opened while its incarnation is 0, which means unknown.
     fn start(
         &self,
         database: &Database,

@@ -178,14 +178,16 @@ async fn newest_log(
     logs.sort_by_key(|(log, ..)| Reverse((log.end().position.epoch, log.end().position.index)));
     let mut logs = logs.into_iter();
     let Some((newest, outline, path)) = logs.next() else { return Ok((None, unreadable)) };
-    match logs.find(|(_, other, _)| outline.includes(other.committed()) == Includes::No) {
-        Some((.., other)) => Err(ServeError(format!(
-            "{} and {} hold different histories. Export them separately.",
-            path.display(),
-            other.display()
-        ))),
-        None => Ok((Some(newest), unreadable)),
+    for (_, older_outline, older_path) in logs {
+        if outline.includes(older_outline.committed()) == Includes::No {
+            return Err(ServeError(format!(
+                "{} and {} hold different histories. Export them separately.",
+                path.display(),
+                older_path.display()
+            )));
+        }
     }
+    Ok((Some(newest), unreadable))
 }
 
 /// Returns the rows of the first checkpoint that can be replayed. If none can, the error also lists the unreadable logs.

@@ -42,7 +42,8 @@ fn found_at_start(catalog: &LogCatalog) -> Directories {
     voters.map(|voter| voter.map(|voter| Directory { origin: voter.origin, copies: voter.identity.copies() }))
 }
 
-/// Where the zones last served, by their identity files. These forget a move at once, so the catalog's own record comes first.
+/// The directories that the zones' identity files record. Those are updated right after a move, so the catalog's own record
+/// takes precedence.
 fn recorded_in_identities(catalog: &LogCatalog) -> Directories {
     let voters = catalog.machine().log().first_voters().clone();
     voters.map(|voter| {

@@ -114,7 +114,7 @@ impl RetiredContents {
         if matches!(self.statuses[self.zone.get()].borrow().phase, ZonePhase::Refused(_)) {
             return Ok(());
         }
-        // They are listed before the verdict, which then covers their retirement.
+        // List the directories first, so that the health check below is later than their retirement.
         let retired = self.load().await?;
         if retired.is_empty() {
             return Ok(());
