@@ -177,6 +177,7 @@ impl File for RealFile {
             for group in pieces.chunks(PIECES_MAX) {
                 let mut slices: Vec<IoSlice<'_>> = group.iter().map(|piece| IoSlice::new(piece)).collect();
                 let mut remaining = slices.as_mut_slice();
+                // Skips leading empty pieces, so that a write of 0 bytes always means a failure.
                 IoSlice::advance_slices(&mut remaining, 0);
                 while !remaining.is_empty() {
                     match rustix::io::pwritev(&self.file, remaining, offset) {

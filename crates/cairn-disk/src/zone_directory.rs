@@ -223,7 +223,8 @@ struct Versioned {
 impl Identity {
     /// Whether the zone last served in the directory at `path`, which `lock` holds (L12).
     pub fn has_origin(&self, lock: Option<&ZoneLock>, path: &Path) -> bool {
-        lock.zip(self.origin.as_ref()).is_some_and(|(lock, origin)| origin.matches(&lock.origin(path)))
+        let (Some(lock), Some(origin)) = (lock, &self.origin) else { return false };
+        origin.matches(&lock.origin(path))
     }
 
     /// How often the zone's files were found to be copies (P5).
