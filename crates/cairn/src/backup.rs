@@ -206,7 +206,8 @@ fn progress(output: Output, backup: &Backup, message: &'static str) -> impl FnMu
     let total = backup.manifest.blob_bytes;
     let mut shown = None;
     move |done| {
-        if shown.replace(done) != Some(done) {
+        if shown != Some(done) {
+            shown = Some(done);
             progress.show(message, percent(done, total));
         }
     }
@@ -294,17 +295,7 @@ async fn restore(
             cairn_config::command::quoted_path(&options.directory)
         ))
     })?;
-    let has_damaged_files = !findings.damage.is_empty();
-    let has_lost_objects = !findings.lacking.is_empty();
-    let lost = if has_damaged_files && has_lost_objects {
-        " WITHOUT the data of the objects and files above"
-    } else if has_damaged_files {
-        " WITHOUT the data of the files above"
-    } else if has_lost_objects {
-        " WITHOUT the data of the objects above, whose loss stays accepted"
-    } else {
-        ""
-    };
+    let lost = describe_losses(&findings);
     let with = if file.has_wrapped() { " with the same master key file and Vault options" } else { "" };
     let summary = format!(
         "Restored the store to {}{lost}. Start it{with}.\n{}\
@@ -315,6 +306,21 @@ async fn restore(
         describe_omissions(&backup, &data)
     );
     BackupReport::print(output, &backup, findings, None, &summary)
+}
+
+/// The words that qualify "Restored the store" if the backup lacks data.
+fn describe_losses(findings: &Findings) -> &'static str {
+    let has_damaged_files = !findings.damage.is_empty();
+    let has_lost_objects = !findings.lacking.is_empty();
+    if has_damaged_files && has_lost_objects {
+        " WITHOUT the data of the objects and files above"
+    } else if has_damaged_files {
+        " WITHOUT the data of the files above"
+    } else if has_lost_objects {
+        " WITHOUT the data of the objects above, whose loss stays accepted"
+    } else {
+        ""
+    }
 }
 
 /// A line for each difference from the original that the restored store's gateway will have.

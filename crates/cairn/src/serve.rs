@@ -402,17 +402,15 @@ async fn open_store(
     // Gateways share their access keys, so a starting gateway changes none. Otherwise a revoked root key in its configuration
     // would become valid again.
     if engines.catalog().is_shared() && !creates_root_key(&store, &*engines.catalog()).await.map_err(failed)? {
-        let known = match &root {
-            Some(root) => store.is_root_key(&root.credentials).await.map_err(failed)?,
-            None => false,
-        };
-        if root.is_some() && !known {
-            tracing::warn!(
-                "this gateway's root key is not valid for the store and is ignored; create one with {}",
-                cairn_config::command::complete("`cairn admin key create --root`")
-            );
+        let Some(root) = root else { return Ok((store, None)) };
+        if store.is_root_key(&root.credentials).await.map_err(failed)? {
+            return Ok((store, Some(root)));
         }
-        return Ok((store, if known { root } else { None }));
+        tracing::warn!(
+            "this gateway's root key is not valid for the store and is ignored; create one with {}",
+            cairn_config::command::complete("`cairn admin key create --root`")
+        );
+        return Ok((store, None));
     }
     let root = match root {
         Some(root) => root,

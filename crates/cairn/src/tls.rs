@@ -225,7 +225,8 @@ impl ClientCas for Certificates {
         let ca = cas.iter().find(verifies)?;
         // An issuer that has expired already was not needed for the verification.
         let expiries = client.chain.iter().filter_map(|der| Some(certificate::validity(der)?.not_after));
-        Some((fingerprint(ca), expiries.filter(|expiry| *expiry >= now.as_secs()).min().unwrap_or(u64::MAX)))
+        let next_expiry = expiries.filter(|expiry| *expiry >= now.as_secs()).min();
+        Some((fingerprint(ca), next_expiry.unwrap_or(u64::MAX)))
     }
 }
 
@@ -286,13 +287,14 @@ fn handshake(
     let acceptor = TlsAcceptor::from(config);
     Box::pin(async move {
         let stream = acceptor.accept(require_tls(stream, to_plain_http).await?).await?;
-        let protocol = match stream.get_ref().1.alpn_protocol() {
+        let (_, connection) = stream.get_ref();
+        let protocol = match connection.alpn_protocol() {
             Some(HTTP2) => Protocol::Http2,
             _ => Protocol::Http1,
         };
-        let is_latest = stream.get_ref().1.protocol_version() == Some(version::TLS13.version);
+        let is_latest = connection.protocol_version() == Some(version::TLS13.version);
         let version = if is_latest { TlsVersion::V1_3 } else { TlsVersion::V1_2 };
-        let cipher_suite = stream.get_ref().1.negotiated_cipher_suite().and_then(|suite| openssl_name(suite.suite()));
+        let cipher_suite = connection.negotiated_cipher_suite().and_then(|suite| openssl_name(suite.suite()));
         Ok(HandshakeResult { stream: Box::new(stream), protocol, tls: Some(TlsSession { version, cipher_suite }) })
     })
 }
