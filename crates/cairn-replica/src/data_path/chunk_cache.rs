@@ -105,8 +105,8 @@ impl ChunkCache {
         }
     }
 
-    /// Records a miss, and returns whether the frame was now missed this often, at most four times. Its count then starts again,
-    /// because the read that is to fill the cache may fail.
+    /// Records a miss, and returns whether the frame now has `needed` misses, which must be at most four. Its count then starts
+    /// again, because the read that is to fill the cache may fail.
     fn count_miss(&self, name: FrameKey, needed: u32) -> bool {
         let hash = Hashes::default().hash_one(name);
         let slot = &self.missed[hash as usize % MISSED];

@@ -20,7 +20,12 @@ use crate::replicator::Replicator;
 /// copy or data shard holds `stored_length` bytes of the chunk, and has frames of its own.
 fn halves(range: &Range<u64>, stored_length: u64) -> Option<[Range<u64>; 2]> {
     let frame_start = |offset: u64| offset - offset % stored_length % FRAME_DATA_LENGTH as u64;
-    let at = [range.start.midpoint(range.end), range.end - 1].into_iter().map(frame_start).find(|at| *at > range.start)?;
+    let middle_frame = frame_start(range.start.midpoint(range.end));
+    // If the middle is in the range's first frame, only the last frame is split off.
+    let at = if middle_frame > range.start { middle_frame } else { frame_start(range.end - 1) };
+    if at <= range.start {
+        return None;
+    }
     Some([at..range.end, range.start..at])
 }
 

@@ -184,7 +184,7 @@ impl BlobReader {
         Self { meter, fetched: if meter.pace == Pace::Fast { earlier.bytes } else { 0 }, ..self }
     }
 
-    /// Sends the read of the first piece, for a blob that is only a hint. A large piece is not worth the risk.
+    /// Sends the read of the first piece, for a blob that is only a hint. It sends none for a large piece, which may be wasted.
     #[must_use]
     pub fn into_hinted_read(self) -> Option<HintedRead> {
         let (piece, None) = self.plan_piece()? else { return None };
@@ -343,7 +343,8 @@ async fn fetch_in_turn(
         turn = Some(downloads.turns.acquire(piece.length()).await);
     }
     let grant = downloads.grant(piece.length(), pace);
-    piece.data.end = end_after(&piece.data, grant.as_ref().map_or(FRAME_DATA_LENGTH, |grant| grant.bytes) as u64);
+    let granted_bytes = grant.as_ref().map_or(FRAME_DATA_LENGTH, |grant| grant.bytes);
+    piece.data.end = end_after(&piece.data, granted_bytes as u64);
     if let Some(turn) = &mut turn {
         turn.shrink_to(piece.length());
     }
@@ -475,20 +476,10 @@ async fn fetch_from_zones(
         if has_missing_copy && fetched.is_ok() {
             report_in_background(replicator, &blob, fresh_record, damage.missing);
         } else if has_missing_copy {
-            // The copies may have been moved or converted, so reload the record now and retry without backoff. A copy counts as
-            // corrupt or lost only if the record still references it after it was found missing.
-            match replicator.catalog.blob(blob.id).await {
-                Ok(Some(fresh)) => {
-                    let slots = blob.content.layout.slots(piece.ordinal);
-                    has_moved = slots.iter().any(|(ordinal, _)| fresh.chunk(*ordinal) != blob.chunk(*ordinal));
-                    replicator.report_if_referenced(Some(&fresh), damage.missing);
-                    blob = fresh;
-                    if has_moved {
-                        fetched = fetched.map_err(not_lost);
-                    }
-                }
-                Ok(None) => return Err(ReadError::Gone),
-                Err(_) => fetched = fetched.map_err(not_lost),
+            let absence = explain_missing_copies(replicator, &mut blob, piece.ordinal, damage.missing).await?;
+            has_moved = absence == Absence::Moved;
+            if absence != Absence::Confirmed {
+                fetched = fetched.map_err(not_lost);
             }
         }
         let may_combine_frames = (has_missing_copy || damage.has_bad_frame) && !has_moved;
@@ -515,6 +506,33 @@ async fn fetch_from_zones(
         replicator.tasks.spawn(async move { drop(recorder.record_if_lost(id).await) });
     }
     Err(outcome.unwrap_or(ReadError::Unavailable))
+}
+
+/// What the blob's current record says about the copies that a failed round did not find.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Absence {
+    /// The chunk has the same locators as before.
+    Confirmed,
+    /// The chunk was moved or converted, so the read can be retried without backoff.
+    Moved,
+    /// The catalog did not respond.
+    Unknown,
+}
+
+/// Replaces `blob` with its current record. A missing copy is reported only if that record still references it.
+async fn explain_missing_copies(
+    replicator: &Arc<Replicator>,
+    blob: &mut Arc<Blob>,
+    chunk: u32,
+    missing: Vec<CorruptionReport>,
+) -> Result<Absence, ReadError> {
+    let Ok(found) = replicator.catalog.blob(blob.id).await else { return Ok(Absence::Unknown) };
+    let fresh = found.ok_or(ReadError::Gone)?;
+    let slots = blob.content.layout.slots(chunk);
+    let has_moved = slots.iter().any(|(ordinal, _)| fresh.chunk(*ordinal) != blob.chunk(*ordinal));
+    replicator.report_if_referenced(Some(&fresh), missing);
+    *blob = fresh;
+    Ok(if has_moved { Absence::Moved } else { Absence::Confirmed })
 }
 
 /// Reports the missing copies that the blob's current record still references, without delaying the read.

@@ -106,7 +106,7 @@ impl Replicator {
     /// The disks of a zone that hold other shards of the same chunk.
     pub(crate) fn disks_beside(&self, content: &BlobContent, ordinal: u32, zone: ZoneIndex) -> Vec<String> {
         let (layout, chunk) = Layout::of_stored(ordinal);
-        let others = layout.slots(chunk).into_iter().filter(|other| other.0 != ordinal && other.1 == zone);
+        let others = layout.slots(chunk).into_iter().filter(|&(other, other_zone)| other != ordinal && other_zone == zone);
         others.filter_map(|(other, _)| self.zones.disk_of(zone, content.replica(other, zone)?)).collect()
     }
 
@@ -168,10 +168,14 @@ impl Replicator {
         let blob = &*target;
         let slots = &slots;
         let contents = &contents;
+        // Returns the verified writes of one zone, and the error that ended them.
         let write_zone = |zone: ZoneIndex| async move {
             let mut written = Vec::new();
             let mut used = None;
-            for (&(ordinal, _), data) in slots.iter().zip(contents).filter(|(slot, _)| slot.1 == zone) {
+            for (&(ordinal, slot_zone), data) in slots.iter().zip(contents) {
+                if slot_zone != zone {
+                    continue;
+                }
                 if blob.content.replica(ordinal, zone).is_some_and(|replica| !self.is_retired(zone, replica)) {
                     continue;
                 }

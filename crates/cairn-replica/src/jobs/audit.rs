@@ -428,16 +428,7 @@ impl Audit {
                     verified.push((index, replica.clone()));
                     CopyCheck::Good
                 }
-                Err(CopyError::Unavailable(_)) => CopyCheck::Unread,
-                Err(CopyError::Record(_)) => CopyCheck::Corrupt,
-                Err(CopyError::Corrupt(_)) => {
-                    if self.replicator.report_corruption_unless_moved(blob.report(ordinal, zone, replica)).await {
-                        CopyCheck::Corrupt
-                    } else {
-                        // It was moved, repaired or deleted. The recheck decides.
-                        CopyCheck::Absent
-                    }
-                }
+                Err(error) => self.classify_failure(blob, ordinal, zone, replica, error).await,
             };
             slots[index] = CheckedSlot { zone, state, stored_bytes: if state == CopyCheck::Good { bytes } else { 0 } };
         }
@@ -452,6 +443,26 @@ impl Audit {
             && count(CopyCheck::Corrupt) > 0
             && self.replicator.combine_frames(blob, chunk, blob.whole(chunk), ReadError::Unavailable).await.is_ok();
         Checked { layout, slots, verified, is_combined, expected, differs }
+    }
+
+    /// The state of a copy whose read has failed. A corrupt one is reported for repair.
+    async fn classify_failure(
+        &self,
+        blob: &Blob,
+        ordinal: u32,
+        zone: ZoneIndex,
+        replica: &Replica,
+        error: CopyError,
+    ) -> CopyCheck {
+        match error {
+            CopyError::Unavailable(_) => CopyCheck::Unread,
+            CopyError::Record(_) => CopyCheck::Corrupt,
+            CopyError::Corrupt(_) => {
+                let is_referenced = self.replicator.report_corruption_unless_moved(blob.report(ordinal, zone, replica)).await;
+                // A copy that was moved, repaired or deleted counts as absent until the recheck.
+                if is_referenced { CopyCheck::Corrupt } else { CopyCheck::Absent }
+            }
+        }
     }
 
     /// Waits until the rate limit allows a read of this many bytes.
@@ -551,8 +562,9 @@ impl Audit {
                 let unreferenced = self.filter_unreferenced(zone, copies.collect()).await?;
                 self.unreferenced.lock().extend(unreferenced);
                 // A review may have become due, or have been given, during the query.
-                let before = std::mem::replace(&mut view, self.with_retries(|| self.replicator.catalog.sessions()).await?);
-                self.findings.lock().awaits_review |= before.awaits_review() || view.awaits_review();
+                let view_after = self.with_retries(|| self.replicator.catalog.sessions()).await?;
+                self.findings.lock().awaits_review |= view.awaits_review() || view_after.awaits_review();
+                view = view_after;
             }
             let Some(next) = page.next else {
                 if let Some(of_zone) = self.findings.lock().zones.get_mut(zone.get()) {
@@ -623,7 +635,8 @@ impl Audit {
 
     async fn count_unreferenced(&self, copy: &Unreferenced, view: &SessionView) {
         let Unreferenced { zone, found, replica } = copy;
-        let length = usize::try_from(found.length).unwrap_or(usize::MAX).min(1);
+        // Reading one byte shows whether the copy still exists.
+        let length = usize::from(found.length > 0);
         let read = self.replicator.zones.read(*zone, replica, found.id, 0, length).await;
         if matches!(read, Err(ZoneError::NotFound | ZoneError::Mismatch(_))) {
             // The copy was deleted in the meantime.

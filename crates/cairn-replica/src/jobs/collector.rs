@@ -225,14 +225,19 @@ impl Collector {
         let view = port.close_dead_sessions().await?;
         let now = replicator.zones.now();
         // Other gateways read the start of a full sweep, so they need a common clock.
-        let time =
-            if port.is_shared() { with_timeout(port.deadline, port.catalog.time()).await?.since(CatalogTime(0)) } else { now };
+        let time = if port.is_shared() {
+            let catalog_time = with_timeout(port.deadline, port.catalog.time()).await?;
+            catalog_time.since(CatalogTime(0))
+        } else {
+            now
+        };
         let saved = if port.is_shared() { note.load_if_changed(port).await? } else { None };
         if saved.is_some() || view.generation != *generation {
             // The views belong to the previous generation, or are older than another gateway's sweeps.
             *generation = view.generation;
             *views = ViewHistory::default();
-            *zones = saved.filter(|saved| saved.generation == view.generation).unwrap_or_default().zones.map(ZoneState::resume);
+            let progress = saved.filter(|saved| saved.generation == view.generation).unwrap_or_default();
+            *zones = progress.zones.map(ZoneState::resume);
         }
         let is_suspended = view.awaits_review();
         views.seen(view, now);
@@ -311,7 +316,11 @@ impl Collector {
             candidates.iter().map(|found| (found.id, Replica { incarnation, locator: found.locator.clone() })).collect();
         let mut are_referenced = self.replicator.catalog.are_referenced(zone, replicas).await?.into_iter();
         self.context.add(COPIES_LOOKED_UP, candidates.len() as u64);
-        candidates.retain(|_| !are_referenced.next().unwrap_or(true) || self.replicator.disables(DisabledRule::ReferenceCheck));
+        candidates.retain(|_| {
+            // The responses are in the order of the candidates. A copy without a response is not garbage.
+            let is_referenced = are_referenced.next().unwrap_or(true);
+            !is_referenced || self.replicator.disables(DisabledRule::ReferenceCheck)
+        });
         if self.replicator.disables(DisabledRule::ClosingFirst) {
             let view = self.replicator.catalog.close_dead_sessions().await?;
             candidates.retain(|found| view.is_closed(found.session));

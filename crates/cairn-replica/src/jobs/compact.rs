@@ -425,8 +425,6 @@ impl Compaction {
         let count = self.waiting.iter().take(DELETES_MAX).take_while(|old| old.due <= now).count();
         // Copies of an earlier incarnation were lost with it.
         let batch: Vec<OldCopy> = self.waiting.drain(..count).filter(|old| old.from.incarnation == incarnation).collect();
-        let mut ready = Vec::new();
-        let mut later = Vec::new();
         let released = match self.released(zone, &batch).await {
             Ok(released) => released,
             Err(error) => {
@@ -436,12 +434,27 @@ impl Compaction {
                 return false;
             }
         };
-        // The other copies are referenced again, or their state is unknown. A sweep finds them if they are garbage.
-        for (mut old, _) in batch.into_iter().zip(released).filter(|(_, is_released)| *is_released) {
+        let mut ready = Vec::new();
+        let mut later = Vec::new();
+        for (mut old, is_released) in batch.into_iter().zip(released) {
+            if !is_released {
+                // The copy is referenced again, or its state is unknown. A sweep finds it if it is garbage.
+                continue;
+            }
             if self.is_replaced(zone, &mut old).await { ready.push(old) } else { later.push(old) }
         }
+        later.extend(self.delete_old_copies(ready).await);
+        let due = zones.now() + self.config.linger;
+        let more = later.is_empty() && count == DELETES_MAX;
+        self.waiting.extend(later.into_iter().map(|old| OldCopy { due, ..old }));
+        more
+    }
+
+    /// Deletes old copies, and returns those whose delete is to be retried.
+    async fn delete_old_copies(&self, ready: Vec<OldCopy>) -> Vec<OldCopy> {
         let targets: Vec<(Locator, ChunkId)> = ready.iter().map(|old| (old.from.locator.clone(), old.id)).collect();
-        let responses = if targets.is_empty() { Vec::new() } else { zones.delete(zone, &targets).await };
+        let responses = if targets.is_empty() { Vec::new() } else { self.replicator.zones.delete(self.zone, &targets).await };
+        let mut to_retry = Vec::new();
         let mut deleted = 0;
         for (mut old, response) in ready.into_iter().zip(responses) {
             if crate::jobs::deletion::is_gone(&response) {
@@ -453,14 +466,11 @@ impl Compaction {
                 old.refused += 1;
             }
             if old.refused < REFUSED_MAX {
-                later.push(old);
+                to_retry.push(old);
             }
         }
         self.context.advance(OLD_COPIES_DELETED, deleted);
-        let due = zones.now() + self.config.linger;
-        let more = later.is_empty() && count == DELETES_MAX;
-        self.waiting.extend(later.into_iter().map(|old| OldCopy { due, ..old }));
-        more
+        to_retry
     }
 
     /// Returns, for each old copy, whether its record no longer references it and the generation is unchanged.

@@ -157,20 +157,14 @@ impl Conversion {
     /// Runs this gateway's share of one page of tasks. Returns whether more work is ready, and what other tasks wait for.
     async fn convert_page(&mut self) -> PortResult<(bool, Option<Wait>)> {
         let catalog = &self.replicator.catalog;
-        let zones = &self.replicator.zones;
         let from = std::mem::take(&mut self.from);
         let Entries { value, page, next, .. } = CONVERSIONS.entries(catalog.notes(), &[], &from, self.config.page).await?;
         let Some(settings) = value else { return Ok((false, None)) };
         if page.entries.is_empty() {
             return Ok((false, None));
         }
-        if catalog.awaits_review().await? {
-            let reason = "the catalog awaits review. Run `cairn admin catalog status`".to_owned();
-            return Ok((false, Some(Wait { zone: None, reason })));
-        }
-        if let Some(zone) = ZoneIndex::ALL.into_iter().find(|zone| !zones.takes_writes(*zone)) {
-            let reason = "it is offline or full, and conversion needs all three zones. Run `cairn admin zone status`".to_owned();
-            return Ok((false, Some(Wait { zone: Some(zone.get()), reason })));
+        if let Some(wait) = self.obstacle().await? {
+            return Ok((false, Some(wait)));
         }
         // The lease only selects the gateway whose status administrators see.
         self.context.has_lease().await?;
@@ -208,6 +202,19 @@ impl Conversion {
         Ok((has_more, wait))
     }
 
+    /// What keeps every task from running, if anything does.
+    async fn obstacle(&self) -> PortResult<Option<Wait>> {
+        if self.replicator.catalog.awaits_review().await? {
+            let reason = "the catalog awaits review. Run `cairn admin catalog status`".to_owned();
+            return Ok(Some(Wait { zone: None, reason }));
+        }
+        if let Some(zone) = ZoneIndex::ALL.into_iter().find(|zone| !self.replicator.zones.takes_writes(*zone)) {
+            let reason = "it is offline or full, and conversion needs all three zones. Run `cairn admin zone status`".to_owned();
+            return Ok(Some(Wait { zone: Some(zone.get()), reason }));
+        }
+        Ok(None)
+    }
+
     async fn run_task(&self, QueuedTask { key, blob, task }: QueuedTask) -> TaskOutcome {
         let Some(task) = task else { return TaskOutcome::Done(key) };
         match self.convert(blob, task).await {
@@ -230,7 +237,9 @@ impl Conversion {
         }
         let Some(source) = catalog.blob(id).await.map_err(|error| error.to_string())? else { return Ok(None) };
         let Some(target) = self.plan(&source, task) else { return Ok(None) };
-        if catalog.blob(id.superseded(source.content.layout)).await.map_err(|error| error.to_string())?.is_some() {
+        // The record for the replaced form is taken if an earlier conversion's form still awaits deletion (B10).
+        let superseded = catalog.blob(id.superseded(source.content.layout)).await.map_err(|error| error.to_string())?;
+        if superseded.is_some() {
             return Ok(None);
         }
         if task.spread == Spread::Required && replicator.disk_counts().iter().any(|count| *count < DISKS_NEEDED) {
@@ -314,7 +323,8 @@ impl Conversion {
             for report in faults {
                 self.replicator.report_corruption_unless_moved(report).await;
             }
-            self.replicator.fill(session, target, (chunk, read.map_err(|error| error.to_string())?), spread).await?;
+            let data = read.map_err(|error| error.to_string())?;
+            self.replicator.fill(session, target, (chunk, data), spread).await?;
             self.context.record_progress();
         }
         Ok(true)

@@ -72,8 +72,9 @@ impl Replicator {
             let is_referenced =
                 |blob: &&Arc<Blob>| blob.content.replica(report.id.ordinal, report.zone) == Some(&report.replica());
             let Some(blob) = blobs.get(&report.id.blob).filter(is_referenced) else { continue };
-            let id = blob.chunk_id(Layout::of_stored(report.id.ordinal).1);
-            chunks.entry(id).or_insert_with(|| (Arc::clone(blob), Vec::new())).1.push(report.clone());
+            let (_, chunk) = Layout::of_stored(report.id.ordinal);
+            let (_, copies) = chunks.entry(blob.chunk_id(chunk)).or_insert_with(|| (Arc::clone(blob), Vec::new()));
+            copies.push(report.clone());
         }
         Ok(chunks)
     }
@@ -115,7 +116,7 @@ struct Recorder {
     replicator: Arc<Replicator>,
     /// The cursor in the entries.
     from: Bytes,
-    /// New reports wake the job earlier than that, only to be saved.
+    /// When the next page is reviewed. A new report wakes the job earlier, and the job then only saves it.
     next_review: Instant,
 }
 

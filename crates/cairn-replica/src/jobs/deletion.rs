@@ -155,8 +155,8 @@ impl Deletion {
         }
         self.from = page.next;
         self.context.set(DELETION_OVERDUE_SECONDS, overdue.as_secs());
-        let blobs =
-            self.without_needed(page.blobs.iter().filter(|blob| blob.pending_deletion).map(Arc::as_ref).collect()).await?;
+        let pending: Vec<&Blob> = page.blobs.iter().filter(|blob| blob.pending_deletion).map(Arc::as_ref).collect();
+        let blobs = self.without_needed(pending).await?;
         let listed = Listed { generation, at: self.replicator.zones.now(), overdue };
         let gone = self.delete(incarnation, &blobs, listed).await;
         let confirmed: Vec<&Blob> = blobs.iter().zip(gone).filter_map(|(blob, gone)| gone.then_some(*blob)).collect();
@@ -192,8 +192,8 @@ impl Deletion {
     /// Deletes a zone's copies of these blobs. Each delete costs a sync, so batches span blobs and are as large as the rate limit
     /// allows. Returns, for each blob, whether all its copies are gone.
     async fn delete(&mut self, incarnation: Incarnation, blobs: &[&Blob], listed: Listed) -> Vec<bool> {
-        let mut gone = vec![true; blobs.len()];
         let mut replicas = Vec::new();
+        // For each copy, the index of its blob.
         let mut owners = Vec::new();
         for (owner, blob) in blobs.iter().enumerate() {
             for copy in copies_in(blob, self.zone, incarnation) {
@@ -201,22 +201,23 @@ impl Deletion {
                 owners.push(owner);
             }
         }
-        let mut responses = Vec::with_capacity(replicas.len());
+        let mut copies_gone = Vec::with_capacity(replicas.len());
         let mut rest = replicas.as_slice();
         // A page can take minutes. If it is abandoned, the blobs deleted so far are still confirmed.
         while let Some(count) = self.next_batch(listed, rest.len()).await {
             let (batch, later) = rest.split_at(count);
             let results = self.replicator.zones.delete(self.zone, batch).await;
             self.context.advance(CHUNKS_DELETED, results.iter().filter(|response| response.is_ok()).count() as u64);
-            responses.extend(results.iter().map(is_gone));
+            copies_gone.extend(results.iter().map(is_gone));
             rest = later;
         }
-        for (owner, is_gone) in owners.iter().zip(responses.into_iter().chain(std::iter::repeat(false))) {
-            if let Some(gone) = gone.get_mut(*owner) {
-                *gone &= is_gone;
-            }
+        // The copies that no batch has reached still exist.
+        copies_gone.resize(owners.len(), false);
+        let mut blobs_gone = vec![true; blobs.len()];
+        for (owner, is_copy_gone) in owners.into_iter().zip(copies_gone) {
+            blobs_gone[owner] &= is_copy_gone;
         }
-        gone
+        blobs_gone
     }
 
     /// Waits for the rate limit and returns the size of the next batch. Returns `None` if no chunks are left, if the job should

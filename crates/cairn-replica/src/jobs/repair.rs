@@ -551,7 +551,7 @@ impl Repair {
         let states = ZoneIndex::ALL.map(state);
         let is_due = now >= self.recheck.began + self.config.lost_pause || states != self.recheck.zones;
         if self.recheck.next.is_none() && is_due {
-            // They are still checked if this fails.
+            // If this fails, the losses stay in memory and are still checked.
             let _ = replicator.flush_losses().await;
             let is_mine = self.context.has_lease().await? || !replicator.local_losses.lock().is_empty();
             self.recheck = Recheck { began: now, zones: states, next: is_mine.then_some(FIRST), still_lost: 0 };
@@ -563,7 +563,8 @@ impl Repair {
                 break;
             }
             // An unreadable row must not block the others.
-            self.recheck.still_lost += u64::from(replicator.forget_if_settled(id).await != Ok(true));
+            let is_forgotten = replicator.forget_if_settled(id).await == Ok(true);
+            self.recheck.still_lost += u64::from(!is_forgotten);
         }
         self.recheck.next = next;
         if next.is_none() {
@@ -603,6 +604,19 @@ impl Repair {
         let Some(pieces) = restored.and_then(|mut all| all.pop()) else {
             return self.restore_from_frames(&blob, id.ordinal).await.map(drop);
         };
+        self.replace_corrupt_copy(&blob, report, pieces, session).await
+    }
+
+    /// Replaces a copy that a second read has confirmed as corrupt. `pieces` is its stored form, restored from the others.
+    async fn replace_corrupt_copy(
+        &self,
+        blob: &Blob,
+        report: &CorruptionReport,
+        pieces: Vec<Bytes>,
+        session: &Arc<WriterSession>,
+    ) -> PortResult<()> {
+        let replica = report.replica();
+        let zone = report.zone;
         let clearance = ClearLocators { blob: blob.id, zone, replicas: vec![(report.id.ordinal, replica.clone())] };
         let used = &mut self.replicator.disks_beside(&blob.content, report.id.ordinal, zone);
         // After this commit the missing copy is recorded (invariant 5), even if this gateway crashes.
@@ -614,7 +628,8 @@ impl Repair {
             }
             return Ok(());
         }
-        let has_no_margin = blob.content.margin(id.ordinal, &self.replicator.incarnations()).is_none_or(|margin| margin == 0);
+        let (_, chunk) = Layout::of_stored(report.id.ordinal);
+        let has_no_margin = blob.content.margin(chunk, &self.replicator.incarnations()).is_none_or(|margin| margin == 0);
         if has_no_margin
             && !self.replicator.catalog.awaits_review().await?
             && let Some(NewCopy { replica: to, .. }) = self.write_copy(session, report.id, zone, pieces, used).await

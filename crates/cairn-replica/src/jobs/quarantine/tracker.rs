@@ -91,7 +91,8 @@ impl Tracker {
     /// Whether a view of the sessions is needed, for a newly quarantined volume or to start a scan.
     pub(super) fn needs_sessions(&self, quarantined_volumes: &BTreeSet<u32>, now: Duration) -> bool {
         let is_due = self.known.values().any(|state| now >= state.not_before);
-        quarantined_volumes.iter().any(|volume| !self.known.contains_key(volume)) || self.scan.is_none() && is_due
+        let has_new_volume = quarantined_volumes.iter().any(|volume| !self.known.contains_key(volume));
+        has_new_volume || (is_due && self.scan.is_none())
     }
 
     /// Adds newly quarantined volumes and starts a scan if one is due. `view` must have been taken after they were quarantined.
@@ -145,7 +146,9 @@ impl Tracker {
     pub(super) fn assign(&mut self, task_of: impl Fn(u32) -> VolumeTask) {
         for (volume, state) in &mut self.known {
             let task = task_of(*volume);
-            if state.task.replace(task).is_some_and(|before| before != task) {
+            let has_changed = state.task.is_some_and(|before| before != task);
+            state.task = Some(task);
+            if has_changed {
                 *state = VolumeState { newest: state.newest, task: state.task, ..VolumeState::default() };
                 if let Some(scan) = &mut self.scan {
                     scan.volumes.remove(volume);
