@@ -27,7 +27,7 @@ impl<K: Ord> Children<K> {
         if self.tasks.get(&key).is_some_and(|task| !task.0.is_finished()) {
             return;
         }
-        self.retain(|_| true);
+        self.tasks.retain(|_, task| !task.0.is_finished());
         let context = Arc::clone(&self.context);
         let supervise = async move {
             let mut started = Instant::now();

@@ -176,7 +176,8 @@ impl Context {
         let now = Instant::now();
         let mut activity = self.activity.lock();
         activity.errors += 1;
-        let is_repeated = activity.last_error.replace((error.clone(), now)).is_some_and(|(last, _)| last == error);
+        let previous = activity.last_error.replace((error.clone(), now));
+        let is_repeated = previous.is_some_and(|(last, _)| last == error);
         if is_repeated && activity.last_logged.is_some_and(|at| at.elapsed() < LOG_INTERVAL) {
             return;
         }
@@ -245,7 +246,8 @@ impl Context {
     pub(crate) async fn back_off_after_panic(&self, message: &str, started: Instant, delay: &mut Duration) {
         self.count_panic();
         self.record_error(message);
-        *delay = RESTART_BACKOFF.after(if started.elapsed() > RESTART_BACKOFF.max { Duration::ZERO } else { *delay });
+        let has_run_well = started.elapsed() > RESTART_BACKOFF.max;
+        *delay = RESTART_BACKOFF.after(if has_run_well { Duration::ZERO } else { *delay });
         let _restarting = Arc::clone(&self.restarting);
         self.sleep(*delay).await;
     }
@@ -266,7 +268,8 @@ impl Context {
     }
 
     pub(crate) fn set_rates(&self, rates: &BTreeMap<String, u64>) {
-        let rate = self.settings.rate.and(rates.get(self.settings.name).copied());
+        let is_adjustable = self.settings.rate.is_some();
+        let rate = if is_adjustable { rates.get(self.settings.name).copied() } else { None };
         self.activity.lock().assigned_rate = rate;
         if let Some(throttle) = &self.settings.throttle {
             throttle.assign(rate);
