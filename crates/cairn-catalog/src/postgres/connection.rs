@@ -503,38 +503,39 @@ pub(super) fn hosts(settings: &PostgresSettings) -> Result<Vec<Config>, Failure>
                      verify the server. No connection was made. Set postgresql.ca (or ca, for an additional database)";
         return Err(CatalogError::Refused(message.to_owned()).into());
     }
-    let names = all.get_hosts();
-    let addresses = all.get_hostaddrs();
-    let ports = all.get_ports();
-    let count = names.len().max(addresses.len());
-    let mut hosts = Vec::with_capacity(count);
-    for index in 0..count {
-        let mut config = Config::new();
-        // The usual default, `prefer`, would let an attacker on the path downgrade the connection to plain text.
-        let mut ssl_mode = if settings.tls.is_some() { SslMode::Require } else { SslMode::Disable };
-        match names.get(index) {
-            Some(Host::Tcp(name)) => drop(config.host(name)),
-            #[cfg(unix)]
-            Some(Host::Unix(path)) => {
-                // If `hostaddr` is given too, the connection uses TCP.
-                if addresses.get(index).is_none() {
-                    ssl_mode = SslMode::Disable;
-                }
-                config.host_path(path);
-            }
-            None => {}
-        }
-        if let Some(address) = addresses.get(index) {
-            config.hostaddr(*address);
-        }
-        if let Some(port) = ports.get(index).or_else(|| ports.first()) {
-            config.port(*port);
-        }
-        config.ssl_mode(ssl_mode);
-        add_common_options(&mut config, &all, settings);
-        hosts.push(config);
-    }
+    let count = all.get_hosts().len().max(all.get_hostaddrs().len());
+    let hosts: Vec<Config> = (0..count).map(|index| host_config(&all, index, settings)).collect();
     if hosts.is_empty() { Err(refused().into()) } else { Ok(hosts) }
+}
+
+/// The configuration of the host at this index of the `parsed` connection string.
+fn host_config(parsed: &Config, index: usize, settings: &PostgresSettings) -> Config {
+    let addresses = parsed.get_hostaddrs();
+    let ports = parsed.get_ports();
+    let mut config = Config::new();
+    // The usual default, `prefer`, would let an attacker on the path downgrade the connection to plain text.
+    let mut ssl_mode = if settings.tls.is_some() { SslMode::Require } else { SslMode::Disable };
+    match parsed.get_hosts().get(index) {
+        Some(Host::Tcp(name)) => drop(config.host(name)),
+        #[cfg(unix)]
+        Some(Host::Unix(path)) => {
+            // If `hostaddr` is given too, the connection uses TCP.
+            if addresses.get(index).is_none() {
+                ssl_mode = SslMode::Disable;
+            }
+            config.host_path(path);
+        }
+        None => {}
+    }
+    if let Some(address) = addresses.get(index) {
+        config.hostaddr(*address);
+    }
+    if let Some(port) = ports.get(index).or_else(|| ports.first()) {
+        config.port(*port);
+    }
+    config.ssl_mode(ssl_mode);
+    add_common_options(&mut config, parsed, settings);
+    config
 }
 
 /// Adds the login and the options that all hosts of the `parsed` connection string share.

@@ -47,6 +47,26 @@ fn page_rows(scope: &ListScope, limits: &Limits) -> i64 {
     i64::from(scope.limit.min(limits.page_length_max)) + 1
 }
 
+/// How many rows of a missed range in `table` a query probably needs. `default` applies if the query has no page limit.
+fn rows_to_fetch(query: &Query, limits: &Limits, table: Table, default: i64) -> i64 {
+    match query {
+        Query::ListBuckets(request) if table == tables::BUCKET_NAMES => i64::from(request.limit) + 1,
+        Query::ListAccessKeys(_) if table == tables::TENANT_ACCOUNTS => limits.page_length_max.into(),
+        Query::ListTenants(ListAfter { limit, .. })
+        | Query::SearchTenants(SearchTenants { limit, .. })
+        | Query::ListAccounts(ListAfter { limit, .. })
+        | Query::ListAccessKeys(ListAccessKeys { limit, .. })
+        | Query::ScanAccessKeys(ListAfter { limit, .. })
+        | Query::ScanBuckets(ListAfter { limit, .. })
+        | Query::LifecycleBuckets(ListAfter { limit, .. })
+        | Query::Queues(ListAfter { limit, .. })
+        | Query::Imports(ListAfter { limit, .. })
+        | Query::Entities(FindEntities { selection: EntitySelection::Page { limit, .. }, .. })
+        | Query::ListStoreSettings(ListStoreSettings { limit, .. }) => i64::from(*limit) + 1,
+        _ => scope_of(query).map_or(default, |scope| page_rows(scope, limits)),
+    }
+}
+
 /// Pauses garbage collection if nothing stops a replaced primary from acknowledging commits. The chunks of commits lost that way
 /// would look like garbage.
 pub(super) fn pause_gc_if_unfenced(settings: &PostgresSettings, cache: &mut RowCache, prefetched: &mut Prefetch) {
@@ -86,22 +106,7 @@ impl Prefetch {
             self.point(table, key);
         }
         for MissingRange { span, limit, .. } in ranges {
-            let limit = match query {
-                Query::ListBuckets(request) if span.table == tables::BUCKET_NAMES => i64::from(request.limit) + 1,
-                Query::ListAccessKeys(_) if span.table == tables::TENANT_ACCOUNTS => limits.page_length_max.into(),
-                Query::ListTenants(ListAfter { limit, .. })
-                | Query::SearchTenants(SearchTenants { limit, .. })
-                | Query::ListAccounts(ListAfter { limit, .. })
-                | Query::ListAccessKeys(ListAccessKeys { limit, .. })
-                | Query::ScanAccessKeys(ListAfter { limit, .. })
-                | Query::ScanBuckets(ListAfter { limit, .. })
-                | Query::LifecycleBuckets(ListAfter { limit, .. })
-                | Query::Queues(ListAfter { limit, .. })
-                | Query::Imports(ListAfter { limit, .. })
-                | Query::Entities(FindEntities { selection: EntitySelection::Page { limit, .. }, .. })
-                | Query::ListStoreSettings(ListStoreSettings { limit, .. }) => i64::from(*limit) + 1,
-                _ => scope_of(query).map_or(limit, |scope| page_rows(scope, limits)),
-            };
+            let limit = rows_to_fetch(query, limits, span.table, limit);
             match self.ranges.iter_mut().find(|known| known.span == span) {
                 Some(known) => known.limit += limit,
                 None => self.ranges.push(MissingRange { from: span.from.clone(), span, limit }),

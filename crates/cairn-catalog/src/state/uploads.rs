@@ -428,7 +428,7 @@ pub(super) fn reap(transaction: &mut Transaction<'_>, request: Reap) -> CatalogR
     let now = transaction.now().catalog;
     let rows = due_rows(transaction, ABANDONED, left)?;
     reaped.more = rows.len() > left as usize;
-    'queue: for (key, value) in rows {
+    for (key, value) in rows {
         let (due, owner) = read_due_key(&key)?;
         if due > now {
             // The rows are sorted by due time.
@@ -440,19 +440,10 @@ pub(super) fn reap(transaction: &mut Transaction<'_>, request: Reap) -> CatalogR
             break;
         }
         let AbandonedRecord { bucket } = AbandonedRecord::decode(&value)?;
-        let owned: Vec<_> = parts(transaction, owner).take(left as usize + 1).collect::<CatalogResult<_>>()?;
-        for (number, part) in owned {
-            if left == 0 || transaction.own_bytes() > WRITES_SOFT_MAX {
-                reaped.more = true;
-                break 'queue;
-            }
-            left -= 1;
-            let is_removed = release_part(transaction, bucket, owner, number, part)?;
-            if !is_removed {
-                reaped.more = true;
-                break 'queue;
-            }
-            reaped.parts += 1;
+        let are_all_released = release_parts(transaction, bucket, owner, &mut left, &mut reaped)?;
+        if !are_all_released {
+            reaped.more = true;
+            break;
         }
         transaction.delete(ABANDONED, key);
         if record::<ManifestRecord>(transaction, MANIFESTS, &owner_key(owner))?.is_some() {
@@ -462,6 +453,30 @@ pub(super) fn reap(transaction: &mut Transaction<'_>, request: Reap) -> CatalogR
     }
     expire_completions(transaction, left, &mut reaped)?;
     Ok(reaped)
+}
+
+/// Releases the parts of one upload or manifest, and counts each against `left`. Returns whether none remains.
+fn release_parts(
+    transaction: &mut Transaction<'_>,
+    bucket: Option<BucketId>,
+    owner: ManifestId,
+    left: &mut u32,
+    reaped: &mut Reaped,
+) -> CatalogResult<bool> {
+    // One extra row shows that the limit leaves parts behind.
+    let owned: Vec<_> = parts(transaction, owner).take(*left as usize + 1).collect::<CatalogResult<_>>()?;
+    for (number, part) in owned {
+        if *left == 0 || transaction.own_bytes() > WRITES_SOFT_MAX {
+            return Ok(false);
+        }
+        *left -= 1;
+        let is_removed = release_part(transaction, bucket, owner, number, part)?;
+        if !is_removed {
+            return Ok(false);
+        }
+        reaped.parts += 1;
+    }
+    Ok(true)
 }
 
 fn due_rows(transaction: &Transaction<'_>, table: super::reader::Table, limit: u32) -> CatalogResult<Vec<(Bytes, Bytes)>> {

@@ -45,8 +45,11 @@ impl Default for ApplierSettings {
 }
 
 enum Request {
-    /// Apply everything up to this index, then stop applying. The second number identifies the request.
-    TakeOver(u64, u64),
+    /// Apply everything up to `index`, then stop applying. The response repeats the number `request`.
+    TakeOver {
+        index: u64,
+        request: u64,
+    },
     Follow,
 }
 
@@ -133,7 +136,7 @@ impl Applier {
     /// Asks the applier to apply everything up to `index` and then leave applying to the sequencer.
     pub fn take_over(&self, index: u64, request: u64) {
         // An applier that has stopped has already reported why.
-        let _ = self.requests.send(Request::TakeOver(index, request));
+        let _ = self.requests.send(Request::TakeOver { index, request });
     }
 
     /// Makes the applier apply batches again.
@@ -194,7 +197,7 @@ async fn handle(
     requests: &mpsc::UnboundedReceiver<Request>,
     notify: &(impl Fn(ApplierEvent) + Send + Sync),
 ) -> Result<bool, Ended> {
-    let Request::TakeOver(index, request) = request else { return Ok(false) };
+    let Request::TakeOver { index, request } = request else { return Ok(false) };
     // A queued request supersedes this one.
     if requests.is_empty() {
         take_over(parts, index, requests).await?;

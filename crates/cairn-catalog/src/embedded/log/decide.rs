@@ -107,13 +107,7 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
         return Start::Refuse(Refusal { histories, ..refusal(reason, names, &found) });
     }
     let Some(source) = source else {
-        let mut refusal = refusal(format!("The store needs two zones that can vote, and {} can.", voters.len()), names, &found);
-        for ((_, description), reason) in refusal.zones.iter_mut().zip(&lost) {
-            if let Some(reason) = reason {
-                *description = format!("has lost its data: {reason}");
-            }
-        }
-        return Start::Refuse(Refusal { histories, ..refusal });
+        return Start::Refuse(Refusal { histories, ..too_few_voters(voters.len(), names, &found, &lost) });
     };
     // L8: without any batch, no process has seen all three zones initialized. The third may still be initializing.
     let formed = |found: &Found| found.is_in_state(ZoneState::Formed);
@@ -122,9 +116,7 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
         let reason = "The store's initialization was interrupted. Start once with all three zones available.".to_owned();
         return refuse(reason, names, &found);
     }
-    let promised = identities.iter().map(|identity| identity.promise).max().unwrap_or(0);
-    let written = voters.iter().map(|(_, member)| member.last.epoch).max().unwrap_or(0);
-    let epoch = if holds(Rule::L2) { promised.max(written) + 1 } else { written + 1 };
+    let epoch = next_epoch(&identities, &voters);
     let mut roles = ZoneIndex::ALL.map(|zone| match &lost[zone.get()] {
         Some(reason) => Role::Lost(reason.clone()),
         None => role_of(&found[zone.get()]),
@@ -133,6 +125,29 @@ pub fn decide(names: &[ZoneName; ZONE_COUNT], found: &[Found; ZONE_COUNT]) -> St
         roles[zone.get()] = Role::Diverged(keep);
     }
     Start::Serve { store, source, epoch, roles }
+}
+
+/// The refusal for a store without a quorum. `lost` has the reason for each zone that has lost its data.
+fn too_few_voters(
+    voters: usize,
+    names: &[ZoneName; ZONE_COUNT],
+    found: &[Found; ZONE_COUNT],
+    lost: &[Option<String>; ZONE_COUNT],
+) -> Refusal {
+    let mut refusal = refusal(format!("The store needs two zones that can vote, and {voters} can."), names, found);
+    for ((_, description), reason) in refusal.zones.iter_mut().zip(lost) {
+        if let Some(reason) = reason {
+            *description = format!("has lost its data: {reason}");
+        }
+    }
+    refusal
+}
+
+/// An epoch after every one that a zone has promised or a voter has written (L2).
+fn next_epoch(identities: &[&Identity], voters: &[(ZoneIndex, &Member)]) -> u64 {
+    let promised = identities.iter().map(|identity| identity.promise).max().unwrap_or(0);
+    let written = voters.iter().map(|(_, member)| member.last.epoch).max().unwrap_or(0);
+    if holds(Rule::L2) { promised.max(written) + 1 } else { written + 1 }
 }
 
 /// Whether the store is new, or its initialization was interrupted before anything was acknowledged (L8).

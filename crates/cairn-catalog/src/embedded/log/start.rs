@@ -68,17 +68,7 @@ pub(super) fn probe_all(
         };
         let [first, second, third] = locations;
         let inspections: [_; ZONE_COUNT] = futures::join!(inspect(first), inspect(second), inspect(third)).into();
-        let mut mount_points = [false; ZONE_COUNT];
-        let mut stores = Vec::new();
-        for inspection in &inspections {
-            if let Some(Ok(Inspection::Identity(identity))) = inspection {
-                stores.push(identity.store);
-                for (known, recorded) in mount_points.iter_mut().zip(identity.mount_points) {
-                    *known |= recorded;
-                }
-            }
-        }
-        let store = majority(&stores);
+        let (store, mount_points) = recorded_store_and_mounts(&inspections);
         let [first_lock, second_lock, third_lock] = locks;
         let probe = async |location: &Location, lock: Option<Arc<ZoneLock>>| {
             let index = location.zone.get();
@@ -97,6 +87,23 @@ pub(super) fn probe_all(
         let probed = futures::join!(probe(first, first_lock), probe(second, second_lock), probe(third, third_lock));
         (probed.into(), mount_points)
     })
+}
+
+/// The store that most identity files name, and the zones that any of them records as mount points.
+fn recorded_store_and_mounts(
+    inspections: &[Option<io::Result<Inspection>>; ZONE_COUNT],
+) -> (Option<StoreId>, [bool; ZONE_COUNT]) {
+    let mut mount_points = [false; ZONE_COUNT];
+    let mut stores = Vec::new();
+    for inspection in inspections {
+        if let Some(Ok(Inspection::Identity(identity))) = inspection {
+            stores.push(identity.store);
+            for (known, recorded) in mount_points.iter_mut().zip(identity.mount_points) {
+                *known |= recorded;
+            }
+        }
+    }
+    (majority(&stores), mount_points)
 }
 
 /// Initializes a store (L8). Every zone is durably `Forming` before any is `Formed`, and all are `Formed` before anything is

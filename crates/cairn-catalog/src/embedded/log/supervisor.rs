@@ -256,7 +256,11 @@ impl<M: Machine> Supervisor<M> {
     /// L12: whether this zone, whose log cannot be read, may not have served with the other two.
     fn may_have_another_history(&self, identity: &Identity) -> bool {
         let is_in_place = identity.has_origin(self.lock.as_deref(), &self.location.path);
-        identity.origin.is_some() && !(is_in_place && *self.shared.is_in_place.borrow()) && holds(Rule::L12)
+        if identity.origin.is_none() {
+            return false;
+        }
+        let has_served_here = is_in_place && *self.shared.is_in_place.borrow();
+        !has_served_here && holds(Rule::L12)
     }
 
     /// Handles a zone without data. It is rebuilt only after a grace period during which the other two zones voted, because if

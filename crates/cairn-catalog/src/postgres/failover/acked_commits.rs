@@ -59,9 +59,10 @@ impl Snapshot {
 impl AckedCommits {
     /// Records an acknowledged commit.
     pub(super) fn acknowledged(&mut self, lane: i64, number: i64, now: Instant) {
-        let known = self.commits.entry(lane).or_insert((number, now));
-        if known.0 <= number {
-            *known = (number, now);
+        let (highest, acknowledged_at) = self.commits.entry(lane).or_insert((number, now));
+        if *highest <= number {
+            *highest = number;
+            *acknowledged_at = now;
         }
     }
 

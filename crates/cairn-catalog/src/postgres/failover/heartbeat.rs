@@ -119,11 +119,7 @@ impl Heartbeats {
                 election::check(&monitor, &settings, &connection.server, connection.client(), Filler::Allowed).await?;
             }
             let Ok(result) = tokio::time::timeout(LEASE_DURATION, monitor.beat(&settings, &*clock, &mut connection)).await else {
-                cairn_jobs::spawn_bounded(async move {
-                    if let Ok(Ok(())) = tokio::time::timeout(settings.attempt_max(), connection.drain()).await {
-                        drop(late.send(connection));
-                    }
-                });
+                cairn_jobs::spawn_bounded(return_when_drained(connection, settings, late));
                 return Err(Failure::Unreachable("the catalog database does not acknowledge a heartbeat".to_owned()));
             };
             result?;
@@ -239,6 +235,14 @@ async fn connect(settings: &PostgresSettings, host: &Config, monitor: &PrimaryMo
         }
     };
     first(targets.into_iter().map(attempt)).await
+}
+
+/// Waits for the response to a heartbeat that has timed out, and then offers its connection for reuse.
+async fn return_when_drained(connection: Connection, settings: PostgresSettings, late: mpsc::UnboundedSender<Connection>) {
+    let drained = tokio::time::timeout(settings.attempt_max(), connection.drain()).await;
+    if let Ok(Ok(())) = drained {
+        drop(late.send(connection));
+    }
 }
 
 /// Deletes expired lanes. The connection is dropped if that times out.

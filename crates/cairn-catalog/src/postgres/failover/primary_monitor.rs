@@ -60,6 +60,14 @@ const OUTAGE_AFTER: Duration = HEARTBEAT_INTERVAL.saturating_mul(3);
 const HEARTBEAT: &str = "SELECT *, pg_snapshot_xmin(pg_current_snapshot())::text::bigint AS oldest_running, \
     store_receipts($1, catalog_ms, $9, $10, $11) FROM beat($1, $2, $3, $4, $5, $6, $7, $8)";
 
+/// The columns of [`HEARTBEAT`].
+const TIMELINE_COLUMN: usize = 0;
+const TIMELINE_AGE_COLUMN: usize = 1;
+const HAS_STANDBY_NAMES_COLUMN: usize = 2;
+const TIME_COLUMN: usize = 3;
+const INCARNATIONS_COLUMN: usize = 4;
+const EPOCH_COLUMN: usize = 5;
+
 /// Whether a standby has the heartbeat (P3), the fence (U2), the fields of a [`Membership`], and whether a gateway ignores the
 /// gate (P14). An asynchronous client counts only if it is a physical standby, which a cluster manager may make synchronous next.
 const REPLICATION: &str = "SELECT was_awaited(), (SELECT format FROM fence), \
@@ -294,18 +302,19 @@ impl PrimaryMonitor {
         if connection.has_warned() {
             return Err(Failure::Unreachable(WARNED.to_owned()));
         }
-        if row.get::<_, i64>(0) != primary.instance.timeline {
+        if row.get::<_, i64>(TIMELINE_COLUMN) != primary.instance.timeline {
             return Err(Failure::Unreachable("the server's timeline changed during the connection".to_owned()));
         }
         let record = record?;
-        let lacks_standby_names = is_required && !row.get::<_, bool>(2);
+        let lacks_standby_names = is_required && !row.get::<_, bool>(HAS_STANDBY_NAMES_COLUMN);
         if lacks_standby_names && !self.has_no_standby.swap(true, Ordering::AcqRel) {
             tracing::error!("synchronous_standby_names is empty: this gateway rejects all writes until it is restarted (P3)");
             self.last.send_modify(|_| {});
         }
         let proof = proof?;
         let has_excluded = record.as_ref().is_some_and(approvals::excludes_any);
-        self.note_gate(record, proof.as_ref().map(|proof| proof.get(4)));
+        let has_ungated_sessions: Option<bool> = proof.as_ref().map(|proof| proof.get(4));
+        self.note_gate(record, has_ungated_sessions);
         let is_unreplicated = proof.as_ref().is_some_and(|proof| !proof.get::<_, bool>(0));
         if is_unreplicated {
             // The cause may be another gateway's hold, or a diverged standby.
@@ -314,12 +323,12 @@ impl PrimaryMonitor {
                 "the catalog database acknowledged a heartbeat that no standby has (P3)".to_owned(),
             ));
         }
-        let time_ms = unsigned(row.get(3));
-        let age = Duration::from_millis(unsigned(row.get::<_, i64>(1).max(0)));
+        let time_ms = unsigned(row.get(TIME_COLUMN));
+        let age = Duration::from_millis(unsigned(row.get::<_, i64>(TIMELINE_AGE_COLUMN).max(0)));
         self.time.lock().observe(time_ms, clock.monotonic(), clock.wall());
-        let incarnations: Vec<i64> = row.get(4);
+        let incarnations: Vec<i64> = row.get(INCARNATIONS_COLUMN);
         let incarnations = incarnations.iter().map(|number| Incarnation(unsigned(*number))).collect::<Vec<_>>().try_into().ok();
-        let epoch = unsigned(row.get(5));
+        let epoch = unsigned(row.get(EPOCH_COLUMN));
         let time = CatalogTime(time_ms);
         self.observe(&primary.endpoint, Some(primary.instance));
         let writes_from = self.writes_from(primary, age, sent);
@@ -524,29 +533,7 @@ impl PrimaryMonitor {
     /// Records what an endpoint reports; `None` means a standby. A later timeline ends the current lease at once: that primary
     /// has been replaced, and its commits will be discarded.
     pub(super) fn observe(&self, endpoint: &Endpoint, found: Option<ServerInstance>) {
-        let now = Instant::now();
-        {
-            let mut probes = self.probes.lock();
-            let denies = |probe: &Observation| match found {
-                None => true,
-                Some(instance) => instance.system == probe.instance.system && instance.timeline < probe.instance.timeline,
-            };
-            match probes.get_mut(endpoint).filter(|probe| denies(probe)) {
-                // The server was promoted by mistake and is a standby again, or it was recreated. One report is not enough to
-                // trust that.
-                Some(probe) => {
-                    let denied_since = *probe.denied.get_or_insert(now);
-                    if now.duration_since(denied_since) >= DEMOTION_CONFIRMED_AFTER {
-                        probes.remove(endpoint);
-                    }
-                }
-                None => {
-                    if let Some(instance) = found {
-                        probes.insert(endpoint.clone(), Observation { instance, responded: now, denied: None });
-                    }
-                }
-            }
-        }
+        self.record_observation(endpoint, found);
         self.last.send_if_modified(|beat| {
             let Some(beat) = beat.as_mut() else { return false };
             if beat.is_revoked || !self.is_replaced(&beat.primary) {
@@ -560,6 +547,26 @@ impl PrimaryMonitor {
             beat.is_revoked = true;
             true
         });
+    }
+
+    /// Updates the last primary that was seen at this endpoint.
+    fn record_observation(&self, endpoint: &Endpoint, found: Option<ServerInstance>) {
+        let now = Instant::now();
+        let mut probes = self.probes.lock();
+        let denies = |probe: &Observation| match found {
+            None => true,
+            Some(instance) => instance.system == probe.instance.system && instance.timeline < probe.instance.timeline,
+        };
+        if let Some(probe) = probes.get_mut(endpoint).filter(|probe| denies(probe)) {
+            // The server was promoted by mistake and is a standby again, or it was recreated. One report is not enough to trust
+            // that.
+            let denied_since = *probe.denied.get_or_insert(now);
+            if now.duration_since(denied_since) >= DEMOTION_CONFIRMED_AFTER {
+                probes.remove(endpoint);
+            }
+        } else if let Some(instance) = found {
+            probes.insert(endpoint.clone(), Observation { instance, responded: now, denied: None });
+        }
     }
 
     /// Whether another primary was seen on a later timeline or, if there is no witness to choose between them, on the same one.

@@ -100,14 +100,7 @@ async fn probe_server(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, 
         match result {
             Ok(Ok((row, link))) => {
                 monitor.observe(endpoint, Some(ServerInstance::of(&row)).filter(ServerInstance::is_primary));
-                let status = match standby_status(&row) {
-                    Some(status) if !status.is_promoted => Some(status),
-                    Some(_) if monitor.is_successor(ServerInstance::of(&row)) => {
-                        let successor = Primary { endpoint: endpoint.clone(), instance: ServerInstance::of(&row) };
-                        successor_status(&monitor, &settings, &successor, &link).await
-                    }
-                    _ => None,
-                };
+                let status = probed_status(&monitor, &settings, endpoint, &row, &link).await;
                 monitor.servers.lock().responded(endpoint, status.map(|status| (status, link.clone())), Instant::now());
                 cached = Some(link);
             }
@@ -137,6 +130,26 @@ fn note_result(monitor: &PrimaryMonitor, endpoint: &Endpoint, result: &ProbeResu
     };
     monitor.comparisons.lock().probed(endpoint, sighting);
     monitor.servers.lock().note_probe(endpoint, outcome, Instant::now());
+}
+
+/// The status of the server that returned a probe's `row`, if it is a standby or a successor that may serve reads (P6).
+async fn probed_status(
+    monitor: &PrimaryMonitor,
+    settings: &PostgresSettings,
+    endpoint: &Endpoint,
+    row: &Row,
+    link: &Link,
+) -> Option<StandbyStatus> {
+    let status = standby_status(row)?;
+    if !status.is_promoted {
+        return Some(status);
+    }
+    let instance = ServerInstance::of(row);
+    if !monitor.is_successor(instance) {
+        return None;
+    }
+    let successor = Primary { endpoint: endpoint.clone(), instance };
+    successor_status(monitor, settings, &successor, link).await
 }
 
 /// The status of a promoted server, if it may serve reads (P6). With the gate, the record must permit it.

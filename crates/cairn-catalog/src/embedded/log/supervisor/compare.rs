@@ -126,6 +126,7 @@ pub(super) async fn common_position(
         probe = highest.saturating_sub(step);
         step *= 2;
     };
+    // Bisect between the last index that is known to match and the first that is known to differ.
     while differs - common.index > 1 {
         let middle = common.index + (differs - common.index) / 2;
         match shared(middle).await? {

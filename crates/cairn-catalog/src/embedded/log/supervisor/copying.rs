@@ -53,6 +53,15 @@ impl Cursor {
     }
 }
 
+/// Whether a copy has used its one attempt to read a table by key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReadByKey {
+    Untried,
+    /// The next source is read by key.
+    Next,
+    Tried,
+}
+
 /// Why a source returns no more rows.
 enum Stop {
     /// All rows were copied.
@@ -68,9 +77,10 @@ impl<M: Machine> Supervisor<M> {
         self.directory = Some(directory.clone());
         let zone = self.location.zone;
         let history = self.history().await?;
-        let had = if old == Old::Usable { history.marks[zone.get()].log_index } else { u64::MAX };
+        let old_log_end = if old == Old::Usable { history.marks[zone.get()].log_index } else { u64::MAX };
+        let retain_after = old_log_end.min(history.last.index.saturating_sub(1));
         // An old log that may be used again must be able to catch up, so its hold stays if the copy fails.
-        self.events.send(Event::Hold(zone, Some(had.min(history.last.index.saturating_sub(1))))).map_err(gone)?;
+        self.events.send(Event::Hold(zone, Some(retain_after))).map_err(gone)?;
         let result = self.copy_catalog_held(directory, reason, old).await;
         if result.is_err() && old != Old::Usable {
             let _ = self.events.send(Event::Hold(zone, None));
@@ -159,11 +169,11 @@ impl<M: Machine> Supervisor<M> {
     async fn copy_state(&mut self, copying: &mut Copying<'_>, mut view: View, mut base: Base) -> Result<Base, Failure> {
         let first = base.position.index;
         let mut failed_at = None;
-        let mut reads_by_key = false;
-        let mut has_read_by_key = false;
+        let mut by_key = ReadByKey::Untried;
         loop {
             let source = view.state.clone();
-            let stop = if std::mem::take(&mut reads_by_key) {
+            let stop = if by_key == ReadByKey::Next {
+                by_key = ReadByKey::Tried;
                 self.copy_by_key(copying, view).await?
             } else {
                 self.copy_rows(copying, view).await?
@@ -177,11 +187,10 @@ impl<M: Machine> Supervisor<M> {
                     let failed_before = failed_at.replace(copying.cursor.clone());
                     // If two sources fail at the same row, only reading by key can pass it. That is tried once.
                     if failed_before.as_ref() == Some(&copying.cursor) {
-                        if has_read_by_key || M::REFERENCED_TABLE != Some(Table::new(copying.cursor.table)) {
+                        if by_key == ReadByKey::Tried || M::REFERENCED_TABLE != Some(Table::new(copying.cursor.table)) {
                             return Err(Failure::Retry(why));
                         }
-                        reads_by_key = true;
-                        has_read_by_key = true;
+                        by_key = ReadByKey::Next;
                     }
                     why
                 }
