@@ -103,10 +103,8 @@ impl Target {
         // `apply --tenant` would move the file's other buckets into the subject's tenant.
         let applies_file = matches!(words[1..], ["admin", "apply", ..]);
         match self.subject.as_deref() {
-            _ if applies_file => self.tenant.as_deref(),
-            None => self.tenant.as_deref(),
-            Some("default") => None,
-            Some(subject) => Some(subject),
+            Some(subject) if !applies_file => (subject != "default").then_some(subject),
+            _ => self.tenant.as_deref(),
         }
     }
 
