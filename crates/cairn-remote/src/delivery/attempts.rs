@@ -133,7 +133,8 @@ impl Attempts {
     /// keys get server errors, that must be a later one: an outage can start while both are sent.
     fn trusts_probe(&self, failing: &Failing) -> bool {
         let may_be_outage = matches!(failing.stalled.error, RemoteError::Unavailable(_)) && self.failing.len() > FEW_KEYS;
-        !self.doubts_probes || self.accepted >= Some(if may_be_outage { failing.first_failed } else { failing.first_started })
+        let since = if may_be_outage { failing.first_failed } else { failing.first_started };
+        !self.doubts_probes || self.accepted >= Some(since)
     }
 
     /// The one key that is tried now without evidence.

@@ -65,10 +65,15 @@ impl Backlogs {
     /// Records a queue, and returns how many changes it must drop. Only the longest queue of a remote drops any.
     fn excess(&self, queue: u64, backlog: Backlog) -> u64 {
         let mut all = self.0.lock();
-        let others =
-            || all.iter().filter(|(id, other)| **id != queue && other.remote == backlog.remote).map(|(_, other)| other.length);
-        let excess = (backlog.length + others().sum::<u64>()).saturating_sub(backlog.limit);
-        let excess = if others().all(|length| length <= backlog.length) { excess } else { 0 };
+        let mut total = backlog.length;
+        let mut is_longest = true;
+        for (id, other) in &*all {
+            if *id != queue && other.remote == backlog.remote {
+                total += other.length;
+                is_longest &= other.length <= backlog.length;
+            }
+        }
+        let excess = if is_longest { total.saturating_sub(backlog.limit) } else { 0 };
         all.insert(queue, backlog);
         excess
     }

@@ -95,6 +95,18 @@ fn changed() -> RemoteError {
     RemoteError::Unavailable("the object changed while it was copied".to_owned())
 }
 
+/// The digests of an object from those that were computed for its parts. The checksum gets the form of the source's.
+fn combine_digests(parts: &[CopiedPart], source_checksum: Option<cairn_types::Checksum>) -> Digests {
+    let checksums: Vec<_> = parts.iter().map(|part| (part.computed.checksum, part.stored.length)).collect();
+    let combined = |theirs: cairn_types::Checksum| {
+        let of = |kind| combine_checksums(theirs.algorithm(), kind, &checksums);
+        // Older versions of MinIO omit the number of parts from a composite checksum.
+        of(ChecksumType::Composite).filter(|own| own.value() == theirs.value()).or_else(|| of(theirs.checksum_type()))
+    };
+    let etags: Vec<_> = parts.iter().map(|part| part.computed.etag).collect();
+    Digests { etag: combine_etags(&etags), checksum: source_checksum.and_then(combined) }
+}
+
 /// Whether the ranges follow each other from the start of an object of this length to its end.
 fn is_gapless<'a>(ranges: impl IntoIterator<Item = &'a Range<u64>>, length: u64) -> bool {
     let mut end = 0;
@@ -263,14 +275,7 @@ impl Import {
         if !is_gapless(parts.iter().map(|part| &part.range), described.length) {
             return Ok(None);
         }
-        let checksums: Vec<_> = parts.iter().map(|part| (part.computed.checksum, part.stored.length)).collect();
-        let combined = |theirs: cairn_types::Checksum| {
-            let of = |kind| combine_checksums(theirs.algorithm(), kind, &checksums);
-            // Older versions of MinIO omit the number of parts from a composite checksum.
-            of(ChecksumType::Composite).filter(|own| own.value() == theirs.value()).or_else(|| of(theirs.checksum_type()))
-        };
-        let etags: Vec<_> = parts.iter().map(|part| part.computed.etag).collect();
-        let computed = Digests { etag: combine_etags(&etags), checksum: attributes.checksum.and_then(combined) };
+        let computed = combine_digests(&parts, attributes.checksum);
         let is_verified = self.verify(described, &computed)?;
         // Under SSE-KMS the stored digests of the parts are sealed, and so must those of the object be (C1).
         let stored_etags: Vec<_> = parts.iter().map(|part| part.stored.etag).collect();

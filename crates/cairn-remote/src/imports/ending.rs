@@ -78,12 +78,14 @@ impl Imports {
     ) -> RemoteResult<api::Import> {
         let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
         let mut status = self.status(id).await?;
-        let (to, phase, trashed) = match record.phase {
-            ImportPhase::Copying if !purge => {
+        let trashed = record.phase == ImportPhase::Copying && !purge;
+        // The job deletes the bucket of an import whose stored phase is `Cancelled`, so one in the trash is stored as closed.
+        let (stored_phase, shown_phase) = match record.phase {
+            ImportPhase::Copying if trashed => {
                 self.trash(author, id, &mut status, force).await?;
-                (ImportPhase::Closed, api::ImportPhase::Cancelled, true)
+                (ImportPhase::Closed, api::ImportPhase::Cancelled)
             }
-            ImportPhase::Copying | ImportPhase::Cancelled => (ImportPhase::Cancelled, api::ImportPhase::Cancelled, false),
+            ImportPhase::Copying | ImportPhase::Cancelled => (ImportPhase::Cancelled, api::ImportPhase::Cancelled),
             _ if purge => {
                 let advice = format!(
                     "cancel without --purge, and use `cairn admin bucket delete {} --tenant {}`",
@@ -98,13 +100,13 @@ impl Imports {
                     bucket.name
                 )));
             }
-            _ => (ImportPhase::Closed, api::ImportPhase::Closed, false),
+            _ => (ImportPhase::Closed, api::ImportPhase::Closed),
         };
-        self.advance(author, id, record.phase, to).await?;
+        self.advance(author, id, record.phase, stored_phase).await?;
         if trashed {
             self.objects.wait_for_cache_expiry().await;
         }
-        Ok(api::Import { phase, trashed, ..status })
+        Ok(api::Import { phase: shown_phase, trashed, ..status })
     }
 
     /// Why the copy may be the only one. `None` only if a check of the source has passed (I7).
