@@ -137,14 +137,15 @@ impl Operator {
     /// Bucket from waiting behind thousands of others.
     fn startup_delay(&self, bucket: &Bucket, uid: &str) -> Option<Duration> {
         let mut seen = self.seen.lock();
-        let is_settled = bucket.metadata.deletion_timestamp.is_none()
-            && bucket.status.as_ref().is_some_and(|status| {
-                let is_ready = |condition: &Condition| condition.type_ == READY && condition.status == "True";
-                status.observed_generation == bucket.metadata.generation && status.conditions.iter().any(is_ready)
-            });
+        let is_deleted = bucket.metadata.deletion_timestamp.is_some();
+        let is_ready = |condition: &Condition| condition.type_ == READY && condition.status == "True";
+        let is_settled = bucket.status.as_ref().is_some_and(|status| {
+            status.observed_generation == bucket.metadata.generation && status.conditions.iter().any(is_ready)
+        });
         let is_first = seen.insert(uid.to_owned());
-        if bucket.metadata.deletion_timestamp.is_some() {
+        if is_deleted {
             seen.remove(uid);
+            return None;
         }
         let delay = STARTUP_SPACING.saturating_mul(u32::try_from(seen.len()).unwrap_or(u32::MAX));
         (is_first && is_settled).then_some(delay)
@@ -483,11 +484,13 @@ impl<'a> Reconcile<'a> {
     fn users(&self) -> (Users<'_>, Option<Failure>) {
         let mut users = credentials::users(&self.bucket.spec);
         let mut problem = None;
-        users.retain(|user, _| {
-            let Some(Err(cause)) = user.map(credentials::check_user_name) else { return true };
-            problem = Some(Failure::Stalled { reason: "InvalidUser", message: format!("spec.users: {cause}") });
-            false
-        });
+        let names: Vec<&str> = users.keys().copied().flatten().collect();
+        for name in names {
+            if let Err(cause) = credentials::check_user_name(name) {
+                users.remove(&Some(name));
+                problem = Some(Failure::Stalled { reason: "InvalidUser", message: format!("spec.users: {cause}") });
+            }
+        }
         (users, problem)
     }
 

@@ -368,19 +368,22 @@ impl Keys<'_> {
         if self.run.mode != Mode::Preview && matches!(presence, Presence::New | Presence::Present { was_declared: false, .. }) {
             self.declare(user, key).await?;
         }
-        let need = user.with_fixed(&presence);
-        let refusal = match need {
+        let change = |action: Action| Change::new(action, subject).because(format!("{id}, {}", describe(user.permissions)));
+        let refusal = match user.with_fixed(&presence) {
             Need::Narrow if self.run.mode == Mode::CreateMissing => "it can still write. `cairn admin apply -f FILE` narrows it",
             Need::RefuseDeleted => {
                 "it was deleted, or its creation has failed. A manifest never creates a key again, so choose another accessKeyID"
             }
             Need::Refuse(cause) => cause,
-            Need::Narrow | Need::Import => {
-                if need == Need::Narrow && self.run.mode == Mode::Apply {
+            Need::Narrow => {
+                if self.run.mode == Mode::Apply {
                     self.narrow(id, user).await?;
                 }
-                let action = if need == Need::Narrow { Action::Update } else { Action::Create };
-                outcome.changes.push(Change::new(action, subject).because(format!("{id}, {}", describe(user.permissions))));
+                outcome.changes.push(change(Action::Update));
+                return Ok(true);
+            }
+            Need::Import => {
+                outcome.changes.push(change(Action::Create));
                 return Ok(true);
             }
             _ => return Ok(true),
