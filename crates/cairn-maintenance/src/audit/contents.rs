@@ -130,7 +130,9 @@ impl DataScan<'_> {
                 scan.query(|catalog| catalog.rows(ListRows { table: BUCKETS, after: key.clone(), limit: BUCKETS_PAGE })).await?;
             for (key, value) in &buckets.rows {
                 let bucket = BucketId(read_number(key)?);
-                if bucket.database() > database || scan.only.is_some_and(|only| bucket > only) || !range.includes(bucket, "") {
+                let is_beyond_audit = bucket.database() > database || scan.only.is_some_and(|only| bucket > only);
+                // The empty key precedes all keys of the bucket.
+                if is_beyond_audit || !range.includes(bucket, "") {
                     return Ok(None);
                 }
                 after = Some(bucket);
