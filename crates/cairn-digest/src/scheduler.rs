@@ -138,6 +138,7 @@ impl<A: Algorithm> Hash<A> {
 
     fn finish(mut self) -> Words {
         let length = A::length(self.bytes.wrapping_mul(8));
+        // The padding is one set bit, zeros, and eight bytes of length. It needs a second block if the length does not fit.
         let mut end = [0; 128];
         end[..self.rest_length].copy_from_slice(&self.rest[..self.rest_length]);
         end[self.rest_length] = 0x80;
