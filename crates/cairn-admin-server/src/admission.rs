@@ -84,8 +84,8 @@ struct Lane {
     queues: [Arc<Semaphore>; Queue::ALL.len()],
     /// Each waiting or running request has a place, unless it is a revocation.
     places: Arc<Semaphore>,
-    /// When the requests so far are paid for. It is separate from the token bucket of S3 requests, because a flood of those must
-    /// not keep an administrator from finding its key.
+    /// The time until which the admitted requests have used up the rate limit. It is separate from the token bucket of S3
+    /// requests, because a flood of those must not keep an administrator from finding the key that sends them.
     paid: Mutex<Instant>,
 }
 
@@ -177,7 +177,7 @@ impl Admin {
     /// Waits until a request to the API may run.
     pub(crate) async fn request_turn(&self, caller: &Caller, operation: &Operation, body: &[u8]) -> ApiResult<Turn> {
         let queue = Queue::of(operation, body);
-        // A page's requests run in its turn. A form that takes access away has none.
+        // The requests of a console page run in that page's turn. A form that takes access away has no such turn, so it queues here.
         let is_in_page = caller.is_in_console() && matches!(queue, Queue::Reads | Queue::Changes | Queue::Traces);
         if operation.needs == Needs::Store || is_in_page {
             return Ok(Turn::default());

@@ -163,18 +163,24 @@ impl Migration {
         store.stop(STOP_MAX).await;
         drop(store);
         engines.close().await;
-        let lines = self.logs.waiting();
-        if is_done
-            && lines > 0
-            && let Err(error) = self.deliver_last_logs(for_logs).await
-        {
-            tracing::error!(%error, lines, "cannot write server access logs to the migration's target");
-            if let Some(report) = self.last.lock().as_mut() {
-                report.problem =
-                    Some(format!("the target may lack the last lines of server access logs ({lines} were waiting): {error}"));
-            }
+        if is_done {
+            self.finish_logs(for_logs).await;
         }
         outcome
+    }
+
+    /// Writes the waiting lines of server access logs to the target. A failure only adds a problem to the final report.
+    async fn finish_logs(&self, target: Box<dyn MigrationTarget>) {
+        let lines = self.logs.waiting();
+        if lines == 0 {
+            return;
+        }
+        let Err(error) = self.deliver_last_logs(target).await else { return };
+        tracing::error!(%error, lines, "cannot write server access logs to the migration's target");
+        if let Some(report) = self.last.lock().as_mut() {
+            report.problem =
+                Some(format!("the target may lack the last lines of server access logs ({lines} were waiting): {error}"));
+        }
     }
 
     /// The frozen source cannot store the lines of its last requests. The target is opened again for them, as a gateway

@@ -94,9 +94,9 @@ async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> 
     let mut next = Some(after);
     let mut unavailable = Vec::new();
     let limit = if only.is_some() { cairn_admin_api::LIST_LIMIT_MAX } else { filter.limit.0 };
-    // A position is that of any tenant's queue, so a tenant's list has none.
+    // A position can name another tenant's queue, so one tenant's list is read to its end and returns none.
     while let Some(after) = next {
-        let number = after.0;
+        let (number, _) = after;
         let reading = Box::pin(first.imports.remotes().queues_in(only, after, limit));
         if let Some((page, rest)) = outage::read(first, number, reading).await? {
             found.extend(page);
@@ -119,7 +119,9 @@ fn queue_view(status: QueueStatus, tenants: &TenantNames, hides_causes: bool) ->
     let state = &record.state;
     let checks = &record.state.checks;
     let replicates = record.purpose == Purpose::Replication;
-    let (markers, events) = if replicates { (checks.set_aside, 0) } else { (0, checks.set_aside) };
+    // A delete marker that replication has set aside counts as failed. An event that is set aside is still pending.
+    let markers = if replicates { checks.set_aside } else { 0 };
+    let events = if replicates { 0 } else { checks.set_aside };
     let rejected =
         if hides_causes { Vec::new() } else { rejected.into_iter().map(|change| rejected_view(&record, change)).collect() };
     Queue {

@@ -59,17 +59,19 @@ pub async fn drain(author: &Author, admin: &Arc<Admin>, name: &str, request: Dra
     {
         return refused(&objections);
     }
-    let is_accepted = request.accept_shared_disks && plans.iter().any(|(_, plan)| plan.servers_left < DISKS_NEEDED);
-    if is_accepted {
+    let leaves_too_few_servers = plans.iter().any(|(_, plan)| plan.servers_left < DISKS_NEEDED);
+    let shares_disks = leaves_too_few_servers && request.accept_shared_disks;
+    if shares_disks {
         response.accepting_classes = accept_in_classes(author, first, request.dry_run).await?;
     }
-    if !request.dry_run {
-        if is_accepted {
-            first.store.accept_shared_disks(server, true).await?;
-        }
-        cluster(admin, first, name)?.start_drain(server, first_plan).await.map_err(failed)?;
-        follow(admin, first, name).await;
+    if request.dry_run {
+        return Ok(response);
     }
+    if shares_disks {
+        first.store.accept_shared_disks(server, true).await?;
+    }
+    cluster(admin, first, name)?.start_drain(server, first_plan).await.map_err(failed)?;
+    follow(admin, first, name).await;
     Ok(response)
 }
 

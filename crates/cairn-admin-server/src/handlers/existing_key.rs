@@ -101,14 +101,9 @@ async fn difference(
     };
     let lower = |name: Option<&str>| name.map(str::to_ascii_lowercase);
     let has_user = lower(key.user.as_deref()) == lower(request.user.as_deref());
-    let has_permissions = grants.iter().all(|grant| key.grants.contains(grant))
-        && key.grants.iter().all(|grant| grants.contains(grant))
-        && key.details.own_buckets == request.own_buckets
-        && key.details.origin.manages_users == request.manages_users
-        && is_same_scope(&key.details.scope, &request.scope);
     Ok(if !has_account || !has_user {
         Some("has another owner")
-    } else if !has_permissions {
+    } else if !has_permissions(key, request, &grants) {
         Some("has other permissions")
     } else if !key.enabled {
         Some("is disabled")
@@ -117,6 +112,15 @@ async fn difference(
     } else {
         expiry_difference(key, request.expires, database.directory.now().await?)
     })
+}
+
+/// Whether a key has exactly the requested permissions. `grants` are those of the request, with bucket IDs for the names.
+fn has_permissions(key: &AccessKeyInfo, request: &KeyRequest, grants: &[Grant]) -> bool {
+    let has_all_grants = grants.iter().all(|grant| key.grants.contains(grant));
+    let has_no_other_grant = key.grants.iter().all(|grant| grants.contains(grant));
+    let has_same_options =
+        key.details.own_buckets == request.own_buckets && key.details.origin.manages_users == request.manages_users;
+    has_all_grants && has_no_other_grant && has_same_options && is_same_scope(&key.details.scope, &request.scope)
 }
 
 fn is_same_scope(one: &KeyScopeRecord, other: &KeyScopeRecord) -> bool {

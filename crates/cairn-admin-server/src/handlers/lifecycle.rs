@@ -138,7 +138,7 @@ async fn expire_now(
     };
     let rules = LifecycleRecord { rules: vec![rule], minimum_size_varies: false };
     let mut warnings = Vec::new();
-    // Only the commit checks N4.
+    // Only the commit keeps the versions that await replication (N4), so a preview counts them.
     if !apply && noncurrent_versions && matches!(bucket.config.get::<ReplicationRecord>(), Ok(Some(_))) {
         warnings.push("The counts include the versions that await replication, which will be kept.".to_owned());
     }

@@ -152,9 +152,10 @@ impl LossPage {
         let replicator = database.store.replicator();
         let verdict = replicator.verdict().await;
         let losses = replicator.losses().await.map_err(unavailable)?;
-        // Older figures may be out of date.
-        let has_none = |figures: Figures| figures.unreadable.chunks + figures.accepted.chunks == 0 && verdict.age.is_zero();
-        if verdict.figures.is_some_and(has_none) {
+        // Only current figures can prove that nothing is lost.
+        let shows_no_loss =
+            verdict.figures.is_some_and(|figures: Figures| figures.unreadable.chunks + figures.accepted.chunks == 0);
+        if shows_no_loss && verdict.age.is_zero() {
             return Ok(None);
         }
         let mut next = Some(cursor);
@@ -166,6 +167,7 @@ impl LossPage {
                 let found = lost_object(first, version, &mut self.names).await?;
                 self.items.extend(found);
             }
+            // If these versions have used up the room, the next page starts after the last one that fitted.
             if let Some(last) = versions.get(room - 1) {
                 return Ok(Some(last.cursor.clone()));
             }

@@ -65,28 +65,39 @@ fn of_data(status: &StoreStatus, stopped: &Zone) -> Vec<String> {
             reasons.push(format!("Zone {} is {}.", zone.name, if zone.is_full { "full" } else { "not healthy" }));
         }
     }
-    // The verdict counts no copy in such a zone, so whatever it calls readable is readable without it.
-    let is_offline = matches!(stopped.phase, ZonePhase::Away { .. } | ZonePhase::Refused { .. } | ZonePhase::Unreachable { .. });
-    // Partial figures do not show that all data is readable.
-    let is_complete = status.verdict.is_none_or(|verdict| verdict.figures.is_some());
-    // A zone that lacks its key share is not healthy, so only that zone passes the checks above.
-    let is_only_a_share = status.verdict.is_some_and(|verdict| {
-        verdict.master_key == Some(DataState::AtRisk)
-            && verdict.catalog < Some(DataState::AtRisk)
-            && verdict.figures.is_some_and(|figures| figures.at_risk.chunks == 0)
-    });
-    let data_problem = match status.data_state() {
+    reasons.extend(data_problem(status, stopped).map(str::to_owned));
+    reasons
+}
+
+/// Why the state of the data forbids stopping this zone.
+fn data_problem(status: &StoreStatus, stopped: &Zone) -> Option<&'static str> {
+    match status.data_state() {
         DataState::Healthy => None,
         // Repair may be waiting for the maintenance.
         DataState::Degraded if !stopped.is_healthy() => None,
-        DataState::AtRisk if (is_offline && !stopped.is_read_only && is_complete) || is_only_a_share => None,
+        DataState::AtRisk if is_readable_without(status, stopped) || lacks_only_key_share(status) => None,
         DataState::Degraded => Some("Repair has not finished."),
         DataState::AtRisk => Some("The loss of a zone would make some data unreadable."),
         DataState::Unknown => Some("The state of the data is not known yet."),
         DataState::Unreadable => Some("Some data is unreadable."),
-    };
-    reasons.extend(data_problem.map(str::to_owned));
-    reasons
+    }
+}
+
+/// Whether the verdict has already done without the zone. It counts no copy in an offline zone, so whatever it calls readable is
+/// readable without that zone.
+fn is_readable_without(status: &StoreStatus, zone: &Zone) -> bool {
+    let is_offline = matches!(zone.phase, ZonePhase::Away { .. } | ZonePhase::Refused { .. } | ZonePhase::Unreachable { .. });
+    // Partial figures do not show that all data is readable.
+    let is_complete = status.verdict.is_none_or(|verdict| verdict.figures.is_some());
+    is_offline && !zone.is_read_only && is_complete
+}
+
+/// Whether only the master key is at risk. A zone that lacks its share is not healthy, so [`of_data`] lets only that zone stop.
+fn lacks_only_key_share(status: &StoreStatus) -> bool {
+    let Some(verdict) = status.verdict else { return false };
+    let is_catalog_safe = verdict.catalog < Some(DataState::AtRisk);
+    let are_chunks_safe = verdict.figures.is_some_and(|figures| figures.at_risk.chunks == 0);
+    verdict.master_key == Some(DataState::AtRisk) && is_catalog_safe && are_chunks_safe
 }
 
 /// Where a zone runs.

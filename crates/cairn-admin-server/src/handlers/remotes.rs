@@ -232,7 +232,13 @@ fn change_connection(new: &mut Definition, request: &mut RemoteChange) -> ApiRes
     if let Some(secret) = secret {
         new.secret = trimmed(secret.0);
     }
-    new.ca = request.ca.take().or(new.ca.take()).filter(|ca| !ca.is_empty());
+    if let Some(given) = request.ca.take() {
+        new.ca = Some(given);
+    }
+    // An empty text selects the system's CAs.
+    if new.ca.as_deref() == Some("") {
+        new.ca = None;
+    }
     Ok(())
 }
 
@@ -278,6 +284,7 @@ async fn grants(database: &Database, allow: Vec<RemoteGrant>, is_s3: bool) -> Ap
         return Err(too_many_grants());
     }
     let is_pattern = |text: &str| match text.strip_suffix('*') {
+        // The start of a name is valid if some ending makes it a valid name.
         Some(start) => BucketName::is_valid(&format!("{start}any")),
         None => BucketName::is_valid(text),
     };

@@ -271,17 +271,12 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, w
         backlog.refilling = ZoneSet::EMPTY;
         backlog.incomplete_blobs = 0;
     }
-    let fullest = largest_size(&zones);
-    // A zone within 1 % of the largest one lacks only stragglers.
-    let complete_bytes_min = fullest - fullest / 100;
     for (index, zone) in ZoneIndex::ALL.into_iter().zip(&mut zones) {
         zone.notices.extend(losses::zone_notices(&verdict, index));
         zone.has_corrupt_catalog = losses::has_corrupt_catalog(&verdict, index);
-        let is_smaller = zone.chunks.is_none_or(|chunks| chunks.bytes < complete_bytes_min);
-        let lacks_data = |backlog: Backlog| backlog.scanning.contains(index) || (is_smaller && backlog.refilling.contains(index));
-        if database.backend.is_online(index) && backlog.is_some_and(lacks_data) {
-            zone.rebuild = Some(api::Rebuild::default());
-        }
+    }
+    if let Some(backlog) = backlog {
+        mark_rebuilding(database, &mut zones, backlog);
     }
     let repair = repair(&database.store, backlog, verdict.unreadable_chunks(), wrong_versions);
     let gate = super::gate::of(database);
@@ -304,6 +299,20 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, w
         erasure_coding: None,
         promotion_gates: gate.into_iter().collect(),
         unavailable_databases: Vec::new(),
+    }
+}
+
+/// Marks the online zones that repair is still scanning or refilling.
+fn mark_rebuilding(database: &Database, zones: &mut [api::Zone], backlog: Backlog) {
+    let fullest = largest_size(zones);
+    // A zone within 1 % of the largest one lacks only stragglers.
+    let complete_bytes_min = fullest - fullest / 100;
+    for (index, zone) in ZoneIndex::ALL.into_iter().zip(zones) {
+        let is_smaller = zone.chunks.is_none_or(|chunks| chunks.bytes < complete_bytes_min);
+        let lacks_data = backlog.scanning.contains(index) || (is_smaller && backlog.refilling.contains(index));
+        if database.backend.is_online(index) && lacks_data {
+            zone.rebuild = Some(api::Rebuild::default());
+        }
     }
 }
 

@@ -40,21 +40,42 @@ impl Import<'_> {
     }
 
     pub(super) async fn apply(&self, author: &Author, entities: &mut EntityPlans, keys: &mut [KeyPlan]) -> ApiResult<()> {
-        let has_user = |plan: &KeyPlan| {
-            let Some(id) = &plan.report.access_key_id else { return false };
-            self.keys.get(id).is_some_and(|stored| stored.user.is_some())
-        };
         // Keys lose their access first. A replaced key without a user keeps it until just before its replacement is written.
-        for plan in keys.iter_mut().filter(|plan| plan.creates.is_none() || has_user(plan)) {
+        for plan in keys.iter_mut().filter(|plan| plan.creates.is_none() || self.has_stored_user(plan)) {
             self.withdraw(author, plan).await?;
         }
         let paused = self.users_to_pause(entities);
         for (kind, name) in &paused {
             self.entities().edit(author, *kind, name, &[Edit::Enable(false)], wall_time()).await?;
         }
-        for (name, EntityPlan { report, wanted }) in entities.iter() {
+        self.write_entities(author, entities, &paused, keys).await?;
+        self.remove_entities(author, entities).await?;
+        // A key without a user can have the name of one that was just removed.
+        for plan in keys {
+            self.withdraw(author, plan).await?;
+            self.provide(author, plan).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the tenant has the plan's key already, and that key belongs to a user.
+    fn has_stored_user(&self, plan: &KeyPlan) -> bool {
+        let Some(id) = &plan.report.access_key_id else { return false };
+        self.keys.get(id).is_some_and(|stored| stored.user.is_some())
+    }
+
+    /// Writes the created and the updated entities, each user with its keys. Writing a `paused` user ends its pause.
+    async fn write_entities(
+        &self,
+        author: &Author,
+        entities: &EntityPlans,
+        paused: &BTreeSet<EntityName>,
+        keys: &mut [KeyPlan],
+    ) -> ApiResult<()> {
+        for (name, EntityPlan { report, wanted }) in entities {
             let Some(wanted) = wanted else { continue };
-            if !matches!(report.outcome, Created | Updated) && !paused.contains(name) {
+            let needs_write = matches!(report.outcome, Created | Updated) || paused.contains(name);
+            if !needs_write {
                 continue;
             }
             // A key that moves to this user is out of service only while the user is written.
@@ -66,12 +87,6 @@ impl Import<'_> {
             for plan in &mut keys[own] {
                 self.provide(author, plan).await?;
             }
-        }
-        self.remove_entities(author, entities).await?;
-        // A key without a user can have the name of one that was just removed.
-        for plan in keys {
-            self.withdraw(author, plan).await?;
-            self.provide(author, plan).await?;
         }
         Ok(())
     }

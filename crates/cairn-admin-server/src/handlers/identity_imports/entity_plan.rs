@@ -102,14 +102,18 @@ impl Import<'_> {
             let wanted = if matches_export { Some(wanted.clone()) } else { None };
             plans.insert(name, EntityPlan { report, wanted });
         }
-        // An entity of this source that has no plan yet is not in the export.
+        self.plan_missing_entities(&mut plans);
+        plans
+    }
+
+    /// Adds the removal of each entity of this source that has no plan yet, and is therefore not in the export.
+    fn plan_missing_entities(&self, plans: &mut EntityPlans) {
         for (name, Entity { record, .. }) in self.entities.iter().filter(|(_, entity)| entity.record.source == self.source) {
             let outcome = self.outcome_of_change(IdentityOutcome::Removed);
             let notes = vec!["The source does not have it.".to_owned()];
             let report = ImportedEntity { kind: record.kind.to_string(), name: record.name.clone(), outcome, notes };
             plans.entry(name.clone()).or_insert(EntityPlan { report, wanted: None });
         }
-        plans
     }
 
     /// The outcome for an entity of the export whose name the tenant has, with a note that gives the reason.
@@ -141,6 +145,7 @@ impl Import<'_> {
         if let Some(problem) = &wanted.problem {
             return Some(problem.clone());
         }
+        // This record only serves to check the limits, so its IDs and times are placeholders.
         let record = EntityRecord {
             links: wanted.links.iter().map(|(kind, _)| (*kind, EntityId(0))).collect(),
             documents: inline_policies(wanted, WallTime(0)),

@@ -148,7 +148,7 @@ impl Import<'_> {
         let user = entities.get(&entity_name(EntityKind::User, &identity.user)).and_then(|plan| plan.wanted.as_ref());
         let stored = self.keys.get(id);
         let has_secret = self.shared_keys.contains(id);
-        // A key that is the same without a user stays so until a sync.
+        // An earlier import may have created the key without a user. If it is otherwise unchanged, only a sync gives it one.
         let wanted = match (wanted(identity, false), stored) {
             (Ok(alone), Some(key)) if !self.sync && alone.difference(key).is_none() => Ok(alone),
             _ => wanted(identity, user.is_some()),
@@ -158,6 +158,7 @@ impl Import<'_> {
         let wanted = match wanted {
             Ok(wanted) => wanted,
             Err(reason) => {
+                // `conclude` adds the reason as the first note, and it must not appear twice.
                 plan.report.notes.retain(|note| *note != reason);
                 plan.conclude(IdentityOutcome::Skipped, reason);
                 if let Some(stored) = stored
