@@ -132,8 +132,11 @@ impl Record {
         let proof = new.proof.map(|proof| tag(ticket, proof.as_bytes()));
         let id = tag(ticket, b"id");
         let credential = tag(ticket, new.credential);
-        let record = Self { id, owner: new.owner.clone(), credential, proof, expires: 0, opened: None, basis: new.basis.clone() };
-        Self { expires: (now + record.lifetime()).min(new.basis.not_after.unwrap_or(u64::MAX)), ..record }
+        let mut record =
+            Self { id, owner: new.owner.clone(), credential, proof, expires: 0, opened: None, basis: new.basis.clone() };
+        let certificate_ends = new.basis.not_after.unwrap_or(u64::MAX);
+        record.expires = certificate_ends.min(now + record.lifetime());
+        record
     }
 
     pub fn is_link(&self) -> bool {

@@ -419,11 +419,12 @@ impl Console {
         self.sessions.create(self.settings.admin.database()?, new, self.now()).await
     }
 
-    async fn link(&self, holder: LinkHolder, tenant: Option<String>) -> Outcome<ConsoleLink> {
-        let mut identity = match holder {
-            LinkHolder::Local(uid) => Identity::without_key(Owner::Caller(format!("uid {uid}"))),
+    /// The identity of the administrator who requests a link.
+    async fn identity_of_holder(&self, holder: LinkHolder) -> Outcome<Identity> {
+        match holder {
+            LinkHolder::Local(uid) => Ok(Identity::without_key(Owner::Caller(format!("uid {uid}")))),
             LinkHolder::Token(name) => {
-                self.identity(Owner::Token(name)).await?.ok_or_else(|| Problem::forbidden("the token was removed"))?
+                self.identity(Owner::Token(name)).await?.ok_or_else(|| Problem::forbidden("the token was removed"))
             }
             LinkHolder::Certificate(certificate) => {
                 let owner = Owner::Caller(format!("certificate {certificate}"));
@@ -432,9 +433,13 @@ impl Console {
                 let (ca, not_after) =
                     issuer.ok_or_else(|| Problem::forbidden("the client certificate has expired, or its CA was replaced"))?;
                 let basis = Basis { anchor: Some(trust::ca_anchor(&ca)), not_after: Some(not_after), tenant: None };
-                Identity { basis, ..Identity::without_key(owner) }
+                Ok(Identity { basis, ..Identity::without_key(owner) })
             }
-        };
+        }
+    }
+
+    async fn link(&self, holder: LinkHolder, tenant: Option<String>) -> Outcome<ConsoleLink> {
+        let mut identity = self.identity_of_holder(holder).await?;
         if let Some(tenant) = tenant {
             let confined = self.identity(Owner::of_tenant_link(&identity.owner, &tenant)).await?;
             let confined = confined.ok_or_else(|| Problem::forbidden("the tenant was deleted"))?;

@@ -89,15 +89,10 @@ pub async fn route(
         None => "/buckets".to_owned(),
     };
     let url = format!("{base}/{}", cairn_admin_api::encode(name));
-    let segments = match rest {
-        // The routes that an administrator's bucket had in earlier releases.
-        ["objects", tab @ ..] if visit.is_get() => return Ok(moved(visit, &url, tab)),
-        [] if visit.is_get() && visit.fields.has("edit") => return Ok(moved(visit, &url, &["lifecycle"])),
-        ["objects", step @ ..] => step,
-        ["publish"] => &["access", "publish"],
-        ["unpublish"] => &["access", "unpublish"],
-        current => current,
-    };
+    if let Some(redirect) = redirect_old_page(visit, &url, rest) {
+        return Ok(redirect);
+    }
+    let segments = current_route(rest);
     let own_tenant = user.as_ref().map(|user| user.key.tenant_name.to_string());
     let tenant = tenant.or(own_tenant.as_deref()).unwrap_or_default();
     let user = match user {
@@ -131,11 +126,34 @@ pub async fn route(
     if visit.is_get() { Box::pin(page.show(segments)).await } else { Box::pin(page.change(segments)).await }
 }
 
-/// The failure of a session that the URL does not require leaves the other one working, unless the page is outdated.
+/// Ignores the failure of a session that the URL does not require, so that the other one keeps working. A conflict is never
+/// ignored, because it means that the page is outdated.
 fn joined<T>(outcome: Outcome<T>, is_required: bool) -> Outcome<Option<T>> {
     match outcome {
         Err(problem) if !is_required && problem.status != StatusCode::CONFLICT => Ok(None),
         outcome => outcome.map(Some),
+    }
+}
+
+/// Redirects from the pages that an administrator's bucket had in earlier releases.
+fn redirect_old_page(visit: &Visit, url: &str, segments: &[&str]) -> Option<Reply> {
+    if !visit.is_get() {
+        return None;
+    }
+    match segments {
+        ["objects", tab @ ..] => Some(moved(visit, url, tab)),
+        [] if visit.fields.has("edit") => Some(moved(visit, url, &["lifecycle"])),
+        _ => None,
+    }
+}
+
+/// Translates the routes of forms from earlier releases.
+fn current_route<'a>(segments: &'a [&'a str]) -> &'a [&'a str] {
+    match segments {
+        ["objects", step @ ..] => step,
+        ["publish"] => &["access", "publish"],
+        ["unpublish"] => &["access", "unpublish"],
+        current => current,
     }
 }
 

@@ -48,20 +48,25 @@ impl Form<'_> {
             xml::set(rule, &["Prefix"], Some(&self.prefix));
             return Ok(());
         }
-        let filter = xml::child(rule, "Filter");
-        let mut conditions = std::mem::take(&mut filter.children);
-        if let [and] = conditions.as_mut_slice()
-            && and.name == "And"
-        {
-            conditions = std::mem::take(&mut and.children);
-        }
-        conditions.retain(|condition| condition.name != "Prefix");
-        if conditions.is_empty() || !self.prefix.is_empty() {
-            conditions.insert(0, leaf("Prefix", &self.prefix));
-        }
-        filter.children = if conditions.len() > 1 { vec![node("And", conditions)] } else { conditions };
+        set_filter_prefix(xml::child(rule, "Filter"), &self.prefix);
         Ok(())
     }
+}
+
+/// Replaces the prefix of a filter, and keeps its other conditions. S3 wraps several conditions in one `And`.
+fn set_filter_prefix(filter: &mut Element, prefix: &str) {
+    let mut conditions = std::mem::take(&mut filter.children);
+    if let [and] = conditions.as_mut_slice()
+        && and.name == "And"
+    {
+        conditions = std::mem::take(&mut and.children);
+    }
+    conditions.retain(|condition| condition.name != "Prefix");
+    // An empty prefix is written only if the filter has no other condition.
+    if conditions.is_empty() || !prefix.is_empty() {
+        conditions.insert(0, leaf("Prefix", prefix));
+    }
+    filter.children = if conditions.len() > 1 { vec![node("And", conditions)] } else { conditions };
 }
 
 pub fn cors(form: &Form<'_>, document: &mut Element) -> Outcome<()> {
@@ -126,7 +131,7 @@ pub fn lifecycle(form: &Form<'_>, document: &mut Element) -> Outcome<()> {
 fn set_days(rule: &mut Element, action: &str, field: &str, days: Option<u64>) {
     // A number of days replaces an expiration's date.
     let replaces_expiration = days.is_some() && action == "Expiration";
-    // Without its days, the number of versions to keep would delete at once.
+    // The whole action goes with its days. One that had only a number of versions to keep would delete the others at once.
     let had_days = rule.child(action).is_some_and(|action| action.child(field).is_some());
     let loses_days = had_days && days.is_none();
     if replaces_expiration || loses_days {

@@ -89,10 +89,7 @@ pub async fn download(bucket: &InBucket<'_>) -> Outcome {
     if selection.entries(bucket, &mut Cursor::default(), 1).await?.is_empty() {
         return Err(Problem::new(StatusCode::NOT_FOUND, "There are no objects to download."));
     }
-    let named = if let [only] = selection.items.as_slice() { &only.key } else { &selection.base };
-    let (_, last_segment) = folder::split(named.trim_end_matches('/'));
-    let title = if last_segment.is_empty() { bucket.name } else { last_segment };
-    let disposition = format!("attachment; filename*=UTF-8''{}.zip", encode(title));
+    let disposition = format!("attachment; filename*=UTF-8''{}.zip", encode(title(bucket.name, &selection)));
 
     // The download outlives this call, so it needs its own copy of the request.
     let slot = Slot::take(bucket.user.key.tenant)?;
@@ -125,6 +122,13 @@ pub async fn download(bucket: &InBucket<'_>) -> Outcome {
     let mut response = reply::with_type("application/zip", body);
     reply::set(&mut response, CONTENT_DISPOSITION, &disposition);
     Ok(Reply::Raw(response))
+}
+
+/// The archive's name: that of the only selected item, of the folder, or of the bucket.
+fn title<'a>(bucket: &'a str, selection: &'a Selection) -> &'a str {
+    let named = if let [only] = selection.items.as_slice() { &only.key } else { &selection.base };
+    let (_, last_segment) = folder::split(named.trim_end_matches('/'));
+    if last_segment.is_empty() { bucket } else { last_segment }
 }
 
 /// What the ZIP writer has produced and the browser has not received yet.
@@ -310,7 +314,9 @@ impl ArchiveNames {
 fn safe_segment(segment: &str) -> String {
     let safe = segment.replace(|c: char| cairn_config::escape::is_hidden(c) || matches!(c, '\\' | ':'), "_");
     let kept = safe.trim_end_matches(['.', ' ']);
-    format!("{kept}{}", "_".repeat(safe.len().max(1) - kept.len()))
+    // Each trimmed character becomes an underscore, and so does an empty segment.
+    let underscores = if safe.is_empty() { 1 } else { safe.len() - kept.len() };
+    format!("{kept}{}", "_".repeat(underscores))
 }
 
 #[cfg(test)]

@@ -29,16 +29,7 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let key = bucket.fields.exact("key");
     let version = bucket.fields.typed("version");
     let head = head(bucket).await;
-    let mut history = Listing::default();
-    if bucket.offers(Action::ListBucketVersions, key) {
-        let query = Query { kind: Kind::Versions, prefix: key, has_folders: true };
-        history = query.page(bucket, Position::of(bucket.fields).as_ref(), folder::PAGE_SIZE).await?;
-        // The key sorts before every longer one.
-        if history.entries.iter().any(|entry| entry.key != key) {
-            history.next = None;
-        }
-        history.entries.retain(|entry| entry.key == key);
-    }
+    let history = if bucket.offers(Action::ListBucketVersions, key) { versions(bucket, key).await? } else { Listing::default() };
     let (object, problem) = match head {
         Ok(headers) => (Some(describe(bucket, &headers).await), None),
         Err(problem) if history.entries.is_empty() => return Err(problem),
@@ -66,6 +57,18 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     })
 }
 
+/// One page of a key's versions. S3 lists them by prefix, which also matches longer keys.
+async fn versions(bucket: &InBucket<'_>, key: &str) -> Outcome<Listing> {
+    let query = Query { kind: Kind::Versions, prefix: key, has_folders: true };
+    let mut listing = query.page(bucket, Position::of(bucket.fields).as_ref(), folder::PAGE_SIZE).await?;
+    // The key sorts before every longer one, so its versions end where another key appears.
+    if listing.entries.iter().any(|entry| entry.key != key) {
+        listing.next = None;
+    }
+    listing.entries.retain(|entry| entry.key == key);
+    Ok(listing)
+}
+
 async fn head(bucket: &InBucket<'_>) -> Outcome<HeaderMap> {
     bucket.head(bucket.fields.exact("key"), bucket.fields.typed("version")).await
 }
@@ -91,8 +94,8 @@ async fn text(bucket: &InBucket<'_>) -> Option<String> {
     let range = format!("bytes=0-{}", TEXT_BYTES_MAX - 1);
     let bytes = bucket.version(Method::GET).ok()?.header("range", Some(&range)).bytes().await.ok()?;
     // The range can end inside a character.
-    let is_utf8 = std::str::from_utf8(&bytes).err().is_none_or(|error| error.error_len().is_none());
-    if is_utf8 && !bytes.contains(&0) { Some(String::from_utf8_lossy(&bytes).into_owned()) } else { None }
+    let has_invalid_sequence = std::str::from_utf8(&bytes).is_err_and(|error| error.error_len().is_some());
+    if has_invalid_sequence || bytes.contains(&0) { None } else { Some(String::from_utf8_lossy(&bytes).into_owned()) }
 }
 
 pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {

@@ -65,6 +65,7 @@ enum Effect {
     Aborted,
     // A move has made the copy, but could not delete the original.
     Copied,
+    // The order matters: the effects above count as changes, and those from here on do not.
     Unchanged,
     // Another object is in the way, or a client has written the key meanwhile.
     Skipped,
@@ -172,6 +173,34 @@ impl Step<'_> {
         self.selection.entries(self.bucket, &mut self.progress.cursor, self.limit).await
     }
 
+    /// Lists the entries of this step, and plans a task for each.
+    async fn plan(
+        &mut self,
+        operation: Operation,
+        destination: Option<&transfer::Destination<'_>>,
+        only_prepares: bool,
+    ) -> Outcome<Vec<Task>> {
+        if operation == Operation::Rewind {
+            // A rewind fixes its starting point even in a step that only prepares.
+            return Box::pin(undo::rewind(self, only_prepares)).await;
+        }
+        if only_prepares {
+            return Ok(Vec::new());
+        }
+        if let Some(destination) = destination {
+            return Box::pin(destination.plan(self)).await;
+        }
+        match operation {
+            Operation::Restore => undo::restore(self).await,
+            Operation::Empty if self.applies => self.empty().await,
+            Operation::Zip => {
+                let entries = self.entries().await?;
+                Ok(archived(self.bucket, entries).await)
+            }
+            _ => Ok(self.entries().await?.into_iter().map(Task::remove).collect()),
+        }
+    }
+
     /// Plans a step of emptying a bucket. A key's newest delete marker goes in a second scan, and only if it hides nothing.
     /// Otherwise a lock or an interruption would bring a deleted object back.
     async fn empty(&mut self) -> Outcome<Vec<Task>> {
@@ -210,21 +239,7 @@ pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome<impl Values
     let mut step = Step { bucket, selection, progress, applies, limit };
 
     let destination = transfer::Destination::of(bucket, operation, &step.selection).await?;
-    let tasks = if operation == Operation::Rewind {
-        // A rewind fixes its starting point even in a step that only prepares.
-        Box::pin(undo::rewind(&mut step, only_prepares)).await?
-    } else if only_prepares {
-        Vec::new()
-    } else if let Some(destination) = &destination {
-        Box::pin(destination.plan(&mut step)).await?
-    } else {
-        match operation {
-            Operation::Restore => undo::restore(&mut step).await?,
-            Operation::Empty if applies => step.empty().await?,
-            Operation::Zip => archived(bucket, step.entries().await?).await,
-            _ => step.entries().await?.into_iter().map(Task::remove).collect(),
-        }
-    };
+    let tasks = step.plan(operation, destination.as_ref(), only_prepares).await?;
     let outcomes = if applies {
         let target = destination.as_ref().map_or(bucket, |destination| &destination.bucket);
         change::apply(bucket, target, &tasks).await?

@@ -26,6 +26,12 @@ pub struct Space {
     peak: u64,
 }
 
+/// Whether an addition exceeds a quota. Adding nothing never does.
+fn exceeds(used: u64, added: u64, quota: Option<u64>) -> bool {
+    let Some(quota) = quota else { return false };
+    added > 0 && used.saturating_add(added) > quota
+}
+
 impl Space {
     pub fn add(&mut self, tasks: &[Task]) {
         for task in tasks.iter().filter(|task| matches!(task.change, Change::Finish(_))) {
@@ -52,25 +58,25 @@ impl Space {
         let is_within_bucket = source.is_some_and(|source| source.id == bucket.id);
         // With versions, a deleted original keeps its room.
         let is_temporary = source.is_some_and(|source| source.versioning == Versioning::Unversioned);
-        // `bytes` and `metadata` count against the tenant. A move that frees its originals needs room for one copy at a time.
-        let (bytes, metadata) = if is_temporary { (self.peak, self.names / self.objects) } else { (self.bytes, self.names) };
-        let bucket_bytes = if is_within_bucket { bytes } else { self.bytes };
+        // A move that frees its originals needs room for one copy at a time.
+        let tenant_bytes = if is_temporary { self.peak } else { self.bytes };
+        let metadata = if is_temporary { self.names / self.objects } else { self.names };
+        let bucket_bytes = if is_within_bucket { tenant_bytes } else { self.bytes };
         // A move within the bucket needs one spare object, unless finishing an earlier move frees one.
         let bucket_objects = if is_within_bucket { u64::from(self.freed_objects == 0) } else { self.objects };
 
         let database = destination.user.visit.database()?;
         let usage = database.stores.get(bucket.id.database())?.usage(bucket.id).await?;
-        let exceeds =
-            |used: u64, added: u64, most: Option<u64>| added > 0 && most.is_some_and(|most| used.saturating_add(added) > most);
-        let needs_none = is_temporary && bytes == 0 && self.freed_objects > 0;
+        let fits_in_freed_room = is_temporary && tenant_bytes == 0 && self.freed_objects > 0;
+        let addition = Addition { data: Some(tenant_bytes), metadata };
         let (lacking, bytes) = if exceeds(usage.total_bytes(), bucket_bytes, bucket.quota.bytes) {
             (Some("bucket"), bucket_bytes)
         } else if exceeds(usage.objects, bucket_objects, bucket.quota.objects) {
-            (Some("objects"), bytes)
-        } else if needs_none || database.metering.has_room(bucket, Addition { data: Some(bytes), metadata }).await? {
-            (None, bytes)
+            (Some("objects"), tenant_bytes)
+        } else if fits_in_freed_room || database.metering.has_room(bucket, addition).await? {
+            (None, tenant_bytes)
         } else {
-            (Some("size"), bytes)
+            (Some("size"), tenant_bytes)
         };
         let temporary = is_temporary && lacking.is_none();
         let keeps_versions = source.is_some() && !is_temporary;

@@ -35,7 +35,8 @@ pub async fn restore(step: &mut Step<'_>) -> Outcome<Vec<Task>> {
             tasks.push(Task::none(newest, Effect::Unchanged));
             continue;
         };
-        // Unlike a copy, the uncovered version needs no quota and has its ACL. A write can take over the ID `null`.
+        // Removing a single delete marker is better than a copy, because the uncovered version needs no quota and keeps its ACL.
+        // A marker with the ID `null` stays, because a concurrent write can take over that ID.
         let is_removable = depth == 1 && newest.version.as_deref() != Some("null");
         let uncovers = is_removable && bucket.offers_after_yield(Action::DeleteObjectVersion, &entry.key).await;
         let change = if uncovers { Change::DeleteVersion(newest.version) } else { Change::Copy(newest.key, Existing::None) };
