@@ -179,6 +179,7 @@ impl Selection {
     async fn known_imports(&self, client: &Client) -> ClientResult<List<Import>> {
         let mut list = client.list_known(endpoints::ListImports(Page::default())).await?;
         list.items.retain(|import| self.contains(import));
+        // The command has found the bucket that it names, so it does not need the other databases.
         if self.names_bucket() && !list.items.is_empty() {
             list.unavailable_databases.clear();
         }

@@ -315,6 +315,7 @@ impl<'a> Target<'a> {
         if let Some(queue) = all.items.iter().find(is_own) {
             return Ok((queue.clone(), shared_destination(queue, &all.items)));
         }
+        // If the bucket is in an unavailable database, that is the error to report.
         if !all.unavailable_databases.is_empty() {
             available(self.client.call(self.arguments.request(endpoints::GetBucket)).await?)?;
         }

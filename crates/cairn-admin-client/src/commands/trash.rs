@@ -58,10 +58,10 @@ pub struct RestoreArguments {
 impl TrashedArguments {
     async fn matching(&self, client: &Client) -> ClientResult<Vec<TrashedBucket>> {
         let list = client.list_known(endpoints::ListTrash(TenantFilter::of(self.tenant.clone()))).await?;
+        // An ID takes precedence, because a tenant can give its bucket the ID of another one as a name.
+        let is_id = list.items.iter().any(|item| item.id == self.name);
         // An unavailable catalog database may have another bucket of this name, but not of this ID.
-        let mut items = if list.items.iter().any(|item| item.id == self.name) { list.items } else { list.complete()? };
-        // A tenant can give its bucket the ID of another one as a name.
-        let is_id = items.iter().any(|item| item.id == self.name);
+        let mut items = if is_id { list.items } else { list.complete()? };
         items.retain(|item| if is_id { item.id == self.name } else { item.name == self.name });
         Ok(items)
     }
@@ -84,17 +84,24 @@ impl TrashedArguments {
     /// The bucket's ID, with the tenant that it joins if it has none. The tenant's own buckets come first.
     async fn to_restore(&self, client: &Client) -> ClientResult<(String, TrashOwner)> {
         if self.tenant.is_some() && self.matching(client).await?.is_empty() {
-            let mut all = Self { name: self.name.clone(), tenant: None }.matching(client).await.unwrap_or_default();
-            if let [TrashedBucket { id, tenant, .. }] = all.as_slice()
-                && *id == self.name
-                && !tenant.is_empty()
-            {
-                return Err(Failure::new(FailureCode::NotFound, format!("{id} belongs to the tenant {tenant}; omit --tenant")));
-            }
-            all.retain(|item| item.tenant.is_empty());
-            return Ok((self.only(all)?.id, TrashOwner { tenant: self.tenant.clone() }));
+            let id = self.id_without_tenant(client).await?;
+            return Ok((id, TrashOwner { tenant: self.tenant.clone() }));
         }
         Ok((self.id(client).await?, TrashOwner::default()))
+    }
+
+    /// The ID of the only matching bucket that has no tenant.
+    async fn id_without_tenant(&self, client: &Client) -> ClientResult<String> {
+        let in_any_tenant = Self { name: self.name.clone(), tenant: None };
+        let mut all = in_any_tenant.matching(client).await.unwrap_or_default();
+        if let [TrashedBucket { id, tenant, .. }] = all.as_slice()
+            && *id == self.name
+            && !tenant.is_empty()
+        {
+            return Err(Failure::new(FailureCode::NotFound, format!("{id} belongs to the tenant {tenant}; omit --tenant")));
+        }
+        all.retain(|item| item.tenant.is_empty());
+        Ok(self.only(all)?.id)
     }
 }
 

@@ -354,30 +354,7 @@ impl ImportReport {
     }
 
     pub fn text(&self) -> String {
-        let headings = ["SOURCE", "TENANT", "PHASE", "VERSIONS HERE", "SIZE HERE", "ON THE SOURCE", "PASS"];
-        let mut text = table_of(&self.items, "No imports.\n", headings, |Reported { import, .. }| {
-            let source = import
-                .source_versions
-                .zip(import.source_bytes)
-                .map(|(versions, size)| format!("{}, {}", number(versions), bytes(size)));
-            let pass = match import {
-                Import { blocked: true, .. } => "blocked",
-                Import { error: Some(_), .. } => "retrying",
-                Import { up_to_date: true, .. } => "finished",
-                _ => "running",
-            };
-            let name = format!("{}/{}", import.remote, import.bucket);
-            let phase = format!("{:?}", import.phase).to_lowercase();
-            row([
-                &name,
-                &import.tenant,
-                &phase,
-                &number(import.versions),
-                &bytes(import.bytes),
-                source.as_deref().unwrap_or("-"),
-                pass,
-            ])
-        });
+        let mut text = self.table();
         text += &notes(self.items.iter().map(|item| &item.import));
         let uncounted = self.items.iter().filter(|item| item.import.source_count.is_none()).count() as u64;
         if self.source_can_be_turned_off && uncounted > 0 {
@@ -397,6 +374,25 @@ impl ImportReport {
         }
         text.extend(self.remotes.iter().filter_map(Coverage::omissions));
         text + &warnings(&self.refusals) + &self.time() + &self.verdict()
+    }
+
+    fn table(&self) -> String {
+        let headings = ["SOURCE", "TENANT", "PHASE", "VERSIONS HERE", "SIZE HERE", "ON THE SOURCE", "PASS"];
+        table_of(&self.items, "No imports.\n", headings, |Reported { import, .. }| {
+            let source = match (import.source_versions, import.source_bytes) {
+                (Some(versions), Some(size)) => format!("{}, {}", number(versions), bytes(size)),
+                _ => "-".to_owned(),
+            };
+            let pass = match import {
+                Import { blocked: true, .. } => "blocked",
+                Import { error: Some(_), .. } => "retrying",
+                Import { up_to_date: true, .. } => "finished",
+                _ => "running",
+            };
+            let name = format!("{}/{}", import.remote, import.bucket);
+            let phase = format!("{:?}", import.phase).to_lowercase();
+            row([&name, &import.tenant, &phase, &number(import.versions), &bytes(import.bytes), &source, pass])
+        })
     }
 
     /// The start of the oldest pass on which the verdict rests.

@@ -77,55 +77,77 @@ pub async fn refusals(client: &Client, imports: &[Import]) -> Vec<String> {
 }
 
 fn compare(limits: &TenantLimits, needs: &Needs<'_>) -> Findings {
-    let tenant = &limits.tenant;
     let mut findings = Findings::default();
-    let Findings { refusals, notes } = &mut findings;
-    if limits.state != TenantState::Active {
+    findings.add_suspension(limits);
+    findings.add_size_quota(limits, needs);
+    findings.add_retention_limit(limits, needs);
+    findings.add_rate_limits(limits);
+    findings
+}
+
+impl Findings {
+    fn add_suspension(&mut self, limits: &TenantLimits) {
+        if limits.state == TenantState::Active {
+            return;
+        }
+        let tenant = &limits.tenant;
         let refused = if limits.state == TenantState::ReadOnly { "writes" } else { "requests" };
         let deletion = limits.termination.as_ref().map(|end| format!(", and is to be deleted after {} UTC", minute(&end.due)));
-        refusals.push(format!(
+        self.refusals.push(format!(
             "The tenant {tenant} is suspended{}, so its clients' {refused} will fail. See `cairn admin tenant resume {tenant}`.",
             deletion.unwrap_or_default()
         ));
     }
-    if let Some(quota) = limits.bytes_max {
+
+    fn add_size_quota(&mut self, limits: &TenantLimits, needs: &Needs<'_>) {
+        let Some(quota) = limits.bytes_max else { return };
+        let tenant = &limits.tenant;
         let data = limits.used_bytes.saturating_add(needs.bytes);
         let all = data.saturating_add(limits.metadata_bytes).saturating_add(needs.metadata_bytes);
+        let metadata_allowance = (quota / 100).max(METADATA_ALLOWANCE_MIN);
         let advice = format!("Raise it with `cairn admin tenant set {tenant} --size SIZE`.");
         let start = format!("The tenant {tenant} has a size quota of {}, and with the import it holds", bytes(quota));
         if data >= quota {
-            refusals.push(format!("{start} {}, so uploads will get QuotaExceeded. {advice}", bytes(data)));
-        } else if all.saturating_sub((quota / 100).max(METADATA_ALLOWANCE_MIN)) >= quota {
-            refusals.push(format!("{start} {} of data and metadata, so uploads will get QuotaExceeded. {advice}", bytes(all)));
+            self.refusals.push(format!("{start} {}, so uploads will get QuotaExceeded. {advice}", bytes(data)));
+        } else if all.saturating_sub(metadata_allowance) >= quota {
+            self.refusals
+                .push(format!("{start} {} of data and metadata, so uploads will get QuotaExceeded. {advice}", bytes(all)));
         } else if all >= quota / 100 * NEARLY_FULL_PERCENT {
-            notes.push(format!("{start} {} of data and metadata, so uploads may get QuotaExceeded. {advice}", bytes(all)));
+            self.notes.push(format!("{start} {} of data and metadata, so uploads may get QuotaExceeded. {advice}", bytes(all)));
         }
     }
-    if let Some(days_max) = limits.retention_days_max {
+
+    fn add_retention_limit(&mut self, limits: &TenantLimits, needs: &Needs<'_>) {
+        let Some(days_max) = limits.retention_days_max else { return };
+        let tenant = &limits.tenant;
         let days = |days: u32| count(days.into(), "day", "days");
         let start = format!("The tenant {tenant} has a longest retention of {}", days(days_max));
         let longer = needs.retentions.iter().filter(|(_, default)| *default > days_max);
         let longer: Vec<_> = longer.map(|(bucket, default)| format!("{bucket} ({})", days(*default))).collect();
         if !longer.is_empty() {
-            refusals.push(format!(
+            self.refusals.push(format!(
                 "{start}, so uploads will fail in each bucket with a longer default retention: {}. Raise it with `cairn admin \
                  tenant set {tenant} --max-retention PERIOD`.",
                 longer.join(", ")
             ));
         } else if needs.has_locks {
-            notes.push(format!("{start}. Imported locks stay, but a request for a longer one will fail."));
+            self.notes.push(format!("{start}. Imported locks stay, but a request for a longer one will fail."));
         }
     }
-    if let Some(requests) = limits.rate.requests_per_second {
-        notes.push(format!("The tenant {tenant} has a rate limit: over {} requests per second get SlowDown.", number(requests)));
-    }
-    if let Some(rate) = limits.rate.bytes_per_second {
-        notes.push(format!("The tenant {tenant} has a rate limit: transfers are slowed to {}/s.", bytes(rate)));
-    }
-    findings
-}
 
-impl Findings {
+    fn add_rate_limits(&mut self, limits: &TenantLimits) {
+        let tenant = &limits.tenant;
+        if let Some(requests) = limits.rate.requests_per_second {
+            self.notes.push(format!(
+                "The tenant {tenant} has a rate limit: over {} requests per second get SlowDown.",
+                number(requests)
+            ));
+        }
+        if let Some(rate) = limits.rate.bytes_per_second {
+            self.notes.push(format!("The tenant {tenant} has a rate limit: transfers are slowed to {}/s.", bytes(rate)));
+        }
+    }
+
     fn add_bucket_quota(&mut self, limits: &TenantLimits, existing: u64, new: u64) {
         let tenant = &limits.tenant;
         let needed = existing + new;

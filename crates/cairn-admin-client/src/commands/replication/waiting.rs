@@ -79,7 +79,8 @@ struct AwaitedComparisons {
 }
 
 impl AwaitedComparisons {
-    /// A comparison can request another, which counts. One that the drop of later changes has requested does not.
+    /// Also awaits a comparison that another one has requested. Once the queue has dropped later changes, new requests are
+    /// ignored, because they may be for those changes.
     fn update(&mut self, position: &QueuePosition, dropped: u64) {
         let has_dropped_more = self.dropped.is_some_and(|before| dropped > before);
         if !has_dropped_more {
@@ -160,9 +161,9 @@ pub async fn wait(
         }
         let is_repairable = report.count(&REPAIRABLE) > 0;
         let is_pending = report.count(&[DifferenceKind::Pending]) > 0;
-        // The failed changes were deleted or superseded. A comparison counts again.
+        // The queue still counts failures whose versions were deleted or superseded. A comparison corrects that count.
         let is_miscounted = report.count(&[DifferenceKind::Failed]) == 0 && bucket.backlog().await?.failed > 0;
-        // A version that stays pending has no change of its own.
+        // A version that is still pending after a drain has no change in the queue, so only a comparison sends it.
         let stays_pending = is_pending && round > 1;
         let needs_comparison = is_repairable || is_miscounted || stays_pending;
         let compares = needs_comparison && !has_compared;
