@@ -111,6 +111,7 @@ pub struct Replay {
     from: u64,
     most: usize,
     server: u8,
+    /// By key: the needle's offset, and the replica whose index lists it.
     live: BTreeMap<u64, (u64, u8)>,
     until: Option<u64>,
     highest_key: u64,
@@ -143,6 +144,7 @@ impl Replay {
             }
             return;
         }
+        // The first replica that lists a needle is the one to read it from.
         let (offset, server) = self.live.entry(entry.key).or_insert((entry.offset, self.server));
         if *server == self.server {
             *offset = entry.offset;

@@ -114,8 +114,8 @@ impl Core {
         found: &mut Vec<Found>,
     ) -> Result<Option<u64>, ZoneError> {
         let mut failed = ZoneError::Offline(format!("volume {volume} changes faster than it can be listed"));
-        let Some(behind) = after.checked_add(1) else { return Ok(None) };
-        let from = behind.max(first_key(since));
+        let Some(next_key) = after.checked_add(1) else { return Ok(None) };
+        let from = next_key.max(first_key(since));
         // The revisions of the last index whose offsets were wrong.
         let mut stale_revisions: Option<Vec<u32>> = None;
         for _ in 0..ATTEMPTS {

@@ -288,7 +288,7 @@ impl Masters {
         self.contact(node).await?;
         let mut paused_until = self.growth_paused_until.lock().await;
         let began = Instant::now();
-        if *paused_until > Some(began) {
+        if paused_until.is_some_and(|until| began < until) {
             return Err(CallError::NoResponse("the master has stopped creating volumes".to_owned()));
         }
         let Node { data_center, rack, id: data_node, .. } = node.clone();

@@ -142,7 +142,8 @@ impl Schedule {
 
     /// Schedules the volumes that differ from the record. `has_lapsed` means that another catalog may have changed them (P8).
     pub fn take_listing(&mut self, listing: Listing, recorded: &VersionedRecord, has_lapsed: bool) {
-        let is_reloaded = std::mem::replace(&mut self.reloads, recorded.reloads) != recorded.reloads;
+        let is_reloaded = self.reloads != recorded.reloads;
+        self.reloads = recorded.reloads;
         for (volume, known) in recorded.record.expected() {
             let earlier = if is_reloaded { None } else { self.listing.volumes.get(&volume) };
             let Some(found) = listing.volumes.get(&volume) else {
@@ -193,11 +194,13 @@ impl Schedule {
                 }
             }
             let copies = record.volumes.get(volume).map_or(1, |known| known.copies as u64);
-            let adopted = || {
+            if let Some(listed) = self.listing.volumes.get_mut(volume) {
+                listed.servers = servers;
+            } else {
+                // The volume was adopted after the listing.
                 self.always_renewed.get_or_insert(*volume);
-                Volume { copies, ..Volume::default() }
-            };
-            self.listing.volumes.entry(*volume).or_insert_with(adopted).servers = servers;
+                self.listing.volumes.insert(*volume, Volume { servers, copies, ..Volume::default() });
+            }
         }
         true
     }
@@ -263,8 +266,8 @@ impl Schedule {
     /// The finding for a volume that could not be verified. It can be read if it has returned a seal, or if only some of its
     /// replicas are offline.
     pub fn inconclusive(&self, volume: u32, why: String, has_seal: bool) -> Finding {
-        let has_replica = |found: &Volume| (1..found.copies).contains(&(found.servers.len() as u64));
-        if has_seal || self.listing.volumes.get(&volume).is_some_and(has_replica) {
+        let is_partly_online = |found: &Volume| !found.servers.is_empty() && (found.servers.len() as u64) < found.copies;
+        if has_seal || self.listing.volumes.get(&volume).is_some_and(is_partly_online) {
             Finding::Unknown(why)
         } else {
             Finding::Unavailable(why)

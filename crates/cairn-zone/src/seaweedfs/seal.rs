@@ -146,7 +146,7 @@ impl Core {
                 StatusCode::INTERNAL_SERVER_ERROR => Checked::Unreadable(format!("{}: {fid}: {}", server.http, response.error())),
                 _ => Checked::Unknown(format!("{}: {fid}: {}", server.http, response.error())),
             },
-            // Trap 16.
+            // Recent versions report a bad checksum by closing the connection (trap 16).
             Err(HttpError::Aborted(why)) => Checked::Unreadable(why),
             Err(HttpError::Unreachable(why)) => Checked::Unknown(why),
         };
@@ -222,17 +222,12 @@ impl Core {
         let mut seals = Vec::new();
         for needle in window.needles.iter().take_while(|needle| needle.key < below) {
             let Ok(Some((needle_header, data))) = self.read_start(&window, *needle).await else { continue };
-            let header = data.get(..HEADER_BYTES).and_then(SealHeader::decode);
-            let ours = header.filter(|header| {
-                (header.store, header.zone, header.incarnation, header.volume)
-                    == (self.store, self.zone, self.incarnation, volume)
-            });
-            seals.extend(ours.map(|SealHeader { number, nonce, .. }| Seal {
-                key: needle_header.key,
-                cookie: needle_header.cookie,
-                number,
-                nonce,
-            }));
+            let Some(header) = data.get(..HEADER_BYTES).and_then(SealHeader::decode) else { continue };
+            let is_own = (header.store, header.zone, header.incarnation) == (self.store, self.zone, self.incarnation);
+            if is_own && header.volume == volume {
+                let SealHeader { number, nonce, .. } = header;
+                seals.push(Seal { key: needle_header.key, cookie: needle_header.cookie, number, nonce });
+            }
         }
         Ok(seals)
     }

@@ -36,10 +36,12 @@ pub async fn volume_servers(cluster: &Cluster) -> Result<Vec<ListedServer>, Zone
     let centers = response.topology_info.iter().flat_map(|topology| &topology.data_center_infos);
     let mut servers = Vec::new();
     for center in centers.filter(|center| cluster.data_center.is_empty() || center.id == cluster.data_center) {
-        let name = (!center.id.is_empty() && center.id != UNNAMED).then_some(&center.id);
+        let is_named = !center.id.is_empty() && center.id != UNNAMED;
         let nodes = center.rack_infos.iter().flat_map(|rack| &rack.data_node_infos).filter(has_type);
-        servers
-            .extend(nodes.filter_map(server_of).map(|server| ListedServer { address: server.http, data_center: name.cloned() }));
+        for server in nodes.filter_map(server_of) {
+            let data_center = if is_named { Some(center.id.clone()) } else { None };
+            servers.push(ListedServer { address: server.http, data_center });
+        }
     }
     Ok(servers)
 }

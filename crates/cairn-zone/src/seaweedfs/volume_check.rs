@@ -242,12 +242,9 @@ impl Core {
 
 /// Applies a probe's result for a volume if its record has not changed since. Returns whether it did.
 pub fn apply_result(record: &mut ClusterRecord, volume: u32, found: &Verified) -> bool {
-    let declared_lost = record.declared_lost.contains(&volume);
-    let Some(known) = record.volumes.edit(volume).filter(|known| known.seal == found.known.seal && known.quarantine.is_none())
-    else {
-        return false;
-    };
-    if declared_lost {
+    let is_lost = record.declared_lost.contains(&volume);
+    let Some(known) = record.volumes.edit(volume) else { return false };
+    if is_lost || known.seal != found.known.seal || known.quarantine.is_some() {
         return false;
     }
     if let Some(mark) = found.mark {

@@ -101,11 +101,13 @@ impl Volumes {
     /// all. A needle deleted only from those would reappear with the server.
     pub async fn copies(&self, volume: u32) -> Result<usize, ZoneError> {
         let recorded = self.record_cache.seen().record.volumes.get(&volume).map(|known| known.copies);
+        let is_cached = self.properties.lock().copies.contains_key(&volume);
         // A large zone is not listed for each new volume.
-        if !self.properties.lock().copies.contains_key(&volume) && (recorded.is_none() || !self.record_cache.is_large()) {
+        if !is_cached && (recorded.is_none() || !self.record_cache.is_large()) {
             self.list_again().await?;
         }
-        Ok(self.properties.lock().copies.get(&volume).copied().or(recorded).unwrap_or(1).max(1))
+        let listed = self.properties.lock().copies.get(&volume).copied();
+        Ok(listed.or(recorded).unwrap_or(1).max(1))
     }
 
     /// Asks one master for the servers of these volumes. Omits the volumes that have none, and the erasure-coded ones.
