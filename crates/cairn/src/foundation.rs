@@ -256,7 +256,9 @@ fn background_free_bytes_min(zones: usize) -> u64 {
 fn zones_on_one_disk(engines: &embedded::Engines) -> usize {
     let paths = engines.log.zones().each_ref().map(|zone| zone.borrow().directory.as_ref().map(|zone| zone.path().to_owned()));
     let devices: BTreeSet<u64> = paths.iter().flatten().filter_map(|path| Some(path.metadata().ok()?.dev())).collect();
-    ZONE_COUNT + 1 - devices.len().max(1)
+    // In the worst case, each other file system holds one zone, and the remaining zones share one.
+    let other_devices = devices.len().saturating_sub(1);
+    ZONE_COUNT - other_devices
 }
 
 /// Derives the store's deadlines from the primary wait. The S3 layer has no deadline of its own for the store, and readiness

@@ -105,19 +105,7 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
     }
     findings.push(memory(budget, options));
     findings.extend(super::master_key::keys(&environment, options, stopped.as_ref()).await);
-    if let Err(error) = options.oidc.issuers() {
-        let remedy = "Fix the reported cause. docs/how-to/workload-identity.md describes the settings.";
-        findings.push(Finding::problem(
-            "workload identity",
-            error,
-            "`cairn serve` does not start with this configuration.",
-            remedy,
-        ));
-    }
-    if let Err(error) = options.sso.load() {
-        let remedy = "Fix the reported cause. docs/how-to/single-sign-on.md describes the settings.";
-        findings.push(Finding::problem("single sign-on", error, "`cairn serve` does not start with this configuration.", remedy));
-    }
+    findings.extend(identity_providers(options));
     findings.push(open_files());
     let now = environment.clock.wall().as_secs();
     for (check, files) in [
@@ -129,6 +117,21 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
         }
     }
     findings.extend(service(&data, options).await);
+    findings
+}
+
+/// The errors in the settings of workload identity and single sign-on.
+fn identity_providers(options: &ServeOptions) -> Vec<Finding> {
+    let means = "`cairn serve` does not start with this configuration.";
+    let mut findings = Vec::new();
+    if let Err(error) = options.oidc.issuers() {
+        let remedy = "Fix the reported cause. docs/how-to/workload-identity.md describes the settings.";
+        findings.push(Finding::problem("workload identity", error, means, remedy));
+    }
+    if let Err(error) = options.sso.load() {
+        let remedy = "Fix the reported cause. docs/how-to/single-sign-on.md describes the settings.";
+        findings.push(Finding::problem("single sign-on", error, means, remedy));
+    }
     findings
 }
 

@@ -62,7 +62,7 @@ pub fn with_examples(command: Command, parent: &str) -> Command {
 
 /// Prepares the help of the command that the arguments name.
 pub fn decorate(root: Command, words: &[OsString]) -> Command {
-    let target = invoked(&root, words).1;
+    let (_, target) = invoked(&root, words);
     lay_out(with_examples(root, ""), "", &target)
 }
 

@@ -238,6 +238,7 @@ impl Disks {
             let mut others = Vec::new();
             for &(ordinal, zone) in &slots {
                 let Some(replica) = content.replica(ordinal, zone) else { continue };
+                // `Retired` reports each copy that it holds with that state, even in the current contents.
                 if self.zones[zone.get()].current.copy_state(&replica.locator) == CopyState::Retired {
                     current += 1;
                 } else {
