@@ -240,7 +240,8 @@ impl Imports {
         let (all, unavailable) = self.known().await?;
         let mut rest = all.into_iter().filter(|(id, _)| after.is_none_or(|after| *id > after));
         let page: Vec<_> = rest.by_ref().take(limit as usize).collect();
-        let next = rest.next().and(page.last()).map(|(id, _)| id.0.to_string());
+        let has_more = rest.next().is_some();
+        let next = if has_more { page.last().map(|(id, _)| id.0.to_string()) } else { None };
         let mut items = Vec::new();
         let losses = LossCheck::new(&self.remotes);
         for some in page.chunks(VIEWS_AT_ONCE) {
@@ -267,10 +268,7 @@ impl Imports {
         let is_switched = record.switched.is_some();
         // After the switch, a pass from before it says nothing.
         let finished = progress.finished.filter(|pass| (pass.phase != ImportPhase::Copying) == is_switched);
-        // A switched import runs passes until it is complete, so only a failure answers a request earlier.
-        let is_answered = finished.as_ref().is_some_and(|pass| {
-            pass.request == progress.requested && (record.phase != ImportPhase::Switched || pass.counts.failed > 0)
-        });
+        let is_answered = finished.as_ref().is_some_and(|pass| answers_request(pass, progress.requested, record.phase));
         let is_clean =
             finished.as_ref().is_some_and(|pass| pass.counts.failed + pass.counts.unreadable + pass.counts.changed == 0);
         let note = self.note(id).await?;
@@ -296,13 +294,7 @@ impl Imports {
             remote: record.remote,
             bucket: record.source_bucket,
             tenant: tenant.map_or_default(|tenant| tenant.name.to_string()),
-            phase: match record.phase {
-                ImportPhase::Copying => api::ImportPhase::Copying,
-                ImportPhase::Switched => api::ImportPhase::Switched,
-                ImportPhase::Complete => api::ImportPhase::Complete,
-                ImportPhase::Closed => api::ImportPhase::Closed,
-                ImportPhase::Cancelled => api::ImportPhase::Cancelled,
-            },
+            phase: phase_view(record.phase),
             bytes_per_second: record.bytes_per_second,
             source_versions: progress.survey.is_finished.then_some(progress.survey.versions),
             source_bytes: progress.survey.is_finished.then_some(progress.survey.bytes),
@@ -325,6 +317,22 @@ impl Imports {
             blocked: is_blocked,
             notes: record.notes.into_iter().chain(policy).collect(),
         }))
+    }
+}
+
+/// Whether a finished pass is the answer to an administrator's last request.
+fn answers_request(pass: &ImportPass, requested: u64, phase: ImportPhase) -> bool {
+    // A switched import runs passes until it is complete, so only a failure answers a request earlier.
+    pass.request == requested && (phase != ImportPhase::Switched || pass.counts.failed > 0)
+}
+
+fn phase_view(phase: ImportPhase) -> api::ImportPhase {
+    match phase {
+        ImportPhase::Copying => api::ImportPhase::Copying,
+        ImportPhase::Switched => api::ImportPhase::Switched,
+        ImportPhase::Complete => api::ImportPhase::Complete,
+        ImportPhase::Closed => api::ImportPhase::Closed,
+        ImportPhase::Cancelled => api::ImportPhase::Cancelled,
     }
 }
 

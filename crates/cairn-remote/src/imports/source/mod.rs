@@ -37,14 +37,14 @@ impl Software {
             Some("SeaweedFS") => Self::Seaweedfs,
             Some("Cairn" | "AmazonS3") => Self::Conformant,
             // A proxy replaces the header. Only MinIO has a host ID of this form.
-            _ if header(headers, "x-amz-id-2")
-                .is_some_and(|id| id.len() == 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit())) =>
-            {
-                Self::Minio
-            }
+            _ if header(headers, "x-amz-id-2").is_some_and(is_minio_host_id) => Self::Minio,
             _ => Self::Unknown,
         }
     }
+}
+
+fn is_minio_host_id(id: &str) -> bool {
+    id.len() == 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// A bucket of an S3 remote.
