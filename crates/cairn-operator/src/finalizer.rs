@@ -100,7 +100,10 @@ impl Cleanup {
         };
         let owner = Owner { namespace: text("namespace")?, name: text("name")?, uid: text("uid")? };
         // Records from older operators lack this entry.
-        let applied = text("applied").map_or(Some(Applied::new()), |text| serde_json::from_str(&text).ok())?;
+        let applied = match text("applied") {
+            Some(json) => serde_json::from_str(&json).ok()?,
+            None => Applied::new(),
+        };
         Some(Self { owner, namespace_uid: text("namespaceUid")?, policy, applied })
     }
 }

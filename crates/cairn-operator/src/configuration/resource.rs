@@ -98,17 +98,10 @@ impl Target<'_> {
         let role_arns = roles::reconcile(operator, self.tenant, bucket, &mut failures).await;
         let warnings = self.warnings(bucket, found, &mut failures).await;
         let is_stalled = |failure: &Failure| matches!(failure, Failure::Stalled { .. });
+        // Those that need a person come first, because the first failure gives the condition its reason.
         failures.sort_by_key(|failure| !is_stalled(failure));
-        let mut messages: Vec<String> = failures.iter().map(ToString::to_string).collect();
-        messages.dedup();
-        if failures.is_empty() && bucket.spec.website.is_some() && website_url.is_none() {
-            let message = "the website has no URL: an administrator must set the chart's s3.websiteDomain or map a domain";
-            messages.push(message.to_owned());
-        }
-        messages.extend(warnings);
-        let message = cairn_config::command::complete_for(self.tenant, &messages.join("; "));
-        let reason = failures.first().map_or("Applied", Failure::reason);
-        let condition = ConditionUpdate::new(CONFIGURED, failures.is_empty(), reason, message);
+        let lacks_website_url = bucket.spec.website.is_some() && website_url.is_none();
+        let condition = self.configured_condition(&failures, warnings, lacks_website_url);
         let report = ConfigurationReport {
             condition,
             is_stalled: failures.iter().any(is_stalled),
@@ -117,6 +110,19 @@ impl Target<'_> {
             role_arns,
         };
         Ok((report, failures.into_iter().find(Failure::is_request)))
+    }
+
+    fn configured_condition(&self, failures: &[Failure], warnings: Vec<String>, lacks_website_url: bool) -> ConditionUpdate {
+        let mut messages: Vec<String> = failures.iter().map(ToString::to_string).collect();
+        messages.dedup();
+        if failures.is_empty() && lacks_website_url {
+            let message = "the website has no URL: an administrator must set the chart's s3.websiteDomain or map a domain";
+            messages.push(message.to_owned());
+        }
+        messages.extend(warnings);
+        let message = cairn_config::command::complete_for(self.tenant, &messages.join("; "));
+        let reason = failures.first().map_or("Applied", Failure::reason);
+        ConditionUpdate::new(CONFIGURED, failures.is_empty(), reason, message)
     }
 
     /// Fails if the bucket has a configuration whose field is an empty list.

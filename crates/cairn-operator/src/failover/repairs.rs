@@ -75,7 +75,7 @@ impl Failover {
         Ok(())
     }
 
-    /// The other gateways write their requests at about this time.
+    /// Records the clone and removes the request. It retries, because the other gateways write their requests at about this time.
     async fn note_clone(&self, name: &str, now: Timestamp) -> Result<(), kube::Error> {
         loop {
             let mut stored = self.records.get(name).await?;
