@@ -44,6 +44,11 @@ const HAS_REPLACED: &str = "has_replaced";
 /// The `status` of a statement that has committed, and of one that found nothing to delete.
 const COMMITTED: i16 = 0;
 const UNCHANGED: i16 = 1;
+/// The values of the column `body`, and the `kind` with which `put_version` takes the body of a copy's source.
+const BODY_EMPTY: i16 = 0;
+const BODY_INLINE: i16 = 1;
+const BODY_EXTENTS: i16 = 2;
+const BODY_OF_SOURCE: i16 = 3;
 
 /// The parts of the backend that the fast path uses.
 pub(super) struct FastPath<'a> {
@@ -58,7 +63,7 @@ pub(super) struct FastPath<'a> {
 pub(super) struct JudgedBuckets(Mutex<BTreeSet<BucketId>>);
 
 impl JudgedBuckets {
-    /// A full set starts again.
+    /// The set is cleared when it grows beyond this size.
     const COUNT_MAX: usize = 10_000;
 
     fn bucket_of(command: &Command) -> Option<BucketId> {
@@ -155,15 +160,7 @@ impl FunctionCall {
             all.extend(parameters![signed(key.as_bytes().len() as u64)]);
             // $9 to $11 are the keys of the bucket and the target, and $15 has the new attributes.
             let key_bytes = all.len();
-            // A version has more text than its key, and a delete marker does not. Before format 4, no text is counted.
-            let replaced = if version.is_some() {
-                String::new()
-            } else {
-                format!(
-                    ", t.bytes > ${key_bytes} AS {HAS_REPLACED}, \
-                     CASE WHEN r.kept = 2 AND t.bytes IS NULL THEN other_case('the null version is unknown') END"
-                )
-            };
+            let replaced = if version.is_some() { String::new() } else { replaced_columns(key_bytes) };
             text = format!(
                 "SELECT r.*{replaced} FROM replaced_text({check}, $9, $10, $11, ${key_bytes}) t, \
                  LATERAL {function}($1, $2, $3, t.locks, '{{}}', {arguments}) r, \
@@ -181,6 +178,15 @@ impl FunctionCall {
         }
         text
     }
+}
+
+/// The columns that show whether a deletion has removed the `null` version. The parameter `key_bytes` has the key's length.
+fn replaced_columns(key_bytes: usize) -> String {
+    // A version has more text than its key, and a delete marker does not. Before format 4, no text is counted.
+    format!(
+        ", t.bytes > ${key_bytes} AS {HAS_REPLACED}, \
+         CASE WHEN r.kept = 2 AND t.bytes IS NULL THEN other_case('the null version is unknown') END"
+    )
 }
 
 fn placeholders(from: usize, to: usize) -> String {
@@ -274,6 +280,7 @@ impl FastPath<'_> {
             }
             Call::Checked(call) => call.statement(&mut all, format, requester),
         };
+        // Clears earlier warnings.
         connection.has_warned();
         match connection.run(&text, &borrowed(&all)).await {
             Ok(_) if connection.has_warned() => Err(Failure::Unknown(WARNED.to_owned())),
@@ -344,8 +351,13 @@ impl FastPath<'_> {
             return None;
         }
         let content = self.content(*session, content)?;
-        // The values of the column `body`: 0 for an empty body, 1 for an inline one, and 2 for extents.
-        let kind = if content.extents.is_empty() { i16::from(!content.inline.is_empty()) } else { 2 };
+        let kind = if !content.extents.is_empty() {
+            BODY_EXTENTS
+        } else if content.inline.is_empty() {
+            BODY_EMPTY
+        } else {
+            BODY_INLINE
+        };
         let known_config: Vec<_> =
             allow_list::BUCKET_KINDS.iter().map(|kind| bucket_config_key(*bucket, *kind).to_vec()).collect();
         let mut all = self.key_call(*bucket, key, condition)?.parameters;
@@ -372,7 +384,7 @@ impl FastPath<'_> {
         }
         call.source =
             VersionKeys { current: current_key(bucket, key).to_vec(), other: noncurrent_key(bucket, key, sequence).to_vec() };
-        call.parameters.extend(self.version(*session, version, 3, Content::default())?);
+        call.parameters.extend(self.version(*session, version, BODY_OF_SOURCE, Content::default())?);
         call.parameters.extend(parameters![
             call.source.current.clone(),
             rows_of_key(bucket, key).to_vec(),

@@ -93,10 +93,11 @@ async fn has_ungated_sessions(connection: &RawConnection) -> Result<bool, tokio_
 
 /// Queries the first durable primary that is not known to have been replaced. Any error would also keep a gateway from serving.
 pub async fn inspect(settings: &PostgresSettings) -> CatalogResult<Inspected> {
-    let line = open_primary(settings).await?;
+    let connection = open_primary(settings).await?;
     let failed = |error: tokio_postgres::Error| CatalogError::Unavailable(describe(&error));
     // The usual advice for a missing standby would destroy the changes. A schema of 0.5.0 lacks the table.
-    let holders = line.client().query_typed_one("SELECT string_agg(server, ' and ') FROM holds WHERE NOT is_accepted", &[]).await;
+    let holders =
+        connection.client().query_typed_one("SELECT string_agg(server, ' and ') FROM holds WHERE NOT is_accepted", &[]).await;
     if let Some(holders) = holders.ok().and_then(|row| row.get::<_, Option<String>>(0)) {
         return Err(CatalogError::Unavailable(format!(
             "the primary is held, because it lacks acknowledged changes that are on {holders}. Rebuild no server, and follow \
@@ -107,28 +108,28 @@ pub async fn inspect(settings: &PostgresSettings) -> CatalogResult<Inspected> {
         (SELECT count(*) FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')), \
         current_setting('max_locks_per_transaction')::bigint, \
         (SELECT setting::bigint FROM pg_settings WHERE name = 'max_slot_wal_keep_size')";
-    let row = line.client().query_one(text, &[]).await.map_err(failed)?;
+    let row = connection.client().query_one(text, &[]).await.map_err(failed)?;
     // `wal_status` is null for a slot that has never reserved WAL.
     let slots = "SELECT slot_name::text, CASE WHEN wal_status <> 'lost' THEN (pg_current_wal_lsn() - restart_lsn)::bigint END \
         FROM pg_replication_slots WHERE NOT active AND wal_status IS NOT NULL ORDER BY 1";
-    let slots = line.client().query(slots, &[]).await.map_err(failed)?;
+    let slots = connection.client().query(slots, &[]).await.map_err(failed)?;
     let slot = |row: &tokio_postgres::Row| InactiveSlot {
         name: row.get(0),
         retained_bytes: row.get::<_, Option<i64>>(1).map(|bytes| u64::try_from(bytes).unwrap_or(0)),
     };
-    let query = Instant::now();
-    line.client().batch_execute("").await.map_err(failed)?;
+    let sent = Instant::now();
+    connection.client().batch_execute("").await.map_err(failed)?;
     Ok(Inspected {
         version: row.get(0),
         address: row.get(1),
         standby_names: row.get(2),
         synchronous_standbys: row.get(3),
         locks_per_transaction: row.get(4),
-        round_trip: query.elapsed(),
+        round_trip: sent.elapsed(),
         slot_wal_limit_mib: u64::try_from(row.get::<_, i64>(5)).ok(),
         inactive_slots: slots.iter().map(slot).collect(),
-        upkeep: super::upkeep::read(line.client()).await.map_err(failed)?,
-        has_ungated_sessions: has_ungated_sessions(&line).await.map_err(failed)?,
+        upkeep: super::upkeep::read(connection.client()).await.map_err(failed)?,
+        has_ungated_sessions: has_ungated_sessions(&connection).await.map_err(failed)?,
         is_strict: match &settings.witness {
             Some(witness) => witness.is_strict().await,
             None => None,

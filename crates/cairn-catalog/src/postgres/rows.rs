@@ -174,6 +174,7 @@ impl Fetches {
         let mut fetches = Vec::new();
         for (table, key) in points {
             if purpose == Purpose::Write && table == tables::USAGE {
+                // A commit stores only the change of a bucket's usage, so a fixed base stands in for the real counters.
                 cache.store(table, key, Some(usage_record([USAGE_BASE; USAGE.len()]).encode()));
             } else if table == tables::META
                 && let Some(text) = number_text(&key, purpose)
@@ -185,12 +186,7 @@ impl Fetches {
             }
         }
         for (table, keys) in by_table {
-            let layout = layout(table)?;
-            let (columns, name) = source(layout);
-            let grouped = if matches!(layout, SqlShape::Usage) { " GROUP BY key" } else { " ORDER BY key" };
-            let text = format!("SELECT {columns} FROM {name} WHERE key = ANY($1){grouped}{}", locking(layout, purpose));
-            let wanted: Vec<Vec<u8>> = keys.iter().map(|key| key.to_vec()).collect();
-            fetches.push(Fetch { wanted: FetchTarget::Points(table, keys), layout, text, parameters: parameters![wanted] });
+            fetches.push(by_keys(table, keys, purpose)?);
         }
         let mut bounded: BTreeMap<&str, Vec<MissingRange>> = BTreeMap::new();
         for missing in ranges {
@@ -250,6 +246,7 @@ impl Fetches {
                 FetchTarget::Ranges(ranges) => {
                     let mut rows = rows.iter().peekable();
                     for (place, missing) in (1..).zip(ranges) {
+                        // The rows are ordered by column 2, which numbers their range from 1.
                         let own = std::iter::from_fn(|| rows.next_if(|row| row.get::<_, i64>(2) == place));
                         cache.store_range(missing, own.map(|row| read(fetch.layout, row)).collect::<CatalogResult<_>>()?);
                     }
@@ -346,6 +343,16 @@ pub(super) async fn all_rows(connection: &Connection, table: Table) -> Result<Ve
         }
         fetch_missing(connection, &mut cache, Purpose::Read).await?;
     }
+}
+
+/// A statement that fetches the rows with these keys.
+fn by_keys(table: Table, keys: Vec<Bytes>, purpose: Purpose) -> CatalogResult<Fetch> {
+    let layout = layout(table)?;
+    let (columns, name) = source(layout);
+    let grouped = if matches!(layout, SqlShape::Usage) { " GROUP BY key" } else { " ORDER BY key" };
+    let text = format!("SELECT {columns} FROM {name} WHERE key = ANY($1){grouped}{}", locking(layout, purpose));
+    let wanted: Vec<Vec<u8>> = keys.iter().map(|key| key.to_vec()).collect();
+    Ok(Fetch { wanted: FetchTarget::Points(table, keys), layout, text, parameters: parameters![wanted] })
 }
 
 /// One statement for bounded ranges of a plain table, with an index seek for each.

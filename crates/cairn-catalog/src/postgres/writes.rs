@@ -83,12 +83,7 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ch
         all.push(format!("DELETE FROM {name} WHERE key = ANY($1)"), parameters![keys]);
     }
     for (name, rows) in puts {
-        let (keys, values): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
-        let text = format!(
-            "INSERT INTO {name} (key, value) SELECT * FROM unnest($1::bytea[], $2::bytea[]) \
-             ON CONFLICT (key) DO UPDATE SET value = excluded.value"
-        );
-        all.push(text, parameters![keys, values]);
+        all.put_plain(name, rows);
     }
     if !blobs.is_empty() {
         all.put_blobs(blobs);
@@ -117,6 +112,16 @@ impl Statements {
     fn raise_numbers(&mut self, highest: u64) {
         let text = "SELECT setval('numbers', greatest($1, (SELECT last_value FROM numbers)))";
         self.push(text, parameters![signed(highest)]);
+    }
+
+    /// Writes rows of a table that has only keys and values.
+    fn put_plain(&mut self, name: &str, rows: Vec<(Vec<u8>, Vec<u8>)>) {
+        let (keys, values): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
+        let text = format!(
+            "INSERT INTO {name} (key, value) SELECT * FROM unnest($1::bytea[], $2::bytea[]) \
+             ON CONFLICT (key) DO UPDATE SET value = excluded.value"
+        );
+        self.push(text, parameters![keys, values]);
     }
 
     fn put_bucket(&mut self, key: &[u8], value: &Bytes) -> CatalogResult<()> {

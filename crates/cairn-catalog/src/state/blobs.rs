@@ -59,6 +59,17 @@ fn missing_blob(id: BlobId) -> CatalogError {
     CatalogError::Corrupt(format!("blob {id:?} is referenced but missing"))
 }
 
+/// The table and the key of a blob's row in an index. A live blob that is fully replicated has none.
+fn index_row(id: BlobId, blob: &BlobRecord) -> Option<(super::Table, Bytes)> {
+    match blob.pending_deletion {
+        None if blob.indexed_missing.is_empty() => None,
+        None => Some((INCOMPLETE, incomplete_key(IncompletePosition { missing: blob.indexed_missing, blob: id }))),
+        Some(PendingDeletion { due, remaining }) => {
+            Some((PENDING_DELETION, pending_deletion_key(PendingDeletionPosition { remaining, due, blob: id })))
+        }
+    }
+}
+
 /// Writes or removes a blob's record and updates the indexes.
 pub(super) fn write_blob(
     transaction: &mut Transaction<'_>,
@@ -66,14 +77,7 @@ pub(super) fn write_blob(
     before: Option<&BlobRecord>,
     after: Option<BlobRecord>,
 ) -> CatalogResult<()> {
-    let indexed = |blob: &BlobRecord| match blob.pending_deletion {
-        None if blob.indexed_missing.is_empty() => None,
-        None => Some((INCOMPLETE, incomplete_key(IncompletePosition { missing: blob.indexed_missing, blob: id }))),
-        Some(PendingDeletion { due, remaining }) => {
-            Some((PENDING_DELETION, pending_deletion_key(PendingDeletionPosition { remaining, due, blob: id })))
-        }
-    };
-    let old = before.and_then(indexed);
+    let old = before.and_then(|blob| index_row(id, blob));
     let mut new = None;
     match after {
         Some(mut blob) => {
@@ -83,7 +87,7 @@ pub(super) fn write_blob(
             }
             let is_live = blob.pending_deletion.is_none();
             blob.indexed_missing = if is_live { blob.content.missing(&incarnations) } else { ZoneSet::EMPTY };
-            new = indexed(&blob);
+            new = index_row(id, &blob);
             transaction.put_record(BLOBS, blob_key(id), &blob);
         }
         None => transaction.delete(BLOBS, blob_key(id)),
@@ -437,8 +441,9 @@ fn without_locators(
     for (ordinal, copy) in &clearance.replicas {
         let is_cleared = after.content.slot_mut(*ordinal, clearance.zone)?.take_if(|held| held == copy).is_some();
         if is_cleared && holds(Rule::B11) {
-            // A chunk with too few locators has no margin.
-            after.content.margin(Layout::of_stored(*ordinal).1, incarnations)?;
+            let (_, chunk) = Layout::of_stored(*ordinal);
+            // A chunk with too few locators has no margin, which rejects the whole request.
+            after.content.margin(chunk, incarnations)?;
         }
     }
     Some(after)

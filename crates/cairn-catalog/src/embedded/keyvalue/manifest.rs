@@ -174,14 +174,16 @@ fn entries_of(directory: &Path, list: &Path, tables: &[u8], blobs: &[u8]) -> Res
     for _ in 0..levels {
         let [runs] = cursor.take()?;
         for _ in 0..runs {
-            for _ in 0..u32::from_le_bytes(cursor.take()?) {
+            let table_files = u32::from_le_bytes(cursor.take()?);
+            for _ in 0..table_files {
                 entries.push(cursor.entry(&directory.join(TABLES))?);
                 let _sequence: [u8; 8] = cursor.take()?;
             }
         }
     }
     let mut cursor = Cursor { file: list, bytes: blobs };
-    for _ in 0..u32::from_le_bytes(cursor.take()?) {
+    let blob_files = u32::from_le_bytes(cursor.take()?);
+    for _ in 0..blob_files {
         entries.push(cursor.entry(&directory.join(BLOBS))?);
     }
     Ok(entries)

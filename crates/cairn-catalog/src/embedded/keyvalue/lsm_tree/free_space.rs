@@ -90,7 +90,9 @@ impl StoreInner {
     /// are live.
     pub(super) fn space_to_compact(&self, row_bytes: u64) -> Fit {
         let Ok(free) = (self.options.free_bytes)(&self.directory) else { return Fit::TooLittleForRows };
-        if 4 * fitting_into(free, &self.directory) < 3 * self.compaction_limit.thousandths {
+        let fitting_thousandths = fitting_into(free, &self.directory);
+        let fits_live_values = 4 * fitting_thousandths >= 3 * self.compaction_limit.thousandths;
+        if !fits_live_values {
             return Fit::TooLittleForValues;
         }
         if free / STORES >= row_bytes { Fit::Enough } else { Fit::TooLittleForRows }

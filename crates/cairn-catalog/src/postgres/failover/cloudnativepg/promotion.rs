@@ -115,7 +115,7 @@ impl CloudNativePg {
             }
             sleep(POLL_INTERVAL).await;
         }
-        // A request that stays expires.
+        // Removes the request. If that fails, the request expires by itself.
         if let Ok(Some(stored)) = self.record().await
             && stored.message(OVERRIDE).is_some_and(|found| Request { refusal: None, ..found } == request)
         {

@@ -74,6 +74,19 @@ struct Stall {
 }
 
 impl Stall {
+    fn starting(primary: &PrimaryState, address: IpAddr, fault: Fault, replayed: Option<i64>) -> Self {
+        Self {
+            primary: primary.instance,
+            address,
+            replayed,
+            is_disconnected: fault == Fault::Disconnected,
+            flushed: primary.flushed,
+            length: Duration::ZERO,
+            last_remedy: Remedy::Wait,
+            repeat_at: Duration::ZERO,
+        }
+    }
+
     fn is_continued_by(&self, next: &Self) -> bool {
         self.primary == next.primary
             && self.address == next.address
@@ -228,16 +241,7 @@ impl CloudNativePg {
             if self.rejoin.servers.renew_slot(primary, &instance.pod).await? {
                 tracing::info!(pod = instance.pod, "replaced the invalidated replication slot of a PostgreSQL standby");
             }
-            let observed = Stall {
-                primary: primary.instance,
-                address,
-                replayed,
-                is_disconnected: fault == Fault::Disconnected,
-                flushed: primary.flushed,
-                length: Duration::ZERO,
-                last_remedy: Remedy::Wait,
-                repeat_at: Duration::ZERO,
-            };
+            let observed = Stall::starting(primary, address, fault, replayed);
             let mut stall = self.rejoin.continue_stall(&instance.pod, observed, elapsed);
             let stuck_s = stall.length.as_secs();
             let remedy = decisions::remedy(Case {

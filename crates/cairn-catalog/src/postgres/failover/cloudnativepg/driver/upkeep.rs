@@ -95,17 +95,19 @@ impl GateDriver {
             Some(record) => {
                 self.execute_override(&lease, record, &status, &mut upkeep.quiescence).await?;
                 self.readmit(&lease, record).await?;
-                if upkeep.observe_renewal(&lease, &status) < PATIENCE {
-                    None
-                } else {
-                    match self.survey(&status, None).await {
-                        Ok(survey) => explain(record, survey),
-                        Err(error) => Some(problem(format!("Cairn's operator cannot query the instances: {error}"))),
-                    }
-                }
+                let has_primary = upkeep.observe_renewal(&lease, &status) < PATIENCE;
+                if has_primary { None } else { self.explain_outage(record, &status).await }
             }
         };
         self.publish(view).await
+    }
+
+    /// Queries the instances to find out why there is no primary. See [`explain`].
+    async fn explain_outage(&self, record: &Record<String>, status: &ClusterStatus) -> Option<GateView> {
+        match self.survey(status, None).await {
+            Ok(survey) => explain(record, survey),
+            Err(error) => Some(problem(format!("Cairn's operator cannot query the instances: {error}"))),
+        }
     }
 
     /// Tests the policy with a dry run, which needs no permission to read it. `None` if the Lease has just changed.
