@@ -115,8 +115,12 @@ impl Balancer {
     fn median_sent(&self, now: Instant) -> u64 {
         let available = self.accounts.values().filter(|account| account.is_available(now));
         let mut sent: Vec<u64> = available.map(|account| account.sent).collect();
+        if sent.is_empty() {
+            return 0;
+        }
         let middle = sent.len() / 2;
-        if sent.is_empty() { 0 } else { *sent.select_nth_unstable(middle).1 }
+        let (_, median, _) = sent.select_nth_unstable(middle);
+        *median
     }
 
     /// The servers that have room and have not just failed, best first.

@@ -100,9 +100,11 @@ pub struct Core {
 /// Coalesces the syncs of one volume on one server.
 #[derive(Default)]
 struct Sync {
+    /// The number of requests so far. Each takes the next number as its ticket.
     requested: AtomicU64,
     /// A background sync is scheduled.
     is_scheduled: AtomicBool,
+    /// The highest ticket that a finished sync covers. Locked during a sync.
     done: tokio::sync::Mutex<u64>,
 }
 
@@ -215,6 +217,7 @@ impl Core {
     /// Sends a request to a volume server, and records whether it responded.
     pub async fn send(&self, server: &Server, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let began = Instant::now();
+        // The writer times its own requests.
         let has_timer = request.method == Method::PUT;
         let response = self.http.send(request).await;
         if response.is_err() && !has_timer {
