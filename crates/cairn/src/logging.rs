@@ -34,7 +34,7 @@ const STDOUT_QUEUE_BYTES: usize = 64 << 10;
 const ANNOUNCEMENT_WAIT: Duration = Duration::from_millis(250);
 /// How long an exiting process waits for each stream.
 const EXIT_WAIT: Duration = Duration::from_secs(2);
-/// A shorter stall is no finding.
+/// `cairn status` does not report a shorter stall.
 const STALL_MIN: Duration = Duration::from_secs(3);
 
 struct Streams {

@@ -67,7 +67,7 @@ impl Output {
         fs::read(self.directory.join(path)).is_ok_and(|bytes| bytes == text.as_bytes())
     }
 
-    /// Writes the secrets first, so that no host's directory holds one that the next run would generate anew.
+    /// Writes the secrets first, so that no host's directory holds one that the next run would generate again.
     pub fn write(&self, secrets: &Secrets, state: &InstalledCluster, files: &Files) -> Result<(), String> {
         let write_all = || {
             for (name, text) in &secrets.files {

@@ -279,6 +279,7 @@ fn gateway_secrets(secrets: &Secrets, host: &Host) -> Vec<(&'static str, String)
 
 /// `None` without TLS.
 fn tls_files(secrets: &Secrets, host: &Host) -> Option<[(&'static str, String); 3]> {
+    // The file has a comment line, the certificate and then the key.
     let (_, pair) = secrets.get(&format!("host-{}.pem", host.name)).split_once('\n')?;
     let (certificate, key) = pair.split_at(pair.rfind("-----BEGIN")?);
     Some([("ca.crt", secrets.authorities()), ("host.crt", certificate.to_owned()), ("host.key", key.to_owned())])

@@ -178,15 +178,7 @@ impl<'a> Resolver<'a> {
                 if !file.zones.is_empty() && !options.zones.is_empty() {
                     return Err(usage_error("zones are set both in the configuration file and with --zone; use only one"));
                 }
-                // The image's default command has this flag, so the store could miss its volume.
-                if let Some(ignored) = file.options.get("data").map(|setting| Path::new(&setting.value))
-                    && options.data == Path::new(crate::container::DATA_PATH)
-                    && ignored != options.data
-                {
-                    let data = options.data.display();
-                    self.warnings
-                        .push(format!("the data directory is {data}, and not {} of the configuration file", ignored.display()));
-                }
+                self.warn_of_ignored_data(&options.data, &file.options);
                 options.file_zones = file.zones;
                 options.file_databases = file.databases;
                 options.oidc.file_issuers = file.issuers;
@@ -212,6 +204,16 @@ impl<'a> Resolver<'a> {
             | Command::Man(_) => {}
         }
         Ok(cli)
+    }
+
+    /// The image's default command has `--data`, which overrides the file. The store could then miss its volume.
+    fn warn_of_ignored_data(&mut self, data: &Path, file: &BTreeMap<String, Setting>) {
+        let Some(setting) = file.get("data") else { return };
+        let ignored = Path::new(&setting.value);
+        if data == Path::new(crate::container::DATA_PATH) && ignored != data {
+            let data = data.display();
+            self.warnings.push(format!("the data directory is {data}, and not {} of the configuration file", ignored.display()));
+        }
     }
 
     /// Renders `--help` or `--version`, which clap returns as errors. `-h` omits the variables to fit each option on one line.

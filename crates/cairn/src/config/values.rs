@@ -38,7 +38,7 @@ pub fn document(text: &str) -> Result<Spanned<DeTable<'_>>, ParseError> {
 }
 
 fn likely_cause(line: &str, message: &str) -> Option<String> {
-    // Any character is valid between straight quotes.
+    // Any character is valid between straight quotes, so this keeps only every other piece: the text outside them.
     let unquoted: String = line.split(['"', '\'']).step_by(2).collect();
     if let Some(found) = unquoted.chars().find(|c| !c.is_ascii()) {
         let advice = match found {
