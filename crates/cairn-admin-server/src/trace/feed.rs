@@ -154,6 +154,7 @@ impl Feed {
         let mut sealed = self.sealed.lock();
         let Open { records, totals, dropped, .. } = {
             let mut open = self.open.lock();
+            // What this batch has used beyond its room counts against the next one.
             let used = open.used.saturating_sub(open.room);
             std::mem::replace(&mut *open, Open { used, room, ..Open::default() })
         };

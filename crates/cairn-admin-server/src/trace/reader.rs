@@ -97,6 +97,20 @@ fn too_many() -> ApiError {
     ApiError::new(FailureCode::InUse, message)
 }
 
+/// How long a query lets requests accumulate before it responds. `is_relayed` says whether other gateways take part.
+fn pause_of(filter: &TraceFilter, is_relayed: bool, is_first: bool, is_last: bool) -> Option<Duration> {
+    if is_relayed && (is_first || is_last) {
+        // The other gateways need a round to join the trace, and one to report its end.
+        Some(INTERVAL + PAUSE)
+    } else if !is_first {
+        Some(PAUSE)
+    } else if filter.is_sample {
+        Some(INTERVAL)
+    } else {
+        None
+    }
+}
+
 impl Tracer {
     /// Starts or continues a trace, and ends it if `is_last`.
     pub async fn read(&self, filter: TraceFilter, cursor: Option<&str>, is_last: bool) -> ApiResult<TracePage> {
@@ -121,13 +135,8 @@ impl Tracer {
             self.retain(|other, _| other != id);
             return Err(too_many());
         }
-        // The other gateways need a round to join the trace, and one to report its end.
-        if relay.is_some() && (is_first || is_last) {
-            tokio::time::sleep(INTERVAL + PAUSE).await;
-        } else if !is_first {
-            tokio::time::sleep(PAUSE).await;
-        } else if filter.is_sample {
-            tokio::time::sleep(INTERVAL).await;
+        if let Some(pause) = pause_of(&filter, relay.is_some(), is_first, is_last) {
+            tokio::time::sleep(pause).await;
         }
         feed.confirm(cursor.last_of(feed.source));
         feed.seal(LOCAL_ROOM);

@@ -31,6 +31,7 @@ pub(super) fn extrapolate(batches: &mut [Batch]) -> Option<u64> {
                 &mut counts.received_bytes,
                 &mut counts.sent_bytes,
             ] {
+                // Half the divisor rounds the result to the nearest whole number.
                 *count = count.saturating_mul(longest_ms).saturating_add(span_ms / 2) / span_ms;
             }
         }
