@@ -60,17 +60,20 @@ impl Totals {
         let counts =
             self.latencies.iter().zip(&earlier.latencies).map(|(now, before)| (now.bound, now.requests - before.requests));
         let requests: u64 = counts.clone().map(|(_, count)| count).sum();
-        let mut seen = 0;
-        let mut percentile_99 = 0;
-        for (bound, count) in counts {
-            seen += count;
-            if count > 0 && seen * 100 >= requests * 99 {
-                percentile_99 = bound;
-                break;
-            }
-        }
-        [requests, self.bytes - earlier.bytes, percentile_99, self.errors - earlier.errors]
+        [requests, self.bytes - earlier.bytes, percentile_99(counts, requests), self.errors - earlier.errors]
     }
+}
+
+/// The bound of the bucket that holds the 99th percentile, or 0 without requests. `counts` has each bucket's bound and count.
+fn percentile_99(counts: impl Iterator<Item = (u64, u64)>, requests: u64) -> u64 {
+    let mut seen = 0;
+    for (bound, count) in counts {
+        seen += count;
+        if count > 0 && seen * 100 >= requests * 99 {
+            return bound;
+        }
+    }
+    0
 }
 
 type Format = fn(u64) -> String;

@@ -35,6 +35,13 @@ pub struct Cursor {
     position: Option<Position>,
 }
 
+impl Cursor {
+    /// Whether the next page can start with more rows of this key.
+    fn is_within(&self, key: &str) -> bool {
+        self.position.as_ref().is_some_and(|position| position.after == key)
+    }
+}
+
 /// The rows of one key that an undo needs.
 pub struct History {
     pub newest: Entry,
@@ -116,22 +123,34 @@ impl Selection {
                 last.add(row, is_wanted);
             }
         }
-        if cursor.position.is_none() {
-            return Ok(histories);
+        if cursor.position.is_some()
+            && let Some(last) = histories.last_mut()
+        {
+            self.finish_history(bucket, cursor, limit, last, is_wanted).await?;
         }
-        let Some(last) = histories.last_mut() else { return Ok(histories) };
+        Ok(histories)
+    }
+
+    /// Reads a key's older rows from later pages until one is wanted, and moves the cursor past that key.
+    async fn finish_history(
+        &self,
+        bucket: &InBucket<'_>,
+        cursor: &mut Cursor,
+        limit: usize,
+        history: &mut History,
+        is_wanted: impl Fn(&Entry) -> bool,
+    ) -> Outcome<()> {
         let item = cursor.item;
-        // The last key may have older rows on later pages. The next call then starts after that key.
-        while last.wanted.is_none() && cursor.position.as_ref().is_some_and(|position| position.after == last.newest.key) {
+        while history.wanted.is_none() && cursor.is_within(&history.newest.key) {
             for row in self.page(bucket, cursor, limit).await? {
-                if row.key == last.newest.key {
+                if row.key == history.newest.key {
                     let is_wanted = is_wanted(&row);
-                    last.add(row, is_wanted);
+                    history.add(row, is_wanted);
                 }
             }
         }
-        *cursor = Cursor { item, position: Some(Position { after: last.newest.key.clone(), version: None }) };
-        Ok(histories)
+        *cursor = Cursor { item, position: Some(Position { after: history.newest.key.clone(), version: None }) };
+        Ok(())
     }
 
     /// Sends one listing request.
