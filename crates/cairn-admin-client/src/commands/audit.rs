@@ -353,16 +353,22 @@ fn damaged_objects(audit: &Audit) -> String {
         row([&object.tenant, &(object.bucket.clone() + &trash), &printable(&object.key), &object.version_id, &object.problem])
     }));
     let damaged = count(audit.damaged_object_count, "object version", "object versions");
-    let (wrong, differing) = audit.contents.map_or((0, 0), |contents| (contents.wrong, contents.differing_chunks));
+    let wrong = audit.contents.map_or(0, |contents| contents.wrong);
     let problem = if wrong > 0 { "cannot be read as stored" } else { "cannot be read in full" };
-    let mut text = format!("\n{damaged} {problem}:\n{}", table(&rows));
+    format!("\n{damaged} {problem}:\n{}{}", table(&rows), advice_on_damage(audit))
+}
+
+/// What to do about the damaged versions.
+fn advice_on_damage(audit: &Audit) -> String {
+    let mut text = String::new();
+    let differing = audit.contents.map_or(0, |contents| contents.differing_chunks);
     if differing > 0 {
         text.push_str(
             "Cairn replaces a wrong copy only while all zones are online and the catalog awaits no review. If that was not so, \
              correct it and run the audit again first.\n",
         );
     }
-    // B12: a restored catalog may reference the old form of a chunk, while the zones hold the new one as orphans.
+    // A restored catalog may reference the old form of a chunk, while the zones hold the new one as orphans (B12).
     let has_orphans = audit.zones.iter().any(|zone| zone.left_over > 0);
     if audit.chunks_without_copy > 0 && (audit.awaits_review || has_orphans) {
         let incomplete = if audit.damaged_objects_truncated { "The list is incomplete.\n" } else { "" };

@@ -178,7 +178,9 @@ async fn missing_documents(
     let planned = PlannedSettings { documents: changes.texts(), only_compares: true, ..PlannedSettings::default() };
     let differing = client.call(bucket.change(endpoints::CheckBucketSettings, planned)).await?.differing;
     for document in changes.documents.into_iter().filter(|document| differing.iter().any(|kind| kind == document.kind)) {
-        if !HARMLESS.contains(&document.kind) || bucket_show::document(client, bucket, document.kind).await?.document.is_some() {
+        let may_be_added =
+            HARMLESS.contains(&document.kind) && bucket_show::document(client, bucket, document.kind).await?.document.is_none();
+        if !may_be_added {
             found.differs(&document.arguments);
         } else if found.lacks(&document.arguments) {
             missing.push(document);

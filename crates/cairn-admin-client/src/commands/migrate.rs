@@ -51,21 +51,7 @@ pub async fn run(client: &Client, output: Output, command: MigrateCommand) -> Cl
         MigrateCommand::Status { wait: true } => wait_for_copy(client, output, None).await?,
         MigrateCommand::Wait(timeout) => wait_for_copy(client, output, timeout.limit).await?,
         MigrateCommand::Stop => client.call(endpoints::StopMigration()).await?,
-        MigrateCommand::Finish => {
-            let migration = client.call(endpoints::FinishMigration(Empty {})).await?;
-            output.remark("Copying the remaining changes. Writes will be frozen at the end. Ctrl-C does not stop the migration.");
-            let before = migration.problem.clone();
-            let is_blocked =
-                |now: &Migration| now.state == MigrationState::Following && now.problem.is_some() && now.problem != before;
-            let migration = follow(client, output, migration, is_blocked).await?;
-            if is_blocked(&migration) {
-                output.result(&migration, || text(&migration))?;
-                let message = "The migration could not finish; see above. This store still serves clients. Fix the problem and \
-                               run `cairn admin migrate finish` again.";
-                return Err(Failure::new(FailureCode::InUse, message));
-            }
-            migration
-        }
+        MigrateCommand::Finish => finish(client, output).await?,
     };
     output.result(&migration, || text(&migration))?;
     match migration.state {
@@ -73,6 +59,23 @@ pub async fn run(client: &Client, output: Output, command: MigrateCommand) -> Cl
         MigrationState::Stopped if awaits_copy => Err(Failure::new(FailureCode::Internal, "The copy was stopped.")),
         _ => Ok(()),
     }
+}
+
+/// Requests the cutover, and waits until the migration ends. Fails if a new problem keeps it from finishing.
+async fn finish(client: &Client, output: Output) -> ClientResult<Migration> {
+    let migration = client.call(endpoints::FinishMigration(Empty {})).await?;
+    output.remark("Copying the remaining changes. Writes will be frozen at the end. Ctrl-C does not stop the migration.");
+    let earlier_problem = migration.problem.clone();
+    let is_blocked =
+        |now: &Migration| now.state == MigrationState::Following && now.problem.is_some() && now.problem != earlier_problem;
+    let migration = follow(client, output, migration, is_blocked).await?;
+    if is_blocked(&migration) {
+        output.result(&migration, || text(&migration))?;
+        let message = "The migration could not finish; see above. This store still serves clients. Fix the problem and run \
+                       `cairn admin migrate finish` again.";
+        return Err(Failure::new(FailureCode::InUse, message));
+    }
+    Ok(migration)
 }
 
 async fn wait_for_copy(client: &Client, output: Output, timeout: Option<Duration>) -> ClientResult<Migration> {

@@ -32,7 +32,7 @@ pub struct TerminateArguments {
     confirmation: Confirmation,
 }
 
-/// A month that is taken for a minute could not be undone.
+/// Refuses an ambiguous unit such as `1m`. If a month were read as a minute, there would be no time to undo the termination.
 fn grace(text: &str) -> Result<Duration, InvalidValue> {
     check_not_ambiguous(text)?;
     duration_in(Duration::ZERO..=NewTermination::GRACE_MAX)(text)
