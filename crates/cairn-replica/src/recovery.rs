@@ -85,14 +85,17 @@ impl Replicator {
     pub async fn candidates(&self, id: ChunkId) -> Vec<Candidate> {
         let mut found = Vec::new();
         for (slot, orphans) in self.salvage.of(id) {
+            let (ordinal, _) = slot;
+            let (layout, _) = Layout::of_stored(ordinal);
             for (number, replica) in orphans.into_iter().enumerate() {
-                let contents = format!("orphan {number} of {:?}", Layout::of_stored(slot.0).0);
+                let contents = format!("orphan {number} of {layout:?}");
                 found.push(Candidate { slot, contents, is_orphan: true, replica });
             }
         }
         for slot in [Layout::ThreeCopies, Layout::ErasureCoded].into_iter().flat_map(|layout| layout.slots(id.ordinal)) {
-            let Some(retired) = self.zones.retired(slot.1) else { continue };
-            for copy in retired.find(ChunkId { ordinal: slot.0, ..id }).await.unwrap_or_default() {
+            let (ordinal, zone) = slot;
+            let Some(retired) = self.zones.retired(zone) else { continue };
+            for copy in retired.find(ChunkId { ordinal, ..id }).await.unwrap_or_default() {
                 // Another history's incarnation can have any number. Incarnation 0 is never current.
                 let replica = Replica { incarnation: Incarnation(0), locator: copy.locator };
                 found.push(Candidate { slot, contents: copy.contents, is_orphan: false, replica });

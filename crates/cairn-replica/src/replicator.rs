@@ -404,9 +404,9 @@ impl Replicator {
     }
 
     /// Queues a straggler for registration.
-    pub(crate) fn queue_straggler(&self, fold: Straggler) {
+    pub(crate) fn queue_straggler(&self, straggler: Straggler) {
         // If the queue is full, repair completes the blob and the garbage collector removes this copy.
-        let _ = self.stragglers_queue.try_send(fold);
+        let _ = self.stragglers_queue.try_send(straggler);
     }
 
     /// Queues the deletion of a copy that will never be referenced.

@@ -46,7 +46,9 @@ impl Replicator {
 
     async fn is_intact(&self, blob: &Blob, chunk: u32, context: &Context) -> PortResult<bool> {
         let slots = blob.content.layout.slots(chunk).into_iter();
-        context.throttle(slots.filter_map(|slot| blob.chunk(slot.0)).map(|stored| u64::from(stored.data_length)).sum()).await;
+        let stored = slots.filter_map(|(ordinal, _)| blob.chunk(ordinal));
+        let bytes: u64 = stored.map(|record| u64::from(record.data_length)).sum();
+        context.throttle(bytes).await;
         context.record_progress();
         Ok(self.loss(blob.chunk_id(chunk)).await? == Some(KnownLoss::Unneeded)
             || self.check_copies(blob, chunk, ZoneSet::ALL).await?)

@@ -236,9 +236,12 @@ impl Scrub {
                 self.next_scan = Some(self.replicator.zones.now() + delay);
                 return Ok(false);
             }
-            let scan = plan.scan.insert(ScrubScan::new(now, catalog.newest_session().await?, stored_bytes));
+            let last_session = catalog.newest_session().await?;
+            let scan = plan.scan.insert(ScrubScan::new(now, last_session, stored_bytes));
             if revision == 0 {
-                scan.resume(&SCRUB_BOOKMARK.load(catalog.notes()).await?.1.unwrap_or_default());
+                // No plan was ever saved, so release 0.2.0 may have left the position of its scan.
+                let (_, bookmark) = SCRUB_BOOKMARK.load(catalog.notes()).await?;
+                scan.resume(&bookmark.unwrap_or_default());
             }
         }
         let Some(scan) = &mut plan.scan else { return Ok(false) };
@@ -248,6 +251,7 @@ impl Scrub {
         }
         let members = self.context.members().await?;
         self.total_rate = self.current_config().rate(stored_bytes);
+        // Each zone gets a third of the rate, which the gateways that work on it divide.
         let share = |zone| self.total_rate / members.count_in(zone);
         self.rate = members.own_zones().iter().map(share).sum::<u64>() / ZONE_COUNT as u64;
         let claimed = self.claim(scan, session, members.own_zones()).await?;

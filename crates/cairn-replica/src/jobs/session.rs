@@ -195,11 +195,15 @@ impl SessionSupervisor {
         let mut state = self.state.lock();
         let HeldSessions { current, quarantined_volumes, .. } = &mut *state;
         let zones = &self.replicator.zones;
-        let quarantined = ZoneIndex::ALL.into_iter().flat_map(|zone| {
-            zones.quarantined_volumes(zone).into_iter().map(move |volume| (zone, volume, zones.volume_task(zone, volume)))
-        });
-        *quarantined_volumes =
-            quarantined.map(|volume| (volume, quarantined_volumes.get(&volume).copied().unwrap_or_else(Instant::now))).collect();
+        let mut quarantined_now = BTreeMap::new();
+        for zone in ZoneIndex::ALL {
+            for volume in zones.quarantined_volumes(zone) {
+                let key = (zone, volume, zones.volume_task(zone, volume));
+                let first_seen = quarantined_volumes.get(&key).copied().unwrap_or_else(Instant::now);
+                quarantined_now.insert(key, first_seen);
+            }
+        }
+        *quarantined_volumes = quarantined_now;
         let Some(kept) = current else { return true };
         let after = self.config.replace_after_quarantine;
         let may_have_written = quarantined_volumes.values().any(|met| Instant::now() >= rotation_time(*met, kept.opened, after));

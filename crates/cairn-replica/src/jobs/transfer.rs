@@ -58,8 +58,8 @@ pub async fn transfer(
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let has_disks = |store: &Replicator| store.disk_counts().iter().all(|count| *count >= DISKS_NEEDED);
-    let layout =
-        if has_disks(to) || !from.crowded_shards(&blob.content).is_empty() { blob.content.layout } else { Layout::ThreeCopies };
+    let is_crowded_in_source = || !from.crowded_shards(&blob.content).is_empty();
+    let layout = if has_disks(to) || is_crowded_in_source() { blob.content.layout } else { Layout::ThreeCopies };
     let mut target = Blob { content: blob.content.unplaced(layout), ..*blob };
     for chunk in blob.content.ordinals() {
         match read(from, blob, chunk).await {
@@ -88,7 +88,8 @@ pub async fn has_same_data(
             Err(TransferError::Lost(..)) => return Ok(false),
             data => data?,
         };
-        if !to.read_chunk(found, chunk, &mut Vec::new()).await.is_ok_and(|data| data.concat() == wanted.concat()) {
+        let Ok(in_target) = to.read_chunk(found, chunk, &mut Vec::new()).await else { return Ok(false) };
+        if in_target.concat() != wanted.concat() {
             return Ok(false);
         }
     }

@@ -99,6 +99,7 @@ impl Survey {
     fn add_layers(&mut self, faults: &FaultSet) {
         let (zones, volumes): (FaultSet, FaultSet) =
             faults.iter().filter(|fault| fault.is_outage()).partition(|fault| fault.volume.is_none());
+        // Each zone gets a layer of its own, and all volumes share one.
         let sets = zones.into_iter().map(|zone| FaultSet::from([zone])).chain([volumes]);
         self.layers.extend(sets.filter(|set| !set.is_empty()).map(|outages| Layer { outages, pass: Pass::after(None) }));
     }
@@ -129,7 +130,7 @@ impl Survey {
     }
 
     fn change(&mut self, ended: &FaultSet, begun: &FaultSet) {
-        // Jobs change the records of old blobs because of the other faults.
+        // Any fault other than an outage makes jobs change the records of old blobs, which voids the findings.
         self.is_void |= !ended.iter().chain(begun).all(Fault::is_outage);
         let unchanged = self.layers.iter().take_while(|layer| layer.outages.is_disjoint(ended)).count();
         let mut above = self.layers.split_off(unchanged);

@@ -207,14 +207,24 @@ impl Replicator {
         let unsigned = |fault: &Fault| if fault.is_outage() { *fault } else { Fault { kind: FaultKind::Doubt(0), ..*fault } };
         watch.ended_for_previews.extend(watch.last.difference(&faults).map(unsigned));
         watch.last.clone_from(&faults);
-        let now = self.zones.now();
-        for (zone, opening) in ZoneIndex::ALL.into_iter().zip(&mut watch.openings) {
-            *opening = self.zones.opening(zone).map(|progress| match *opening {
-                Some(known) if known.progress == progress => known,
-                known => Opening { began: known.map_or(now, |known| known.began), progress, advanced: now },
-            });
-        }
+        self.observe_openings(&mut watch.openings);
         faults
+    }
+
+    /// Records when each running opening of a zone began, and when it last made progress.
+    fn observe_openings(&self, openings: &mut PerZone<Option<Opening>>) {
+        let now = self.zones.now();
+        for (zone, opening) in ZoneIndex::ALL.into_iter().zip(openings) {
+            let Some(progress) = self.zones.opening(zone) else {
+                *opening = None;
+                continue;
+            };
+            let known = opening.get_or_insert(Opening { began: now, progress, advanced: now });
+            if known.progress != progress {
+                known.progress = progress;
+                known.advanced = now;
+            }
+        }
     }
 
     fn faults_of(&self, zone: ZoneIndex) -> Vec<Fault> {
@@ -237,6 +247,7 @@ impl Replicator {
     /// Whether one of these faults affects a copy of a current incarnation.
     pub(crate) fn is_affected(&self, faults: &FaultSet, zone: ZoneIndex, replica: &Replica) -> bool {
         let has = |volume| {
+            // `Outage` is the lowest kind, so the range starts at the first fault of this volume.
             let first = faults.range(Fault { zone, volume, kind: FaultKind::Outage }..).next();
             first.is_some_and(|fault| fault.zone == zone && fault.volume == volume)
         };

@@ -141,6 +141,7 @@ impl PassReader {
     }
 
     fn classify(&self, replicator: &Replicator, pass: &mut Pass, blob: &Blob, losses: &Losses) {
+        // The state of a copy as if these faults did not exist. `None` if they do not affect it.
         let without =
             |faults: &FaultSet, zone, copy: &Replica| replicator.is_affected(faults, zone, copy).then_some(CopyState::Present);
         for (chunk, record) in (0..).zip(&blob.content.chunks) {
