@@ -49,6 +49,18 @@ impl SettingsPosition {
     }
 }
 
+/// Writes each copied entry to the original if that lacks it or has a higher value. `wanted` holds the original's entries.
+async fn adopt_safer_entries(name: &str, original: &dyn Setting, wanted: &mut Entries, copied: &Entries) -> Result<(), JobError> {
+    for (key, value) in copied {
+        if wanted.get(key).is_none_or(|wanted| value < wanted) {
+            tracing::warn!(setting = name, key, "the catalog databases disagree about a setting; keeping the safer value");
+            original.write(key, Some(*value)).await?;
+            wanted.insert(key.clone(), *value);
+        }
+    }
+    Ok(())
+}
+
 /// Makes `copy` equal to `original`, which is in the first database. `name` is stored, and identifies the setting.
 ///
 /// The copy may have entries that the original lacks for another reason than their deletion: an earlier release wrote each
@@ -62,13 +74,7 @@ pub async fn follow(name: &str, original: &dyn Setting, copy: &dyn Setting) -> R
     let mut position = SettingsPosition::of(original.catalog()).await?;
     let is_trusted = followed.is_some_and(|followed| position.descends_from(followed));
     if !is_trusted {
-        for (key, value) in &copied {
-            if wanted.get(key).is_none_or(|wanted| value < wanted) {
-                tracing::warn!(setting = name, key, "the catalog databases disagree about a setting; keeping the safer value");
-                original.write(key, Some(*value)).await?;
-                wanted.insert(key.clone(), *value);
-            }
-        }
+        adopt_safer_entries(name, original, &mut wanted, &copied).await?;
         position = SettingsPosition::of(original.catalog()).await?;
     } else if copied == wanted {
         return Ok(());

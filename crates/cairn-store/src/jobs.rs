@@ -256,9 +256,10 @@ impl Jobs {
         let first = first.as_ref().unwrap_or(&self.core);
         let _refreshing = self.refreshing.lock().await;
         // The jobs start once the pauses are known. They should have their rates by then, but must run without them too.
-        let rates = Rates(first).entries().await.map(|rates| self.runner.set_rates(rates));
-        self.runner.set_paused(Pauses(first).entries().await?.into_keys().collect());
-        rates
+        let rates_applied = Rates(first).entries().await.map(|rates| self.runner.set_rates(rates));
+        let pauses = Pauses(first).entries().await?;
+        self.runner.set_paused(pauses.into_keys().collect());
+        rates_applied
     }
 
     /// Brings an additional database's format and its copy of the settings up to date, and applies the settings (B19).

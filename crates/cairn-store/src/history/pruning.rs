@@ -151,7 +151,8 @@ async fn deleted_among(history: &History, mut tenants: BTreeSet<TenantId>) -> Ca
     let mut next = tenants.first().copied();
     while let Some(first) = next {
         let limit = if tenants.last() == Some(&first) { 1 } else { PAGE };
-        let request = ListAfter { after: first.0.checked_sub(1).map(TenantId), limit };
+        let before_first = first.0.checked_sub(1).map(TenantId);
+        let request = ListAfter { after: before_first, limit };
         let page = with_timeout(history.core.config.catalog_deadline, history.core.catalog.list_tenants(request)).await?;
         for found in &page.entries {
             tenants.remove(&found.id);
@@ -161,7 +162,7 @@ async fn deleted_among(history: &History, mut tenants: BTreeSet<TenantId>) -> Ca
     Ok(tenants)
 }
 
-/// Subtracts the bytes that tenants had got before they were pruned.
+/// Subtracts from [`Head::added`] what each pruned tenant had there when its pruning began.
 fn settle<'a>(mut head: Head, pruned: impl IntoIterator<Item = (&'a u64, &'a u64)>) -> Head {
     for (tenant, bytes) in pruned {
         let rest = head.added.remove(tenant).unwrap_or(0).saturating_sub(*bytes);
@@ -213,7 +214,9 @@ impl Pruning {
     async fn prune(&self, history: &History, prefix: &[u8], first: u64) -> CatalogResult<Option<u64>> {
         let core = &history.core;
         // A row is old only if both clocks say so (T1).
-        let now = history.now().min(WallTime(with_timeout(core.config.catalog_deadline, core.catalog.time()).await?.0));
+        let wall_time = history.now();
+        let catalog_time = with_timeout(core.config.catalog_deadline, core.catalog.time()).await?;
+        let now = wall_time.min(WallTime(catalog_time.0));
         let mut kept = BTreeMap::new();
         let mut from = Bytes::copy_from_slice(&first.to_be_bytes());
         let next = loop {

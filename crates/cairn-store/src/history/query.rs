@@ -123,7 +123,7 @@ pub enum Gap {
 pub(super) struct Collected {
     started: Instant,
     head: Head,
-    /// What a gateway has acknowledged if it has saved them.
+    /// A gateway has saved its entries if [`Writer::acknowledged`] has reached this value.
     wanted: u64,
 }
 
@@ -190,7 +190,10 @@ impl History {
         let now = self.now();
         let started = Instant::now();
         self.save(Occasion::Query).await?;
-        let load = async || CatalogResult::Ok(NOTE.load(notes).await?.1.unwrap_or_else(|| Head::new(now.0)));
+        let load = async || {
+            let (_, head) = NOTE.load(notes).await?;
+            CatalogResult::Ok(head.unwrap_or_else(|| Head::new(now.0)))
+        };
         // In embedded mode, every other process has ended (L10).
         let may_run = |id: u64, writer: &Writer| {
             self.core.catalog.is_shared() && id != self.writer && now.since(WallTime(writer.saved)) < 3 * REPORT_INTERVAL
@@ -245,11 +248,11 @@ impl History {
                     continue;
                 }
                 let (operation, detail) = Detail::split(&operation);
-                let done = match query.from {
+                let already_returned = match query.from {
                     Some(position) if key == first => position.index,
                     _ => 0,
                 };
-                for (index, entry) in entries.into_iter().rev().enumerate().skip(done) {
+                for (index, entry) in entries.into_iter().rev().enumerate().skip(already_returned) {
                     if entry.time < query.since || !query.selection.has(operation, &detail, &entry.key) {
                         continue;
                     }

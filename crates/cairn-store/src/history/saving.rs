@@ -191,6 +191,20 @@ pub(super) enum Occasion {
     Stop,
 }
 
+/// The first rows that fit in [`COMMIT_BYTES`].
+fn first_commit(unsaved: &VecDeque<Row>) -> Vec<&Row> {
+    let mut bytes = 0;
+    let mut rows = Vec::new();
+    for row in unsaved {
+        bytes += row.bytes();
+        if bytes > COMMIT_BYTES {
+            break;
+        }
+        rows.push(row);
+    }
+    rows
+}
+
 fn bytes_of(entry: &HistoryEntry) -> usize {
     OVERHEAD_BYTES + entry.key.len()
 }
@@ -335,20 +349,13 @@ impl History {
 
     /// Commits the first rows, up to [`COMMIT_BYTES`], with a change of the note's text.
     async fn commit(&self, saver: &mut Saver, change: impl Fn(&mut Head) + Send + Sync) -> CatalogResult<()> {
-        let mut bytes = 0;
-        let mut rows: Vec<&Row> = Vec::new();
-        for row in &saver.rows {
-            bytes += row.bytes();
-            if bytes > COMMIT_BYTES {
-                break;
-            }
-            rows.push(row);
-        }
+        let rows = first_commit(&saver.rows);
         let now = self.now().0;
         let is_finalized = saver.format >= Some(StoreFormat::V5);
         let loss = saver.loss;
         let catalog = with_timeout(self.core.config.catalog_deadline, self.core.catalog.time()).await?;
         let clocks = Now { catalog, wall: self.now() };
+        // Each tenant's bytes in these rows, with its unreported bytes from earlier commits.
         let mut added = BTreeMap::new();
         for row in &rows {
             let earlier = saver.unreported.get(&row.tenant.0).copied().unwrap_or(0);

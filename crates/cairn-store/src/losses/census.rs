@@ -206,26 +206,7 @@ impl Census {
 
     async fn apply(&self, RunningCensus { suspicions, outcome, .. }: RunningCensus, before: &LostRows) -> Result<(), JobError> {
         let replicator = &self.reader.core.replicator;
-        let save = |rows: &mut LostRows| {
-            if let Some(settled) = suspicions {
-                rows.suspicions = rows.suspicions.saturating_sub(settled);
-                rows.has_others = false;
-            }
-            rows.has_others |= outcome.has_others;
-            if !holds(Rule::B15Inline) {
-                return;
-            }
-            for id in &outcome.ended {
-                rows.bodies.remove(id);
-            }
-            for (id, body) in &outcome.lost {
-                match rows.bodies.get(id).map(|known| known.condition) {
-                    Some(Condition::Accepted) => {}
-                    None if rows.bodies.len() >= LostRows::BODIES_MAX => rows.has_others = true,
-                    _ => rows.bodies.extend([(*id, *body)]),
-                }
-            }
-        };
+        let save = |rows: &mut LostRows| update_lost_rows(rows, suspicions, &outcome);
         let after = replicator.change_lost_rows(save).await?;
         let has_body_ended = before.bodies.keys().any(|id| !after.bodies.contains_key(id));
         let have_others_ended = before.has_others && !after.has_others;
@@ -240,6 +221,30 @@ impl Census {
         let unneeded = outcome.unneeded.into_iter().flat_map(|unneeded| unneeded.chunks).filter(|id| losses.contains_key(id));
         let changes = unneeded.map(|id| (id, Some(KnownLoss::Unneeded))).collect();
         Ok(replicator.change_losses(changes).await?)
+    }
+}
+
+/// Applies the outcome of a census. If the census has checked all rows, it settles this many `suspicions`.
+fn update_lost_rows(rows: &mut LostRows, suspicions: Option<u64>, outcome: &CensusOutcome) {
+    if let Some(settled) = suspicions {
+        rows.suspicions = rows.suspicions.saturating_sub(settled);
+        rows.has_others = false;
+    }
+    rows.has_others |= outcome.has_others;
+    if !holds(Rule::B15Inline) {
+        return;
+    }
+    for id in &outcome.ended {
+        rows.bodies.remove(id);
+    }
+    for (id, body) in &outcome.lost {
+        match rows.bodies.get(id).map(|known| known.condition) {
+            Some(Condition::Accepted) => {}
+            None if rows.bodies.len() >= LostRows::BODIES_MAX => rows.has_others = true,
+            _ => {
+                rows.bodies.insert(*id, *body);
+            }
+        }
     }
 }
 

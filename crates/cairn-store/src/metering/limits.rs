@@ -159,7 +159,8 @@ impl Store {
     }
 
     /// Admits the delete markers that these deletions may add. Without room, only an existing object gets one, which bounds
-    /// their number. Returns the positions of the deletions that [`StoreError::NoSuchKey`] then only leaves without effect.
+    /// their number. Returns the positions of the deletions that had no condition before. For them, [`StoreError::NoSuchKey`]
+    /// is no error and only means that nothing changed.
     pub(crate) async fn admit_markers(
         &self,
         author: &Author,

@@ -197,19 +197,20 @@ impl Metering {
             Err(_) if age_max == AGE_MAX && size.is_newer_than(2 * AGE_MAX) => return Ok(()),
             Err(_) => size.refreshing.lock().await,
         };
-        if !size.is_newer_than(age_max) {
-            let ended = size.state.lock().ended;
-            // An older reading knows less than the last sample.
-            let known = if size.is_newer_than(SAMPLE_INTERVAL) { size.state.lock().stored.clone() } else { Vec::new() };
-            let stored = match scope {
-                Scope::Tenant(tenant) => self.read_tenant_size(tenant, &known).await?,
-                Scope::Bucket(bucket) => self.databases.get(bucket.database())?.sizes(&[bucket]).await?,
-            };
-            let mut state = size.state.lock();
-            state.stored = stored;
-            state.read = Some(Instant::now());
-            state.ended = state.ended.minus(ended);
+        if size.is_newer_than(age_max) {
+            return Ok(());
         }
+        let ended_before_reading = size.state.lock().ended;
+        // The previous reading stands in for an unavailable database, unless the last sample may be newer.
+        let known = if size.is_newer_than(SAMPLE_INTERVAL) { size.state.lock().stored.clone() } else { Vec::new() };
+        let stored = match scope {
+            Scope::Tenant(tenant) => self.read_tenant_size(tenant, &known).await?,
+            Scope::Bucket(bucket) => self.databases.get(bucket.database())?.sizes(&[bucket]).await?,
+        };
+        let mut state = size.state.lock();
+        state.stored = stored;
+        state.read = Some(Instant::now());
+        state.ended = state.ended.minus(ended_before_reading);
         Ok(())
     }
 

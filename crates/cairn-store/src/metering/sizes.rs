@@ -105,7 +105,7 @@ impl Metering {
 /// Returns each bucket with whether it is in the trash.
 async fn read_sizes(store: &Store) -> StoreResult<Vec<(BucketSize, bool)>> {
     let mut buckets = store.all_usage().await?;
-    // The first database also has the names of the other databases' buckets. A bucket that is being purged is no service.
+    // The first database also has the names of the other databases' buckets. A bucket that is being purged is not metered.
     buckets.retain(|UsedBucket { id, record, .. }| {
         id.database() == store.core.config.database && record.trashed.as_ref().is_none_or(|trashed| !trashed.is_over)
     });

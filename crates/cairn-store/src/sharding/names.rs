@@ -316,8 +316,9 @@ impl Databases {
             tracing::error!(name = %record.name, database = number, %cause, "a bucket is unreachable; see `cairn status`");
             unreachable.push(UnreachableBucket { id, tenant: record.tenant, name: record.name.to_string(), cause });
         };
-        // At a gateway's start, the database may be a restored one that no administrator has declared yet.
-        if self.names(number).last.lock().is_none() && !has_lost_names && !own.has_unreviewed_loss() {
+        // Unless a loss is known, the first pass frees no name. The database may be a restored one that is not declared yet.
+        let is_first_pass = self.names(number).last.lock().is_none();
+        if is_first_pass && !has_lost_names && !own.has_unreviewed_loss() {
             bodiless.clear();
         }
         for (id, name) in &bodiless {

@@ -120,12 +120,14 @@ impl Databases {
         };
         let restored = store.core.request(Access::Write, Box::pin(commit)).await?;
         let named = self.rename(&author.as_step(), &restored).await;
-        if matches!(named, Ok(Err(_))) && !is_nameless {
-            // Without a name it would neither expire nor count towards a quota (M6).
+        let is_name_refused = matches!(named, Ok(Err(_)));
+        if is_name_refused && !is_nameless {
+            // It returns to the trash. Without a name it would neither expire nor count towards a quota (M6).
             let stay = store.core.query(|catalog| catalog.time()).await?.since(trashed.since.catalog);
             store.trash_bucket_for(&author.as_step(), id, trashed.period.saturating_sub(stay)).await?;
         }
-        if is_nameless || former.is_some() || named != Ok(Ok(())) {
+        let is_named = matches!(named, Ok(Ok(())));
+        if is_nameless || former.is_some() || !is_named {
             self.reconcile_again(id.database()).await;
         }
         match named {

@@ -111,13 +111,18 @@ impl BucketClasses {
 impl Store {
     pub(crate) async fn bucket_classes(&self) -> StoreResult<BucketClasses> {
         let mut scanned: BTreeMap<BucketId, ByClass> = BTreeMap::new();
-        for (key, value) in read(&self.core, Bytes::new(), &[u8::MAX]).await.map_err(store_error)?.1 {
+        let (_, entries) = read(&self.core, Bytes::new(), &[u8::MAX]).await.map_err(store_error)?;
+        for (key, value) in entries {
+            // The first byte of the key says whether the versions are noncurrent.
             let bucket = BucketId(read_number(key.get(1..).unwrap_or_default()).map_err(store_error)?);
-            for (sum, bytes) in scanned.entry(bucket).or_default().0.iter_mut().zip(ByClass::decode(&value)?.0) {
+            let ByClass(counted) = ByClass::decode(&value)?;
+            let ByClass(sums) = scanned.entry(bucket).or_default();
+            for (sum, bytes) in sums.iter_mut().zip(counted) {
                 *sum += bytes;
             }
         }
-        Ok(BucketClasses { scanned, usage: self.recent_class_report().1.map_or_default(|report| report.usage) })
+        let (_, report) = self.recent_class_report();
+        Ok(BucketClasses { scanned, usage: report.map_or_default(|report| report.usage) })
     }
 }
 

@@ -80,6 +80,7 @@ impl RunningCensus {
         if self.phase != Phase::Others {
             return SCANNED.get(self.table).copied();
         }
+        // Only a census that settles suspicions reads the other tables.
         self.suspicions?;
         let copied = tables::ALL.iter().filter(|spec| spec.migration == Migration::Copied).map(|spec| spec.table);
         copied.filter(|table| *table != INLINE && !SCANNED.contains(table)).nth(self.table)
@@ -94,7 +95,8 @@ impl RunningCensus {
     pub fn add(&mut self, table: usize, key: &Bytes, value: &Bytes) -> CatalogResult<()> {
         let found = if self.phase == Phase::First { &mut self.first } else { &mut self.second };
         if SCANNED[table] == ABANDONED {
-            found.abandoned.insert(read_due_key(key)?.1.0);
+            let (_, owner) = read_due_key(key)?;
+            found.abandoned.insert(owner.0);
         }
         for (name, extent) in extents_in(SCANNED[table], key, value)? {
             let is_live = name.owner.is_none_or(|owner| !found.abandoned.contains(&owner));
@@ -228,7 +230,8 @@ impl CensusOutcome {
 pub(super) fn extents_in(table: Table, key: &Bytes, value: &Bytes) -> CatalogResult<Vec<(ExtentId, Extent)>> {
     let (owner, sequence, extents) = if table == PARTS {
         let part = PartRecord::decode(value)?;
-        (Some(read_part_key(key)?.0.0), part.sequence, part.extents)
+        let (owner, ..) = read_part_key(key)?;
+        (Some(owner.0), part.sequence, part.extents)
     } else if [CURRENT, NONCURRENT].contains(&table)
         && let VersionRow::Version(version) = VersionRow::decode(value)?
     {
