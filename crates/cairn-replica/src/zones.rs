@@ -392,8 +392,8 @@ impl Zones {
     /// Whether chunks may be moved within the zone. A full zone rejects writes but needs compaction.
     #[must_use]
     pub fn takes_moves(&self, zone: ZoneIndex) -> bool {
-        self.takes_writes(zone)
-            || self.incarnation(zone).is_some() && self.member(zone).stats.lock().write.refused_bytes.is_some()
+        let is_full = || self.member(zone).stats.lock().write.refused_bytes.is_some();
+        self.takes_writes(zone) || (self.incarnation(zone).is_some() && is_full())
     }
 
     /// Whether garbage collection may be rate-limited in this zone (ADR 22). That requires free space of 1 GiB and of an eighth
@@ -567,7 +567,7 @@ impl Zones {
         }
         match engine.retired().map(|retired| retired.copy_state(&replica.locator)) {
             Some(state @ (CopyState::Retired | CopyState::Unavailable)) => state,
-            // The zone may return with it, or may be about to retire it.
+            // The zone is offline or behind the catalog. It may return with the copy, or may be about to retire it.
             Some(_) if open.is_none_or(|open| open < current) => CopyState::Unavailable,
             _ if is_recorded && open.is_none_or(|open| open < replica.incarnation) => CopyState::Unavailable,
             _ => CopyState::Missing,

@@ -34,12 +34,15 @@ impl Zones {
 
     /// See [`DiskHealth::claim_trial_read`].
     pub(crate) fn claim_trial_read(&self, zone: ZoneIndex, replica: &Replica) -> bool {
-        self.disk_health(zone).zip(self.disk_of(zone, replica)).is_some_and(|(health, disk)| health.claim_trial_read(&disk))
+        let Some(health) = self.disk_health(zone) else { return false };
+        self.disk_of(zone, replica).is_some_and(|disk| health.claim_trial_read(&disk))
     }
 
     /// Like [`Zones::overtaken`], but counts each disk once until all have been overtaken. One disk cannot trip the breaker.
     pub(crate) fn copy_overtaken(&self, zone: ZoneIndex, replica: &Replica) {
-        if let Some(disk) = self.disk_health(zone).and_then(|_| self.disk_of(zone, replica)) {
+        if self.disk_health(zone).is_some()
+            && let Some(disk) = self.disk_of(zone, replica)
+        {
             let mut stats = self.member(zone).stats.lock();
             let is_repeated = !stats.read.overtaken_disks.insert(disk);
             let overtaken = stats.read.overtaken_disks.len();
