@@ -68,7 +68,7 @@ impl<'a> Selection<'a> {
         let bucket = filter.bucket.as_deref();
         let description = filter.description.as_deref();
         let mut selection = Self { tenant: None, account: None, bucket: None, description: description.unwrap_or_default() };
-        if tenant.or(account).or(bucket).is_none() {
+        if tenant.is_none() && account.is_none() && bucket.is_none() {
             return Ok(selection);
         }
         let tenant = find_tenant(store, tenant).await?;
@@ -286,8 +286,8 @@ impl Directory {
         let id = &found.access_key_id;
         // The caller was not authorized for a key that has been imported under the same ID since.
         let is_same = |key: &AccessKeyInfo| key.account == found.account && key.created_ms == found.created_ms;
-        match self.store.derive_access_key(author, id, |key| if is_same(key) { derive(key) } else { Err(no_such_key(id)) }).await
-        {
+        let derive_if_same = |key: &AccessKeyInfo| if is_same(key) { derive(key) } else { Err(no_such_key(id)) };
+        match self.store.derive_access_key(author, id, derive_if_same).await {
             Err(AdministrationError::Refused(Refusal::Missing, _)) => Err(no_such_key(id)),
             outcome => outcome,
         }

@@ -183,16 +183,7 @@ impl Directory {
         new: NewAccessKey,
         credentials: &Credentials,
     ) -> AdministrationResult<AccessKeyInfo> {
-        let mut holder = match &new.details.role {
-            Some(role) => format!("the role {}", role.name),
-            None => format!("the key {}", credentials.access_key_id),
-        };
-        // A root key belongs to the store (K4).
-        if new.grants.iter().any(|grant| grant.scope == GrantScope::Store) {
-            "a root key".clone_into(&mut holder);
-        } else if !new.description.is_empty() {
-            holder.extend([": ", &new.description]);
-        }
+        let holder = describe_holder(&new, credentials);
         let mut changes = Vec::new();
         for grant in &new.grants {
             let GrantScope::Bucket(bucket) = grant.scope else { continue };
@@ -233,6 +224,19 @@ impl Directory {
     pub async fn has_credentials(&self, credentials: &Credentials) -> AdministrationResult<bool> {
         self.store.has_credentials(credentials).await
     }
+}
+
+/// How the history of a bucket names a new key or role.
+fn describe_holder(new: &NewAccessKey, credentials: &Credentials) -> String {
+    // A root key belongs to the store (K4).
+    if new.grants.iter().any(|grant| grant.scope == GrantScope::Store) {
+        return "a root key".to_owned();
+    }
+    let name = match &new.details.role {
+        Some(role) => format!("the role {}", role.name),
+        None => format!("the key {}", credentials.access_key_id),
+    };
+    if new.description.is_empty() { name } else { format!("{name}: {}", new.description) }
 }
 
 /// Names a key whose creation has an unknown outcome.

@@ -14,7 +14,7 @@ use cairn_types::records::{
     DomainRecord, EntityKind, ImportRecord, KeyRecord, NotificationRecord, PublicBlockRecord, ReplicationRecord, Suspension,
     TenantLimitsRecord, Termination,
 };
-use cairn_types::{BucketId, CatalogTime, TenantId};
+use cairn_types::{BucketId, CatalogTime, Now, TenantId};
 use tokio::time::Instant;
 
 use super::limits::TerminatedTenant;
@@ -23,7 +23,7 @@ use crate::administration::{AdministrationResult, Tenant};
 use crate::api::{Author, BucketConfigChange, SettingCondition, StoreError, StoreSettings as _, alias_bucket_id};
 use crate::entities::Refusal;
 use crate::objects::purge::{Purged, VERSIONS_PURGED};
-use crate::start_delay::StartDelay;
+use crate::start_delay::{Delayed, StartDelay};
 use crate::store::Store;
 
 const NAME: &str = "tenant-deletion";
@@ -72,12 +72,7 @@ impl Job for Deletion {
                 return Ok(false);
             }
             let mut due = directory.terminations().await?;
-            due.retain(|TerminatedTenant { order, .. }| {
-                let awaits_start_delay = delayed.includes_unless_recent(order.ordered) && holds(Rule::M7Start);
-                let is_due_by_catalog_time = now.catalog >= order.due.catalog || !holds(Rule::M7CatalogTime);
-                let is_due = is_due_by_catalog_time && (now.wall >= order.due.wall || !holds(Rule::M7Wall));
-                order.has_begun || (is_due && !awaits_start_delay)
-            });
+            due.retain(|tenant| may_delete(&tenant.order, now, delayed));
             self.attempts
                 .retain(|tenant, attempt| due.iter().any(|due| due.id == *tenant && due.order.ordered == attempt.ordered));
             if due.is_empty() {
@@ -139,6 +134,14 @@ impl Deletion {
         delete_settings(directory, id).await?;
         Ok(false)
     }
+}
+
+/// Whether the deletion has begun, or is due by both clocks and need not wait after the gateway's start.
+fn may_delete(order: &Termination, now: Now, delayed: Delayed) -> bool {
+    let awaits_start_delay = delayed.includes_unless_recent(order.ordered) && holds(Rule::M7Start);
+    let is_due_by_catalog_time = now.catalog >= order.due.catalog || !holds(Rule::M7CatalogTime);
+    let is_due = is_due_by_catalog_time && (now.wall >= order.due.wall || !holds(Rule::M7Wall));
+    order.has_begun || (is_due && !awaits_start_delay)
 }
 
 /// Marks the deletion as begun and suspends the tenant, unless its limits have changed since they were read.
