@@ -151,7 +151,7 @@ pub struct UncheckedVersions {
 }
 
 impl UncheckedVersions {
-    /// Their number for all reasons together.
+    /// The number of unchecked versions, summed over all reasons.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.customer_key + self.key_unavailable + self.no_digest + self.unreadable

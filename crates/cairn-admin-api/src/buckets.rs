@@ -93,9 +93,10 @@ pub struct Retained {
 }
 
 impl Retained {
-    /// Adds other versions.
+    /// Adds the versions of `other`, and keeps the later end of retention.
     pub fn add(&mut self, other: Self) {
         self.versions += other.versions;
+        // ISO 8601 times sort as text, and `None` sorts before every time.
         self.until = self.until.take().max(other.until);
     }
 }
@@ -343,7 +344,7 @@ pub struct PrefixUsage {
 }
 
 impl PrefixUsage {
-    /// Adds the figures of further keys.
+    /// Adds the counts and sizes of `other`.
     pub fn add(&mut self, other: &Self) {
         self.objects += other.objects;
         self.object_bytes += other.object_bytes;

@@ -4,7 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
-    // The tenant is in the query, because earlier releases ignore a field of this body and would issue a link to the whole store.
+    // The tenant is in the query instead of the body. An earlier release would ignore it in the body, and would issue a link to
+    // the whole store.
     /// Create a one-time link that signs a browser in to the console as an administrator.
     CreateConsoleLink query(LinkScope) body(Empty) -> ConsoleLink, outage: Unaffected
         = post("/v1/console-links", "create a console link").fails(&[NotFound]).for_tenant(Selector::Query);

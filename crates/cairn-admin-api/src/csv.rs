@@ -1,19 +1,20 @@
 //! Writes CSV (RFC 4180) in which names stay text in a spreadsheet.
 
-/// Starts a file. Without it, Excel does not read UTF-8.
+/// The first character of a CSV file. Without it, Excel does not read the file as UTF-8.
 pub const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 const MONTHS: [&str; 12] =
     ["january", "february", "march", "april", "may", "june", "july", "august", "september", "october", "november", "december"];
 
-/// Quotes a text. It gets an apostrophe if a spreadsheet would otherwise read a formula, a number, a date or a truth value.
+/// Quotes `text` as a cell. If a spreadsheet would read the text as a formula, a number, a date or a Boolean, the cell starts
+/// with an apostrophe to keep it text.
 #[must_use]
 pub fn cell(text: &str) -> String {
     let guard = if is_converted(&text.to_lowercase()) { "'" } else { "" };
     format!("\"{guard}{}\"", text.replace('"', "\"\""))
 }
 
-/// Whether a spreadsheet would read this lowercase text as something else than text.
+/// Whether a spreadsheet would read this lowercase text as something other than text.
 fn is_converted(text: &str) -> bool {
     let may_be_formula = !text.starts_with(char::is_alphanumeric);
     let has_digit = text.contains(|c: char| c.is_ascii_digit());
@@ -21,7 +22,8 @@ fn is_converted(text: &str) -> bool {
     may_be_formula || may_be_number_or_date || ["true", "false"].contains(&text)
 }
 
-/// Whether these letters can be an exponent, a month, or a part of a time. The empty word lies between two digits.
+/// Whether `word` can be an exponent, a month, or a part of a time. The empty word also counts, because the caller splits at
+/// every character that is not a letter, which yields an empty word between two digits, for example.
 fn occurs_in_number_or_date(word: &str) -> bool {
     let is_month = word.len() >= 3 && MONTHS.iter().any(|month| month.starts_with(word));
     is_month || ["", "e", "t", "z", "am", "pm"].contains(&word)

@@ -81,7 +81,8 @@ pub struct EncryptionStatus {
 impl EncryptionStatus {
     /// The next step, if a rotation has made the saved copy of the master key outdated.
     pub fn step_after_rotation(&self) -> Option<&'static str> {
-        let step = if self.master_keys.iter().any(|key| key.shares.is_some()) {
+        let is_embedded = self.master_keys.iter().any(|key| key.shares.is_some());
+        let step = if is_embedded {
             "Run `cairn admin master-key export FILE`, keep that file, and run `cairn admin master-key confirm-backup`."
         } else {
             "Back up the master key file, and run `cairn admin master-key confirm-backup`."

@@ -1,4 +1,5 @@
-//! How an endpoint is declared. The router, the clients, the OpenAPI document and the fuzz target all derive from that.
+//! How an endpoint is declared. The router, the clients, the OpenAPI document and the fuzz target all derive from the
+//! declarations.
 //!
 //! Each module declares its endpoints with `endpoints!`, beside their types. An entry becomes a tuple struct of the path
 //! parameters, the query and the body. A client sends that value, and the server's handler receives it.
@@ -12,7 +13,7 @@ use crate::{FailureCode, IF_REVISION_HEADER, Revision, encode};
 
 /// The size limit of a request body.
 pub const BODY_BYTES_MAX: usize = 64 << 10;
-/// The same for a body with a bucket configuration. It fits 1,000 lifecycle rules in indented JSON.
+/// The size limit of a body with a bucket configuration. It fits 1,000 lifecycle rules in indented JSON.
 pub(crate) const DOCUMENT_BODY_BYTES_MAX: usize = 2 << 20;
 
 /// A query, a request body or a response.
@@ -55,16 +56,16 @@ pub enum Method {
 
 /// The least authority that an endpoint needs (K4).
 ///
-/// For others than store administrators, the server fixes the parameter that selects the tenant before the handler sees it. The
-/// handler must apply that parameter to everything that it reads or changes, also when the request names a resource by its ID.
-/// No such endpoint may change a quota or a limit.
+/// If the caller is not a store administrator, the server confines the parameter that selects the tenant to the caller's own
+/// tenant, before the handler runs. The handler must apply that parameter to everything that it reads or changes, even when the
+/// request names a resource by its ID. An endpoint that is open to such callers must not change a quota or a limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Needs {
     /// A store administrator.
     Store,
     /// A tenant administrator.
     Tenant(Selector),
-    /// A person who manages only their own keys. The selector also names their account.
+    /// A person who manages only their own keys. The server also confines the request to that person's account.
     Member(Selector),
 }
 
@@ -130,26 +131,29 @@ pub struct Operation {
     pub removes_bucket: bool,
     /// The mutation is refused until the gateway has opened the store.
     pub needs_store: bool,
-    /// What the mutation holds while it runs, in the order of [`Lock`].
+    /// The locks that the mutation holds while it runs, in the order of the variants of [`Lock`].
     pub locks: &'static [Lock],
-    /// The mutation accepts a precondition: the revision from the operation with this ID (R4).
+    /// If set, the mutation accepts a revision as its precondition (R4). This is the ID of the operation that returns it.
     pub revision_from: Option<&'static str>,
 }
 
-/// A group of mutations that a gateway runs one at a time. Slow ones have their own, so that they delay no others (ADR 96).
+/// A group of mutations that a gateway runs one at a time. Slow mutations have their own locks, so that they do not delay the
+/// other mutations (ADR 96).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lock {
-    /// The removal of a zone's disks, which is safe only if no other has happened since its check.
+    /// The removal of a zone's disks. A removal is safe only if no other removal has happened since its safety check.
     Zones,
     /// Work on many keys or events of a bucket.
     Bulk,
     /// Changes of the master keys, which read every key record, and the operations that need them unchanged.
     MasterKeys,
-    /// All other changes. Its holder must not scan objects or blobs.
+    /// All other changes. The holder of this lock must not scan objects or blobs.
     Directory,
 }
 
-/// Declares an endpoint that changes nothing.
+/// Declares an endpoint that changes nothing. The other constructors take their defaults from it.
+///
+/// `name`, `summary`, `path_descriptions`, `outage` and `has_body` are placeholders, which `endpoints!` replaces.
 pub(crate) const fn get(path: &'static str) -> Operation {
     Operation {
         name: "",
@@ -235,6 +239,7 @@ impl Operation {
 
     /// The names of the path parameters, in order.
     pub fn path_names(&self) -> impl Iterator<Item = &'static str> + use<> {
+        // The pieces alternate between literal text and a parameter's name.
         self.path.split(['{', '}']).skip(1).step_by(2)
     }
 }
@@ -293,7 +298,11 @@ impl Inputs {
     }
 }
 
-/// Expands to its last argument. A repetition needs one of its variables, and an optional part needs a default.
+/// Expands to the contents of its last argument, which is in braces. `endpoints!` uses it in two ways:
+///
+/// - `last!($variable { tokens })` yields `tokens`. It mentions `$variable` only because a macro repetition must contain one of
+///   the variables that it repeats over.
+/// - `last!({ default } $({ value })?)` yields `value` if the optional part is present, and otherwise `default`.
 macro_rules! last {
     ({ $($only:tt)* }) => { $($only)* };
     ($first:tt $last:tt) => { $crate::endpoint::last!($last) };
@@ -343,6 +352,7 @@ macro_rules! endpoints {
                     }
 
                     fn inputs(&self) -> Inputs {
+                        // These are defaults. The pattern below shadows each one that the endpoint declares.
                         let query = &NoParameters {};
                         let body = &();
                         let Self($($($parameter,)+)? $(last!($query { query }),)? $(last!($body { body }),)?) = self;

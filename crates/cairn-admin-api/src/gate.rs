@@ -44,7 +44,7 @@ pub struct PromotionGate {
 }
 
 impl PromotionGate {
-    /// Whether the gate protects the database, in one sentence. It is followed by the next step, if the reason has one.
+    /// Says in one sentence whether the gate protects the database. The next step follows, if `reason` includes one.
     #[must_use]
     pub fn summary(&self) -> String {
         let verdict = match self.state {
@@ -56,7 +56,8 @@ impl PromotionGate {
         printable(&self.reason.as_ref().map_or_else(|| format!("{verdict}."), |reason| format!("{verdict}: {reason}.")))
     }
 
-    /// What the store waits for, and the next step. `database` is its number if the store has several.
+    /// Says what the store waits for, and the next step. Returns `None` if no approval is blocked and no server is excluded.
+    /// `database` is the number of this catalog database, if the store has several.
     #[must_use]
     pub fn wait(&self, database: Option<usize>) -> Option<String> {
         let option = database.map_or_default(|number| format!(" --database {number}"));
@@ -92,7 +93,7 @@ impl PromotionGate {
     }
 }
 
-/// The names and the reasons come from the cluster manager.
+/// Replaces control characters with spaces, because the server names and the reasons in `text` come from the cluster manager.
 fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
 }

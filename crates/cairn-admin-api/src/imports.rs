@@ -226,7 +226,7 @@ pub struct Import {
 }
 
 impl Import {
-    /// The most keys in [`Self::changing_keys`].
+    /// The maximum number of keys in [`Self::changing_keys`].
     pub const CHANGING_KEYS_MAX: usize = 100;
 }
 

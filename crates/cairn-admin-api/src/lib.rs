@@ -204,7 +204,7 @@ pub struct List<T> {
 }
 
 impl<T> List<T> {
-    /// A page that lacks nothing.
+    /// Creates a page for which no catalog database was unavailable.
     pub fn new(items: Vec<T>, next: Option<String>) -> Self {
         Self { items, next, unavailable_databases: Vec::new() }
     }
@@ -226,7 +226,7 @@ impl<T> List<T> {
         self.without(page.unavailable_databases)
     }
 
-    /// The items, for a caller that draws conclusions from the absence of one. It fails if some may be missing.
+    /// Returns the items, or fails if an unavailable catalog database may hold more. Use it when the absence of an item matters.
     pub fn complete(self) -> Result<Vec<T>, Failure> {
         match describe_outage(&self.unavailable_databases) {
             None => Ok(self.items),
@@ -244,7 +244,7 @@ pub fn name_databases(numbers: &[usize]) -> String {
     format!("catalog database{} {}", if all.len() == 1 { "" } else { "s" }, all.join(", "))
 }
 
-/// The clause `catalog database 1 is unavailable`. `None` if there is no such database.
+/// The clause `catalog database 1 is unavailable`. `None` if `unavailable` is empty.
 pub fn describe_outage(unavailable: &[usize]) -> Option<String> {
     let verb = if unavailable.len() == 1 { "is" } else { "are" };
     (!unavailable.is_empty()).then(|| format!("{} {verb} unavailable", name_databases(unavailable)))

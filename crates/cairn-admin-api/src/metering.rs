@@ -143,7 +143,7 @@ pub struct RateLimit {
 }
 
 impl RateLimit {
-    /// The lowest limit on bytes. It is one piece of a body per second.
+    /// The lowest valid bandwidth limit. Bodies usually stream in pieces of 64 KiB, so this allows one piece per second.
     pub const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 }
 

@@ -29,7 +29,7 @@ impl Revision {
         is_valid.then(|| Self(text.to_ascii_lowercase()))
     }
 
-    /// The value of its header.
+    /// The revision as the value of a header.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -88,7 +88,8 @@ impl Setting for RateLimit {
     }
 }
 
-/// Each other limit of a tenant has an endpoint of its own, which needs no read.
+/// The revision covers only the rate limits. Each other limit of a tenant has its own endpoint, so a client can change it without
+/// reading the limits first.
 impl Setting for TenantLimits {
     fn revision(&self) -> Revision {
         self.rate.revision()

@@ -14,6 +14,7 @@ const ADDRESS_LENGTH_MAX: usize = 107;
 pub struct Address {
     /// The path to bind or connect to.
     pub path: PathBuf,
+    /// Keeps the file descriptor open, if `path` refers to one.
     _directory: Option<File>,
 }
 
@@ -24,6 +25,7 @@ impl Address {
         if path.as_os_str().len() <= ADDRESS_LENGTH_MAX {
             return Ok(Self { path, _directory: None });
         }
+        // The path is too long, so name the directory by an open file descriptor instead.
         let directory = File::open(directory)?;
         let path = PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd())).join(SOCKET_NAME);
         Ok(Self { path, _directory: Some(directory) })

@@ -2,13 +2,13 @@
 //!
 //! Each line holds a token, or a name and a token separated by white space. Blank lines are ignored. A comment starts with a
 //! `#` at the start of a line or after white space. A file can hold several tokens, so that one can be rotated without downtime.
-//! A name of the form `NAME@TENANT` makes the token that of a tenant administrator (K4).
+//! A name of the form `NAME@TENANT` means that the token belongs to an administrator of that tenant (K4).
 
 use std::collections::BTreeSet;
 
 use zeroize::Zeroizing;
 
-/// The minimum entropy that a token's length must allow.
+/// A token must be long enough to carry this many bits of entropy.
 const TOKEN_BITS_MIN: usize = 256;
 /// A token with fewer distinct characters is not random: 64 random hexadecimal digits fail this test about once in 10^18.
 const DIFFERENT_CHARACTERS_MIN: usize = 8;
@@ -32,7 +32,8 @@ pub fn parse(text: &str) -> Result<Vec<Token>, String> {
     let mut tokens: Vec<Token> = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let wrong = |message: &str| format!("line {}: {message}", index + 1);
-        // A variable that was filled from a file, or concatenated files, can have a byte order mark on any line.
+        // Any line can start with a byte order mark, because the text may be several files joined together, or an environment
+        // variable that was filled from a file.
         let line = line.trim_start_matches('\u{feff}').trim();
         if line.is_empty() || line.starts_with('#') {
             continue;
@@ -76,7 +77,7 @@ fn without_comment(line: &str) -> &str {
     line
 }
 
-/// The tenant that the token with this name is confined to. `None` for a store administrator's.
+/// The tenant that the token with this name is confined to. `None` for a store administrator's token.
 #[must_use]
 pub fn tenant_of(name: &str) -> Option<String> {
     name.split_once('@').map(|(_, tenant)| tenant.to_ascii_lowercase())

@@ -14,7 +14,7 @@ crate::endpoint::endpoints! {
     GetUsageSummary -> UsageSummary, outage: Partial = get("/v1/usage/summary");
 }
 
-/// A zone or a quota needs attention from this percentage on.
+/// A zone or a quota needs attention once at least this percentage of it is used.
 pub const NEARLY_FULL: u64 = 85;
 
 /// What the store holds.
@@ -56,9 +56,11 @@ pub struct BucketFill {
 impl UsageSummary {
     /// Adds a bucket whose usage is known.
     pub fn add(&mut self, tenant: &str, name: &str, usage: Usage, quota: Quota) {
-        let share = |used: u64, most: Option<u64>| used.saturating_mul(100).checked_div(most?);
+        // `None` if the limit is absent or 0.
+        let percent = |used: u64, limit: Option<u64>| used.saturating_mul(100).checked_div(limit?);
         let total_bytes = usage.total_bytes;
-        let quota_percent = share(total_bytes, quota.bytes).max(share(usage.objects, quota.objects)).unwrap_or(0);
+        let quota_percent =
+            percent(total_bytes, quota.bytes).unwrap_or(0).max(percent(usage.objects, quota.objects).unwrap_or(0));
         let fill = || BucketFill { tenant: tenant.to_owned(), name: name.to_owned(), total_bytes, quota_percent };
         self.buckets += 1;
         self.usage = self.usage.plus(&usage);

@@ -94,11 +94,11 @@ impl StoreStatus {
     /// What needs an administrator's attention at the promotion gates.
     #[must_use]
     pub fn gate_findings(&self) -> Vec<String> {
-        let number = |number| if self.promotion_gates.len() > 1 { Some(number) } else { None };
-        self.promotion_gates.iter().enumerate().flat_map(|(index, gate)| gate.findings(number(index))).collect()
+        let is_sharded = self.promotion_gates.len() > 1;
+        self.promotion_gates.iter().enumerate().flat_map(|(index, gate)| gate.findings(is_sharded.then_some(index))).collect()
     }
 
-    /// The verdict's state, or what the progress of repair shows of it if the gateway gives no verdict.
+    /// The verdict's state. If the gateway gives no verdict, the state is derived from the progress of repair.
     #[must_use]
     pub fn data_state(&self) -> DataState {
         match self.verdict {
@@ -121,7 +121,7 @@ impl StoreStatus {
             && self.placement_wait().is_none()
     }
 
-    /// What must still happen on the volume servers before another one may fail, in one sentence.
+    /// What must still happen on the volume servers before it is safe to lose another server, in one sentence.
     #[must_use]
     pub fn placement_wait(&self) -> Option<&'static str> {
         if self.zones.iter().flat_map(|zone| &zone.drains).any(|drain| !drain.done) {

@@ -18,7 +18,7 @@ pub struct Confirmation {
     dry_run: bool,
 }
 
-/// Ends a preview.
+/// The last line of a preview.
 pub const NOT_APPLIED: &str = "Nothing was changed. To proceed, repeat the command with --apply.\n";
 
 /// The limit of a command that waits.
@@ -30,10 +30,10 @@ pub struct Timeout {
     pub(crate) limit: Option<Duration>,
 }
 
-/// The group of the options of a `set` command.
+/// The ID of the argument group of the options with which a `set` command changes a setting.
 pub(crate) const CHANGES: &str = "changes";
 
-/// Requires at least one of those.
+/// Defines the group [`CHANGES`], which requires at least one of its options.
 pub(crate) fn changes() -> ArgGroup {
     ArgGroup::new(CHANGES).multiple(true).required(true)
 }
@@ -43,7 +43,7 @@ pub(crate) fn changes() -> ArgGroup {
 pub struct OrNone<T>(pub Option<T>);
 
 impl<T> OrNone<T> {
-    /// The setting after a command that may have named it.
+    /// Returns the value that the command line has named, or `current` if the option was omitted.
     pub(crate) fn or_keep(named: Option<Self>, current: Option<T>) -> Option<T> {
         named.map_or(current, |named| named.0)
     }
@@ -65,6 +65,7 @@ pub(crate) fn any_count(text: &str) -> Result<u64, &'static str> {
     value::count_in(0..=u64::MAX)(text).map_err(|_| "expected a whole number, such as 500, 1,000 or 10k")
 }
 
+/// Parses a path. The base directory is empty, so a relative path stays relative.
 pub(crate) fn file(text: &str) -> Result<PathBuf, InvalidValue> {
     value::path(Path::new(text), Path::new(""))
 }
@@ -85,7 +86,7 @@ pub fn bucket(text: &str) -> Result<String, Infallible> {
     Ok(text.trim().trim_start_matches("s3://").trim_end_matches('/').to_owned())
 }
 
-/// Parses the start of a key. An S3 URL would silently match nothing.
+/// Parses a key prefix. It rejects an S3 URL, which would silently match no key.
 pub fn prefix(text: &str) -> Result<String, &'static str> {
     if text.trim_start().to_ascii_lowercase().starts_with("s3://") {
         return Err("a prefix is the literal start of a key, such as img/, without s3:// and the bucket");
@@ -93,9 +94,10 @@ pub fn prefix(text: &str) -> Result<String, &'static str> {
     Ok(text.to_owned())
 }
 
-/// Checks the form of a value that is sent as it was typed. `kind` is its name in the help.
+/// Checks the syntax of a value that the client sends to the gateway as typed. `kind` is the value's name in the help.
 ///
-/// Only the gateway's clock decides whether a time is past or future.
+/// Only the gateway's clock decides whether a time is past or future. The parsers therefore get an extreme value as the current
+/// time: every time is before `Duration::MAX`, and every expiry is after `Duration::ZERO`.
 pub fn check(kind: &str, text: &str) -> Result<(), String> {
     let any_time = || value::past_time(text, Duration::MAX);
     let checked = match kind {

@@ -46,11 +46,13 @@ pub struct AccountArguments {
 }
 
 impl AccountArguments {
+    /// Finds the account by its ID or number in any listed tenant, or else by its name in the given or the default tenant.
     async fn find(&self, client: &Client) -> ClientResult<Account> {
         let Self { name, tenant } = self;
         let mut accounts = client.list(endpoints::ListAccounts(TenantFilter::of(tenant.clone()))).await?;
-        let has_id = |account: &Account| account.id.eq_ignore_ascii_case(name) || account.number == name.replace('-', "");
-        if let Some(index) = accounts.iter().position(has_id) {
+        let matches_id_or_number =
+            |account: &Account| account.id.eq_ignore_ascii_case(name) || account.number == name.replace('-', "");
+        if let Some(index) = accounts.iter().position(matches_id_or_number) {
             return Ok(accounts.swap_remove(index));
         }
         accounts.retain(|account| account.name == *name && (tenant.is_some() || account.tenant == DEFAULT_TENANT));
@@ -69,7 +71,7 @@ pub(super) async fn has_id(client: &Client, tenant: &str, named: &str, id: &str)
     }
     let account = AccountArguments { name: named.to_owned(), tenant: Some(tenant.to_owned()) };
     match account.find(client).await {
-        // A tenant administrator cannot list accounts.
+        // `Forbidden` counts as no match too, because a tenant administrator cannot list accounts.
         Err(failure) if matches!(failure.code, FailureCode::NotFound | FailureCode::Forbidden) => Ok(false),
         outcome => Ok(outcome?.id == id),
     }

@@ -163,7 +163,7 @@ async fn follow(client: &Client, output: Output, options: &AuditOptions, mut aud
     Ok(audit)
 }
 
-/// Fails if another administrator's audit covers other data than these options ask for.
+/// Fails unless the audit has the scope that the options ask for. Another administrator may have started it.
 fn check_scope(audit: &Audit, options: &AuditOptions) -> ClientResult<()> {
     let is_same = match (&audit.bucket, &options.bucket) {
         (None, None) => true,
@@ -217,18 +217,20 @@ fn progress(audit: &Audit) -> String {
             format!("Reading copies: {} read, {} so far.", bytes(read), count(audit.chunks, "chunk", "chunks"))
         }
         AuditState::Zones => "Searching the zones for orphaned copies.".to_owned(),
+        // `SecondLook` first rechecks the findings, and then compares the objects.
         _ if compared > 0 => format!("Comparing objects with their checksums: {} of {versions}.", number(compared)),
         _ => "Waiting for writes in progress to finish, then rechecking the findings.".to_owned(),
     }
 }
 
+/// A zone's row in the table. `is_uncounted` means that the audit could not count unreferenced copies.
 fn zone(zone: &AuditedZone, is_uncounted: bool) -> Vec<String> {
     let damaged = match zone.replaced {
         0 => number(zone.damaged),
         replaced => format!("{} ({} replaced)", number(zone.damaged), number(replaced)),
     };
     let unreferenced = |count, size| if is_uncounted { "unknown".to_owned() } else { count_and_size(count, size) };
-    let listed = match zone.listed {
+    let orphaned = match zone.listed {
         Some(_) => unreferenced(zone.left_over, zone.left_over_bytes),
         None => "not listed".to_owned(),
     };
@@ -239,7 +241,7 @@ fn zone(zone: &AuditedZone, is_uncounted: bool) -> Vec<String> {
         &damaged,
         &number(zone.unread),
         &unreferenced(zone.waiting, zone.waiting_bytes),
-        &listed,
+        &orphaned,
     ])
 }
 
@@ -343,9 +345,10 @@ fn contents(contents: &AuditedContents) -> String {
 /// A row for each damaged version, and the next step.
 fn damaged_objects(audit: &Audit) -> String {
     if audit.damaged_objects.is_empty() {
-        let is_unused = audit.state == AuditState::Done && audit.chunks_without_copy > 0 && !audit.damaged_objects_truncated;
+        let has_only_unused_losses =
+            audit.state == AuditState::Done && audit.chunks_without_copy > 0 && !audit.damaged_objects_truncated;
         let text = "\nNo object was found that needs the lost chunks. They may belong to incomplete multipart uploads.\n";
-        return if is_unused { text.to_owned() } else { String::new() };
+        return if has_only_unused_losses { text.to_owned() } else { String::new() };
     }
     let mut rows = vec![row(["TENANT", "BUCKET", "KEY", "VERSION", "PROBLEM"])];
     rows.extend(audit.damaged_objects.iter().map(|object| {

@@ -104,7 +104,7 @@ fn report(output: Output, backup: &Backup) -> ClientResult<ExitCode> {
     Ok(exit_status(lacking))
 }
 
-/// The exit status of a command that has succeeded with a backup that lacks this many objects.
+/// The exit status of a command that has succeeded. `lacking` is the number of objects that its backup lacks.
 pub fn exit_status(lacking: u64) -> ExitCode {
     if lacking == 0 { ExitCode::SUCCESS } else { ExitCode::from(PARTIAL) }
 }
