@@ -124,7 +124,7 @@ impl Backend for MemoryMachine {
 
     fn raise_fence(&self, format: StoreFormat) -> CatalogFuture<'_, ()> {
         let mut state = self.state.lock();
-        state.fence = state.fence.max(Some(format));
+        state.fence = Some(state.fence.map_or(format, |fence| fence.max(format)));
         Box::pin(std::future::ready(Ok(())))
     }
 

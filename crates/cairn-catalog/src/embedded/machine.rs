@@ -95,6 +95,7 @@ impl CatalogMachine {
             return Err(unreadable.into());
         }
         batch.size_bytes += sequenced.writes.iter().map(encoded_length).sum::<usize>();
+        // The overlay holds only this batch, so the batch number does not matter.
         batch.pending.absorb(0, &sequenced.writes);
         Ok(sequenced.result)
     }
@@ -146,7 +147,7 @@ impl Machine for CatalogMachine {
     }
 }
 
-/// A state that could not be read, with the reason.
+/// The state that a query could not read, with the reason. `None` if the query could read its rows.
 type Failover = Option<(Arc<dyn KeyValue>, Unreadable)>;
 
 /// The permit for one scan, and the permits of its store.
@@ -250,6 +251,7 @@ impl LogMachine {
             let Some((state, unreadable)) = failover else { return response };
             tracing::error!(detail = unreadable.detail, "cannot read a zone's copy of the catalog");
             failed.push(Arc::downgrade(&state));
+            // The request only makes the log fail over. The next attempt shows whether it did.
             let _ = tokio::time::timeout(self.wait_max, self.log.submit(LogRequest::Failover(state, unreadable))).await;
             if self.log.copies().are_all_among(&failed) || (failed.len() == ZONE_COUNT && !holds(Rule::L11EveryZone)) {
                 return response;
@@ -271,17 +273,17 @@ impl LogMachine {
         let limits = self.limits.clone();
         let now = CatalogTime(self.log.time_ms());
         let progress = Arc::<Progress>::default();
-        let read = state.clone();
-        let steps = progress.clone();
-        let scan = move || {
-            let view = MonitoredSnapshot::new(read.snapshot(), steps);
+        let read_state = state.clone();
+        let read_progress = progress.clone();
+        let read = move || {
+            let view = MonitoredSnapshot::new(read_state.snapshot(), read_progress);
             let response = run_query(&view, &limits, now, query);
-            (response, view.failure().map(|detail| (read, detail)))
+            (response, view.failure().map(|unreadable| (read_state, unreadable)))
         };
         match permit {
-            None => self.wait_for(&state, self.points.start(&state, progress, scan), deadline, false).await,
+            None => self.wait_for(&state, self.points.start(&state, progress, read), deadline, false).await,
             Some(ScanPermit { permits, permit }) => {
-                self.wait_for(&state, self.scans.start(permits, permit, progress, scan), deadline, true).await
+                self.wait_for(&state, self.scans.start(permits, permit, progress, read), deadline, true).await
             }
         }
     }
@@ -399,7 +401,8 @@ impl Backend for LogMachine {
     }
 
     fn settled(&self) -> CatalogFuture<'_, ()> {
-        // Commands are evaluated in order, and each returns only when it and all earlier ones are durable.
+        // Commands are evaluated in order, and each returns only when it and all earlier ones are durable. The heartbeat of
+        // session 0, which does not exist, is a command that changes nothing.
         Box::pin(async move { self.send(Command::HeartbeatSession(SessionId(0)), None).await.map(drop) })
     }
 

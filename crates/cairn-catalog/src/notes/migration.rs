@@ -6,9 +6,9 @@ use cairn_types::SessionId;
 /// A store's role in a migration or a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MigrationMark {
-    /// It has none.
+    /// The store takes part in neither.
     Clear,
-    /// It is the target of the named migration. Unknown text counts as this, so that no gateway serves the store.
+    /// The store is the target of the named migration. Unknown text decodes as this variant, so that no gateway serves the store.
     Filling(String),
     /// The migration with this session makes its final comparison. No other session can be opened.
     Cutover(SessionId),

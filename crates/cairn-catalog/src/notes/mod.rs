@@ -197,6 +197,7 @@ impl<T: Send + 'static> Note<T> {
         .await?;
         let (revision, value) = self.decoded(found.note)?;
         let page = found.page;
+        // Appending a zero byte gives the lowest key that sorts after the last one.
         let next = page.next_after().map(|(last, _)| [last, &[0][..]].concat().into());
         Ok(Entries { revision, value, page, next, is_supported: found.is_supported })
     }

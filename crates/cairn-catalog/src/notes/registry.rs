@@ -1,7 +1,7 @@
 //! Every note, with its stored name, its version, and its rules for unreadable text and for conflicts.
 //!
-//! Names and encodings are stored, and older gateways read them, so they never change. A row that is still a [`Kind`] holds JSON
-//! of a type in a higher crate. The module that owns that type completes the row with [`Kind::json`].
+//! Names and encodings are stored, and older gateways read them, so they never change. A constant of type [`Kind`] declares a
+//! note that holds JSON of a type in a higher crate. The module that owns that type turns it into a [`Note`] with [`Kind::json`].
 
 use std::collections::BTreeSet;
 
@@ -21,9 +21,9 @@ pub const LAST_SERVED: Note<u64> = Kind::new("last-served", 1, Discard, Yield).j
 pub const DATABASES: Kind = Kind::new("databases", 1, Refuse, Retry(usize::MAX));
 /// In an additional database, the store that it belongs to.
 pub const MEMBERSHIP: Kind = Kind::new("part", 1, Refuse, FirstWins);
-/// In the first database: when the names of each additional one were reconciled, and its unreachable buckets (B18).
+/// In the first database: for each additional database, when its bucket names were reconciled, and its unreachable buckets (B18).
 pub const RECONCILED_NAMES: Kind = Kind::new("bucket-names-1", 1, Discard, Retry(32));
-/// In an additional database, how far the first one had come when each setting was last copied from it (B19).
+/// In an additional database: the first database's generation and settings epoch when each setting was last copied (B19).
 pub const FOLLOWED_SETTINGS: Kind = Kind::new("followed-settings-1", 1, Discard, Retry(32));
 /// For each zone and incarnation, the record of its SeaweedFS cluster. `cairn-zone` encodes it and checks its version.
 pub const CLUSTER: Note<Bytes> = Kind::new("cluster ", 2, Refuse, Yield).bytes();
@@ -49,7 +49,8 @@ pub const LOST_ROWS: Kind = Kind::new("lost-rows-1", 1, Discard, Retry(32));
 pub const CENSUS: Kind = Kind::new("census-1", 1, Discard, Yield);
 /// The position of the job `recovery`.
 pub const RECOVERY: Kind = Kind::new("recovery-1", 1, Discard, Yield);
-/// For each zone, and for `loss accept`, the latest long preview. The entries of the latter are blobs that had lost chunks.
+/// The latest long preview for each zone, and for `loss accept`. The entries of the note for `loss accept` are the blobs that had
+/// lost chunks.
 pub const PREVIEW: Kind = Kind::new("preview-1-", 1, Discard, Retry(8));
 /// Its entries are the corrupt copies that await repair (B15). Its text is empty.
 pub const CORRUPT_COPIES: Note<Bytes> = Kind::new("corrupt-copies-1", 1, Discard, Retry(32)).bytes();

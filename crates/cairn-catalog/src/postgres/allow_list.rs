@@ -1,4 +1,4 @@
-//! What the write fast path knows. It declines everything else, and the state machine then runs the command.
+//! The cases that the write fast path supports. It declines everything else, and the state machine then runs the command.
 //!
 //! The fast path restates the commit rules in SQL, so it would silently skip a new effect. To prevent that:
 //!
@@ -20,7 +20,8 @@ use super::columns::VersionColumns;
 use crate::BucketSetting;
 use crate::state::{imports, subscribers, tables};
 
-/// The kinds of bucket configuration that have no effect on a client's commit, or whose effect `log_change` has.
+/// The kinds of bucket configuration that have no effect on a client's commit, or whose effect the SQL function `log_change`
+/// implements.
 pub(super) const BUCKET_KINDS: &[u8] = &[
     <BucketTagsRecord as Registered<OfBucket>>::KIND.number,
     <CorsRecord as Registered<OfBucket>>::KIND.number,
@@ -97,7 +98,8 @@ pub(super) fn allows_blob(content: &BlobContent) -> bool {
     matches!(content, BlobContent { layout: Layout::ThreeCopies, frame_kind: _, encryption_key: _, chunks: _, shards: _ })
 }
 
-/// The SQL functions copy exactly these columns of a version, and maintain exactly these counters.
+/// The SQL functions copy exactly these columns of a version, and maintain exactly these counters. This closure never runs. Its
+/// patterns make a new field a compile error.
 const _: fn(VersionColumns, UsageRecord) = |version, usage| {
     let VersionColumns {
         sequence: _,

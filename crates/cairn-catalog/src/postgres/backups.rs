@@ -6,7 +6,8 @@ use super::columns::unsigned;
 use super::pool::Pool;
 use crate::{CatalogError, CatalogResult};
 
-/// Risks are unknown if the tool has not repeated them for ten minutes.
+/// Always returns one row. `b` is the tool's report, and `r` is the same report only if its risks are recent: risks are unknown
+/// if the tool has not repeated them for ten minutes.
 const REPORT: &str = "SELECT floor(extract(epoch FROM b.restorable_to))::bigint, floor(extract(epoch FROM b.reported))::bigint, \
     extract(epoch FROM r.wal_full_at - now())::bigint, \
     ARRAY(SELECT key FROM jsonb_each_text(r.risks) ORDER BY key), ARRAY(SELECT value FROM jsonb_each_text(r.risks) ORDER BY key) \

@@ -38,6 +38,12 @@ pub(super) const USAGE: [&str; 9] = [
 /// The format version of the `attributes` column. The fast path declines a version with any other.
 const ATTRIBUTES_FORMAT: u8 = 1;
 
+/// The values of the `body` column.
+const BODY_EMPTY: i16 = 0;
+const BODY_INLINE: i16 = 1;
+const BODY_EXTENTS: i16 = 2;
+const BODY_MANIFEST: i16 = 3;
+
 /// Reinterprets a number as a PostgreSQL `bigint`.
 pub(super) fn signed(number: u64) -> i64 {
     number.cast_signed()
@@ -82,6 +88,7 @@ pub(super) struct VersionColumns {
     pub checksum: Option<Vec<u8>>,
     pub storage_class: Option<i16>,
     pub body: Option<i16>,
+    /// The ID of the inline body or of the manifest, depending on `body`.
     pub owner: Option<i64>,
     pub part_count: Option<i32>,
     pub extents: Option<Vec<u8>>,
@@ -152,18 +159,18 @@ impl VersionColumns {
                     ..Self::default()
                 };
                 match &details.body {
-                    Body::Empty => columns.body = Some(0),
+                    Body::Empty => columns.body = Some(BODY_EMPTY),
                     Body::Inline(id) => {
-                        columns.body = Some(1);
+                        columns.body = Some(BODY_INLINE);
                         columns.owner = Some(signed(id.0));
                     }
                     Body::Extents(extents) => {
-                        columns.body = Some(2);
+                        columns.body = Some(BODY_EXTENTS);
                         columns.extents = Some(encode(extents));
                         columns.blobs = blob_ids(extents);
                     }
                     Body::Manifest { id, part_count } => {
-                        columns.body = Some(3);
+                        columns.body = Some(BODY_MANIFEST);
                         columns.owner = Some(signed(id.0));
                         columns.part_count = Some(part_count.cast_signed());
                     }
@@ -241,10 +248,10 @@ impl VersionColumns {
             }));
         };
         let body = match (self.body, self.owner) {
-            (Some(0), _) => Body::Empty,
-            (Some(1), Some(id)) => Body::Inline(InlineId(unsigned(id))),
-            (Some(2), _) => Body::Extents(decode(self.extents.as_deref().unwrap_or_default(), "a list of extents")?),
-            (Some(3), Some(id)) => {
+            (Some(BODY_EMPTY), _) => Body::Empty,
+            (Some(BODY_INLINE), Some(id)) => Body::Inline(InlineId(unsigned(id))),
+            (Some(BODY_EXTENTS), _) => Body::Extents(decode(self.extents.as_deref().unwrap_or_default(), "a list of extents")?),
+            (Some(BODY_MANIFEST), Some(id)) => {
                 let part_count = self.part_count.ok_or_else(|| corrupt("a manifest"))?.cast_unsigned();
                 Body::Manifest { id: ManifestId(unsigned(id)), part_count }
             }

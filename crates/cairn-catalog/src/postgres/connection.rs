@@ -72,7 +72,8 @@ pub(super) struct Connection {
 /// How long a lane is kept after its last commit, in catalog time. This is far longer than a gateway tries to resolve that commit
 /// (`wait_max`).
 const LANE_RETENTION: Duration = Duration::from_hours(1);
-/// A connection that has not committed for this long is no longer used for writes. Catalog time gains at most an hour a day.
+/// A connection that has not committed for this long is no longer used for writes, because its lane may have expired. The margin
+/// to [`LANE_RETENTION`] allows for catalog time, which gains at most an hour a day on real time.
 const LANE_USED_WITHIN: Duration = Duration::from_mins(30);
 
 /// How long sent data may stay unacknowledged by TCP.
@@ -100,7 +101,7 @@ const SETTINGS: &str = "SET synchronous_commit = 'on'; SET client_min_messages =
 /// less than a commit needs. The process would otherwise shrink and regrow its heap for each commit (ADR 98).
 const KEEP_HEAP: &str = "SELECT octet_length(repeat('12345678', 65536))";
 
-/// SQL expressions that identify the server instance.
+/// SQL expressions that identify the server instance: its system identifier, its timeline (NULL on a standby) and its start time.
 pub(super) const INSTANCE: &str = "(SELECT system_identifier FROM pg_control_system()), \
     CASE WHEN NOT pg_is_in_recovery() THEN ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::bigint END, \
     (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint";
@@ -133,7 +134,7 @@ impl RawConnection {
         Ok(raw.configured(settings).await?)
     }
 
-    /// The same, and identifies the server. Fails for a standby.
+    /// Connects to a writable server and identifies it, without checking its settings. Fails for a standby.
     pub(super) async fn open_primary(settings: &PostgresSettings, target: Target) -> Result<(Self, Primary), Failure> {
         let raw = Self::open(settings, &target.config).await?;
         let instance = raw.primary_instance().await?;
@@ -388,7 +389,7 @@ async fn drive<Transport, Encrypted>(
         match message {
             // Messages arrive in order, so the flag is set before the response that the warning concerns.
             Ok(AsyncMessage::Notice(notice)) if notice.parsed_severity() != Some(Severity::Notice) => {
-                // `drain` cannot know whether a transaction is open.
+                // `drain` sends ROLLBACK without knowing whether a transaction is open, so this warning is not logged.
                 if *notice.code() != SqlState::NO_ACTIVE_SQL_TRANSACTION {
                     tracing::warn!(code = notice.code().code(), text = notice.message(), "the catalog database sent a warning");
                 }
@@ -430,7 +431,7 @@ pub(super) fn address(host: &Config) -> String {
 /// and may change.
 pub(super) async fn resolve_targets(settings: &PostgresSettings, host: &Config) -> Result<Vec<Target>, Failure> {
     let endpoint = endpoint_of(host);
-    let with = |address: Option<IpAddr>| {
+    let target_at = |address: Option<IpAddr>| {
         let mut config = host.clone();
         if let Some(address) = address
             && host.get_hostaddrs().is_empty()
@@ -443,7 +444,7 @@ pub(super) async fn resolve_targets(settings: &PostgresSettings, host: &Config) 
         }
     };
     if let Some(address) = host.get_hostaddrs().first() {
-        return Ok(vec![with(Some(*address))]);
+        return Ok(vec![target_at(Some(*address))]);
     }
     if let Some(Host::Tcp(name)) = host.get_hosts().first() {
         let unknown = |cause: &dyn std::fmt::Display| Failure::Unreachable(format!("cannot resolve the host name: {cause}"));
@@ -456,10 +457,10 @@ pub(super) async fn resolve_targets(settings: &PostgresSettings, host: &Config) 
         return if addresses.is_empty() {
             Err(unknown(&"it has no address"))
         } else {
-            Ok(addresses.into_iter().map(|address| with(Some(address))).collect())
+            Ok(addresses.into_iter().map(|address| target_at(Some(address))).collect())
         };
     }
-    Ok(vec![with(None)])
+    Ok(vec![target_at(None)])
 }
 
 /// The target for an endpoint at which a server was found earlier.
@@ -570,8 +571,8 @@ fn add_common_options(config: &mut Config, parsed: &Config, settings: &PostgresS
         .target_session_attrs(TargetSessionAttrs::ReadWrite);
 }
 
-/// Returns the first attempt that succeeds. If all fail, returns an error that an administrator must resolve, or else every
-/// reason.
+/// Returns the result of the first attempt that succeeds. If all fail, returns the first rejection, which an administrator must
+/// resolve. If none was rejected, the error lists the reasons of all attempts.
 pub(super) async fn first<T>(attempts: impl Iterator<Item = impl Future<Output = Result<T, Failure>>>) -> Result<T, Failure> {
     let mut attempts: FuturesUnordered<_> = attempts.collect();
     let mut refusal = None;

@@ -1,4 +1,5 @@
-//! Reads the logs of a zone whose identity file is missing or corrupt. They show whose zone it is, and how new (L15).
+//! Reads the logs of a zone whose identity file is missing or corrupt. The logs show which store the zone belongs to, and how
+//! recent the zone is (L15).
 
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
@@ -12,7 +13,7 @@ use super::outline::Outline;
 use super::zone_log::{OpenError, ZoneLog, generation_of};
 
 impl Location {
-    /// A store other than this one that a readable log file names.
+    /// The ID of another store, if the header of any readable log file names one.
     pub(super) async fn other_store(&self, store: StoreId) -> Option<StoreId> {
         let disk = &*self.environment.disk;
         for log in zone_directory::logs(disk, &self.path).await.unwrap_or_default() {
@@ -36,7 +37,8 @@ impl Location {
         FileHeader::decode(&bytes)
     }
 
-    /// The last batch and the outline of each log. `None` unless the zone has a log, and each is an intact one of this store.
+    /// The last batch and the outline of each log. `None` if the zone has no log, or if any log is unreadable, is corrupt or
+    /// belongs to another store.
     pub(super) async fn intact_logs(&self, store: StoreId) -> Option<Vec<(Position, Outline)>> {
         let disk = &*self.environment.disk;
         let mut logs = Vec::new();

@@ -143,7 +143,7 @@ pub(super) struct Slot<Sequencer> {
 }
 
 struct Parked<Sequencer> {
-    /// Increases with each call.
+    /// Identifies the current call. It increases with each call, and when the watchdog takes the sequencer.
     ticket: u64,
     waiting: Option<(Sequencer, WatchedCall)>,
 }
@@ -162,7 +162,7 @@ impl<Sequencer> Slot<Sequencer> {
         Self { inner: Mutex::new(Parked { ticket: 0, waiting: None }), ended: tokio::sync::watch::Sender::new(()) }
     }
 
-    /// Leaves the sequencer here until [`Slot::reclaim`].
+    /// Leaves the sequencer here, and returns the ticket for [`Slot::reclaim`].
     pub(super) fn park(&self, sequencer: Sequencer) -> u64 {
         let now = Instant::now();
         let call = WatchedCall { began: now, worked: now, cpu: CpuMonitor::of_this_thread() };

@@ -62,7 +62,7 @@ impl Default for LogSettings {
     }
 }
 
-/// What a log needs to continue after a batch. A log starts after one, and the zone's checkpoint holds everything up to there.
+/// What a log needs to continue after a batch. Each log starts after a base, up to which the zone's checkpoint has all rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Base {
     /// The batch.
@@ -510,7 +510,7 @@ impl ZoneLog {
         Ok(())
     }
 
-    /// A file grows half a step early, so that deletions can still be logged on a disk that something else has filled.
+    /// Whether to make room for a frame. A file grows half a step early, so that deletions can still be logged on a full disk.
     fn needs_room(&self, frame_bytes: u64) -> bool {
         let end = self.active().end + frame_bytes;
         let wanted = (end + self.settings.preallocation().step_bytes() / 2).min(self.settings.file_bytes);
@@ -525,7 +525,8 @@ impl ZoneLog {
         let active = self.active();
         let end = active.end + frame_bytes;
         let step = preallocation.step_bytes();
-        if end <= active.length && free < 2 * step {
+        let frame_fits = end <= active.length;
+        if frame_fits && free < 2 * step {
             return Ok(());
         }
         let limit = if preallocation.is_short(free) { step } else { self.settings.file_bytes };
@@ -540,7 +541,7 @@ impl ZoneLog {
             let length = preallocation.length(active.end + frame_bytes, active.length, free);
             match extend(&*active.file, active.length, length).await {
                 Ok(()) => active.length = length,
-                // The free space does not show a quota.
+                // A quota can fail the extension although the disk has free space. The frame still fits.
                 Err(_) if active.end + frame_bytes <= active.length => {}
                 Err(error) => return Err(error),
             }

@@ -1,5 +1,5 @@
 //! Distinguishes the writes of clients and administrators from housekeeping (L12). A backup that was only started and read has
-//! no history worth choosing.
+//! written nothing but housekeeping, so discarding its history loses no write.
 
 use cairn_types::records::VersionRow;
 
@@ -27,7 +27,8 @@ fn created_object(write: &Write, time_ms: u64) -> Option<Change> {
     Some(Change { time_ms: time, object: Some(key.slice_ref(name)) })
 }
 
-/// A batch's time is read after its commands were evaluated.
+/// How much older than its batch a version may be and still count as created by that batch. A batch's time is read after its
+/// commands were evaluated.
 const CLOCK_SLACK_MS: u64 = 5000;
 
 fn is_housekeeping(write: &Write) -> bool {

@@ -62,7 +62,7 @@ impl LogMachine {
         // Only the zone that serves reads can say that there is no row (R1).
         match self.query_once(Query::InlineBody(id)).await? {
             Some((response, None)) => response,
-            Some((_, Some(_))) => Ok(QueryResult::InlineBody(InlineBody::Unreachable)),
+            Some((_, Some(_unreadable))) => Ok(QueryResult::InlineBody(InlineBody::Unreachable)),
             None => Err(CatalogError::Unavailable("the catalog's key-value store does not respond".to_owned())),
         }
     }

@@ -157,7 +157,8 @@ impl HangDetector {
         false
     }
 
-    /// Returns the progress so far, which includes the use of CPU time, and the read's start or else the current time.
+    /// Returns the progress so far, and when the read started. Use of CPU time counts as progress. For a read that has not
+    /// started, the returned time is the current time.
     fn observe(&mut self) -> (ProgressMark, Instant) {
         if let Some(progress) = &self.progress
             && let Some(&(started, cpu)) = progress.started.get()
@@ -210,7 +211,8 @@ impl<T> ReadTask<T> {
         self.respond(read, Some(permit));
     }
 
-    /// Keeps the permit until the response is sent. The caller often preempts this thread then, and would start another one.
+    /// Like [`ReadTask::run`], but keeps the permit until the response is sent. The woken caller often preempts this thread. If
+    /// the permit were already free, the caller's next read would start another blocking thread.
     pub(super) fn run_blocking(self, read: impl FnOnce() -> T, _permit: OwnedSemaphorePermit) {
         self.respond(read, None);
     }

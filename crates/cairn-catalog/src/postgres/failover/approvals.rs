@@ -1,4 +1,4 @@
-//! What follows from the record of approvals for a gateway: which primary it may use (P14), and which promotions need a review
+//! Applies the record of approvals in a gateway: which primary the gateway may use (P14), and which promotions need a review
 //! (P5).
 
 use super::gate::Record;
@@ -8,8 +8,10 @@ use crate::postgres::failure::Failure;
 use crate::postgres::pool::Pool;
 use crate::postgres::settings::{PostgresSettings, Primary, ServerInstance};
 
-/// The catalog has no heartbeat since the chain of approvals began, so nothing proved that it kept its commits until then.
-/// After an override (`$4`), that heartbeat may be an older gateway's. `has_forgotten` deletes the earlier timelines.
+/// Starts a review if the catalog has had no heartbeat since the chain of approvals began on timeline `$2`. Nothing has then
+/// proved that the catalog kept its commits until that timeline. After an override (`$4`), such a heartbeat may come from an
+/// older gateway, so any earlier timeline starts the review. `has_forgotten` deletes the earlier timelines, so the review starts
+/// only once.
 const NOTE_BREAK: &str =
     "SELECT has_forgotten($3) FROM timelines WHERE system = $1 HAVING max(timeline) < $2 OR ($4 AND min(timeline) < $2)";
 /// The unattested timelines from which approvals lead back to the previous timeline with a heartbeat.

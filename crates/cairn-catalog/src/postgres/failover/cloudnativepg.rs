@@ -1,8 +1,9 @@
 //! A witness (P4) for CloudNativePG (ADR 32).
 //!
-//! It proves that no successor had been elected when it was called. The Cluster's status shows that, and so do standbys that all
-//! still stream from the primary. Neither proof delays a promotion, so this witness relies on the write delay after one, or on a
-//! fence (P9). It reads the record of the promotion gate (P14) from the primary's `lease`, which the operator's `driver` writes.
+//! The witness proves that no successor had been elected when it was called. There are two proofs: the Cluster's status, or that
+//! all standbys still stream from the primary. Neither proof delays a promotion, so the witness relies on the write delay after a
+//! promotion, or on a fence (P9). It reads the record of the promotion gate (P14) from the primary Lease (`lease.rs`). Cairn's
+//! operator writes that record (`driver.rs`).
 
 mod api;
 mod driver;
@@ -75,7 +76,8 @@ impl CloudNativePg {
         })
     }
 
-    /// A slow API server may still respond while the standbys are queried, because they confirm nothing while one is offline.
+    /// Confirms the primary from the Cluster's status. If the API server is slow, the standbys are queried while the request
+    /// continues. The request is not abandoned, because the standbys confirm nothing while one of them is offline.
     async fn confirm(&self, primary: &Primary) -> Result<Confirmation, String> {
         let mut current = std::pin::pin!(self.refresh_status());
         if let Ok(result) = timeout(REQUEST_TIMEOUT, &mut current).await {
@@ -88,7 +90,8 @@ impl CloudNativePg {
         }
     }
 
-    /// Without a current status, the last one names the standbys and can still refuse.
+    /// Confirms the primary from the `current` status, or else from its standbys. If `current` is an error, the last known status
+    /// supplies the standbys' addresses. That status can still refuse the primary, but cannot confirm it.
     async fn confirm_with(&self, current: Result<ClusterStatus, String>, primary: &Primary) -> Result<Confirmation, String> {
         let address = primary.endpoint.address.ok_or("a server on a Unix socket is not a CloudNativePG instance")?.ip();
         let (status, api_error) = match current {
@@ -125,12 +128,14 @@ impl CloudNativePg {
         Ok(confirmation)
     }
 
-    /// The gate needs early failover, so other gateways disregard a record that no operator maintains.
+    /// Reads the primary Lease. The gate needs early failover, so a gateway without it treats the Lease as absent. No operator
+    /// maintains the record in that case.
     async fn lease(&self) -> Result<PrimaryLease, String> {
         if !self.obeys_gate() {
             return Ok(PrimaryLease::default());
         }
-        // Older charts do not permit the request. Once there was a record, a refusal does not mean that it is gone.
+        // Older charts do not permit the request, so a refusal normally counts as no Lease. Once this gateway has seen a record,
+        // a refusal is an error, because it does not mean that the record is gone.
         let is_required = self.last.lock().as_ref().is_some_and(|(_, last)| last.lease.has_record());
         self.api.lease(is_required).await
     }
@@ -223,8 +228,8 @@ impl Witness for CloudNativePg {
             if approvals(&status).is_some_and(|approvals| !approvals.allow_standby_reads(&primary)) {
                 return false;
             }
-            let compares_all = status.is_strict && status.has_failover_quorum && status.is_any_one;
-            compares_all && status.standby_count() == standbys && status.verdict(address.ip()) == Verdict::Confirmed
+            let election_compares_all = status.is_strict && status.has_failover_quorum && status.is_any_one;
+            election_compares_all && status.standby_count() == standbys && status.verdict(address.ip()) == Verdict::Confirmed
         })
     }
 

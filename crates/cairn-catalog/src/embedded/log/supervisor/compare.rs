@@ -15,7 +15,8 @@ use crate::embedded::log::worker::LogWorker;
 const NEEDS_CHOICE: &str = "it may hold writes that the other zones do not have. Stop the gateway and run `cairn admin zone \
                             choose-history`, or move the directory's contents away to have the zone rebuilt";
 
-/// L12: what to do with a returning zone if it has, or may have, another history. `is_behind` is the result of L7.
+/// L12: what to do with a returning zone if it has, or may have, another history. `None` means that L12 requires no action.
+/// `is_behind` says whether the zone is behind its mark, which means that it has lost data (L7).
 pub(super) async fn check_history(
     history: &History,
     member: &Member,
@@ -24,7 +25,8 @@ pub(super) async fn check_history(
     quorum_is_in_place: bool,
     timeout: Duration,
 ) -> Result<Option<Task>, Failure> {
-    // The usual case. It must not depend on another zone's log, because all three zones may be offline.
+    // Usually the serving log includes the zone's last batch. An error is ignored here, because the comparison may need another
+    // zone's log, and all three zones may be offline.
     if matches!(includes(history, member.last, timeout).await, Ok(Includes::Yes)) {
         return Ok(None);
     }
@@ -40,7 +42,8 @@ pub(super) async fn check_history(
     })
 }
 
-/// L15: what to keep of a zone without an identity, given its intact logs. Only the serving log can prove that it is no newer.
+/// L15: what to keep of a zone without an identity, given its intact logs. Only the serving log can prove that the zone has
+/// nothing newer. Without intact logs there is nothing to compare, so everything is kept.
 pub(super) async fn keep_unidentified(
     history: &History,
     logs: Option<Vec<(Position, Outline)>>,
@@ -74,6 +77,7 @@ async fn includes(history: &History, batch: Position, timeout: Duration) -> Resu
         return Ok(Includes::known(checksum == batch.checksum));
     }
     for (_, source) in &history.sources {
+        // The batch has been trimmed. Its epoch can still prove that it belongs to another history.
         if let Ok(Ok(base)) = tokio::time::timeout(timeout, source.base()).await
             && base.index > batch.index
             && Includes::before(base, batch) == Includes::No

@@ -32,7 +32,7 @@ struct Copying<'copy> {
     reason: &'copy str,
     /// Whether to abandon the copy as soon as writes need this zone's vote.
     is_optional: bool,
-    /// When that was last checked.
+    /// When [`Supervisor::yield_to_writes`] last checked whether writes need the vote.
     checked_at: Instant,
     rows: u64,
     cursor: Cursor,
@@ -67,7 +67,7 @@ enum Stop {
     /// All rows were copied.
     Finished,
     Unreadable(KeyValueError),
-    /// Its zone was unlinked, and cannot reopen its store while the snapshot is held.
+    /// The source's zone was unlinked. That zone cannot reopen its store while the copy holds the snapshot.
     Closed,
 }
 
@@ -79,7 +79,8 @@ impl<M: Machine> Supervisor<M> {
         let history = self.history().await?;
         let old_log_end = if old == Old::Usable { history.marks[zone.get()].log_index } else { u64::MAX };
         let retain_after = old_log_end.min(history.last.index.saturating_sub(1));
-        // An old log that may be used again must be able to catch up, so its hold stays if the copy fails.
+        // The hold keeps the batches after `retain_after` from being trimmed. If the copy fails and the old catalog is usable,
+        // the hold stays, because the old log must be able to catch up.
         self.events.send(Event::Hold(zone, Some(retain_after))).map_err(gone)?;
         let result = self.copy_catalog_held(directory, reason, old).await;
         if result.is_err() && old != Old::Usable {
@@ -145,8 +146,8 @@ impl<M: Machine> Supervisor<M> {
         Err(Failure::Retry("no other zone is readable".to_owned()))
     }
 
-    /// Waits for another zone's snapshot that includes batch `index`, because logs are retained only from the first source's
-    /// batch. Returns `None` if there is no such zone.
+    /// Waits for a snapshot of a zone other than `source` that includes batch `index`. An older snapshot is of no use, because
+    /// logs are retained only from the first source's batch. Returns `None` if there is no such zone.
     async fn other_snapshot(
         &self,
         copying: &mut Copying<'_>,
@@ -185,7 +186,8 @@ impl<M: Machine> Supervisor<M> {
                     self.report_unreadable(&source, &error);
                     let why = format!("the source catalog cannot be read: {error}");
                     let failed_before = failed_at.replace(copying.cursor.clone());
-                    // If two sources fail at the same row, only reading by key can pass it. That is tried once.
+                    // If two sources fail at the same row, only reading by key can get past that row. The copy tries that once,
+                    // and only in the table whose keys can be listed from other rows.
                     if failed_before.as_ref() == Some(&copying.cursor) {
                         if by_key == ReadByKey::Tried || M::REFERENCED_TABLE != Some(Table::new(copying.cursor.table)) {
                             return Err(Failure::Retry(why));

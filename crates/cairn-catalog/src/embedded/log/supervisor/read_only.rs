@@ -1,4 +1,4 @@
-//! Keeps a zone's catalog open for reads while its disk is read-only (L14). Once closed, it could not be opened there again.
+//! Keeps a zone's catalog open for reads while its disk is read-only (L14). A closed catalog cannot be reopened on such a disk.
 
 use std::sync::Arc;
 
@@ -7,7 +7,8 @@ use cairn_disk::zone_directory::{Access, READ_ONLY, ZoneDirectory};
 use super::{Machine, Supervisor, ZonePhase};
 use crate::embedded::keyvalue::KeyValue;
 
-/// A file system can fail a write just before it turns read-only, so the zone that served the last read checks this often.
+/// How many times the zone that served the last read checks whether its disk has turned read-only. One check is not enough,
+/// because a file system can fail a write just before it turns read-only.
 const CHECKS_MAX: usize = 5;
 
 impl<M: Machine> Supervisor<M> {

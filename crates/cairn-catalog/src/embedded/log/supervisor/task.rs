@@ -38,7 +38,8 @@ pub enum ZonePhase {
 /// The next action of a supervisor. Startup decides the first one.
 pub(in crate::embedded::log) enum Task {
     Join(Arc<ZoneDirectory>, ZoneLog),
-    /// The zone lost its data and needs a new incarnation, which is given if the old one is already retired.
+    /// The zone lost its data and needs a new incarnation. The fields are the reason, the new incarnation if the old one is
+    /// already retired, and what to keep of the zone's contents.
     NewIncarnation(String, Option<Incarnation>, Keep),
     /// The zone keeps its incarnation and gets a new catalog. It cannot vote until then.
     NewCatalog(String),

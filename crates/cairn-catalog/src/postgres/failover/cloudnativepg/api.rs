@@ -22,7 +22,7 @@ use crate::postgres::tls::TlsSettings;
 /// Two requests that time out, and the interval between heartbeats, fit in a lease.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const TIMED_OUT: &str = "the Kubernetes API server does not respond within 1 s";
-/// CloudNativePG has no setting for it.
+/// The port of every instance. CloudNativePG has no setting for it.
 pub(super) const POSTGRESQL_PORT: u16 = 5432;
 /// The maximum size of a response, in bytes. etcd stores at most 1.5 MiB for a resource.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
@@ -128,7 +128,8 @@ impl ClusterApi {
         promptly(self.status_within_lease()).await
     }
 
-    /// For a caller that has other work to do after [`REQUEST_TIMEOUT`].
+    /// Like [`Self::status`], but waits for up to a lease. It is for a caller that has other work to do after
+    /// [`REQUEST_TIMEOUT`].
     pub(super) async fn status_within_lease(&self) -> Result<ClusterStatus, String> {
         let response = self.send(Method::GET, &self.path, Vec::new()).await?;
         let cluster = &self.cluster;
@@ -165,7 +166,7 @@ impl ClusterApi {
         }
     }
 
-    /// Changes the record's annotations, under the same condition.
+    /// Changes the record's annotations. Returns false if the record has changed since it was read.
     pub(super) async fn annotate(
         &self,
         stored: &StoredRecord,
@@ -226,7 +227,8 @@ impl ClusterApi {
         }
     }
 
-    /// The Cluster's status has their addresses too, but CloudNativePG does not update it during an election.
+    /// The instances' pods, by name. The Cluster's status has their addresses too, but CloudNativePG does not update the status
+    /// during an election.
     pub(super) async fn pods(&self) -> Result<BTreeMap<String, Pod>, String> {
         let resource = format!("pods?labelSelector=cnpg.io/cluster%3D{},cnpg.io/podRole%3Dinstance", self.name());
         let list = self.core(&resource).await?.unwrap_or_default();
@@ -250,12 +252,14 @@ impl ClusterApi {
     }
 }
 
-/// The API server's message names a missing permission, or the admission policy.
+/// Describes a failed request. The text includes the API server's message, which names a missing permission or the admission
+/// policy.
 fn failure(response: &Response<Bytes>) -> String {
     let status: Value = serde_json::from_slice(response.body()).unwrap_or_default();
     format!("the Kubernetes API server returned {}: {}", response.status(), status["message"].as_str().unwrap_or("no details"))
 }
 
+/// Fails the request after [`REQUEST_TIMEOUT`].
 pub(super) async fn promptly<T>(request: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     timeout(REQUEST_TIMEOUT, request).await.map_err(|_| TIMED_OUT.to_owned())?
 }

@@ -1,7 +1,8 @@
 //! The driver of the promotion gate under CloudNativePG (P14, ADR 108). Every replica of Cairn's operator runs it.
 //!
 //! The chart's admission policy gives the primary Lease only to the approved instance, and an instance needs that Lease for its
-//! promotion. Each write requires the record and the fence that were read, so replicas can race or crash at any step.
+//! promotion. Each write succeeds only if the record and the fence are unchanged since they were read, so replicas can race or
+//! crash at any step.
 //!
 //! The driver never withdraws an approval. A withdrawal needs a response from the approved instance, and the driver can then make
 //! that instance the `targetPrimary` instead.
@@ -76,12 +77,16 @@ impl GateDriver {
         }
     }
 
-    /// Returns the pause before the next round.
+    /// Runs one round of the election, and returns the pause before the next round. The candidate is the `targetPrimary`.
+    ///
+    /// - If the candidate is already approved, the driver removes the fence, unless an override is pending.
+    /// - Otherwise the driver first sets the fence. Later rounds survey the instances, and approve the candidate, wait, or make
+    ///   another instance the `targetPrimary`.
     async fn elect(&self, election: &mut Election) -> Result<Duration, String> {
         let lease = self.api.lease(false).await?;
         let Some(record) = lease.record() else { return Ok(IDLE_INTERVAL) };
         let status = self.api.status_within_lease().await?;
-        // The record does not describe such a Cluster.
+        // The record does not apply to a Cluster that is new or does not suit the gate.
         if status.current_primary.is_empty() || !status.suits_gate() {
             return Ok(IDLE_INTERVAL);
         }
@@ -97,6 +102,7 @@ impl GateDriver {
             self.change(&lease, |lease| lease.set_fence(true)).await?;
             return Ok(Duration::ZERO);
         };
+        // CloudNativePG has started a failover, but has not chosen a candidate yet.
         if candidate == PENDING && status.current_primary == record.approved.server {
             election.stalled = None;
             return Ok(ELECTION_INTERVAL);
@@ -137,7 +143,7 @@ impl GateDriver {
     /// Changes the Lease. Returns false if its record or its fence has changed since `read`.
     async fn change(&self, read: &PrimaryLease, change: impl Fn(&mut PrimaryLease)) -> Result<bool, String> {
         let mut lease = read.clone();
-        // The holder renews the Lease every second.
+        // The holder renews the Lease every second. A renewal makes the write conflict, so the write is retried.
         for _ in 0..3 {
             change(&mut lease);
             if self.api.replace_lease(&lease).await? {
@@ -151,15 +157,16 @@ impl GateDriver {
         Ok(false)
     }
 
-    /// Returns false if the Cluster has changed since `status`.
+    /// Makes `pod` the `targetPrimary`. Returns false if the Cluster has changed since `status`.
     async fn redirect(&self, status: &ClusterStatus, pod: &str) -> Result<bool, String> {
         let patch = json!({ "metadata": { "resourceVersion": status.version }, "status": { "targetPrimary": pod } });
         self.api.patch_status(&patch).await
     }
 }
 
-/// The `targetPrimary` while nothing can be approved. The approved instance starts only as the target, and needs no proof.
-/// CloudNativePG recreates a missing pod only while the target is its `currentPrimary`.
+/// The `targetPrimary` while nothing can be approved. It is the approved instance if that has an active pod, because the approved
+/// instance needs no proof and starts only as the target. Otherwise it is the `currentPrimary`, because CloudNativePG recreates a
+/// missing pod only while the target is its `currentPrimary`.
 fn fallback<'a>(record: &'a Record<String>, status: &'a ClusterStatus, survey: &Survey) -> &'a String {
     if survey.active.contains(&record.approved.server) { &record.approved.server } else { &status.current_primary }
 }

@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after an attempt that added no vote. It limits the requests to the API server.
 const VOTE_RETRY: Duration = Duration::from_millis(200);
 
-/// What excludes a fence while the record is unreadable.
+/// What this gateway knows that can rule out a fence while the failover record is unreadable.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     /// This gateway does not vote, and has never found a record.
@@ -92,7 +92,8 @@ impl CloudNativePg {
         Ok(was_approved || record.fences(previous))
     }
 
-    /// A former primary that resumes its timeline makes a later one incomplete (P13).
+    /// Removes the record's [`CompletePrimary`] if it is on a later timeline than `own`. When a former primary resumes its
+    /// timeline, the later primary no longer has every commit (P13).
     async fn void_later_primary(&self, stored: Option<&StoredRecord>, own: Timeline) -> Result<(), String> {
         let Some(stored) = stored else { return Ok(()) };
         let recorded = CompletePrimary::read(&stored.annotations());
@@ -103,7 +104,8 @@ impl CloudNativePg {
         if is_stored { Ok(()) } else { Err("the failover record has just changed".to_owned()) }
     }
 
-    /// The second voter must find every WAL receiver stopped, so one that has kept streaming excludes a fence.
+    /// Whether a fence can be ruled out without reading the record. A fence needs a second voter, which must find every WAL
+    /// receiver stopped. A receiver that has streamed since the record was last found empty therefore rules out a fence.
     async fn is_fence_excluded(&self, primary: &Primary) -> bool {
         let known = match &*self.evidence.lock() {
             Evidence { is_record_unused: true, .. } => return true,
@@ -140,10 +142,10 @@ impl CloudNativePg {
         let stored =
             stored.ok_or("the ConfigMap for the votes does not exist; run `cairn operator` with --early-failover-cluster")?;
         let standbys = status.standbys(address.ip());
-        let is_candidate = status.verdict(address.ip()) == Verdict::Confirmed && standbys.len() == status.standby_count();
+        let may_vote = status.verdict(address.ip()) == Verdict::Confirmed && standbys.len() == status.standby_count();
         let voted = stored.record.with_vote(zone, &status.current_primary, address.ip(), timeline(primary));
         let Some(mut voted) = voted else { return Ok(false) };
-        if !is_candidate {
+        if !may_vote {
             return Ok(false);
         }
         // The order matters: the earlier vote, then the receivers, and last the proof that every lease has lapsed.
@@ -151,7 +153,8 @@ impl CloudNativePg {
         if !are_stopped {
             return Ok(false);
         }
-        // That proof also finds these positions unchanged, so no acknowledged commit lies beyond them (P13).
+        // The proof `has_no_leases` also finds the standbys' positions unchanged, so no acknowledged commit lies beyond them
+        // (P13).
         if let Some(position) = self.receivers.highest_position(&standbys, primary).await {
             voted.note_position(zone, position);
         }
@@ -176,7 +179,7 @@ impl EarlyFailover for CloudNativePg {
         })
     }
 
-    /// The first gateway that takes a lease removes all votes.
+    /// Leaves the vote in the record, because the first gateway that takes a lease removes all votes.
     fn withdraw(&self) -> BoxFuture<'_, ()> {
         self.evidence.lock().is_vote_logged = false;
         Box::pin(ready(()))

@@ -5,9 +5,10 @@ use serde_json::{Value, json};
 use crate::postgres::ServerInstance;
 use crate::postgres::gate::Record;
 
-/// The chart's admission policy reads it too.
+/// The annotation with the record of approvals. The chart's admission policy reads it too.
 const RECORD: &str = "cairn/approval";
-/// Its value is unique, so that a proof about one fence does not count for the next one.
+/// The annotation with the fence. Its value is the resource version that the Lease had when the fence was set. That value is
+/// unique, so a proof about one fence does not count for the next one.
 const FENCE: &str = "cairn/fence";
 /// The UIDs of the claims that the excluded instances had at the override.
 const EXCLUDED_CLAIMS: &str = "cairn/excluded-claims";
@@ -52,7 +53,8 @@ impl PrimaryLease {
         self.stored.is_some()
     }
 
-    /// `None` too if the Lease shows a promotion that the record lacks, as after an election while the chart was uninstalled.
+    /// The record, unless it is outdated. It is outdated if the Lease shows a promotion that the record lacks, as after an
+    /// election while the chart was uninstalled.
     pub(super) fn record(&self) -> Option<&Record<String>> {
         let record = self.stored.as_ref()?;
         let is_holder_approved = self.holder().is_none_or(|holder| holder == record.approved.server);
@@ -107,8 +109,8 @@ impl PrimaryLease {
         self.stored = record.cloned();
     }
 
-    /// Frees the Lease for the approved instance. The record takes the place of the fence. With the old primary's position,
-    /// CloudNativePG would wait for WAL that no client was promised.
+    /// Frees the Lease for the approved instance. The record takes the place of the fence. The old primary's position is removed,
+    /// because CloudNativePG would otherwise wait for WAL that was never acknowledged to a client.
     pub(super) fn approve(&mut self, record: &Record<String>) {
         self.set_record(Some(record));
         self.set_fence(false);

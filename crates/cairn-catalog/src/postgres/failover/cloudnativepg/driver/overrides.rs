@@ -14,7 +14,7 @@ impl GateDriver {
         Ok(request.filter(|request| request.refusal.is_none()))
     }
 
-    /// Takes one step. The election's loop keeps the fence while the request is pending.
+    /// Takes one step of the pending override, if there is one. The election's loop keeps the fence while the request is pending.
     pub(super) async fn execute_override(
         &self,
         lease: &PrimaryLease,
@@ -47,7 +47,7 @@ impl GateDriver {
         };
         if self.pending_override().await?.as_ref() == Some(&request) && self.change(lease, write).await? {
             tracing::warn!(pod = candidate, "an administrator has overridden the promotion gate");
-            // After a conflict, the election's loop does this.
+            // If this write conflicts, the election's loop replaces the `targetPrimary` instead.
             self.redirect(status, candidate).await?;
         }
         Ok(())
@@ -61,7 +61,8 @@ impl GateDriver {
         Ok(())
     }
 
-    /// CloudNativePG fills a new claim with a copy of the primary, which holds the Lease and so is approved.
+    /// Readmits each excluded instance whose old volume claim is gone. That is safe because CloudNativePG fills a new claim with
+    /// a copy of the primary, which holds the Lease and so is approved.
     pub(super) async fn readmit(&self, lease: &PrimaryLease, record: &Record<String>) -> Result<(), String> {
         let mut readmitted = record.clone();
         for server in record.excluded.iter().flatten() {

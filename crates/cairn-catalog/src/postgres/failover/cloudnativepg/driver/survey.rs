@@ -28,7 +28,7 @@ use crate::postgres::tls::TlsSettings;
 use crate::postgres::{ReportSession, ServerLogin};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// For clocks that run at different rates.
+/// Added to a lease's duration, to allow for clocks that run at different rates.
 const LEASE_MARGIN: Duration = Duration::from_millis(100);
 /// The view has a row from when a WAL receiver has connected until it exits.
 const RECEIVERS: &str = "SELECT pid FROM pg_stat_wal_receiver";
@@ -75,7 +75,8 @@ struct Unchanged {
 }
 
 impl Quiescence {
-    /// Whether at least `needed` standbys prove that every lease had ended when the survey began. The survey followed the fence.
+    /// Whether at least `needed` standbys prove that every lease had ended when the survey began. The caller must have started
+    /// the survey after it read `fence`.
     pub(super) fn observe(&mut self, fence: &str, survey: &Survey, needed: usize) -> bool {
         let stopped = survey.standbys().filter(|report| !survey.receiving.contains(&report.server));
         let marks: Marks = stopped.map(|report| (report.server.clone(), (report.incarnation, report.received))).collect();
@@ -94,7 +95,8 @@ impl Quiescence {
 }
 
 impl GateDriver {
-    /// With a `candidate`, it waits for no third server once that one and two standbys have responded.
+    /// Queries every instance. With a `candidate`, the survey ends as soon as the candidate and two standbys have responded. The
+    /// candidate can be one of the two.
     pub(super) async fn survey(&self, status: &ClusterStatus, candidate: Option<&str>) -> Result<Survey, String> {
         let started = Instant::now();
         let (pods, tls) = futures::try_join!(self.api.pods(), self.tls(status))?;
@@ -163,7 +165,8 @@ impl GateDriver {
         format!("{}-rw", self.api.name())
     }
 
-    /// Read for each survey, because CloudNativePG renews the certificates.
+    /// The TLS settings for a connection to an instance. They are read for each survey, because CloudNativePG renews the
+    /// certificates.
     async fn tls(&self, status: &ClusterStatus) -> Result<TlsSettings, String> {
         let authority = &status.certificates.authority;
         let client = &status.certificates.replication;
@@ -194,7 +197,7 @@ fn identity(certificate: &[u8], key: &[u8], config: &ClientConfig) -> Option<Sin
     Some(certified.into())
 }
 
-/// Returns the report, and whether a WAL receiver was connected before it.
+/// Returns the instance's report, and whether a WAL receiver was connected just before the report was read.
 async fn query(login: &ServerLogin, name: &str, address: Option<IpAddr>) -> Result<(WalReport<String>, bool), String> {
     let session = ReportSession::connect_at(login, &address.ok_or("it has no running pod")?.to_string()).await?;
     let is_receiving = !session.rows(RECEIVERS).await?.is_empty();

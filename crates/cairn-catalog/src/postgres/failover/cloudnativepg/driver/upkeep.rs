@@ -15,7 +15,8 @@ use crate::postgres::gate_view::GateView;
 use crate::postgres::promote::now;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// How often the policy is tested. A record needs two tests in a row, so that every API server knows the policy by then.
+/// How often the chart's admission policy is tested. The record is created only after the policy has passed two tests in a row,
+/// so that every API server knows the policy by then.
 const POLICY_INTERVAL: Duration = Duration::from_secs(10);
 /// The message of the chart's policy. Kubernetes identifies a denial by nothing else, so it must never change.
 const DENIAL: &str = "the promotion gate has not approved this instance";
@@ -66,7 +67,8 @@ impl GateDriver {
 
     async fn upkeep(&self, upkeep: &mut Upkeep) -> Result<(), String> {
         let lease = self.api.lease(false).await?;
-        if lease.version().is_empty() {
+        let lease_exists = !lease.version().is_empty();
+        if !lease_exists {
             return Ok(());
         }
         if upkeep.tested.is_none_or(|tested| tested.elapsed() >= POLICY_INTERVAL) {
@@ -110,7 +112,8 @@ impl GateDriver {
         }
     }
 
-    /// Tests the policy with a dry run, which needs no permission to read it. `None` if the Lease has just changed.
+    /// Whether the admission policy is in force. The test is a dry run that gives the Lease to an unapproved holder, so it needs
+    /// no permission to read the policy. `None` if the Lease has just changed.
     async fn has_policy(&self, lease: &PrimaryLease) -> Result<Option<bool>, String> {
         let mut wrong = lease.clone();
         wrong.set_record(Some(&first_record(0, "approved", 1)));
@@ -131,7 +134,8 @@ impl GateDriver {
         Ok(())
     }
 
-    /// Fails with the reason why the gate must stay off. No other instance can be promoted while the primary keeps the Lease.
+    /// Creates the record, with the current primary as the approved instance. No other instance can be promoted while that
+    /// primary keeps the Lease. Fails with the reason why the gate must stay off.
     async fn create_record(&self, lease: &PrimaryLease, status: &ClusterStatus) -> Result<(), String> {
         if !status.suits_gate() {
             return Err("the Cluster must have three instances, and the chart's postgresql.synchronous".to_owned());
@@ -164,7 +168,7 @@ impl GateDriver {
         Ok(())
     }
 
-    /// After a conflict, the next round tries again.
+    /// Stores the view in the failover record, if it differs in more than its time. After a conflict, the next round tries again.
     async fn publish(&self, view: Option<GateView>) -> Result<(), String> {
         let Some(stored) = self.api.record(true).await? else { return Ok(()) };
         let published = stored.message::<GateView>(VIEW).map(|published| GateView { observed_ms: 0, ..published });
@@ -179,7 +183,7 @@ fn problem(problem: String) -> GateView {
     GateView { problem: Some(problem), ..GateView::default() }
 }
 
-/// `None` if a server can be approved, or runs as the approved primary.
+/// Explains why there is no primary. `None` if a server can be approved, or runs as the approved primary.
 fn explain(record: &Record<String>, Survey { reports, silent, .. }: Survey) -> Option<GateView> {
     let approved = &record.approved.server;
     let mut waits_for = vec![approved.clone()];
