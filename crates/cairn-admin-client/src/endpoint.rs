@@ -202,9 +202,9 @@ fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
         if let Some(found) = this.downcast_ref::<rustls::Error>() {
             return Some(found);
         }
-        // `io::Error::source` skips the error that it wraps.
-        let held = this.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-        if let Some(found) = held.and_then(|held| held.downcast_ref::<rustls::Error>()) {
+        // `io::Error::source` skips the error that it wraps, so that error needs its own check.
+        let wrapped = this.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        if let Some(found) = wrapped.and_then(|wrapped| wrapped.downcast_ref::<rustls::Error>()) {
             return Some(found);
         }
         error = this.source();

@@ -91,7 +91,8 @@ impl Client {
         self.list_known(request).await?.complete()
     }
 
-    /// Like [`Self::list`], for a caller that reports what the list lacks, or does not depend on it.
+    /// Like [`Self::list`], but also succeeds if a catalog database is unavailable. The caller must either report that the list
+    /// is incomplete, or not depend on the missing items.
     pub async fn list_known<T: DeserializeOwned, E: api::Endpoint<Response = List<T>>>(
         &self,
         request: E,
@@ -120,13 +121,13 @@ impl Client {
             request.headers_mut().insert(AUTHORIZATION, token);
         }
         let (head, body) = self.http.send(request).await.map_err(|error| self.transport.describe(&error))?.into_parts();
-        let is_other = |error: &dyn std::fmt::Display| unexpected_response(&self.transport, &head.headers, head.status, error);
+        let unexpected = |error: &dyn std::fmt::Display| unexpected_response(&self.transport, &head.headers, head.status, error);
         if head.status.is_success() {
-            return serde_json::from_slice(&body).map_err(|error| is_other(&error));
+            return serde_json::from_slice(&body).map_err(|error| unexpected(&error));
         }
         match serde_json::from_slice(&body) {
             Ok(failure) => Err(with_version(older_gateways::with_reason(failure), &head.headers)),
-            Err(error) => Err(is_other(&error)),
+            Err(error) => Err(unexpected(&error)),
         }
     }
 }

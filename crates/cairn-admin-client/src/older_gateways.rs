@@ -1,4 +1,5 @@
-//! Reads from the messages of gateways up to 0.6.0 what newer ones send as fields. Those messages can no longer change.
+//! Gateways up to 0.6.0 report some facts only as message text, where newer gateways send fields. This module extracts those
+//! facts from the text. That is safe because the messages of released versions can no longer change.
 
 use cairn_admin_api::{CORRUPT_CATALOG_NOTICE, Failure, FailureCode, FailureReason, STILL_COUNTING, Zone};
 

@@ -1,6 +1,7 @@
 //! Prints results to standard output as text, JSON or CSV, and progress and errors to standard error.
 //!
-//! Every format shows hidden characters as escapes. Text keeps its line feeds, so its author must escape each name in it.
+//! Every format shows hidden characters as escapes. The text format keeps line feeds, so the code that builds a text must
+//! itself escape each name that it inserts.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -24,12 +25,13 @@ pub enum Output {
 }
 
 impl Output {
-    /// Prints a result, and completes the commands that its text suggests.
+    /// Prints a result. It completes each command that the text suggests, which means adding the options that the command lacks.
     pub fn result(self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), Failure> {
         self.verbatim(value, || if self == Self::Text { complete(&text()) } else { text() })
     }
 
-    /// Prints a result that has users' text and suggests no command.
+    /// Like [`Self::result`], but does not complete commands. Use it for a result that contains text from users and suggests no
+    /// command.
     pub fn verbatim(self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), Failure> {
         // CSV starts with a byte order mark, and its lines end in CR LF.
         let kept: &[char] = if self == Self::Csv { &['\n', '\r', '\u{feff}'] } else { &['\n'] };

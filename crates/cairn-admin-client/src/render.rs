@@ -16,7 +16,7 @@ use cairn_config::escape;
 
 /// The number of a key's grants that a table row shows.
 const GRANTS_SHOWN_MAX: usize = 3;
-/// The cell of a value that an unavailable catalog database has.
+/// The table cell for a value that is stored in an unavailable catalog database.
 pub const UNKNOWN: &str = "unknown";
 
 /// Aligns rows in columns. The last cell of a row can be long, so it does not widen its column.
@@ -60,7 +60,8 @@ pub fn table_of<T, const COUNT: usize>(
     table(&std::iter::once(row(header)).chain(items.iter().map(cells)).collect::<Vec<_>>())
 }
 
-/// The text of a list's items, and what the list lacks. The text for no items would claim that there are none.
+/// Formats a list's items, and names the unavailable databases whose items are missing. If such an incomplete list is empty,
+/// `text` is not used, because it would claim that no items exist.
 pub fn known<T>(list: &List<T>, text: impl FnOnce(&[T]) -> String) -> String {
     match describe_outage(&list.unavailable_databases) {
         None => text(&list.items),
@@ -451,7 +452,7 @@ fn grant(grant: &Grant) -> String {
     }
 }
 
-/// Lists the first `shown_max` grants, and then what narrows them.
+/// Lists the first `shown_max` grants, or `otherwise` if there are none. The restrictions of `scope` follow in brackets.
 pub fn permissions(grants: &[Grant], otherwise: &str, scope: &KeyScope, shown_max: usize) -> String {
     let mut shown: Vec<_> = grants.iter().take(shown_max).map(grant).collect();
     if grants.len() > shown_max {
@@ -595,7 +596,7 @@ pub fn buckets(buckets: &[Bucket]) -> String {
                 Versioning::Enabled => "on",
                 Versioning::Suspended => "suspended",
             };
-            let others = count_and_size(usage.noncurrent_versions, usage.noncurrent_bytes);
+            let noncurrent = count_and_size(usage.noncurrent_versions, usage.noncurrent_bytes);
             let objects = match bucket.quota.objects {
                 Some(quota) => format!("{} of {}", number(usage.objects), number(quota)),
                 None => number(usage.objects),
@@ -610,7 +611,7 @@ pub fn buckets(buckets: &[Bucket]) -> String {
                 Bucket { objects_can_be_public: true, .. } => "by object ACL",
                 _ => "no",
             };
-            row([&bucket.name, &objects, &size, &others, versioning, &bucket.owner, &minute(&bucket.created), public])
+            row([&bucket.name, &objects, &size, &noncurrent, versioning, &bucket.owner, &minute(&bucket.created), public])
         },
     ) + &unknown(buckets)
 }

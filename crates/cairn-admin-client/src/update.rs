@@ -34,7 +34,8 @@ pub(crate) fn is_outdated(failure: &Failure) -> bool {
 }
 
 impl Client {
-    /// Sends the change that `derive` makes of the response to `read`.
+    /// Reads a setting with `read`, builds a change from it with `derive`, and sends that change. Starts over if the setting has
+    /// changed in between.
     pub(crate) async fn update<Read: Endpoint<Response: Setting>, Change: Endpoint>(
         &self,
         read: Read,

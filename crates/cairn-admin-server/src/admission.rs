@@ -22,14 +22,16 @@ use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::{Admin, standing};
 
-/// The waiting and running requests of one party. It leaves half of the network listener's connections to the others.
+/// The most requests of one [`Party`] that wait or run at once. This leaves half of the network listener's connections to the
+/// other parties.
 const REQUESTS_MAX: usize = 64;
-/// Released clients do not retry, so a request waits for most of its deadline.
+/// The longest wait for a turn. It is most of a request's deadline, because released clients do not retry a refused request.
 const WAIT_MAX: Duration = Duration::from_secs(40);
-/// The threads for the API, and as many for pages. They come from the runtime's blocking threads, which the disks need too.
+/// The most threads that API requests use at once. Console pages get the same number. The threads come from the runtime's pool
+/// of blocking threads, which the disks need too.
 const THREADS_MAX: usize = 16;
 
-/// Requests that wait only for each other.
+/// A class of requests. A request waits only behind requests of its own class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Queue {
     Reads,
@@ -71,7 +73,8 @@ impl Queue {
     }
 }
 
-/// Who shares queues. The holder of a leaked key must not be able to keep the tenant's administrators waiting.
+/// A group of callers in one tenant that share a [`Lane`]. Administrators and users are separate parties, so that the holder of a
+/// leaked key cannot keep the tenant's administrators waiting.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Party {
     Administrators(String),
@@ -79,10 +82,11 @@ enum Party {
     Users(String),
 }
 
+/// The queues and the rate limit of one [`Party`].
 struct Lane {
     /// In the order of [`Queue::ALL`].
     queues: [Arc<Semaphore>; Queue::ALL.len()],
-    /// Each waiting or running request has a place, unless it is a revocation.
+    /// Enforces [`REQUESTS_MAX`]. Each waiting or running request holds one permit, unless it is a revocation.
     places: Arc<Semaphore>,
     /// The time until which the admitted requests have used up the rate limit. It is separate from the token bucket of S3
     /// requests, because a flood of those must not keep an administrator from finding the key that sends them.
@@ -95,12 +99,13 @@ impl Lane {
         Arc::new(Self { queues, places: Arc::new(Semaphore::new(REQUESTS_MAX)), paid: Mutex::new(Instant::now()) })
     }
 
-    /// Waits for a limit on requests per second. A request that is abandoned meanwhile spends nothing.
+    /// Waits until `limit`, in requests per second, allows another request. A request that is abandoned while it waits does not
+    /// count against the limit.
     async fn pace(&self, limit: u64) {
         let limit = u32::try_from(limit).unwrap_or(u32::MAX).max(1);
         let interval = Duration::from_secs(1) / limit;
         let mut paid = self.paid.lock().await;
-        // The burst is that of S3 requests: one second's worth, and at least two.
+        // Allow the same burst as for S3 requests: one second's worth of requests, and at least two.
         let burst = limit.max(2);
         let debt = paid.saturating_duration_since(Instant::now());
         let delay = debt.saturating_sub(interval * (burst - 1));
@@ -114,7 +119,7 @@ impl Lane {
 /// The queues of one gateway.
 pub(crate) struct Admission {
     lanes: parking_lot::Mutex<BTreeMap<Party, Arc<Lane>>>,
-    /// A page calls the API while it has a thread, so the two cannot share their permits.
+    /// Separate from `page_threads`. A page calls the API while it holds a thread's permit, so shared permits could deadlock.
     api_threads: Arc<Semaphore>,
     page_threads: Arc<Semaphore>,
     refused: AtomicU64,
@@ -177,7 +182,8 @@ impl Admin {
     /// Waits until a request to the API may run.
     pub(crate) async fn request_turn(&self, caller: &Caller, operation: &Operation, body: &[u8]) -> ApiResult<Turn> {
         let queue = Queue::of(operation, body);
-        // The requests of a console page run in that page's turn. A form that takes access away has no such turn, so it queues here.
+        // The requests of a console page run in that page's turn. A console form that revokes access has no page turn, so its
+        // request queues here.
         let is_in_page = caller.is_in_console() && matches!(queue, Queue::Reads | Queue::Changes | Queue::Traces);
         if operation.needs == Needs::Store || is_in_page {
             return Ok(Turn::default());
@@ -192,7 +198,8 @@ impl Admin {
 
     async fn turn_of(&self, caller: &Caller, queue: Queue) -> ApiResult<Turn> {
         let (party, tenant) = match caller.authority() {
-            // The operator sends the documents of tenants, so their work stays off the worker threads too.
+            // A store administrator does not queue, but its work also runs off the worker threads, because the Kubernetes
+            // operator sends documents that tenants have written.
             Authority::Store => return Ok(self.admission.at_once(queue)),
             Authority::Tenant(tenant) => (Party::Administrators(tenant.clone()), tenant),
             Authority::Member { tenant, .. } => (Party::Users(tenant.clone()), tenant),
@@ -222,9 +229,9 @@ pub struct Turn {
 
 impl Turn {
     /// Runs a part of the request. During each poll, another thread takes over the tasks of this worker thread, so a long
-    /// computation delays none of them. Work that waits has no thread.
+    /// computation delays none of them. Between polls, the work holds no thread.
     pub async fn run<T>(&self, mut work: BoxFuture<'_, T>) -> T {
-        // Tests and the fuzz target have a runtime with one thread.
+        // `block_in_place` needs a multi-threaded runtime. Tests and the fuzz target have a runtime with one thread.
         let can_hand_over = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
         let threads = match &self.threads {
             Some(threads) if can_hand_over => threads,

@@ -208,6 +208,7 @@ logged_inputs! {
 impl AuditEntry {
     /// Captures the caller and the inputs of a request.
     pub fn new(operation: &Operation, action: &'static str, caller: Caller, Inputs { path, query, body }: Inputs) -> Self {
+        // The collection is the path's segment after the API version, such as `buckets`.
         let collection = operation.path.split('/').nth(2).unwrap_or_default();
         let mut inputs = Map::new();
         for (name, value) in [path, query, serde_json::from_value(body).unwrap_or_default()].into_iter().flatten() {
@@ -221,6 +222,7 @@ impl AuditEntry {
         }
         redact_urls(&mut inputs);
         let mut action = action;
+        // Of the credentials in a request, only the access key ID is logged.
         if let Some(mut credentials) = inputs.remove("credentials").filter(Value::is_object) {
             inputs.insert("accessKeyId".to_owned(), credentials["accessKeyId"].take());
             if collection == "keys" {
@@ -230,7 +232,7 @@ impl AuditEntry {
         Self { caller, operation: operation.id(), action, inputs: inputs.into() }
     }
 
-    /// Logs the mutation with its outcome, which has the access key ID of a response that names one.
+    /// Logs the mutation with its outcome. A successful `outcome` holds the access key ID from the response, if there is one.
     pub fn log(mut self, outcome: Result<Option<Value>, &ApiError>) {
         if let Ok(Some(id)) = &outcome {
             self.inputs["accessKeyId"] = id.clone();
@@ -260,7 +262,7 @@ fn logged_name<'a>(collection: &str, name: &'a str) -> &'a str {
 
 /// Removes the parts of URLs that can hold a secret.
 fn redact_urls(inputs: &mut Map<String, Value>) {
-    // A URL with a password is rejected, but its request is logged too.
+    // The API rejects a URL with a password, but rejected requests are logged too.
     for name in ["s3", "vaultAddress"] {
         if let Some(url) = inputs.get_mut(name)
             && url.as_str().is_some_and(|text| text.contains(['@', '?']))
@@ -268,7 +270,7 @@ fn redact_urls(inputs: &mut Map<String, Value>) {
             *url = "(invalid)".into();
         }
     }
-    // The path and the query of a webhook can hold a token.
+    // Only the host of a webhook is logged, because its path and its query can hold a token.
     if let Some(url) = inputs.get_mut("webhook").filter(|url| url.is_string()) {
         let uri = url.as_str().and_then(|url| url.parse::<http::Uri>().ok());
         *url = uri.as_ref().and_then(http::Uri::host).unwrap_or("(invalid)").into();
@@ -286,7 +288,7 @@ fn log_value(value: &Value) -> Option<Box<dyn field::Value>> {
     }
 }
 
-/// Only a document, or a list in a refused request, can exceed the limit.
+/// Cuts a logged value to [`BODY_BYTES_MAX`]. Only a document, or a list in a refused request, can exceed that limit.
 fn truncated(text: String) -> String {
     if text.len() <= BODY_BYTES_MAX {
         return text;

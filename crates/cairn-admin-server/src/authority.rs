@@ -49,7 +49,8 @@ impl Authority {
         }
     }
 
-    /// Confines the inputs of an operation that [`Self::check_operation`] has allowed to the caller's tenant and account.
+    /// Confines an operation's inputs to the caller's tenant and account. Call it after [`Self::check_operation`] has allowed the
+    /// operation.
     pub(crate) fn confine(&self, operation: &Operation, inputs: &mut Inputs) -> ApiResult<()> {
         let (Some(tenant), Needs::Tenant(selector) | Needs::Member(selector)) = (self.tenant(), operation.needs) else {
             return self.check_operation(operation);
@@ -76,7 +77,8 @@ impl Authority {
     /// Refuses a key that would have more access than the caller.
     fn check_new_key(&self, body: &Value) -> ApiResult<()> {
         let key = NewKey::deserialize(body).map_err(|error| ApiError::invalid(format!("invalid request body: {error}")))?;
-        // All tenants share the IDs of keys, so an import could discover or take the ID of another tenant's.
+        // All tenants share one namespace of access key IDs. By importing a key, a caller could therefore discover or take the ID
+        // of another tenant's key.
         if key.credentials.is_some() || key.grants.iter().any(|grant| grant.scope == Scope::Store) {
             return Err(forbidden("only a store administrator may import a key or create a root key"));
         }

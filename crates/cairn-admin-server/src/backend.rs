@@ -254,7 +254,7 @@ impl Backend {
         drains.into_iter().map(convert).collect()
     }
 
-    /// Whether some of a zone's SeaweedFS volumes can be read, and may have lost data.
+    /// Whether a zone has SeaweedFS volumes that are readable but may have lost data.
     pub fn has_unverified_volumes(&self, zone: ZoneIndex) -> bool {
         let Mode::Clusters { states, .. } = &self.form else { return false };
         states[zone.get()].zone().is_some_and(|zone| zone.has_unverified_volumes())

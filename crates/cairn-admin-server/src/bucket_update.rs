@@ -20,7 +20,8 @@ where
     Derived: Future<Output = ApiResult<Vec<BucketSetting>>> + Send,
 {
     let checked = |current: Bucket| async move {
-        // An unconditional request can replace a configuration that is unreadable.
+        // The revision is read only if the request has a precondition, so that an unconditional request can replace a
+        // configuration that is unreadable.
         if context.precondition.is_set() {
             context.precondition.check(&revision(current.clone()).await?)?;
         }

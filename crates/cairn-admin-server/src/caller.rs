@@ -46,7 +46,8 @@ impl Caller {
     pub fn token(&self) -> Option<&str> {
         let Self::Network { credential: Credential::Token(name), .. } = self else { return None };
         let name = name.strip_prefix("console:").unwrap_or(name);
-        // The console describes the holder of any other link with a space, which no token's name has.
+        // A console user who did not sign in with a token has a name such as "uid 1000". Such a name contains a space, and no
+        // token's name does.
         if name.contains(' ') { None } else { Some(name) }
     }
 

@@ -117,7 +117,7 @@ pub async fn serve<Handler, Responding>(
         outcome = connection.as_mut() => return log_if_failed(outcome),
     };
     connection.as_mut().graceful_shutdown();
-    // Only a shutdown limits the time of the last request.
+    // If the connection has only reached `age_max`, its last request has no deadline until a shutdown begins.
     let deadline = async {
         if !is_stopping {
             stopped(&mut stop).await;

@@ -41,7 +41,7 @@ impl Viewer {
 
     fn credential(&self) -> Credential {
         match self.clone() {
-            // No token's name has a colon.
+            // The prefix cannot collide with a real token, because no token's name has a colon.
             Self::Administrator(name) => Credential::Token(format!("console:{name}")),
             Self::Person { id, authority } => Credential::Person { id, authority },
         }

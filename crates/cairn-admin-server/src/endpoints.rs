@@ -75,7 +75,7 @@ pub struct Endpoints {
     pub domains: Vec<String>,
     /// The base domains of websites.
     pub website_domains: Vec<String>,
-    /// Whether clients come through a proxy that cannot name them.
+    /// Whether clients come through a proxy, and the gateway is not configured to learn their IP addresses from it.
     pub sees_only_proxies: bool,
 }
 

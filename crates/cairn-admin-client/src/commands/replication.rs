@@ -27,7 +27,7 @@ use crate::render::{count, lag, minute, number, row, span, table_of};
 use crate::{Client, ClientResult};
 
 const MILLION: u32 = 1_000_000;
-/// A shorter timeout would fail although nothing is pending.
+/// The shortest timeout of `wait`. With a shorter one, the command would time out even if nothing is pending.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// The subcommands of `cairn admin replication`.
@@ -99,12 +99,13 @@ pub struct DataArguments {
 }
 
 impl DataArguments {
+    /// How many versions in a million have their data compared. `None` if no data is read.
     fn per_million(self) -> Option<u32> {
         if self.read_data { self.sample.or(Some(MILLION)) } else { self.sample }
     }
 }
 
-/// A bare number could be meant as a count or as a fraction, so it is refused.
+/// Parses a percentage into parts per million. A bare number could be meant as a count or as a fraction, so it is refused.
 #[allow(clippy::cast_sign_loss, reason = "the range is checked")]
 pub(crate) fn parse_share(text: &str) -> Result<u32, &'static str> {
     const INVALID: &str = "expected a percentage from 0.0001% to 100%, such as 5%";
@@ -217,7 +218,7 @@ fn covers_every_key(queue: &Queue) -> bool {
     queue.prefixes.iter().any(String::is_empty)
 }
 
-/// The replicated versions among all, and the state of the locks.
+/// The cells of the columns VERSIONS and LOCKS: how many of all versions are replicated, and the state of the replicas' locks.
 fn coverage_cells(queue: &Queue, found: &VerificationCoverage) -> [String; 2] {
     let scope = if covers_every_key(queue) { "" } else { " by prefix" };
     let locks = match default_retention(&found.locks) {
@@ -315,22 +316,23 @@ impl<'a> Target<'a> {
         if let Some(queue) = all.items.iter().find(is_own) {
             return Ok((queue.clone(), shared_destination(queue, &all.items)));
         }
-        // If the bucket is in an unavailable database, that is the error to report.
+        // The queue may be missing only because its database is unavailable. Read the bucket again to report that error instead.
         if !all.unavailable_databases.is_empty() {
             available(self.client.call(self.arguments.request(endpoints::GetBucket)).await?)?;
         }
         Err(Failure::invalid(format!("the bucket {name} has no replication configuration")))
     }
 
-    /// Names the prefixes outside of which nothing was counted. `examined` is that of the verification.
-    fn scope(&self, queue: &Queue, examined: &str) -> String {
+    /// Explains which prefixes limited a verification: those of the replication rules, and `requested_prefix`, which the user
+    /// gave. Returns an empty string if the verification covered every key.
+    fn scope(&self, queue: &Queue, requested_prefix: &str) -> String {
         let mut text = String::new();
         if !covers_every_key(queue) {
             let prefixes: Vec<String> = queue.prefixes.iter().map(|prefix| format!("{prefix:?}")).collect();
             let _ = write!(text, "The rules cover only the keys that start with {}. ", prefixes.join(" or "));
         }
-        if !examined.is_empty() {
-            let _ = write!(text, "Only the keys that start with {examined:?} were compared. ");
+        if !requested_prefix.is_empty() {
+            let _ = write!(text, "Only the keys that start with {requested_prefix:?} were compared. ");
         }
         if !text.is_empty() {
             let all = count(self.bucket.usage.objects + self.bucket.usage.noncurrent_versions, "version", "versions");
@@ -386,9 +388,9 @@ fn see(command: &str, bucket: &BucketArguments) -> String {
     format!("see `cairn admin replication {command} {}`", bucket.words())
 }
 
-/// Fails with the next step if the replica lacks anything.
+/// Fails if the replica lacks anything. The error names the command to run next.
 fn check_complete(report: &VerificationReport, queue: &Queue, bucket: &BucketArguments) -> ClientResult<()> {
-    // An extra object takes nothing away.
+    // An object that only the destination has does not make the replica incomplete.
     let is_fault = |kind: DifferenceKind| kind != DifferenceKind::Extra;
     let faults: Vec<DifferenceKind> = report.counts.keys().copied().filter(|kind| is_fault(*kind)).collect();
     match faults.as_slice() {
@@ -408,7 +410,7 @@ fn check_complete(report: &VerificationReport, queue: &Queue, bucket: &BucketArg
     }
 }
 
-/// Without `data`, the replica is not verified.
+/// Runs `replication wait`. If `data` is `None` (--no-verify), it only waits for the queue and does not verify the replica.
 async fn wait(target: &Target<'_>, output: Output, data: Option<DataArguments>) -> ClientResult<()> {
     let Target { client, arguments, bucket: Bucket { name, .. } } = target;
     let (_, warning) = target.queue().await?;

@@ -30,7 +30,7 @@ pub struct RewindArguments {
     resume: bool,
 }
 
-fn keys(rewind: &Rewind) -> u64 {
+fn examined_keys(rewind: &Rewind) -> u64 {
     rewind.unchanged + rewind.restored + rewind.removed + rewind.skipped
 }
 
@@ -76,9 +76,9 @@ fn describe(bucket: &str, total: &Rewind) -> String {
 pub(super) async fn run(client: &Client, output: Output, arguments: RewindArguments) -> ClientResult<()> {
     let RewindArguments { bucket, to, prefix, confirmation: Confirmation { apply, .. }, resume } = arguments;
     let mut request = RewindBucket { to, prefix: prefix.unwrap_or_default(), apply, after: None, restart: !resume };
-    let option =
+    let prefix_option =
         if request.prefix.is_empty() { String::new() } else { cairn_config::command::option("--prefix", &request.prefix) };
-    let command = |to: &str| format!("cairn admin bucket rewind {} --to {to}{option} --apply", bucket.words());
+    let command = |to: &str| format!("cairn admin bucket rewind {} --to {to}{prefix_option} --apply", bucket.words());
     let mut total = Rewind::default();
     let mut progress = Progress::new(output);
     while !total.finished {
@@ -104,12 +104,12 @@ pub(super) async fn run(client: &Client, output: Output, arguments: RewindArgume
         } else {
             total = add_step(&total, step);
         }
-        if keys(&total) > 0 && !total.finished {
-            progress.show(&format!("Examined {} so far.", count(keys(&total), "key", "keys")), None);
+        if examined_keys(&total) > 0 && !total.finished {
+            progress.show(&format!("Examined {} so far.", count(examined_keys(&total), "key", "keys")), None);
         }
     }
     drop(progress);
-    if keys(&total) == 0 && !request.prefix.is_empty() {
+    if examined_keys(&total) == 0 && !request.prefix.is_empty() {
         let advice = "A prefix is the literal start of a key: write img/, not /img/ or img/*";
         return Err(Failure::invalid(format!("no key of {} starts with {:?}. {advice}", bucket.name, request.prefix)));
     }

@@ -18,14 +18,16 @@ use crate::render::facts::Facts;
 use crate::render::{bytes, count, verdict};
 use crate::{Client, ClientResult};
 
-/// A part that takes longer is reported as unknown. The status is needed most while the catalog does not respond.
+/// The timeout for each part of the report. A part that takes longer is reported as unknown, because administrators need the
+/// status most while the catalog does not respond.
 const PART_TIMEOUT: Duration = Duration::from_secs(8);
-/// With the gateway's own pause, requests are counted for one or two seconds.
+/// How long the client waits between the two trace queries that an older gateway needs. The gateway pauses too, so the sample
+/// counts the requests of one or two seconds.
 const SAMPLE: Duration = Duration::from_millis(500);
 /// The most findings on the screen. The JSON has all.
 const FINDINGS_MAX: usize = 10;
 
-/// The output of the command. `None` is unknown.
+/// The output of the command. A field is `None` if its value is unknown.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct StatusReport {
@@ -90,6 +92,7 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     attention.extend(of_services);
     let of_overload = |traffic: &Traffic| attention::of_overload(traffic.counts, &traffic.totals);
     attention.extend(attention::of("the load", traffic.as_ref().map_err(Clone::clone), of_overload));
+    // A pending upgrade has its own line in the report. Only a failure to read its state is a finding.
     attention.extend(attention::of("the upgrade", upgrade.as_ref().map_err(Clone::clone), |_| None));
     attention.extend(attention::of("the buckets' quotas", usage.as_ref().map_err(Clone::clone), attention::of_quotas));
     attention.extend(attention::of("the logs and the tenants' quotas", warnings, |found| found.warnings));
@@ -150,7 +153,8 @@ fn safety(status: &StoreStatus, has_weak_points: Option<bool>, has_unknown_place
     std::iter::once(summary.to_owned()).chain(details).collect::<Vec<_>>().join("\n")
 }
 
-/// A gateway stays ready while it waits for its catalog.
+/// Says whether the store accepts writes. A gateway reports itself as ready even while it waits for its catalog, so the result is
+/// unknown if the catalog has not responded.
 fn writes(status: &StoreStatus, is_catalog_silent: bool) -> String {
     match &status.reason {
         Some(reason) => format!("REJECTED: {reason}"),
@@ -159,7 +163,7 @@ fn writes(status: &StoreStatus, is_catalog_silent: bool) -> String {
     }
 }
 
-/// The findings name the parts that share a place.
+/// Summarizes the placement. It does not name the zones or servers that share a datacentre or a host, because the findings do.
 fn places(placement: &Placement) -> String {
     let summary = if placement.shared().next().is_some() {
         "parts SHARE a datacentre or a host"

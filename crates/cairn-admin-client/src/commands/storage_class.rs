@@ -73,7 +73,7 @@ async fn set(client: &Client, output: Output, class: String, layout: ClassLayout
     })
 }
 
-/// A row for each class while its figures are unknown.
+/// A row for each class, without sizes. The sizes are unknown while a catalog database is unavailable.
 fn layouts(items: &[StorageClass]) -> String {
     table_of(items, "", ["CLASS", "LAYOUT", "SIZE"], |class| row([&class.name, layout_name(class.layout), UNKNOWN]))
 }

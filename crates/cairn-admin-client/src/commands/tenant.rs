@@ -105,7 +105,7 @@ pub struct LimitOptions {
 }
 
 impl LimitOptions {
-    /// Refuses the limits that a new tenant could not get.
+    /// Checks, before a tenant is created, that the gateway will accept these limits. Some need a minimum store format.
     async fn validate(self, client: &Client) -> ClientResult<()> {
         const RETENTION_DAYS_MAX: u32 = 36_500;
         let has_limits =
@@ -127,7 +127,8 @@ impl LimitOptions {
 
     async fn apply(self, client: &Client, tenant: &str, mut steps: Steps) -> ClientResult<()> {
         let name = || tenant.to_owned();
-        // The steps are ordered by what they require, so a gateway that accepts the first one has no cause to refuse another.
+        // The limit that needs the newest store format is set first. A gateway that accepts the first step therefore has no cause
+        // to refuse a later one.
         if let Some(OrNone(days)) = self.max_retention {
             steps.record("--max-retention", client.call(endpoints::SetTenantRetention(name(), RetentionLimit { days })).await)?;
         }
@@ -145,6 +146,8 @@ impl LimitOptions {
     }
 }
 
+/// Accepts an existing tenant in place of a new one, if it is active and has the same UID. A tenant that stores nothing yet
+/// gets the limits that it lacks. Other differences in the limits cause a warning.
 async fn reuse(client: &Client, output: Output, NewTenant { name, uid }: NewTenant, named: LimitOptions) -> ClientResult<()> {
     let mut tenant = client.call(endpoints::GetTenant(name.clone())).await?;
     let current = client.call(endpoints::GetTenantLimits(name.clone())).await?;

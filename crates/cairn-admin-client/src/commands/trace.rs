@@ -20,7 +20,7 @@ use crate::{Client, ClientResult};
 
 /// A gateway that has not reported for this long is announced as silent.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
-/// How often in a row a running trace repeats a query that has failed, for example because its gateway restarts.
+/// The most consecutive retries of a query in a running trace. A query can fail, for example, because its gateway restarts.
 const RETRIES_MAX: u32 = 5;
 
 /// The options of `cairn admin trace`.
@@ -100,7 +100,7 @@ struct Printer {
 }
 
 impl Printer {
-    /// Scripts must learn of gaps too, so the JSON format also has these.
+    /// Prints a notice on stderr. The JSON format has notices too, because scripts must also learn of gaps in the trace.
     fn notice(&self, text: &str) {
         let line = if self.output == Output::Json {
             lines::json(&serde_json::json!({ "notice": text }))

@@ -58,9 +58,10 @@ pub struct RestoreArguments {
 impl TrashedArguments {
     async fn matching(&self, client: &Client) -> ClientResult<Vec<TrashedBucket>> {
         let list = client.list_known(endpoints::ListTrash(TenantFilter::of(self.tenant.clone()))).await?;
-        // An ID takes precedence, because a tenant can give its bucket the ID of another one as a name.
+        // An ID takes precedence over a name, because a tenant could use another bucket's ID as the name of its own bucket.
         let is_id = list.items.iter().any(|item| item.id == self.name);
-        // An unavailable catalog database may have another bucket of this name, but not of this ID.
+        // A search by name needs the complete list, because an unavailable catalog database may have another bucket of this name.
+        // IDs are unique, so a search by ID does not.
         let mut items = if is_id { list.items } else { list.complete()? };
         items.retain(|item| if is_id { item.id == self.name } else { item.name == self.name });
         Ok(items)
@@ -75,13 +76,15 @@ impl TrashedArguments {
         matching.pop().ok_or_else(|| Failure::new(FailureCode::NotFound, message).with_reason(FailureReason::NotInTrash))
     }
 
-    /// The bucket's ID. The gateway decides about one that it does not list, such as that of an interrupted restore.
+    /// The bucket's ID. Without --tenant, an argument that matches no listed bucket is passed on as an ID for the gateway to
+    /// check. The list omits some buckets, such as one whose restore was interrupted.
     async fn id(&self, client: &Client) -> ClientResult<String> {
         let matching = self.matching(client).await?;
         if matching.is_empty() && self.tenant.is_none() { Ok(self.name.clone()) } else { Ok(self.only(matching)?.id) }
     }
 
-    /// The bucket's ID, with the tenant that it joins if it has none. The tenant's own buckets come first.
+    /// The ID of the bucket to restore, and its new owner if it needs one. With --tenant, that tenant's own buckets are searched
+    /// first. If none matches, the search continues among the buckets without a tenant, and the match joins that tenant.
     async fn to_restore(&self, client: &Client) -> ClientResult<(String, TrashOwner)> {
         if self.tenant.is_some() && self.matching(client).await?.is_empty() {
             let id = self.id_without_tenant(client).await?;
@@ -143,7 +146,7 @@ fn with_tip_for_objects(mut failure: Failure) -> Failure {
     failure
 }
 
-/// The released `bucket purge` has no preview, so it keeps refusing a name.
+/// Runs the older command `bucket purge`. That command has no preview, so it accepts only an ID and refuses a bucket's name.
 pub(super) async fn purge_by_id(client: &Client, output: Output, bucket: TrashedArguments) -> ClientResult<()> {
     let id = bucket.id(client).await?;
     let name = bucket.name;

@@ -46,7 +46,8 @@ fn text(status: &UpgradeStatus) -> String {
     if status.finalized {
         return format!("The store uses format {format}, the latest. The upgrade is finalized.\n");
     }
-    // An earlier release may have raised the fence without finishing its own upgrade.
+    // A rollback needs a release that passes the fence of every database. A fence can be higher than the store format, because
+    // an earlier release may have raised it without finishing its own upgrade.
     let required = status.databases.iter().map(|database| database.oldest_allowed_format).fold(*format, u32::max);
     let state: &str = if status.can_roll_back {
         &format!(

@@ -75,7 +75,7 @@ async fn fetch(client: &Client, tenant: Option<String>) -> ClientResult<UsageRep
     })
 }
 
-/// The buckets of one tenant, or of all in the order of their creation.
+/// The usage of one tenant, or of all tenants in the order of their creation.
 pub(super) async fn of_tenants(client: &Client, tenant: Option<String>) -> ClientResult<Vec<TenantUsage>> {
     let (tenants, buckets) = tokio::join!(
         client.list(endpoints::ListTenants(TenantSearch { tenant: tenant.clone(), ..TenantSearch::default() })),
@@ -131,7 +131,8 @@ fn sum<'a>(all: impl Iterator<Item = &'a Usage>) -> Usage {
     all.fold(Usage::default(), Usage::plus)
 }
 
-/// The parts of aborted uploads count until the job `parts` has released them.
+/// The cell of the column INCOMPLETE UPLOADS. It can show bytes without any upload, because the parts of aborted uploads count
+/// until the job `parts` has released them.
 fn uploads(usage: &Usage) -> String {
     match (usage.uploads, usage.part_bytes) {
         (0, size @ 1..) => format!("none; {} being released", bytes(size)),

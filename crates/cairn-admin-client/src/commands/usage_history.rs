@@ -71,7 +71,8 @@ struct Item {
     periods: Vec<UsagePeriod>,
 }
 
-/// Two tenants that had the same name are two customers.
+/// The tenant or bucket whose usage is summed. It includes the tenant's ID, because two tenants that had the same name are
+/// different customers.
 #[derive(Serialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(rename_all = "camelCase")]
 struct Subject {
@@ -90,7 +91,7 @@ pub async fn run(client: &Client, output: Output, tenant: Option<String>, option
     let by = options.by.unwrap_or(Grouping::Bucket);
     let report = fetch(client, tenant.clone(), &options, by).await?;
     if report.items.is_empty() {
-        // A mistyped name must not look like a tenant that owes nothing.
+        // Check that the bucket or tenant exists. Otherwise a mistyped name would look like a tenant that owes nothing.
         if let Some(bucket) = &options.bucket {
             client.call(endpoints::GetBucket(bucket.clone(), InTenant { tenant })).await?;
         } else if let Some(tenant) = tenant {
@@ -181,7 +182,7 @@ fn as_text(report: &UsageHistoryReport, by: Grouping, step: Option<Step>) -> Str
     format!("Usage {range}:\n\n{}", table(&std::iter::once(header).chain(lines).collect::<Vec<_>>()))
 }
 
-/// The total, followed by the part of each class but `STANDARD`.
+/// The total in GiB-hours, followed by the share of each storage class other than `STANDARD`.
 fn gib_hours(used: &UsagePeriod) -> String {
     let format = |byte_hours: u128| {
         let thousandths = u64::try_from((byte_hours * 1000) >> 30).unwrap_or(u64::MAX);

@@ -17,7 +17,7 @@ const ROWS_MAX: usize = 20;
 struct PrefixReport {
     tenant: String,
     bucket: String,
-    /// Of the whole bucket.
+    /// The usage of the whole bucket.
     usage: Usage,
     /// The largest first.
     prefixes: Vec<PrefixUsage>,

@@ -15,6 +15,7 @@ impl Facts {
     /// Adds a fact, which can have several lines. An empty one is left out.
     pub fn add(&mut self, label: &str, text: impl AsRef<str>) -> &mut Self {
         let mut label = format!("{label}:");
+        // Only the first line gets the label.
         for line in text.as_ref().lines() {
             self.0.push(row([&std::mem::take(&mut label), line]));
         }
@@ -29,7 +30,7 @@ impl Facts {
         self.add(label, time.map_or_else(|| otherwise.to_owned(), |time| format!("{} UTC", minute(time))))
     }
 
-    /// Adds a fact that took another request, and returns the response. What the caller may not see is left out.
+    /// Adds a fact that took another request, and returns the response. The fact is left out if the request was forbidden.
     pub fn fetched<T>(&mut self, label: &str, response: ClientResult<T>, text: impl FnOnce(&T) -> String) -> Option<T> {
         match &response {
             Ok(found) => self.add(label, text(found)),

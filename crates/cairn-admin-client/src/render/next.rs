@@ -36,17 +36,17 @@ pub(super) fn progress(opening: ZoneOpening) -> String {
     }
 }
 
-/// Continues the sentence "Zone NAME …".
+/// The advice for one zone, as the rest of the sentence "Zone NAME …". `None` if the zone needs no advice.
 pub fn step(zone: &Zone, status: &StoreStatus) -> Option<String> {
     step_with(zone, status, "shown above")
 }
 
-/// The same, where `shown` says where the reader finds the zone's error.
+/// Like [`step`]. `shown` is the phrase that tells the reader where to find the zone's error, such as "shown above".
 pub fn step_with(zone: &Zone, status: &StoreStatus, shown: &str) -> Option<String> {
     let path = &zone.path;
     let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
     let may_hold_last_copies = status.data_state() == DataState::Unreadable;
-    let wait = reassurance(status);
+    let reassurance = reassurance(status);
     if zone.phase.is_online()
         && let Some(opening) = zone.opening
     {
@@ -62,13 +62,13 @@ pub fn step_with(zone: &Zone, status: &StoreStatus, shown: &str) -> Option<Strin
             };
             format!("serves only reads, because {path} is read-only.\n{step} (docs/operations/read-only-disks.md).")
         }
-        ZonePhase::Opening => format!("is opening.{wait}"),
+        ZonePhase::Opening => format!("is opening.{reassurance}"),
         ZonePhase::CatchingUp { at, of } => {
             let done = (u128::from(*at) * 100).checked_div(u128::from(*of)).unwrap_or(0);
-            format!("is catching up on the writes it missed ({done}% of the log).{wait}")
+            format!("is catching up on the writes it missed ({done}% of the log).{reassurance}")
         }
         ZonePhase::Rebuilding { .. } => {
-            format!("is being rebuilt from the other zones: first its catalog, then its chunks.{wait}")
+            format!("is being rebuilt from the other zones: first its catalog, then its chunks.{reassurance}")
         }
         ZonePhase::Away { .. } => {
             // A rebuild needs two zones. With fewer, an empty disk would only take the place of data that is still needed.
@@ -152,8 +152,8 @@ fn step_for_online(zone: &Zone, status: &StoreStatus) -> Option<String> {
          If all three are corrupt, delete or accept what `cairn admin loss list` names."
             .to_owned()
     } else if let Some(rebuild) = zone.rebuild {
-        let wait = reassurance(status);
-        format!("is being rebuilt from the other zones: about {}% of its chunks are copied.{wait}", rebuild.percent)
+        let reassurance = reassurance(status);
+        format!("is being rebuilt from the other zones: about {}% of its chunks are copied.{reassurance}", rebuild.percent)
     } else if is_embedded && !zone.notices.is_empty() {
         "needs its shares of the master keys. Cairn checks them every few seconds. If this persists, check its disk.".to_owned()
     } else {

@@ -3,7 +3,7 @@
 use cairn_admin_api::RootKeys;
 use cairn_config::command::quoted;
 
-/// A warning for each replaced root key, with the command that ends it.
+/// A warning for each replaced root key, with the command that deletes the key.
 pub fn warnings(keys: &RootKeys) -> Vec<String> {
     let warning = |id: &String| {
         let delete = format!("`cairn admin key delete {}`", quoted(id));

@@ -47,7 +47,7 @@ fn amounts(figures: Figures, qualifier: &str) -> Vec<String> {
         .collect()
 }
 
-/// The figures and the metadata, one sentence for each that is not healthy.
+/// Explains a verdict: one sentence for each amount of affected data, and for each problem of the catalog or the master keys.
 pub fn sentences(verdict: &Verdict) -> Vec<String> {
     let Some(figures) = verdict.figures else {
         let unknown = "The figures are unknown until the catalog responds, the zones have opened, and the jobs survey and losses \

@@ -40,11 +40,11 @@ struct Summary {
     exempt: u64,
     missing: u64,
     unlocked: u64,
-    /// Those of the unlocked replicas whose lock could not be set.
+    /// The number of unlocked replicas whose lock could not be set.
     failed: u64,
-    /// The latest end of their retentions.
+    /// The latest retain-until date among all unlocked replicas.
     until: Option<String>,
-    /// The first of the unlocked replicas, or with `applied` of the failed ones.
+    /// Up to [`LISTED_MAX`] replicas. A preview lists the unlocked ones. With `applied`, only the failed ones are listed.
     replicas: Vec<ReplicaLock>,
 }
 

@@ -19,7 +19,8 @@ pub(super) const POLICY_ADVICE: &str =
 /// The sums of the [`VerifiedPage`]s of a verification.
 #[derive(Debug, Default, Serialize)]
 pub struct VerificationReport {
-    /// Later changes were ignored. Absent for a gateway of release 0.4.0, which has neither `checked` nor `locks`.
+    /// When the verification started. It ignored later changes. A gateway of release 0.4.0 does not report this time, and
+    /// reports neither `checked` nor `locks`.
     pub started: Option<String>,
     /// See [`VerifiedPage::versions`].
     pub versions: u64,
@@ -33,7 +34,7 @@ pub struct VerificationReport {
     pub locks: DestinationLocks,
     /// The number of differences of each kind.
     pub counts: BTreeMap<DifferenceKind, u64>,
-    /// The first 100,000 of them.
+    /// The first 100,000 differences.
     pub differences: Vec<Difference>,
 }
 
@@ -45,7 +46,7 @@ fn versions(value: u64) -> String {
     count(value, "version", "versions")
 }
 
-/// Such as `COMPLIANCE, 30 days`.
+/// Formats the destination's default retention, such as `COMPLIANCE, 30 days`.
 pub(super) fn default_retention(locks: &DestinationLocks) -> Option<String> {
     let mode = locks.mode.as_ref()?;
     let days = locks.days?;
@@ -87,7 +88,7 @@ impl VerificationReport {
         self.versions == self.total() && self.checked.uncovered_deletions == 0
     }
 
-    /// Such as `1 of 21 versions`.
+    /// Says how many of all versions were compared, such as `1 of 21 versions`.
     pub(super) fn share(&self) -> String {
         match self.total() {
             total if total == self.versions => versions(total),

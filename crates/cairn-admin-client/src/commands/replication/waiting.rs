@@ -1,4 +1,4 @@
-//! The requests of `replication verify` and `replication wait`. Both end although clients keep writing (N11).
+//! The requests of `replication verify` and `replication wait`. Both commands end even if clients keep writing (N11).
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::output::Output;
 use crate::progress::{POLL_INTERVAL, Progress};
 use crate::render::{bytes, count};
 
-/// One timeout must not make a large bucket start again.
+/// Each step of a verification after the first is retried, so that one timeout does not discard the progress in a large bucket.
 const STEP_ATTEMPTS: u32 = 5;
 const STEP_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// `wait` verifies again after it has waited for pending versions, and after a repair.
@@ -30,7 +30,7 @@ pub trait Replicated {
 /// What `wait` needs of a [`cairn_admin_api::Queue`].
 #[derive(Debug, Clone)]
 pub struct Backlog {
-    /// A tenant administrator gets none, and a gateway of release 0.4.0 has none.
+    /// The queue's position. `None` if the caller is a tenant administrator, or if the gateway is of release 0.4.0.
     pub position: Option<QueuePosition>,
     /// The age of the oldest change.
     pub lag_seconds: Option<u64>,
@@ -72,15 +72,15 @@ pub async fn verify(bucket: &impl Replicated, output: Output, mut request: Verif
 /// The comparisons that [`drain`] waits for after the earlier changes have left the queue.
 #[derive(Default)]
 struct AwaitedComparisons {
-    /// The number of the last one.
+    /// The number of the last comparison to wait for. Comparisons are numbered in the order of their requests.
     last_request: u64,
-    /// How many changes had been dropped when the earlier changes had left.
+    /// The queue's count of dropped changes at the moment when the earlier changes had left it. `None` before that moment.
     dropped: Option<u64>,
 }
 
 impl AwaitedComparisons {
-    /// Also awaits a comparison that another one has requested. Once the queue has dropped later changes, new requests are
-    /// ignored, because they may be for those changes.
+    /// Extends the wait to all comparisons requested so far, because one comparison can request another. Once the queue has
+    /// dropped later changes, the wait is no longer extended, because a new request may be for those changes.
     fn update(&mut self, position: &QueuePosition, dropped: u64) {
         let has_dropped_more = self.dropped.is_some_and(|before| dropped > before);
         if !has_dropped_more {
@@ -94,36 +94,36 @@ impl AwaitedComparisons {
     }
 }
 
-/// Waits until the changes from before this call have left the queue, and the comparisons have run that can find them. Returns
-/// the position at the start.
+/// Waits until the changes from before this call have left the queue. Then waits for the requested comparisons, because they can
+/// find such changes that were not sent. Returns the queue's position at the start of the call.
 pub async fn drain(bucket: &impl Replicated, output: Output) -> ClientResult<Option<QueuePosition>> {
     let began = Instant::now();
     let mut progress = Progress::new(output);
     let mut backlog = bucket.backlog().await?;
-    let mut waited = 0;
+    let mut waited_seconds = 0;
     let start = backlog.position.clone();
     let mut comparisons = AwaitedComparisons::default();
     loop {
         let is_done = if let Some(start) = &start
-            && let Some(now) = &backlog.position
+            && let Some(current) = &backlog.position
         {
-            let has_earlier_changes = now.oldest.is_some_and(|oldest| oldest <= start.sequence);
+            let has_earlier_changes = current.oldest.is_some_and(|oldest| oldest <= start.sequence);
             if has_earlier_changes {
                 false
             } else {
-                comparisons.update(now, backlog.dropped);
-                comparisons.have_run(now)
+                comparisons.update(current, backlog.dropped);
+                comparisons.have_run(current)
             }
         } else {
             // Without positions, only the age of the oldest change shows that it came after this call.
-            backlog.lag_seconds.is_none_or(|lag| lag < waited)
+            backlog.lag_seconds.is_none_or(|lag| lag < waited_seconds)
         };
         if is_done {
             return Ok(start);
         }
         progress.show(&backlog.activity, None);
         tokio::time::sleep(POLL_INTERVAL).await;
-        waited = began.elapsed().as_secs();
+        waited_seconds = began.elapsed().as_secs();
         backlog = bucket.backlog().await?;
     }
 }
@@ -137,7 +137,7 @@ async fn verify_if_allowed(
     let reads_data = request.read_per_million.is_some();
     match verify(bucket, output, request).await {
         Ok(report) => Ok(Some(report)),
-        // A tenant's administrator may not, and a gateway of release 0.3.0 cannot.
+        // A tenant administrator may not verify a replica, and a gateway of release 0.3.0 lacks the endpoint.
         Err(Failure { code: FailureCode::Forbidden | FailureCode::UnknownPath, .. }) if !reads_data => Ok(None),
         Err(failure) => Err(Failure { message: format!("cannot verify the replica: {}", failure.message), ..failure }),
     }

@@ -14,7 +14,7 @@ use crate::{Client, ClientResult};
 
 const UNREACHABLE_NAMES_MAX: usize = 10;
 
-/// The findings in a response, or that there was none.
+/// Extracts the findings from a response. If the request failed, the only finding is that the state of `subject` is unknown.
 pub fn of<T, I: IntoIterator<Item = String>>(
     subject: &str,
     response: ClientResult<T>,
@@ -57,7 +57,7 @@ pub fn of_zones(status: &StoreStatus) -> Vec<String> {
     findings
 }
 
-/// The fullest buckets come first.
+/// Reports the buckets that are near their quotas, the fullest first.
 pub fn of_quotas(summary: &UsageSummary) -> Vec<String> {
     let mut findings = Vec::new();
     if summary.unknown_buckets > 0 {
@@ -77,7 +77,8 @@ pub fn of_quotas(summary: &UsageSummary) -> Vec<String> {
     findings
 }
 
-/// Each gateway reports its own totals, so a tenant can have several.
+/// Reports the requests that got `SlowDown`, and the tenant that sent most of them. Each gateway reports its own totals, so
+/// `totals` can have several entries for one tenant.
 pub fn of_overload(all: TraceCounts, totals: &[TraceTotal]) -> Option<String> {
     if all.slowed_down == 0 {
         return None;
@@ -128,19 +129,19 @@ pub async fn of_services(client: &Client) -> Vec<String> {
         }),
         of("the jobs", jobs, |jobs| of_jobs(&jobs)),
         of("replication and notifications", queues, |queues| {
-            let rest = of_the_rest("replication and notifications", &queues);
+            let rest = of_unavailable_databases("replication and notifications", &queues);
             queues.items.iter().filter_map(of_queue).chain(rest).collect::<Vec<_>>()
         }),
         of("the imports", imports, |all| {
             let is_blocked = all.items.iter().any(|import| import.blocked);
             let blocked = is_blocked.then(|| "An import is blocked; see `cairn admin import status`.".to_owned());
-            blocked.into_iter().chain(of_the_rest("the imports", &all))
+            blocked.into_iter().chain(of_unavailable_databases("the imports", &all))
         }),
     ]
     .concat()
 }
 
-fn of_the_rest<T>(subject: &str, list: &List<T>) -> Option<String> {
+fn of_unavailable_databases<T>(subject: &str, list: &List<T>) -> Option<String> {
     let numbers = &list.unavailable_databases;
     if numbers.is_empty() {
         return None;
@@ -154,7 +155,8 @@ fn of_catalog(first: &CatalogStatus) -> Vec<String> {
         let prefix = if first.further.is_empty() { String::new() } else { format!("Catalog database {number}: ") };
         findings.extend(of_database(database).map(|finding| prefix + &finding));
     }
-    // The list has little room, and a restore can leave many buckets unreachable.
+    // Several unreachable buckets share one finding, because the screen shows few findings and a restore can leave many buckets
+    // unreachable.
     let buckets = &first.unreachable_buckets;
     if buckets.len() >= 2 {
         let names: Vec<_> = buckets.iter().take(UNREACHABLE_NAMES_MAX).map(|bucket| bucket.name.as_str()).collect();
@@ -202,7 +204,7 @@ fn of_master_keys(status: &EncryptionStatus) -> Option<String> {
 }
 
 fn of_jobs(jobs: &[Job]) -> Option<String> {
-    // The finding about an unavailable database covers its jobs.
+    // Skip the jobs that have a `problem`: their database is unavailable, and another finding reports that.
     let stuck = jobs.iter().filter(|job| job.problem.is_none()).filter(|job| {
         matches!(job.state, JobState::Failing | JobState::Paused) || job.stalled_seconds >= job::STALLED_SECONDS_MIN
     });

@@ -1,4 +1,5 @@
-//! Formats a traced request. No text of a client can end a line, pass for another field or control the terminal.
+//! Formats a traced request. Text that a client has sent is escaped, so it cannot end a line, pass for another field or control
+//! the terminal.
 
 use std::fmt::Write as _;
 

@@ -11,7 +11,7 @@ use crate::output::Output;
 use crate::render::{bytes, count, number, row, table};
 
 const ROWS_SHOWN_MAX: usize = 10;
-/// At twice this many names of one kind, the less busy half is forgotten.
+/// Limits the memory of a summary. When one kind reaches twice this many rows, the less busy half is dropped.
 const ROWS_KEPT: usize = 10_000;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

@@ -13,10 +13,10 @@ use crate::progress::Progress;
 use crate::render::{number, printable, row, table_of};
 use crate::{Client, ClientResult};
 
-/// Each request probes all zones, and is recorded in the audit log.
+/// Longer than the usual polling interval, because each request probes all zones and is recorded in the audit log.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
-/// How long the command waits for servers if it has no timeout. An interrupted `kubectl exec` leaves the command running, and it
-/// must not act on a fault of another day.
+/// How long the command waits for servers if it has no timeout. An interrupted `kubectl exec` leaves the command running.
+/// Without this limit, the forgotten command could abandon volumes during an unrelated fault days later.
 const SERVERS_WAIT_MAX: Duration = Duration::from_secs(600);
 
 pub async fn run(

@@ -26,18 +26,18 @@ pub async fn run(client: &Client, output: Output, timeout: Option<Duration>) -> 
 /// Returns the first status that is fully replicated, or the status at the timeout.
 pub async fn poll(client: &Client, mut display: Progress, timeout: Option<Duration>) -> ClientResult<StoreStatus> {
     let started = Instant::now();
-    let mut responded = started;
+    let mut last_response = started;
     loop {
         let response = client.call(endpoints::GetZones()).await;
         match &response {
             Ok(status) if !status.is_fully_replicated() => {
-                responded = Instant::now();
+                last_response = Instant::now();
                 let (message, percent) = remaining(status);
                 let time_left = status.repair.seconds_left.map(|seconds| format!(" About {} left.", render::span(seconds)));
                 display.show(&(message + &time_left.unwrap_or_default()), percent);
             }
             Err(Failure { code: FailureCode::Unavailable | FailureCode::OutcomeUnknown, .. })
-                if timeout.is_some() || responded.elapsed() < UNAVAILABLE_MAX =>
+                if timeout.is_some() || last_response.elapsed() < UNAVAILABLE_MAX =>
             {
                 display.show("Waiting for the gateway to respond.", None);
             }
