@@ -81,13 +81,15 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
         BucketCommand::Show { bucket, .. } => bucket_show::run(client, output, &bucket).await,
         BucketCommand::Set { bucket, settings } => {
             let changes = settings.read()?;
-            changes.validate(client, &bucket, false).await?;
+            let is_new = false;
+            changes.validate(client, &bucket, is_new).await?;
             changes.apply(client, &bucket, &mut Steps::default()).await?;
             bucket_show::run(client, output, &bucket).await
         }
         BucketCommand::Access(command) => bucket_access::run(client, output, command).await,
         BucketCommand::Delete(bucket) => {
             match client.call(endpoints::DeleteBucket(bucket.name.clone(), bucket.removal())).await {
+                // The bucket is not empty, so it goes to the trash instead.
                 Err(failure) if failure.code == FailureCode::InUse => {
                     let trashed = client.call(endpoints::TrashBucket(bucket.name.clone(), bucket.removal(), Empty {})).await?;
                     output.result(&trashed, || {

@@ -32,7 +32,7 @@ impl BucketArguments {
         endpoint(self.name.clone(), InTenant { tenant: self.tenant.clone() })
     }
 
-    /// The same with a body.
+    /// Like [`Self::request`], for an endpoint that takes a body.
     pub(super) fn change<B, E>(&self, endpoint: fn(String, InTenant, B) -> E, body: B) -> E {
         self.request(|name, tenant| endpoint(name, tenant, body))
     }
@@ -53,8 +53,10 @@ pub struct BucketSelection {
 }
 
 impl BucketSelection {
-    /// Keeps the selected items of a list. `names` returns an item's tenant and bucket. A mistyped name, or a bucket in an
-    /// unavailable catalog database, must not look like one without items.
+    /// Keeps the selected items of a list. `names` returns an item's tenant and bucket.
+    ///
+    /// Fails if the selected tenant or bucket does not exist, or if the bucket's catalog database is unavailable. An empty list
+    /// would wrongly suggest that the selection has no items.
     pub(super) async fn select<T>(
         self,
         client: &Client,
@@ -65,6 +67,7 @@ impl BucketSelection {
         if let Some(name) = bucket.clone() {
             let stored = client.call(endpoints::GetBucket(name, InTenant { tenant })).await?;
             tenant = Some(available(stored)?.tenant);
+            // The bucket's own database is available, and the other databases do not affect its items.
             list.unavailable_databases.clear();
         } else if let Some(name) = tenant {
             tenant = Some(client.call(endpoints::GetTenant(name)).await?.name);
@@ -131,6 +134,7 @@ pub(super) async fn run(client: &Client, output: Output, command: BucketAccessCo
             let extended = |mut public: PublicPrefixes| {
                 public.prefixes.extend(prefixes.iter().cloned());
                 if all {
+                    // The empty prefix matches every key.
                     public.prefixes.push(String::new());
                 }
                 Ok(bucket.change(endpoints::SetPublicPrefixes, public))
@@ -190,11 +194,12 @@ pub(super) fn list(public: &PublicPrefixes) -> String {
     public.prefixes.iter().map(quoted).collect::<Vec<_>>().join(", ")
 }
 
-/// Replaces the alias in one of the bucket's URLs by its name, if anonymous clients can use that: in the default tenant.
+/// Replaces the alias in one of the bucket's URLs with the bucket's name, if anonymous clients can use the name. They can do so
+/// only for a bucket of the default tenant.
 pub(super) fn plain_url(bucket: &Bucket, url: Option<&str>) -> Option<String> {
     let url = url?;
     let alias = bucket.alias.as_deref()?;
-    // A wildcard certificate covers only one label.
+    // A wildcard certificate covers only one DNS label, so a bucket name with a dot cannot start an HTTPS host name.
     let breaks_tls = bucket.name.contains('.') && url.starts_with(&format!("https://{alias}"));
     Some(if bucket.tenant == DEFAULT_TENANT && !breaks_tls { url.replace(alias, &bucket.name) } else { url.to_owned() })
 }

@@ -1,4 +1,6 @@
-//! `cairn admin bucket create`, which sends several requests, and so can be interrupted or meet another copy of itself.
+//! `cairn admin bucket create`.
+//!
+//! The command sends several requests, so it can be interrupted halfway. Several copies of a setup script may run it at once.
 
 use std::time::Duration;
 
@@ -16,8 +18,8 @@ use crate::output::Output;
 use crate::render::{number, printable};
 use crate::{Client, ClientResult};
 
-/// The documents that an existing bucket can get. Each other one gives access or sends data away, and an administrator may have
-/// deleted it for that reason.
+/// The kinds of document that `--ignore-existing` may add to an existing bucket. Every other kind grants access or sends data
+/// elsewhere, so an administrator may have deleted it on purpose.
 const HARMLESS: [&str; 3] = ["cors", "encryption", "website"];
 const POLICY: &str = "policy";
 const POLICY_CHECKS: u32 = 20;
@@ -40,11 +42,12 @@ pub async fn run(client: &Client, output: Output, arguments: CreateArguments) ->
     let CreateArguments { bucket, account, existing, settings } = arguments;
     let changes = settings.read()?;
     let owner = account.as_deref().unwrap_or("root");
-    // An existing bucket does not depend on what only a new one needs, such as a free place in the tenant's quota.
+    // Look for an existing bucket first. The checks for a new bucket, such as the tenant's bucket quota, must not apply to it.
     if existing.is_ignored && exists(client, &bucket).await? {
         return reuse(client, output, &bucket, owner, changes).await;
     }
-    changes.validate(client, &bucket, true).await?;
+    let is_new = true;
+    changes.validate(client, &bucket, is_new).await?;
     let request = NewBucket { name: bucket.name.clone(), tenant: bucket.tenant.clone(), account: account.clone() };
     let outcome = client.call(endpoints::CreateBucket(request)).await;
     // Another copy of the script may just have filled the quota with this bucket.
@@ -65,7 +68,8 @@ async fn exists(client: &Client, bucket: &BucketArguments) -> ClientResult<bool>
     }
 }
 
-/// Gives a new bucket its settings. After a failure the bucket stays only if another copy of the script may be using it.
+/// Gives a new bucket its settings, and tries to delete the bucket if that fails. With `--ignore-existing` the bucket is kept,
+/// because another copy of the script may be using it.
 async fn finish(
     client: &Client,
     output: Output,
@@ -76,7 +80,7 @@ async fn finish(
 ) -> ClientResult<()> {
     let mut steps = Steps::after("the new bucket");
     if let Err(failure) = changes.apply(client, bucket, &mut steps).await {
-        // The gateway deletes only an empty bucket, and no later one of the same name.
+        // The gateway deletes the bucket only if it is empty. `created` protects a later bucket that has the same name.
         let removal = endpoints::DeleteBucket(made.name, BucketRemoval { created: Some(made.created), ..bucket.removal() });
         if existing.is_ignored || client.call(removal).await.is_err() {
             return Err(failure);
@@ -90,18 +94,22 @@ async fn finish(
         .result(&made, || format!("Created the bucket {}. Next: cairn admin key create --bucket {}\n", made.name, bucket.words()))
 }
 
+/// Compares an existing bucket with the options. An empty bucket may be the result of an interrupted run, so it gets some of the
+/// settings that it lacks. Another owner is an error, and so is an empty bucket without the requested policy. Any other
+/// difference causes a warning.
 async fn reuse(client: &Client, output: Output, bucket: &BucketArguments, owner: &str, changes: Changes) -> ClientResult<()> {
     let current = client.call(bucket.request(endpoints::GetBucket)).await?;
     if let Some(problem) = &current.problem {
         return Err(Failure::new(FailureCode::Unavailable, format!("the bucket's settings cannot be read: {problem}")));
     }
-    let mut found = Found::new("bucket", &current.name).unfinished(current.usage == Usage::default());
+    let is_empty = current.usage == Usage::default();
+    let mut found = Found::new("bucket", &current.name).unfinished(is_empty);
     if owner != current.owner && !account::has_id(client, &current.tenant, owner, &current.owner_id).await? {
         let difference = format!("belongs to the account {}", printable(&current.owner));
         return Err(found.conflict(&difference, "If that is intended, name it with --account."));
     }
     let names_policy = changes.documents.iter().any(|document| document.kind == POLICY && document.text.is_some());
-    if names_policy && current.usage == Usage::default() && !has_policy(client, bucket).await? {
+    if names_policy && is_empty && !has_policy(client, bucket).await? {
         let advice =
             format!("Its creation may have been interrupted. Run `cairn admin bucket set {} --policy FILE`.", bucket.words());
         return Err(found.conflict("has no policy", &advice));
@@ -147,7 +155,7 @@ fn missing_lock(wanted: LockOptions, current: &Bucket, found: &mut Found) -> Loc
     LockOptions::default()
 }
 
-/// Waits briefly, because another copy of the script may just have created the bucket.
+/// Whether the bucket has a policy. Waits briefly for one, because another copy of the script may just have created the bucket.
 async fn has_policy(client: &Client, bucket: &BucketArguments) -> ClientResult<bool> {
     for _ in 0..POLICY_CHECKS {
         if bucket_show::document(client, bucket, POLICY).await?.document.is_some() {

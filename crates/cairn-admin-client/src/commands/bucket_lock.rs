@@ -5,7 +5,7 @@ use clap::Args;
 
 use crate::arguments::{CHANGES, OrNone, days, or_none};
 
-/// The limit of S3.
+/// The longest retention period that S3 allows.
 const DAYS_MAX: u32 = 36_500;
 
 #[derive(Debug, Clone, Copy, Default, Args)]

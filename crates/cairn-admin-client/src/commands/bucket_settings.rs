@@ -93,7 +93,7 @@ fn remote_name(text: &str) -> Result<String, &'static str> {
     Ok(name.to_owned())
 }
 
-/// A configuration to replace, or without a text to delete.
+/// A bucket configuration to replace. If `text` is `None`, the configuration is deleted.
 pub struct Document {
     pub kind: &'static str,
     pub text: Option<String>,
@@ -138,7 +138,8 @@ impl BucketSettings {
     }
 }
 
-/// Whether a notification configuration that the gateway has written has a rule for a remote, with AWS's ARN or MinIO's.
+/// Whether a notification configuration has a rule for `remote`. `document` must be XML as the gateway writes it. The rule's ARN
+/// can have AWS's form or MinIO's.
 pub(super) fn notifies(document: &str, remote: &str) -> bool {
     for tag in ["<Queue>", "<Topic>", "<CloudFunction>"] {
         for text in document.split(tag).skip(1) {
@@ -153,7 +154,7 @@ pub(super) fn notifies(document: &str, remote: &str) -> bool {
     false
 }
 
-/// Adds a rule to such a configuration for each remote that it lacks.
+/// Returns the notification configuration `document`, with a rule added for each of `remotes` that has none.
 fn subscribed(document: Option<&str>, remotes: &[String]) -> String {
     const END: &str = "</NotificationConfiguration>";
     const EVENTS: &str = "<Event>s3:ObjectCreated:*</Event><Event>s3:ObjectRemoved:*</Event>";
@@ -179,6 +180,7 @@ impl Changes {
         }
         let others = [is_new, self.quota.names_any(), self.rates.names_any(), self.versioning.is_some()];
         let step_count = documents.len() + others.into_iter().filter(|is_step| *is_step).count();
+        // A single request needs no separate check, because the gateway changes nothing if it rejects the request.
         if step_count <= 1 {
             return Ok(());
         }
@@ -206,7 +208,7 @@ impl Changes {
             let change = |old: Bucket| Ok(bucket.change(endpoints::SetQuota, self.quota.applied_to(old.quota)));
             steps.record("quota", client.update(bucket.request(endpoints::GetBucket), change).await)?;
         }
-        // Replication needs versioning, so that starts first and ends last.
+        // Replication needs versioning, so versioning is enabled before the documents are set, and suspended after them.
         let set_versioning = |enabled| client.call(bucket.change(endpoints::SetVersioning, SetVersioning { enabled }));
         if self.versioning == Some(true) {
             steps.record("versioning", set_versioning(true).await)?;
@@ -235,7 +237,7 @@ impl Changes {
     }
 }
 
-/// Replaces a configuration, or without a text deletes it.
+/// Replaces a configuration, or deletes it if `text` is `None`.
 pub async fn set_document(
     client: &Client,
     bucket: &BucketArguments,
@@ -245,7 +247,7 @@ pub async fn set_document(
     set_document_if(client, None, bucket, kind, text).await
 }
 
-/// Like [`set_document`], if the configuration has this revision.
+/// Like [`set_document`]. If `revision` is given, the request fails unless the configuration still has that revision.
 pub async fn set_document_if(
     client: &Client,
     revision: Option<&Revision>,

@@ -34,7 +34,7 @@ struct BucketReport<'a> {
     settings: Settings,
 }
 
-/// What else affects the bucket. `None` is unknown.
+/// The other settings that affect the bucket. A value is `None` if it could not be fetched.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Settings {
@@ -45,7 +45,7 @@ struct Settings {
     domains: Option<Vec<Domain>>,
     keys: Option<Vec<String>>,
     roles: Option<Vec<String>>,
-    /// Lacks the kinds that are not set.
+    /// The text of each document, by kind. A kind that is not set has no entry.
     documents: BTreeMap<String, Option<String>>,
 }
 

@@ -91,6 +91,7 @@ pub async fn run(client: &Client, output: Output, command: CatalogCommand) -> Cl
 
 /// Fails if the review did not cover everything, for example because it lacked the timeline.
 fn check_reviewed(status: CatalogStatus, database: Option<usize>) -> ClientResult<CatalogStatus> {
+    // `status` describes database 0, and `further` lists the databases from 1 on.
     let reviewed = match database.unwrap_or(0) {
         0 => Some(&status),
         number => status.further.get(number - 1),
@@ -119,7 +120,7 @@ fn text(status: &CatalogStatus) -> String {
     text
 }
 
-/// The latest point that can be restored, or that there is none.
+/// A sentence that names the latest point to which the catalog can be restored, or says that there is none.
 pub fn backup_sentence(backup: Option<&CatalogBackup>) -> String {
     match backup {
         None => "No backup of the catalog is known.".to_owned(),
@@ -153,6 +154,7 @@ fn restore_text(restore: &CatalogRestore) -> String {
     }
 }
 
+/// Describes one catalog database. `number` is the `--database` argument for the commands that the text suggests.
 fn text_of(status: &CatalogStatus, number: Option<usize>) -> String {
     let mut text = String::new();
     if let Some(problem) = &status.problem {

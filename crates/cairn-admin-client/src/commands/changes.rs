@@ -66,6 +66,7 @@ pub async fn notification(client: &Client, output: Output, command: Notification
     }
 }
 
+/// Lists the replication queues if `replicates` is true, and the notification queues otherwise.
 pub(super) async fn queues(client: &Client, replicates: bool) -> ClientResult<List<Queue>> {
     let mut all = client.list_known(endpoints::ListQueues(TenantFilter::default())).await?;
     all.items.retain(|queue| queue.replicates == replicates);

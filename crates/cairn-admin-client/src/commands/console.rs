@@ -5,7 +5,7 @@ use cairn_admin_api::{Empty, LinkScope, endpoints};
 use crate::output::Output;
 use crate::{Client, ClientResult};
 
-/// Prints the link. With a tenant, it signs in that tenant's administrator.
+/// Prints the link. If `tenant` is given, the link signs the browser in as an administrator of that tenant.
 pub async fn run(client: &Client, output: Output, tenant: Option<String>) -> ClientResult<()> {
     let role =
         tenant.as_ref().map_or_else(|| "an administrator".to_owned(), |name| format!("an administrator of the tenant {name}"));

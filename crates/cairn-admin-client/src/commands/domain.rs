@@ -54,7 +54,8 @@ pub enum DomainCommand {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: DomainCommand) -> ClientResult<()> {
     match command {
-        // The gateway always accepts the same domain again, and `Exists` means that it serves something else.
+        // `--ignore-existing` has no effect here. The gateway always accepts an identical domain again, and returns `Exists` only
+        // if the domain serves something else.
         DomainCommand::Create { domain, bucket, tenant, website, existing: _ } => {
             let added = client.call(endpoints::AddDomain(NewDomain { domain, bucket, tenant, website })).await?;
             output.result(&added, || domains(std::slice::from_ref(&added)))
@@ -63,7 +64,7 @@ pub async fn run(client: &Client, output: Output, command: DomainCommand) -> Cli
             let mut all = client.list(endpoints::ListDomains(Page::default())).await?;
             if let Some(tenant) = tenant {
                 let tenant = Some(client.call(endpoints::GetTenant(tenant)).await?.name);
-                // A domain whose tenant is unknown may be this one's.
+                // Also keep each domain whose tenant is unknown, because it may belong to the selected tenant.
                 all.retain(|domain| domain.tenant == tenant || domain.problem.is_some());
             }
             output.list(all, domains)

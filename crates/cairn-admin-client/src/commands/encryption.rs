@@ -161,7 +161,7 @@ async fn preview_deletion(client: &Client, output: Output, id: &str) -> ClientRe
             format!("there is no master key {id:?}; see `cairn admin master-key status`"),
         ));
     };
-    if key.state == MasterKeyState::Current || key.access_keys + key.key_versions > 0 {
+    if key.state == MasterKeyState::Current || encrypts_other_keys(key) {
         let message = format!("master key {id} is still in use. Run `cairn admin master-key rotate` first.");
         return Err(Failure::new(FailureCode::InUse, message));
     }
@@ -171,6 +171,10 @@ async fn preview_deletion(client: &Client, output: Output, id: &str) -> ClientRe
     output.result(&status, || {
         format!("The master key {id} would be destroyed. Backups from before its rotation still need it.\n{NOT_APPLIED}")
     })
+}
+
+fn encrypts_other_keys(key: &MasterKey) -> bool {
+    key.access_keys + key.key_versions > 0
 }
 
 fn master_keys(status: &EncryptionStatus) -> String {
@@ -183,7 +187,7 @@ fn master_keys(status: &EncryptionStatus) -> String {
             MasterKeyState::Spare => "spare",
             MasterKeyState::Retired => "retired",
         };
-        is_unfinished |= key.state == MasterKeyState::Retired && key.access_keys + key.key_versions > 0;
+        is_unfinished |= key.state == MasterKeyState::Retired && encrypts_other_keys(key);
         let access_keys = render::number(key.access_keys);
         let key_versions = render::number(key.key_versions);
         rows.push(render::row([&key.id, state, &access_keys, &key_versions, &stored_as(key)]));

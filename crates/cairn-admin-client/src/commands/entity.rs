@@ -289,7 +289,7 @@ pub enum PolicyCommand {
     },
 }
 
-/// The name of a kind in the admin API, and in a sentence.
+/// A kind of entity: user, group or policy. `path` names the kind in the admin API's URLs, and `noun` names it in messages.
 #[derive(Clone, Copy, PartialEq)]
 struct Kind {
     path: &'static str,
@@ -306,7 +306,7 @@ enum Request {
     ShowInline { name: String, policy: String },
     Create(Creation),
     Change(String, EntityChange),
-    Delete(String, bool),
+    Delete { name: String, with_keys: bool },
 }
 
 struct Creation {
@@ -350,7 +350,7 @@ pub async fn user(client: &Client, output: Output, arguments: InOneTenant<UserCo
         UserCommand::Rename { name, new_name } => Request::Change(name, EntityChange { name: Some(new_name), ..none }),
         UserCommand::Disable { name } => Request::Change(name, EntityChange { enabled: Some(false), ..none }),
         UserCommand::Enable { name } => Request::Change(name, EntityChange { enabled: Some(true), ..none }),
-        UserCommand::Delete { name, with_keys } => Request::Delete(name, with_keys),
+        UserCommand::Delete { name, with_keys } => Request::Delete { name, with_keys },
         UserCommand::Shared(command) => command.request()?,
     };
     send(client, output, arguments.tenant, USER, request).await
@@ -369,7 +369,7 @@ pub async fn group(client: &Client, output: Output, arguments: InOneTenant<Group
         }
         GroupCommand::Add { group, user } => (USER, Request::Change(user, EntityChange { join: vec![group], ..none })),
         GroupCommand::Remove { group, user } => (USER, Request::Change(user, EntityChange { leave: vec![group], ..none })),
-        GroupCommand::Delete { name } => (GROUP, Request::Delete(name, false)),
+        GroupCommand::Delete { name } => (GROUP, Request::Delete { name, with_keys: false }),
         GroupCommand::Shared(command) => (GROUP, command.request()?),
     };
     send(client, output, arguments.tenant, kind, request).await
@@ -382,9 +382,11 @@ struct GroupStep<'a> {
     change: EntityChange,
 }
 
-/// A membership is a change of its user. All steps are validated first, so that a mistake in one changes nothing.
+/// Changes a group's members and policies. The admin API treats a membership as a change to the user, so this takes several
+/// requests. All of them are validated first, so that a mistake in one changes nothing.
 ///
-/// A user who leaves never has the new policies, and one who joins never has the old ones.
+/// Users leave first, then the policies change, and then users join. A user who leaves therefore never has the new policies, and
+/// a user who joins never has the old ones.
 async fn change_group(
     client: &Client,
     tenant: InTenant,
@@ -393,6 +395,7 @@ async fn change_group(
     policies: EntityChange,
     joining: &[String],
 ) -> ClientResult<()> {
+    // Fail early if one of the users does not exist.
     for user in leaving.iter().chain(joining) {
         client.call(endpoints::GetEntity(USER.path.to_owned(), user.clone(), tenant.clone())).await?;
     }
@@ -466,7 +469,7 @@ pub async fn policy(client: &Client, output: Output, arguments: InOneTenant<Poli
             })?;
             return output.document(version, version.text.as_deref());
         }
-        PolicyCommand::Delete { name } => Request::Delete(name, false),
+        PolicyCommand::Delete { name } => Request::Delete { name, with_keys: false },
     };
     send(client, output, arguments.tenant, POLICY, request).await
 }
@@ -479,7 +482,7 @@ async fn send(client: &Client, output: Output, tenant: Option<String>, kind: Kin
             let all = client.list(endpoints::ListEntities(path, BucketFilter::of(tenant))).await?;
             output.list(all, |all| table(kind, all))
         }
-        Request::Delete(name, with_keys) => {
+        Request::Delete { name, with_keys } => {
             let removal = EntityRemoval { tenant, with_keys: with_keys.then(|| "true".to_owned()) };
             let done = client.call(endpoints::DeleteEntity(path, name.clone(), removal)).await?;
             let keys = if with_keys { ", and revoked its keys" } else { "" };
@@ -513,7 +516,8 @@ async fn send(client: &Client, output: Output, tenant: Option<String>, kind: Kin
     }
 }
 
-/// An existing one gets no group and no policy, because an administrator may have taken them away.
+/// Compares an existing entity with the options of `create`. Missing groups and policies are reported but not added, because an
+/// administrator may have removed them on purpose.
 async fn reuse(
     client: &Client,
     output: Output,
@@ -542,7 +546,7 @@ async fn reuse(
         if entity.built_in {
             return Err(found.conflict("is built in", "Choose another name."));
         }
-        // The rest of a script would attach a policy that may allow more than its file.
+        // This is an error, because the rest of the script would attach a stored policy that may allow more than the file does.
         let advice = format!("To change it, run: cairn admin policy set {} {}", entity.name, file_argument(&file));
         return Err(found.conflict("has another text", &advice));
     }

@@ -37,11 +37,11 @@ impl Existing {
 pub(super) struct Found {
     /// Such as `bucket photos`.
     item: String,
-    /// Whether it gets the settings that it lacks, because the command that created it may have been interrupted.
+    /// Whether the command that created the item may have been interrupted. If so, the item gets the settings that it lacks.
     is_unfinished: bool,
     /// The arguments of the `set` command that would remove the differences.
     differing: String,
-    /// The options that it is getting.
+    /// The options that the item lacked, and that this run applies to it.
     completed: String,
 }
 
@@ -54,7 +54,7 @@ impl Found {
         Self { is_unfinished, ..self }
     }
 
-    /// The error for a difference that the following commands of a script must not build on.
+    /// The error for a difference that must stop a script, because its later commands would rely on the wrong item.
     pub fn conflict(&self, difference: &str, advice: &str) -> Failure {
         Failure::new(FailureCode::InUse, format!("the {} exists, but {difference}. Nothing was changed. {advice}", self.item))
     }
@@ -64,7 +64,7 @@ impl Found {
         self.differing += arguments;
     }
 
-    /// Records a setting that the item lacks, and returns whether it is to get it.
+    /// Records a setting that the item lacks, and returns whether the caller should apply that setting now.
     pub fn lacks(&mut self, arguments: &str) -> bool {
         if self.is_unfinished {
             self.completed += arguments;
@@ -74,7 +74,8 @@ impl Found {
         self.is_unfinished
     }
 
-    /// Compares a limit, and returns it if it is to be set.
+    /// Compares the limit that the option `name` requests with the item's current limit. Returns the requested limit if the
+    /// caller should set it, which is only when an unfinished item has no such limit.
     pub fn limit<T: Copy + PartialEq>(
         &mut self,
         name: &str,
@@ -111,7 +112,8 @@ impl Found {
     }
 }
 
-/// Whether a file has the stored policy, alone or inside the output of another tool.
+/// Whether the text of a file matches the stored policy. The file may be the policy itself, or another tool's JSON output that
+/// contains the policy.
 pub(super) fn has_policy(file: Option<&str>, stored: Option<&str>) -> bool {
     fn contains(value: &Value, stored: &Value) -> bool {
         match value {

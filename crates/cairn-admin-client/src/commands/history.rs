@@ -57,6 +57,7 @@ pub(super) async fn run(client: &Client, output: Output, arguments: HistoryArgum
 }
 
 fn cells(item: &HistoryItem) -> Vec<String> {
+    // The first 19 characters of an ISO 8601 time end with the seconds.
     let time = item.time.get(..19).unwrap_or(&item.time).replace('T', " ");
     let caller = item.session.as_ref().map_or_else(|| item.caller.clone(), |session| format!("{} ({session})", item.caller));
     let [access_key_id, address, version_id, key] =

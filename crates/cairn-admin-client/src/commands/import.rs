@@ -1,4 +1,4 @@
-//! `cairn admin import`. The admin API imports one bucket per request, and these commands apply it to all buckets of a remote.
+//! `cairn admin import`. The admin API imports one bucket per request, so these commands repeat it for each bucket of a remote.
 
 mod findings;
 mod report;
@@ -134,6 +134,7 @@ pub enum ImportCommand {
 }
 
 impl Selection {
+    /// Splits `REMOTE[/BUCKET]` into the remote and the bucket.
     fn parts(&self) -> (&str, Option<&str>) {
         let source = self.source.trim().trim_end_matches('/');
         match source.split_once('/') {
@@ -152,7 +153,8 @@ impl Selection {
         bucket.is_some()
     }
 
-    /// The selected buckets of the remote. A bucket that was accepted as left out must be named.
+    /// The selected buckets of the remote. A bucket that an administrator has accepted as left out is selected only if the
+    /// command names it.
     async fn buckets(&self, client: &Client) -> ClientResult<Vec<String>> {
         let (remote, named_bucket) = self.parts();
         if let Some(bucket) = named_bucket {
@@ -170,6 +172,7 @@ impl Selection {
 
     fn contains(&self, import: &Import) -> bool {
         let (remote, bucket) = self.parts();
+        // `import status` without an argument has an empty remote, which selects every remote.
         (remote.is_empty() || import.remote == remote)
             && bucket.is_none_or(|bucket| import.bucket == bucket)
             && self.tenant.as_ref().is_none_or(|tenant| import.tenant == *tenant)
@@ -186,7 +189,7 @@ impl Selection {
         Ok(list)
     }
 
-    /// The selected imports, of which there must be one.
+    /// The selected imports. Fails if there is none, or if a catalog database that may hold one is unavailable.
     async fn imports(&self, client: &Client) -> ClientResult<Vec<Import>> {
         self.at_least_one(self.known_imports(client).await?.complete()?)
     }
@@ -202,6 +205,7 @@ impl Selection {
 struct Failures(Vec<Failure>);
 
 impl Failures {
+    /// Returns the value of a success. For a failure, records the error under the name `bucket` and returns `None`.
     fn keep<T>(&mut self, bucket: &str, result: ClientResult<T>) -> Option<T> {
         match result {
             Ok(value) => Some(value),
@@ -279,7 +283,7 @@ async fn start(
     // In the admin API, 0 removes the limit.
     let bytes_per_second = bandwidth.map(|limit| limit.0.unwrap_or(0));
     let known = selection.known_imports(client).await?;
-    // Without a tenant, an earlier import decides where a bucket goes.
+    // Without `--tenant`, a bucket goes to the tenant of its earlier import, so the list of imports must be complete.
     let running = if selection.tenant.is_some() { known.items } else { known.complete()? };
     let mut failures = Failures::default();
     let mut done = Vec::<Import>::new();
@@ -290,6 +294,7 @@ async fn start(
             && let Some(import) = earlier
         {
             let mut found = Found::new("import of", &bucket);
+            // This call only records a difference for the warning. The existing import keeps its limit.
             found.limit("--bandwidth", bandwidth, import.bytes_per_second, cairn_config::value::format_size);
             found.warn(output, &format!("import start {}/{bucket}", import.remote));
             kept.push(import.clone());
@@ -369,7 +374,8 @@ async fn status(client: &Client, output: Output, selection: &Selection, all_keys
     output.result(&report, || report.text())
 }
 
-/// The status while a catalog database is unavailable. Its imports may still need any source.
+/// The status while a catalog database is unavailable. The imports in that database may still need any source, so the report
+/// never says that a source can be turned off.
 async fn partial_status(client: &Client, output: Output, known: List<Import>, all_keys: bool) -> ClientResult<()> {
     #[derive(serde::Serialize)]
     #[serde(rename_all = "camelCase")]
@@ -386,8 +392,10 @@ async fn partial_status(client: &Client, output: Output, known: List<Import>, al
 async fn switch(client: &Client, output: Output, selection: &Selection, force: bool) -> ClientResult<()> {
     let imports = selection.imports(client).await?;
     let mut failures = Failures::default();
-    // The reported keys are forgotten when an import ends.
-    let before = read_report(client, if force { imports.clone() } else { Vec::new() }, true).await?;
+    // A forced switch ends an import, and the gateway then forgets the import's reported keys. Read them first.
+    let ending = if force { imports.clone() } else { Vec::new() };
+    let all_keys = true;
+    let before = read_report(client, ending, all_keys).await?;
     let responses = if force {
         send_all(client, &imports, endpoints::ForceImportSwitch).await
     } else {
@@ -444,7 +452,8 @@ async fn plan(client: &Client, output: Output, selection: &Selection, checks_all
     failures.into_result()
 }
 
-/// Adds up the pages of one bucket's plan. The gateway checks the versions of the first page, or with `checks_all` of each.
+/// Adds up the pages of one bucket's plan. The gateway checks the versions of the first page, or of every page if
+/// `checks_all` is set.
 async fn plan_bucket(
     client: &Client,
     selection: &Selection,
@@ -466,7 +475,7 @@ async fn plan_bucket(
     }
 }
 
-/// Requests a pass of each of these imports, and keeps only those whose request has failed.
+/// Requests a pass for each import in `unrequested`. Only the imports whose request has failed stay in that list.
 async fn request_passes(client: &Client, unrequested: &mut Vec<Import>) -> ClientResult<()> {
     let responses = send_all(client, unrequested.as_slice(), endpoints::RequestImportPass).await;
     let mut failures = Failures::default();
@@ -476,7 +485,8 @@ async fn request_passes(client: &Client, unrequested: &mut Vec<Import>) -> Clien
             unrequested.push(import);
         }
     }
-    // The error has the code of the first failure. One that a retry cannot fix goes first, so that it ends the command.
+    // The combined error has the code of the first failure, and the caller retries only `Unavailable`. Sort those failures last,
+    // so that a failure that a retry cannot fix ends the command.
     failures.0.sort_by_key(|failure| failure.code == FailureCode::Unavailable);
     failures.into_result()
 }

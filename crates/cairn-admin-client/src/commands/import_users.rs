@@ -20,7 +20,7 @@ use crate::{Client, ClientResult};
 
 /// The limit on the file, and on the sum of an archive's unpacked files. Escaping them in JSON can double their size.
 const BYTES_MAX: usize = NewIdentityImport::BYTES_MAX / 2;
-/// MinIO's export has fewer than ten.
+/// The limit on the entries of an archive. MinIO's export has fewer than ten.
 const ENTRIES_MAX: usize = 100;
 
 /// The arguments of `cairn admin import users`.
@@ -70,7 +70,8 @@ fn read(path: &Path) -> Result<IdentitySource, String> {
         Some("-") => read_bounded(io::stdin(), BYTES_MAX)?,
         _ => read_bounded(File::open(path).map_err(|error| format!("cannot be read: {error}"))?, BYTES_MAX)?,
     };
-    if bytes.starts_with(b"PK") { unpack(&bytes).map(IdentitySource::Minio) } else { text(&bytes).map(IdentitySource::Seaweedfs) }
+    let is_zip_archive = bytes.starts_with(b"PK");
+    if is_zip_archive { unpack(&bytes).map(IdentitySource::Minio) } else { text(&bytes).map(IdentitySource::Seaweedfs) }
 }
 
 fn read_bounded(reader: impl Read, bytes_max: usize) -> Result<Zeroizing<Vec<u8>>, String> {
@@ -109,7 +110,7 @@ fn unpack(bytes: &[u8]) -> Result<BTreeMap<String, Secret>, String> {
     Ok(files)
 }
 
-/// Names come from the file, and could hold terminal escape sequences.
+/// Escapes a name for display. Names come from the file, and could hold terminal escape sequences.
 fn shown(name: &str) -> String {
     name.escape_debug().to_string()
 }
@@ -126,7 +127,7 @@ fn label(report: &IdentityImport, outcome: IdentityOutcome) -> &'static str {
     if report.dry_run { planned } else { done }
 }
 
-/// Counts each outcome. Those that only a sync has are left out unless they occur.
+/// Counts each outcome. `Updated` and `Removed` occur only with `--sync`, so they are left out if their count is 0.
 fn counts(report: &IdentityImport, outcomes: &[IdentityOutcome]) -> String {
     let mut parts = Vec::new();
     for outcome in [Created, Unchanged, Conflict, Skipped, Updated, Removed] {

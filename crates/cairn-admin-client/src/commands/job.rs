@@ -46,7 +46,8 @@ pub enum JobCommand {
     },
 }
 
-/// A job always has a limit, so this parser rejects words such as `unlimited`.
+/// Extends `parse` with the words `default` and `none`, which remove the assigned rate. A job always has a limit, so words such
+/// as `unlimited` are rejected.
 fn or_default(
     parse: impl Fn(&str) -> Result<u64, value::InvalidValue> + Clone,
 ) -> impl Fn(&str) -> Result<OrNone<u64>, String> + Clone {

@@ -227,7 +227,7 @@ impl SecretArgument {
     }
 }
 
-/// The grants on these buckets, or without any on the whole tenant.
+/// One grant for each of `buckets`, or a grant on the whole tenant if `buckets` is empty.
 fn grants(buckets: &[String], readonly: bool) -> Vec<Grant> {
     let access = |full| if readonly { Access::Read } else { full };
     if buckets.is_empty() {
@@ -311,7 +311,7 @@ async fn create(client: &Client, output: Output, options: KeyOptions, root: bool
     let request = options.key(root, None)?;
     let Some(made) = existing.accept(client.call(endpoints::CreateKey(request.clone())).await)? else {
         let key = find_existing(client, request).await?;
-        // A script can append standard output to a file of credentials.
+        // The message goes to standard error, because a script may append standard output to a file of credentials.
         output.remark(&format!("{} It already exists, so its secret is not shown.", render::key_sentence(&key)));
         return output.verbatim(&key, String::new);
     };
@@ -354,25 +354,28 @@ async fn revoke(client: &Client, output: Output, key: KeyArguments) -> ClientRes
     output.result(&done, || format!("Revoked the key {access_key_id}.\n"))
 }
 
-/// Returns the key with this ID, if a gateway may have registered it at its start and no other has replaced it.
+/// Returns the key with this ID, if it may be the root key that a gateway registers when it starts, and no other root key has
+/// replaced it.
 async fn find_current_root_key(client: &Client, access_key_id: &str) -> Option<Key> {
-    // A caller who may not list these keys may not revoke them either.
+    // A failure to list the keys is ignored. A caller who may not list them may not revoke them either.
     let of_root = KeyFilter { account: Some(ROOT.to_owned()), ..KeyFilter::default() };
     let keys = client.list(endpoints::ListKeys(of_root)).await.ok()?;
     let key = keys.into_iter().find(|key| key.access_key_id == access_key_id && key.description == ROOT)?;
-    // No start registers a replaced key again. The gateway reports it only while it works.
+    // A gateway never registers a replaced root key again, so such a key needs no warning. The gateway lists a replaced key only
+    // while the key still works, so this check must come before the revocation.
     let root_keys = client.call(endpoints::GetRootKeys()).await.unwrap_or_default();
     if root_keys.replaced.contains(&key.access_key_id) { None } else { Some(key) }
 }
 
-/// Returns the key that the gateway has compared with a request.
+/// Returns the existing key for which the gateway has refused this request with `Exists`. An imported key is found by its ID, and
+/// any other key by its description.
 async fn find_existing(client: &Client, NewKey { tenant, description, credentials, .. }: NewKey) -> ClientResult<Key> {
     let id = credentials.map(|given| given.access_key_id.trim().to_owned());
     let description = if id.is_none() { description } else { None };
     let filter = KeyFilter { tenant, description: description.clone(), ..KeyFilter::default() };
     let mut keys = client.list(endpoints::ListKeys(filter)).await?;
     keys.retain(|key| Some(&key.access_key_id) == id.as_ref() || Some(&key.description) == description.as_ref());
-    // Without a tenant, a store administrator gets the keys of all tenants.
+    // Without a tenant, a store administrator gets the keys of all tenants. Prefer the default tenant's keys, then the newest.
     let newest = keys.into_iter().max_by_key(|key| (key.tenant == DEFAULT_TENANT, key.created.clone()));
     newest.ok_or_else(|| not_found("key", &id.or(description).unwrap_or_default()))
 }

@@ -89,6 +89,7 @@ fn write(file: &Path, exported: &ExportedMasterKeys) -> ClientResult<()> {
         let mut created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
         created.write_all(text.as_bytes())?;
         created.sync_all()?;
+        // Sync the directory too, so that the new file survives a crash.
         File::open(std::path::absolute(file)?.parent().unwrap_or(file))?.sync_all()
     };
     write().map_err(|error| Failure::invalid(format!("Cannot write {}: {error}. Name a new file.", file.display())))

@@ -90,7 +90,7 @@ fn age(text: &str) -> Result<Age, String> {
     }
 }
 
-/// An unset shell variable must not expire the whole bucket.
+/// Parses `--prefix`. An empty prefix is rejected, so that an unset shell variable cannot expire the whole bucket.
 fn parse_prefix(text: &str) -> Result<String, &'static str> {
     if text.is_empty() || text.starts_with('/') || text.contains(|c: char| c == '*' || c.is_control()) {
         return Err("expected the literal start of a key, such as logs/, without a leading slash or a wildcard");
@@ -144,7 +144,7 @@ async fn set(client: &Client, output: Output, arguments: SetArguments) -> Client
     }
 }
 
-/// Replaces all rules by those of a file, or without one deletes them.
+/// Replaces all rules with those in `file`, or deletes them if `file` is `None`.
 async fn replace_rules(
     client: &Client,
     output: Output,
@@ -182,7 +182,7 @@ async fn edit_rules(
     let replaced = old.replaced_in(&edited);
     let document = edited.document();
     if confirmation.apply {
-        // `lifecycle-rules` keeps the minimum size of transitions.
+        // Unlike `lifecycle`, the kind `lifecycle-rules` keeps the bucket's minimum object size for transitions.
         let kind = if document.is_some() { "lifecycle-rules" } else { "lifecycle" };
         let stored = set_document_if(client, Some(&current.revision()), bucket, kind, document).await?;
         return print_stored(output, &stored, replaced.as_deref());
@@ -229,7 +229,7 @@ fn listed(label: &str, document: Option<&str>) -> String {
     Facts::default().add(label, Rules::of(document).describe()).text()
 }
 
-/// Counts what these rules, or else the bucket's, would do now.
+/// Counts what the rules in `configuration` would do now. If it is `None`, the bucket's stored rules are used.
 async fn examine(
     client: &Client,
     output: Output,

@@ -29,7 +29,7 @@ impl RateOptions {
         self.requests.is_some() || self.bandwidth.is_some()
     }
 
-    /// Compares them with those of an existing item, and returns the ones to set.
+    /// Compares these options with an existing item's rate limits, and returns the options to apply.
     pub(super) fn missing(self, found: &mut Found, current: RateLimit) -> Self {
         Self {
             requests: found.limit("--requests", self.requests, current.requests_per_second, number),
@@ -67,7 +67,7 @@ pub(super) fn inherited(limits: &TenantLimits) -> String {
     format!("{}, {}{}; limits: {all}", limits.tenant, state(limits.state), deletion.unwrap_or_default())
 }
 
-/// A size of a tenant. Its quota uses the last known one.
+/// Formats a tenant's usage. While a catalog database is unavailable, the text gives the last known size, which the quota uses.
 fn in_use(limits: &TenantLimits, size: u64) -> String {
     match describe_outage(&limits.unavailable_databases) {
         None => bytes(size),

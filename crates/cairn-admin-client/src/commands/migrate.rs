@@ -66,8 +66,9 @@ async fn finish(client: &Client, output: Output) -> ClientResult<Migration> {
     let migration = client.call(endpoints::FinishMigration(Empty {})).await?;
     output.remark("Copying the remaining changes. Writes will be frozen at the end. Ctrl-C does not stop the migration.");
     let earlier_problem = migration.problem.clone();
-    let is_blocked =
-        |now: &Migration| now.state == MigrationState::Following && now.problem.is_some() && now.problem != earlier_problem;
+    let is_blocked = |latest: &Migration| {
+        latest.state == MigrationState::Following && latest.problem.is_some() && latest.problem != earlier_problem
+    };
     let migration = follow(client, output, migration, is_blocked).await?;
     if is_blocked(&migration) {
         output.result(&migration, || text(&migration))?;
@@ -80,9 +81,9 @@ async fn finish(client: &Client, output: Output) -> ClientResult<Migration> {
 
 async fn wait_for_copy(client: &Client, output: Output, timeout: Option<Duration>) -> ClientResult<Migration> {
     let started = tokio::time::Instant::now();
-    let is_copying = |now: &Migration| matches!(now.state, MigrationState::Opening | MigrationState::Copying);
-    let is_over = |now: &Migration| !is_copying(now) || timeout.is_some_and(|timeout| started.elapsed() >= timeout);
-    let migration = follow(client, output, client.call(endpoints::GetMigration()).await?, is_over).await?;
+    let is_copying = |latest: &Migration| matches!(latest.state, MigrationState::Opening | MigrationState::Copying);
+    let ends_wait = |latest: &Migration| !is_copying(latest) || timeout.is_some_and(|timeout| started.elapsed() >= timeout);
+    let migration = follow(client, output, client.call(endpoints::GetMigration()).await?, ends_wait).await?;
     if is_copying(&migration) {
         return Err(Failure::new(FailureCode::Unavailable, "Timed out. The copy continues; see `cairn admin migrate status`."));
     }

@@ -55,7 +55,8 @@ use crate::output::Output;
 
 const DEFAULT_TENANT: &str = "default";
 
-/// Reads a configuration or a policy. The gateway validates it, but does not name a character that a word processor has put in.
+/// Reads a configuration or a policy. The gateway validates the document, but its error would not point out a character from a
+/// word processor, such as a curly quote. This function therefore checks for those.
 fn read_document(path: &std::path::Path) -> ClientResult<String> {
     let text = read_file(path)?;
     match pasted_character(&text) {
@@ -64,7 +65,7 @@ fn read_document(path: &std::path::Path) -> ClientResult<String> {
     }
 }
 
-/// Returns the document inside what one of these commands prints with `--json`.
+/// If `text` is the `--json` output of a command that prints a document, returns the document inside it.
 fn printed_document(text: &str) -> Option<String> {
     const MEMBERS: [&str; 6] = ["document", "text", "name", "inEffect", "counts", "warnings"];
     let members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text).ok()?;
@@ -73,7 +74,7 @@ fn printed_document(text: &str) -> Option<String> {
     if has_only_known_members { Some(document.to_owned()) } else { None }
 }
 
-/// Prints a document in the form that its command reads. Without one, only standard error says so.
+/// Prints a document in the form that its command reads. If there is no document, prints `absence` to standard error.
 fn print_document(output: Output, json: &impl serde::Serialize, document: Option<&str>, absence: &str) -> ClientResult<()> {
     if document.is_none() {
         output.remark(absence);
@@ -81,13 +82,13 @@ fn print_document(output: Output, json: &impl serde::Serialize, document: Option
     output.document(json, document)
 }
 
-/// The same for the policy of a key or a role.
+/// Like [`print_document`], for the policy of a key or a role.
 fn print_policy(output: Output, policy: Option<&str>, holder: &str) -> ClientResult<()> {
     let json = cairn_admin_api::BucketConfigDocument { document: policy.map(str::to_owned), warnings: Vec::new() };
     print_document(output, &json, policy, &format!("The {holder} has no policy."))
 }
 
-/// A file as an argument of a suggested command. Standard input cannot be read again.
+/// A file as an argument of a suggested command. Standard input cannot be read again, so `-` becomes the placeholder `FILE`.
 fn file_argument(path: &std::path::Path) -> String {
     match path.to_str() {
         Some("-") => "FILE".to_owned(),
@@ -139,7 +140,7 @@ fn not_found(resource: &str, name: &str) -> Failure {
     Failure::new(FailureCode::NotFound, format!("there is no {resource} {name:?}; see `cairn admin {resource} list`"))
 }
 
-/// Keeps the items of one name, if one is given.
+/// If `name` is given, keeps only the items with that name, and fails if there is none.
 fn named<T>(resource: &str, name: Option<String>, mut items: Vec<T>, name_of: fn(&T) -> &String) -> ClientResult<Vec<T>> {
     let Some(name) = name else { return Ok(items) };
     items.retain(|item| name_of(item).eq_ignore_ascii_case(&name));
@@ -155,11 +156,12 @@ struct Steps {
 }
 
 impl Steps {
+    /// Starts with one part that has already succeeded.
     fn after(part: &str) -> Self {
         Self { done: vec![part.to_owned()], failed: None }
     }
 
-    /// Records a part. If it has failed, the error names the earlier ones.
+    /// Records a part. If it has failed, the error also names the parts that took effect before it.
     fn record<T>(&mut self, part: &str, outcome: ClientResult<T>) -> ClientResult<()> {
         let Err(failure) = outcome else {
             self.done.push(part.to_owned());

@@ -49,6 +49,7 @@ pub async fn run(client: &Client, output: Output, command: PersonCommand) -> Cli
         }
         PersonCommand::Show { id, tenant } => {
             let mut roles = client.list(endpoints::ListPeople(TenantFilter::of(tenant.clone()))).await?;
+            // A person's ID is `NAME~HASH`, and the argument can be the whole ID or only the name.
             roles.retain(|person| person.id == id || person.id.rsplit_once('~').is_some_and(|(name, _)| name == id));
             if roles.is_empty() {
                 return Err(super::not_found("person", &id));

@@ -32,6 +32,7 @@ fn servers(promotion: &Promotion) -> String {
             state += ", awaits a new copy";
         }
         let timeline = server.timeline.map_or_else(|| "-".to_owned(), |timeline| timeline.to_string());
+        // This is PostgreSQL's notation for a WAL position.
         let end = server.wal_end.map_or_else(|| "-".to_owned(), |end| format!("{:X}/{:X}", end >> 32, end & 0xFFFF_FFFF));
         row([&printable(&server.name), &state, &timeline, &end])
     });
@@ -67,7 +68,7 @@ fn preview(promotion: &Promotion, name: &str) -> String {
     }
 }
 
-/// Positions on different timelines say nothing about each other.
+/// Says whether `other` may have writes that `chosen` lacks. WAL positions can be compared only on the same timeline.
 fn comparison(other: &PromotionCandidate, chosen: &PromotionCandidate) -> String {
     let Some((other_timeline, other_end)) = other.timeline.zip(other.wal_end) else {
         return "may have any number of them, because its position is unknown".to_owned();

@@ -92,6 +92,7 @@ impl AddArguments {
         let ca = self.remote_ca.map(|file| cairn_config::file::read_pem(&file).map(|pem| pem.to_string())).transpose();
         let mut allow = grants(self.allow, self.tenant);
         if allow.is_empty() && s3.is_none() {
+            // Without `--tenant`, the default tenant may send events to a webhook or a Kafka topic.
             allow.push(RemoteGrant { tenant: None, bucket: None });
         }
         let topic = self.topic.unwrap_or_else(|| name.clone());
@@ -182,6 +183,7 @@ impl SetArguments {
             credentials: self.credentials.map(|file| read_credentials(file.as_deref())).transpose()?,
             secret: self.secret_file.as_deref().map(super::read_file).transpose()?.map(Secret),
             ca: match ca.map_err(Failure::invalid)? {
+                // In the admin API, an empty text selects the CA certificates of the gateway's system.
                 None if self.system_ca => Some(String::new()),
                 given => given,
             },
@@ -318,7 +320,8 @@ async fn find(client: &Client, name: &str) -> ClientResult<Remote> {
     remotes.into_iter().find(|remote| remote.name == name).ok_or_else(|| super::not_found("remote", name))
 }
 
-/// The gateway has compared the connection and the secret.
+/// Reports how an existing remote differs from `wanted`. The gateway has already checked that the connection settings and the
+/// secret are the same.
 async fn reuse(client: &Client, output: Output, wanted: NewRemote) -> ClientResult<()> {
     let remote = find(client, &wanted.name).await?;
     let mut found = Found::new("remote", &remote.name);
@@ -398,6 +401,7 @@ fn pairs(text: &str) -> Vec<(String, String)> {
     pairs
 }
 
+/// Finds the one access key among `pairs`. Names are compared without case, underscores and a leading `AWS`.
 fn select(pairs: &[(String, String)]) -> Result<Credentials, &'static str> {
     let values = |names: &[&str]| -> Vec<String> {
         let is_named = |name: &str| names.contains(&name.to_ascii_lowercase().replace('_', "").trim_start_matches("aws"));

@@ -118,10 +118,10 @@ pub struct AllRates {
     none: bool,
 }
 
-/// Reports the limits that a command has removed without naming them.
+/// Warns about each limit that a command has removed because its option was omitted.
 struct Removals {
     output: Output,
-    /// The command that sets them again.
+    /// The command that sets those limits again.
     command: String,
 }
 

@@ -51,7 +51,8 @@ pub async fn coverage(client: &Client, selection: &Selection, remote: &str, impo
     Coverage { remote: remote.to_owned(), buckets, not_selected, error, is_whole }
 }
 
-/// Adds the other buckets of the remotes to a verdict. A verdict on whole remotes depends on those buckets.
+/// Adds the coverage of each remote to the report. If the command selects whole remotes, the source cannot be turned off while a
+/// remote has a bucket that is neither imported nor accepted, or while its buckets are unknown.
 pub async fn cover_remotes(client: &Client, selection: &Selection, report: &mut ImportReport) {
     let imports: Vec<_> = report.items.iter().map(|item| item.import.clone()).collect();
     for remote in imports.iter().map(|import| &import.remote).collect::<BTreeSet<_>>() {
@@ -61,7 +62,8 @@ pub async fn cover_remotes(client: &Client, selection: &Selection, report: &mut 
     }
 }
 
-/// Reads an import's reported keys: all, or the most severe ones. The gateway lists them by name.
+/// Reads all reported keys of an import if `lists_all` is set, and otherwise the `KEYS_SHOWN` most severe ones. The gateway lists
+/// the keys by name, so the most severe ones can be on any page.
 pub async fn read_keys(client: &Client, import: Import, lists_all: bool) -> ClientResult<Reported> {
     let mut keys = Vec::new();
     let mut after = None;
@@ -81,7 +83,8 @@ pub async fn read_keys(client: &Client, import: Import, lists_all: bool) -> Clie
     }
 }
 
-/// Whether further pages are needless: `keys` has as many of each severity as the import has counted, or as can be shown.
+/// Whether `keys` already holds the most severe keys, so that the remaining pages can be skipped. That is so if, for each
+/// severity, it has as many keys as the import has counted, or as many as can be shown.
 fn has_most_severe(import: &Import, keys: &[ImportedKey]) -> bool {
     let passes = || [import.last_pass, import.pass].into_iter().flatten();
     let failed = passes().map(|pass| pass.failed_keys).max().unwrap_or_default();
@@ -94,6 +97,11 @@ fn has_most_severe(import: &Import, keys: &[ImportedKey]) -> bool {
     })
 }
 
+/// Accepts one of three things:
+///
+/// - that the bucket is left out, if it has no import;
+/// - the source's count of the bucket's objects, if the command names no key;
+/// - otherwise, the selected keys.
 pub async fn accept(client: &Client, output: Output, arguments: AcceptArguments) -> ClientResult<()> {
     let AcceptArguments { source, tenant, key: mut keys, all_keys } = arguments;
     let selection = Selection { source, tenant };

@@ -56,7 +56,7 @@ pub fn plan(buckets: &[Planned]) -> String {
     text
 }
 
-/// The source's texts may contain control characters.
+/// Formats each text as a line `BUCKET: TEXT.`, without the control characters that a text from the source may contain.
 fn lines(bucket: &str, texts: impl Iterator<Item = String>) -> String {
     let mut lines = String::new();
     for text in texts {
@@ -71,7 +71,7 @@ struct SharedNote<'a> {
     buckets: Vec<&'a str>,
 }
 
-/// Prints each note once, with the buckets that have it. The rarest come last, where they are seen.
+/// Prints each note once, with the buckets that have it. The rarest notes come last, where the reader notices them.
 fn bucket_notes(buckets: &[(&str, &[String])]) -> String {
     let mut notes = Vec::<SharedNote<'_>>::new();
     let mut positions = HashMap::<&str, usize>::new();
@@ -148,11 +148,11 @@ fn show_comparison(progress: &mut Progress, imports: &[Import]) {
     progress.show(&message, versions.and_then(|versions| percent(compared, versions)));
 }
 
-/// How much a reported key matters, the most first.
+/// How much a reported key matters. The most severe variant sorts first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     Failed,
-    /// It is unreadable or has changed, and is not accepted.
+    /// The key is unreadable or has changed, and no administrator has accepted that.
     Open,
     Accepted,
     Unverified,
@@ -186,7 +186,7 @@ impl Reported {
         self.keys.iter().filter(move |key| Severity::of(key) == severity).map(key_line)
     }
 
-    /// What needs no action.
+    /// The lines that need no action: those about unverified, changing and accepted keys.
     pub fn remarks(&self) -> String {
         let Import { bucket, accepted_keys, changing_keys, last_pass, pass, .. } = &self.import;
         // Without `--all-keys`, one summary replaces the lines on unverified keys.
@@ -245,7 +245,7 @@ fn removal(RemovedCopies { versions, delete_markers, bucket }: &RemovedCopies) -
     )
 }
 
-/// The line on what an import leaves behind at its end.
+/// A line about the bucket that keeps the copies which an import has removed. It is empty if there is no such bucket.
 pub fn kept_bucket(import: &Import) -> String {
     match import.removed.as_ref().and_then(|removed| removed.bucket.as_ref()) {
         Some(kept) => format!("The bucket {kept} stays. It has the copies that the import removed from {}.\n", import.bucket),
@@ -253,24 +253,24 @@ pub fn kept_bucket(import: &Import) -> String {
     }
 }
 
-/// The buckets that a remote has now.
+/// The buckets that a remote has now, compared with the imports that the command selects.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Coverage {
     pub remote: String,
     #[serde(flatten)]
     pub buckets: Option<RemoteBuckets>,
-    /// Those that have an import which the command does not select.
+    /// The buckets that have an import which the command does not select.
     pub not_selected: Vec<String>,
-    /// Why they are unknown.
+    /// Why the remote's buckets could not be listed.
     pub error: Option<String>,
-    /// Whether the verdict is on the whole remote, because the command names neither a bucket nor a tenant.
+    /// Whether the report covers the whole remote, because the command names neither a bucket nor a tenant.
     #[serde(rename = "wholeRemote")]
     pub is_whole: bool,
 }
 
 impl Coverage {
-    /// Why the verdict is not a success.
+    /// Why the remote as a whole does not count as imported. It is `None` if the command selects only a part of the remote.
     pub fn problem(&self) -> Option<String> {
         if self.is_whole { self.not_imported() } else { None }
     }
@@ -395,7 +395,7 @@ impl ImportReport {
         })
     }
 
-    /// The start of the oldest pass on which the verdict rests.
+    /// A line that says when the source was last compared: at the start of the oldest pass that the report is based on.
     fn time(&self) -> String {
         let passes = self.items.iter().filter(|item| item.import.last_pass.is_some());
         let Some(oldest) = passes.map(|item| item.import.checked_at.as_deref()).min() else { return String::new() };

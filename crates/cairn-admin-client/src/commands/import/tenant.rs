@@ -11,7 +11,8 @@ use crate::{Client, ClientResult};
 
 /// The share of a size quota from which a plan mentions it. The alert on the quota fires there too.
 const NEARLY_FULL_PERCENT: u64 = 90;
-/// A size quota counts the metadata beyond a hundredth of it, or beyond this if that is more (M5).
+/// Metadata counts towards a size quota only beyond a free allowance. The allowance is 1 % of the quota, and at least this many
+/// bytes (M5).
 const METADATA_ALLOWANCE_MIN: u64 = 4096;
 
 /// What some buckets need of their tenant.
@@ -21,7 +22,7 @@ struct Needs<'a> {
     new_buckets: u64,
     /// The data that is not copied yet.
     bytes: u64,
-    /// Its metadata.
+    /// The metadata of the buckets that do not exist yet.
     metadata_bytes: u64,
     /// The default retention of each bucket that has one, in days.
     retentions: Vec<(&'a str, u32)>,
@@ -42,7 +43,8 @@ pub async fn check_plans(client: &Client, tenant: Option<&str>, plans: &[Planned
     let mut needs = Needs::default();
     for Planned { bucket, plan } in plans.iter().filter(|planned| planned.plan.problem.is_none()) {
         needs.bytes = needs.bytes.saturating_add(plan.bytes.saturating_sub(plan.imported_bytes.unwrap_or_default()));
-        if plan.imported_bytes.is_none() {
+        let is_new_bucket = plan.imported_bytes.is_none();
+        if is_new_bucket {
             needs.new_buckets += 1;
             needs.metadata_bytes += plan.metadata_bytes;
         }

@@ -11,7 +11,7 @@ use crate::output::Output;
 use crate::render::{self, minute};
 use crate::{Client, ClientResult};
 
-/// The options that the new key takes from the old one.
+/// The options that conflict with `--replaces`, because the new key takes its settings from the old one.
 const COPIED: [&str; 7] = ["readonly", "prefix", "no_delete", "policy", "account", "description", super::Existing::ID];
 
 /// The options of a rotation.

@@ -7,7 +7,7 @@ use cairn_admin_api::{Failure, FailureCode};
 use crate::ClientResult;
 use crate::render::printable;
 
-/// `&` is last, because it is unescaped last.
+/// XML's entities, with the characters that they stand for. `&amp;` is last, because it must be unescaped last.
 const ENTITIES: [(&str, &str); 5] = [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&apos;", "'"), ("&amp;", "&")];
 
 /// The element of each action, and its verb.
@@ -37,8 +37,8 @@ impl Rules {
         Self(elements(document.unwrap_or_default(), "Rule").into_iter().map(str::to_owned).collect())
     }
 
-    /// Sets or removes the expiry of a prefix. The earliest expiry wins, so it replaces that of every rule for exactly this
-    /// prefix. Those rules keep their other actions.
+    /// Sets or removes the expiry of a prefix. If several rules match, the earliest expiry wins. This method therefore removes
+    /// the old expiry from every rule for exactly this prefix. Those rules keep their other actions.
     pub fn set(&mut self, expiry: Expiry, prefix: &str, days: Option<u32>) -> ClientResult<()> {
         let (name, action, age) = match expiry {
             Expiry::Current => ("expire", "Expiration", "Days"),
@@ -56,7 +56,8 @@ impl Rules {
             let filter = format!("<Filter><Prefix>{}</Prefix></Filter>", escape(prefix));
             self.0.push(format!("<ID>{}</ID>{filter}<Status>Enabled</Status>{action}", escape(&id)));
         } else if removed.is_empty() && !self.0.is_empty() {
-            // The administrator must not believe that the deletions have stopped.
+            // No rule matched, but other rules exist. Fail, because the administrator must not believe that the deletions have
+            // stopped.
             let message = format!(
                 "there is no rule {id}. Check --prefix, or replace all rules with --rules. They are:\n{}",
                 self.describe()
@@ -82,7 +83,8 @@ impl Rules {
         removed
     }
 
-    /// Appends `+` while a rule has the ID. An earlier rule of this command stays if it was given another filter or action.
+    /// Appends `+` to `id` until no rule has that ID. A rule that an earlier run created can still have the ID, if it has since
+    /// been given another filter or action.
     fn unused_id(&self, mut id: String) -> String {
         while self.0.iter().any(|rule| text(rule, "ID").as_ref() == Some(&id)) {
             id.push('+');
@@ -115,6 +117,7 @@ impl Rules {
     }
 }
 
+/// Whether the rule's filter is exactly this prefix, with no condition on tags or size.
 fn selects_only(rule: &str, prefix: &str) -> bool {
     text(rule, "Prefix").unwrap_or_default() == prefix
         && ["Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan"].iter().all(|name| elements(rule, name).is_empty())
@@ -163,7 +166,8 @@ fn escape(text: &str) -> String {
     ENTITIES.iter().rev().fold(text.to_owned(), |text, (entity, plain)| text.replace(plain, entity))
 }
 
-/// Panics unless any text can be described as a document, and stays one rule's text as a prefix.
+/// Checks that `input` can be described as a document without a panic. Also checks that, as a prefix, it yields exactly one rule
+/// and is read back unchanged.
 #[cfg(feature = "fuzz")]
 pub fn fuzz(input: &str) {
     let _ = Rules::of(Some(input)).describe();
