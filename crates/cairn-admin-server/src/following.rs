@@ -1,9 +1,10 @@
-//! Changes a setting of the first catalog database that the additional ones follow (B19).
+//! Changes a setting in the first catalog database, of which each additional database keeps a copy (B19).
 
 use crate::error::ApiResult;
 
-/// Runs `follow` before the change, because a copy that was never compared would undo it. It runs again after a successful
-/// change, so that the next status shows it.
+/// Runs `change` between two calls of `follow`, which compares the copies with the first database and updates them. The first
+/// call is needed because the first database takes over the entries of a copy that was never compared, which would undo the
+/// change. The second call, after a successful change, lets the next status show the change.
 pub async fn change_followed<T, Follow: Future<Output = ()>>(
     follow: impl Fn() -> Follow,
     change: impl Future<Output = ApiResult<T>>,

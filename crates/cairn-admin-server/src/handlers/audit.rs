@@ -22,7 +22,7 @@ use cairn_admin_api::{self as api, AuditState, FailureCode, NewAudit, endpoints}
 /// The longest wait before findings are rechecked.
 const SETTLE_SECONDS_MAX: u64 = 3600;
 
-/// The deadline for the names of all tenants in a report.
+/// The deadline for each lookup of names that a report needs: those of the tenants, and those of the unreachable buckets.
 const NAMES_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -40,7 +40,7 @@ pub async fn start(admin: &Admin, first: &Database, request: &NewAudit) -> ApiRe
         return Err(running());
     }
     if config.bucket.is_none() {
-        // The report names the buckets that this finds to be unreachable.
+        // Reconciling the bucket names finds the unreachable buckets, which the report lists.
         Box::pin(first.stores.reconcile()).await?;
     }
     let date = wall_time();
@@ -71,7 +71,7 @@ async fn options(first: &Database, request: &NewAudit) -> ApiResult<AuditOptions
         None => {}
     }
     match (&request.bucket, request.tenant.as_deref()) {
-        // The other databases find nothing to do.
+        // The audit starts in every database, but only the database that holds the bucket has anything to verify.
         (Some(name), tenant) => {
             let tenant = find_tenant(&first.store, tenant).await?;
             let bucket = find_with_settings(first, &tenant, name).await?;
@@ -79,6 +79,7 @@ async fn options(first: &Database, request: &NewAudit) -> ApiResult<AuditOptions
         }
         (None, Some(_)) => return Err(ApiError::invalid("an audit cannot be limited to a tenant; name one of its buckets too")),
         (None, None) => {
+            // The databases are audited at the same time, so they share the rate limit.
             let database_count = 1 + first.additional.len() as u64;
             config.bytes_per_second = (config.bytes_per_second / database_count).max(1);
         }
@@ -107,14 +108,15 @@ pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
     let none = || ApiError::new(FailureCode::NotFound, "no audit has run yet; start one with `cairn admin data-audit start`");
     let names: Vec<String> = admin.zone_locations.iter().map(|(name, _)| name.to_string()).collect();
     let (mut reports, unavailable) = reports(database).await?;
-    // A database that was added later, or in which the start failed, has no part in the latest audit.
+    // Keep only the reports of the latest audit, which all have the same start time. A database has no such report if it was
+    // added later, or if the audit failed to start in it.
     let latest = reports.iter().max_by_key(|report| {
         let is_running = report.end.is_none();
         (is_running, report.started)
     });
     let latest_start = latest.map(|report| report.started);
     reports.retain(|report| Some(report.started) == latest_start);
-    let mut summaries = reports.iter().map(|report| shown(report, &names));
+    let mut summaries = reports.iter().map(|report| report_view(report, &names));
     let mut all = summaries.next().ok_or_else(none)?;
     for additional in summaries {
         merge(&mut all, additional);
@@ -247,7 +249,7 @@ fn contents(found: &ContentFindings) -> api::AuditedContents {
     }
 }
 
-fn shown(report: &AuditReport, names: &[String]) -> api::Audit {
+fn report_view(report: &AuditReport, names: &[String]) -> api::Audit {
     let (state, reason) = match &report.end {
         Some(RunEnd::Done) => (AuditState::Done, None),
         Some(RunEnd::Stopped) => (AuditState::Stopped, None),
@@ -274,7 +276,7 @@ fn shown(report: &AuditReport, names: &[String]) -> api::Audit {
         left_over: zone.left_over,
         left_over_bytes: zone.left_over_bytes,
     };
-    let wrong = |Problem { zone, words }: &Problem| match zone.and_then(|zone| names.get(zone.get())) {
+    let finding = |Problem { zone, words }: &Problem| match zone.and_then(|zone| names.get(zone.get())) {
         Some(name) => format!("{name}: {words}"),
         None => words.clone(),
     };
@@ -302,7 +304,7 @@ fn shown(report: &AuditReport, names: &[String]) -> api::Audit {
         chunks: report.copies.chunks,
         chunks_without_copy: report.copies.without_copy,
         zones: names.iter().zip(&report.copies.zones).map(zone).collect(),
-        findings: report.wrong.iter().map(wrong).collect(),
+        findings: report.wrong.iter().map(finding).collect(),
         damaged_object_count: objects.damaged,
         damaged_objects: Vec::new(),
         damaged_objects_truncated: report.is_truncated,

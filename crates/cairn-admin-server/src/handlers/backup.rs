@@ -50,13 +50,13 @@ fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {
     if hold.is_zero() || hold > HOLD_MAX {
         return Err(ApiError::invalid("the hold must be from 1 second to 7 days"));
     }
-    // Mutations run one at a time, so no other backup starts meanwhile.
+    // Admin requests that change something run one at a time, so no other backup can start after this check.
     if let Some(running) = admin.backups.latest().filter(|latest| latest.state == BackupState::Running) {
         let message = format!("a backup to {} is already running; see `cairn backup status`", running.directory);
         return Err(ApiError::new(FailureCode::Exists, message));
     }
     let zones = admin.zone_locations.iter().map(|(_, location)| PathBuf::from(location));
-    let own: Vec<PathBuf> = admin.backups.data.get().cloned().into_iter().chain(zones).collect();
+    let store_directories: Vec<PathBuf> = admin.backups.data.get().cloned().into_iter().chain(zones).collect();
     let environment = Environment::real();
     let mut run = BackupRun::new(environment.clone(), log.store(), path.clone());
     run.takes_over = request.take_over;
@@ -65,11 +65,11 @@ fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {
     let store = database.store.clone();
     let log = log.clone();
     let backup = run.clone();
-    // The backup's disk may hang, so only this thread touches it.
+    // The backup's disk may hang, so only the worker thread that runs this task accesses it, even to check the location.
     let task = run.control.task(async move {
         let snapshot =
             || log.reader().map(|state| state.snapshot()).map_err(|error| CatalogError::Unavailable(error.to_string()));
-        check_location(&path, &own)?;
+        check_location(&path, &store_directories)?;
         backup.run(&store, snapshot, hold).await.map(|()| RunEnd::Done).map_err(|error| error.to_string())
     });
     environment.executor.spawn_worker("backup", Box::pin(task));

@@ -25,7 +25,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     })
 }
 
-/// A kind is accepted in any letter case, and each of its spellings would cost a whole document.
+/// Rejects a request that has the same kind twice. Kinds are case-insensitive, so a request could otherwise have many spellings
+/// of one kind, and the gateway would process a whole document for each.
 fn check_distinct(planned: &PlannedSettings) -> ApiResult<()> {
     let mut kinds = BTreeSet::new();
     for kind in planned.documents.keys() {
@@ -55,6 +56,8 @@ async fn check(context: &RequestContext, tenant: Option<&str>, name: &str, plann
             let message = "only a store administrator can set a quota or a rate limit. Nothing was changed.";
             return Err(ApiError::new(FailureCode::Forbidden, message));
         }
+        // A deletion or a new policy might do nothing but take access away, so the suspension check does not count it as a
+        // change.
         let may_only_reduce = planned.versioning.is_none()
             && planned.documents.iter().all(|(kind, document)| document.is_none() || bucket_policy::is_kind(kind));
         database.metering.check_suspension(tenant.id, !may_only_reduce).await?;
@@ -91,7 +94,7 @@ async fn check(context: &RequestContext, tenant: Option<&str>, name: &str, plann
     Ok(())
 }
 
-/// Why the catalog would refuse one of the steps that lead to this state.
+/// Why the planned settings contradict each other, if they do. The catalog would refuse one of the requests that apply them.
 fn contradiction(bucket: &Bucket, is_versioned: bool) -> Option<&'static str> {
     let is_replicated = matches!(bucket.config.get::<ReplicationRecord>(), Ok(Some(_)));
     let is_importing = matches!(bucket.config.get::<ImportRecord>(), Ok(Some(import)) if import.phase.is_active());

@@ -15,7 +15,8 @@ use crate::request::RequestContext;
 use crate::routes::Routes;
 use crate::{Database, outage};
 
-/// The kind `lifecycle` without its minimum size of transitions, which S3 has in a header and not in the document.
+/// A variant of the kind `lifecycle` that sets only the rules, and keeps the bucket's minimum object size for transitions. S3
+/// sends that size in a header, not in the document.
 const LIFECYCLE_RULES: &str = "lifecycle-rules";
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -36,7 +37,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
 }
 
-/// For the other kinds, the S3 API makes further checks, such as of the bucket's ACL. A tenant must not get around those.
+/// Restricts the kinds that a tenant administrator can change here. For the remaining kinds, the S3 API makes further checks,
+/// such as of the bucket's ACL, and a tenant must not bypass those checks.
 pub(super) fn check_kind(caller: &Caller, kind: &str) -> ApiResult<()> {
     let open_kinds = ["cors", "encryption", "lifecycle", LIFECYCLE_RULES, "website"];
     let is_open_to_tenants = bucket_policy::is_kind(kind) || open_kinds.iter().any(|open| open.eq_ignore_ascii_case(kind));
@@ -67,7 +69,7 @@ async fn export(database: &Database, tenant: Option<&str>, name: &str, kind: &st
     Ok(BucketConfigDocument { document: json.map(|json| format!("{json:#}")), warnings: kind.warnings(&bucket.config) })
 }
 
-/// Whether storing a document, or without one deleting it, would change the bucket.
+/// Whether storing `document` would change the bucket. `None` stands for deleting the configuration.
 pub(super) async fn differs(database: &Database, bucket: &Bucket, kind: &str, document: Option<&str>) -> ApiResult<bool> {
     if bucket_policy::is_kind(kind) {
         let wanted = document.map(|document| bucket_policy::parse(bucket, document)).transpose()?;
@@ -86,6 +88,7 @@ async fn read(database: &Database, kind: &ConfigDocument, bucket: &Bucket) -> Ap
         && let Ok(Some(LoggingRecord { target_id, .. })) = bucket.config.get()
     {
         let target = outage::read(database, target_id.database(), database.objects.bucket_by_id(*target_id)).await?;
+        // `None` means that the target's database is unavailable, and `Some(None)` that the database has no such bucket.
         let is_deleted = matches!(target, Some(None));
         if is_deleted {
             // The remark also makes the operator set the configuration again.
@@ -127,7 +130,8 @@ async fn set(
     let derive = |current: Bucket| async move {
         let change = change_to(database, kind, &current, document).await?;
         let change = if sets_only_rules { with_minimum_size_of(&current, change) } else { change };
-        // Without that record, the S3 API reports this setting, which must not claim that ACLs are enabled.
+        // Without an `OwnershipRecord`, ACLs are disabled and the S3 API reports the bucket's `ObjectOwnership` setting. Deleting
+        // the record must therefore reset that setting, so that it does not claim that ACLs are enabled.
         let deletes_ownership = change == BucketConfigChange::delete::<OwnershipRecord>();
         let mut settings = vec![BucketSetting::Config(change)];
         if deletes_ownership {
@@ -151,6 +155,7 @@ pub(super) async fn change_to(
     bind(database, bucket, change).await
 }
 
+/// Makes a change of the lifecycle rules keep the bucket's current minimum object size for transitions.
 fn with_minimum_size_of(bucket: &Bucket, change: BucketConfigChange) -> BucketConfigChange {
     let mut changed = BucketConfig::default();
     changed.apply(change.clone());

@@ -17,7 +17,8 @@ use crate::request::RequestContext;
 use crate::{Database, bucket_update};
 
 const POLICY: &str = "policy";
-/// The kind `policy` for an edit that has not named the principals again, so they keep their meaning (A7).
+/// A variant of the kind `policy` that keeps the binding of the replaced policy, so each principal's name still means the same
+/// user (A7). It is for an edit that did not name the principals again.
 const STATEMENTS: &str = "policy-statements";
 
 pub(super) fn is_kind(kind: &str) -> bool {

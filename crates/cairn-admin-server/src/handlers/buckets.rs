@@ -79,7 +79,7 @@ async fn show(database: &Database, tenant: Option<&str>, name: &str) -> ApiResul
     Ok(bucket)
 }
 
-/// The target of a bucket's server access logs can be in another database.
+/// The warnings about a bucket's server access logs. Their target bucket can be in another database, which may be unavailable.
 async fn log_warnings(database: &Database, bucket: &stored::Bucket) -> Vec<String> {
     let target = match bucket.config.get::<LoggingRecord>() {
         Ok(Some(logging)) => logging.target_id.database(),
@@ -92,7 +92,7 @@ async fn log_warnings(database: &Database, bucket: &stored::Bucket) -> Vec<Strin
     vec![format!("The server access logs wait, because catalog database {target}, which has their target, is unavailable.")]
 }
 
-/// The bucket has `config` from its first commit.
+/// Creates a bucket. The commit that creates it also stores `config`.
 pub async fn create(
     author: &Author,
     database: &Database,
@@ -122,7 +122,8 @@ pub async fn create(
         config.push(stored::BucketConfigChange::put(&OwnershipRecord { ownership }));
     }
     let made = match database.objects.create_bucket(author, CreateBucket { config, ..request.clone() }).await {
-        // As in the S3 API, ACLs stay disabled until the upgrade is finalized.
+        // The store format is too old for the `OwnershipRecord`, so retry without it. As in the S3 API, ACLs then stay disabled
+        // until the upgrade is finalized.
         Err(StoreError::UpgradeRequired(_)) => database.objects.create_bucket(author, request).await,
         outcome => outcome,
     };
@@ -168,7 +169,8 @@ async fn set_quota(context: &RequestContext, tenant: Option<&str>, name: &str, r
     get(database, tenant, name).await
 }
 
-/// Commits settings that the revision of a [`Bucket`] covers.
+/// Commits a new quota or Object Lock configuration, if the request's precondition holds. The revision of a [`Bucket`] covers
+/// those two settings.
 async fn configure(
     author: &Author,
     context: &RequestContext,
@@ -187,7 +189,8 @@ async fn set_object_lock(context: &RequestContext, tenant: Option<&str>, name: &
     let found = find_bucket(&database.store, &find_tenant(&database.store, tenant).await?, name).await?;
     let default_retention = request.default_retention.map(stored_retention).transpose()?;
     let lock = stored::LockConfiguration { default_retention };
-    // The operator sets it for tenants, and the tenant's writes would fail under a longer default (M5).
+    // The operator sets Object Lock on behalf of tenants, so the tenant's limits apply. Under a default retention that exceeds
+    // those limits, the tenant's writes would fail (M5).
     configure(&context.author.within_limits(&database.metering), context, &found, &[BucketSetting::ObjectLock(lock)]).await?;
     get(database, tenant, name).await
 }
@@ -204,7 +207,8 @@ fn stored_retention(DefaultRetention { mode, days }: DefaultRetention) -> ApiRes
     Ok(stored::DefaultRetention { mode, period: stored::RetentionPeriod::Days(days) })
 }
 
-/// A position is `KEY:SEQUENCE`.
+/// Counts the legal holds and the unexpired retention periods in one page of a bucket's versions. A page position is
+/// `KEY:SEQUENCE`.
 async fn locks(database: &Database, name: &str, filter: BucketFilter) -> ApiResult<List<Locks>> {
     let bucket = find_with_settings(database, &find_tenant(&database.store, filter.tenant.as_deref()).await?, name).await?;
     if bucket.lock.is_none() {
@@ -250,10 +254,10 @@ async fn view(database: &Database, tenant: &administered::Tenant, entry: &stored
     Ok(buckets.pop().ok_or(StoreError::NoSuchBucket)?)
 }
 
-/// What one database has of some buckets.
+/// The usage and the settings of some buckets, read from the database that holds them.
 struct Contents {
     usage: BTreeMap<BucketId, UsageRecord>,
-    /// Empty for the first database, whose entries have their settings.
+    /// Empty for the first database, because the entries that [`views`] receives already have the settings of its buckets.
     settings: BTreeMap<BucketId, FoundBucket>,
 }
 
@@ -308,7 +312,8 @@ fn describe(
 ) -> Bucket {
     let problem = usage.err().map(problem_of);
     let access = authorizer::bucket_facts(found, inherited);
-    // The name's record has another creation time than the bucket, and would give a wrong alias.
+    // If the bucket's database is unavailable, `found` is only the first database's record of the name. That record has a
+    // different creation time from the bucket, and would give a wrong alias.
     let alias = if problem.is_none() { Some(found.alias()) } else { None };
     let has_website = matches!(found.config.get::<WebsiteRecord>(), Ok(Some(_)));
     Bucket {

@@ -19,7 +19,8 @@ use crate::routes::Routes;
 use crate::views::{iso8601, next_position};
 use crate::{Database, outage};
 
-/// A cause can have the address of a remote, which belongs to the store.
+/// Replaces the cause of a failure for a tenant administrator. The cause can contain a remote's address, which only store
+/// administrators may see.
 const HIDDEN_CAUSE: &str = "the last delivery failed and is being retried; a store administrator can see the cause";
 /// The limits on the interval of a scheduled verification, in seconds.
 const VERIFY_INTERVALS: std::ops::RangeInclusive<u64> = 60..=366 * 86_400;
@@ -94,7 +95,8 @@ async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> 
     let mut next = Some(after);
     let mut unavailable = Vec::new();
     let limit = if only.is_some() { cairn_admin_api::LIST_LIMIT_MAX } else { filter.limit.0 };
-    // A position can name another tenant's queue, so one tenant's list is read to its end and returns none.
+    // A page position is a database's number and a queue. It can name another tenant's queue, so the list of a single tenant is
+    // read to its end and returns no position. The list of all tenants stops after one page.
     while let Some(after) = next {
         let (number, _) = after;
         let reading = Box::pin(first.imports.remotes().queues_in(only, after, limit));
@@ -169,7 +171,8 @@ fn rejected_view(queue: &QueueRecord, SetAsideChange { change, cause, is_first }
     }
 }
 
-/// A position is `KEY:SEQUENCE:QUEUE`. The start of a queue has no key.
+/// Lists the changes that a bucket's queues have set aside. A page position is `KEY:SEQUENCE:QUEUE`, or `:QUEUE` at the start of
+/// a queue.
 async fn rejected(
     database: &Database,
     tenant: Option<&str>,

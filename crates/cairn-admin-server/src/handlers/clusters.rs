@@ -73,7 +73,8 @@ pub(super) async fn unreachable_buckets(first: &Database) -> ApiResult<Vec<api::
 /// How long the status waits for the standbys or for a lease, while there is no primary.
 const PRIMARY_WAIT: Duration = Duration::from_secs(1);
 
-/// Without a primary, a query would wait for a failover, and that is when an administrator needs the status.
+/// The status of one database. Without a PostgreSQL primary, the query would wait for a failover, which is when an administrator
+/// needs the status most. In that case this returns early, with an error that describes the servers.
 async fn catalog_of(database: &Database, number: Option<usize>) -> ApiResult<CatalogStatus> {
     let Mode::Clusters { catalog, .. } = &database.backend.form else { return query_status(database).await };
     let no_primary = async {
@@ -176,7 +177,8 @@ pub(super) fn database_number(last: usize, number: Option<usize>) -> ApiResult<u
     }
 }
 
-/// Ends a hold (P12), pauses garbage collection (P5), and then takes over the clusters (P8).
+/// Records that a database was restored. This releases a held primary (P12), pauses garbage collection (P5), and then takes over
+/// the SeaweedFS clusters (P8).
 pub async fn restored(first: &Database, request: RestoredCatalog) -> ApiResult<CatalogStatus> {
     let restored = database(first, request.database)?;
     if request.accept_unreconciled_names && request.database != Some(0) {
@@ -185,7 +187,7 @@ pub async fn restored(first: &Database, request: RestoredCatalog) -> ApiResult<C
     if let Mode::Clusters { catalog, .. } = &restored.backend.form
         && catalog.machine().accept_loss().await.map_err(failed)?
     {
-        // This query waits for a lease.
+        // The result is not needed. The query only waits until this gateway has a lease on the primary.
         restored.catalog.generations().await.map_err(|_| {
             ApiError::unavailable(
                 "the loss is accepted, but the PostgreSQL primary is not usable yet. It needs a standby, and Patroni must not be \
@@ -226,7 +228,8 @@ pub async fn reviewed(first: &Database, request: ReviewedCatalog) -> ApiResult<C
         first.stores.keep_unreconciled().await?;
     }
     reviewed.catalog.note_reviewed(seen).await.map_err(failed)?;
-    // The review frees the names of the buckets that the database has lost. After a failure, the job does that.
+    // After the review, reconciliation frees the names of the buckets that the database has lost. If it fails here, the
+    // background job does so later.
     let _ = first.stores.reconcile().await;
     catalog(first).await
 }
@@ -290,10 +293,10 @@ pub async fn replace(admin: &Admin, first: &Database, name: &str, request: Repla
     if !request.confirm {
         return Ok(response(impact));
     }
-    // The zone may have returned during the count.
+    // The zone may have come back online while `check_replacement` counted the affected data.
     check_outages(admin, &losses, name).await?;
     for (database, _) in &losses {
-        // Without figures, the commit itself checks that the other zones are complete.
+        // If the amount of affected data is unknown, the commit itself checks that the other zones are complete.
         let spares_last_copies = impact.is_none() && !request.accept_data_loss;
         let retire = RetireIncarnation { zone, incarnation: Incarnation(next), spares_last_copies };
         database.catalog.retire_incarnation(retire).await.map_err(failed)?;
@@ -301,7 +304,7 @@ pub async fn replace(admin: &Admin, first: &Database, name: &str, request: Repla
     Ok(response(impact))
 }
 
-/// Checks that the store can do without the whole zone. Returns the figures, if they are known.
+/// Checks that the store can do without the whole zone. Returns the figures of the data that its loss affects, if they are known.
 pub(super) async fn check_replacement(
     admin: &Admin,
     zone: ZoneIndex,
@@ -316,7 +319,8 @@ pub(super) async fn check_replacement(
         return Ok(impact);
     }
     for other in ZoneIndex::ALL.into_iter().filter(|other| *other != zone) {
-        // The figures cannot know what a quarantined volume has lost. With two zones offline, this gateway may be cut off.
+        // The figures do not include what a quarantined volume has lost. And if a second zone is offline, the real fault may be
+        // that this gateway is cut off from both.
         let is_doubtful = |(database, _): &impact::Loss<'_>| {
             database.backend.phase(other) != ZonePhase::Serving || database.backend.has_unverified_volumes(other)
         };
@@ -366,7 +370,8 @@ async fn check_reviewed(database: &Database) -> ApiResult<()> {
     Ok(())
 }
 
-/// Each volume belongs to one database.
+/// Gives up missing volumes of a zone as permanently lost. Each volume belongs to one database, which must have reported it as
+/// missing.
 pub async fn decommission(admin: &Admin, first: &Database, name: &str, request: GiveUpVolumes) -> ApiResult<LostVolumes> {
     if request.volumes.is_empty() {
         return Err(ApiError::invalid("at least one volume is required"));

@@ -14,7 +14,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         let issuer = context.admin.console.get().and_then(Weak::upgrade).ok_or_else(|| {
             ApiError::not_found("this gateway does not serve the console; start it with --console-listen and a free port")
         })?;
-        // A confined caller's request always names their own tenant, and their link stays bound to their token.
+        // A link for a confined caller needs no tenant: the request always names the caller's own tenant, and the link stays
+        // bound to the caller's token.
         let tenant = match scope.tenant {
             Some(name) if !context.caller.is_confined() => {
                 Some(find_tenant(&context.database()?.store, Some(&name)).await?.name.to_string())

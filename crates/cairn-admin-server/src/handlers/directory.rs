@@ -74,8 +74,8 @@ async fn list_tenants(database: &Database, search: TenantSearch) -> ApiResult<Li
         database.directory.list_tenants(after, limit.0).await?
     };
     let ids: Vec<_> = page.entries.iter().map(|found| found.id).collect();
-    let sized = if with_limits { ids.as_slice() } else { &[] };
-    let (limits, sizes) = tokio::try_join!(database.directory.limits_of(&ids), database.metering.tenant_sizes(sized))?;
+    let ids_to_size = if with_limits { ids.as_slice() } else { &[] };
+    let (limits, sizes) = tokio::try_join!(database.directory.limits_of(&ids), database.metering.tenant_sizes(ids_to_size))?;
     let view = |found: administered::Tenant| {
         let own = limits.get(&found.id).copied().unwrap_or_default();
         let limits = sizes.get(&found.id).map(|size| tenant_limits(&found, &own, *size));

@@ -54,7 +54,7 @@ pub async fn add(author: &Author, database: &Database, request: NewDomain) -> Ap
 
 pub async fn remove(author: &Author, database: &Database, domain: &str) -> ApiResult<Empty> {
     let name = parse_name(domain)?;
-    // The cache may not know yet of a domain that another gateway has added.
+    // A listing bypasses the cache, which may not yet have a domain that another gateway has added.
     let stored = database.store.list_settings::<DomainRecord>(&name, None, 1).await;
     if stored.is_ok_and(|page| page.entries.iter().all(|(found, _)| *found != name)) {
         return Err(ApiError::not_found(format!("there is no custom domain {name}; see `cairn admin domain list`")));

@@ -80,7 +80,8 @@ fn cluster(admin: &Admin, database: &Database, name: &str) -> ApiResult<SeaweedZ
     state.zone().ok_or_else(|| ApiError::unavailable(format!("the cluster of zone {name} is not open")))
 }
 
-/// Lets the available databases follow now, so that the next status shows the change. They do so after each probe.
+/// Makes the available additional databases copy the first database's drains now, so that the next status shows the change. A
+/// database copies them after each probe of its zone, so this starts a probe and waits for it for a limited time.
 async fn follow(admin: &Admin, first: &Database, name: &str) {
     first.stores.follow().await;
     let mut probes = Vec::new();
@@ -123,7 +124,8 @@ async fn crowded(zone: ZoneIndex, plans: &[(&Database, DrainPlan)]) -> ApiResult
     match tokio::time::timeout(impact::WAIT_MAX / 2, count).await {
         Ok(sum) => sum.map(Some),
         Err(_) if has_shards => Ok(None),
-        // Without a known shard the drain may start, because it moves none to a shared disk without consent.
+        // The count timed out, but no shards are known. The drain may start, because it moves no shard to a shared disk without
+        // consent.
         Err(_) => Ok(Some(Amount::default())),
     }
 }
@@ -147,7 +149,8 @@ fn objections(name: &str, request: &DrainServer, found: &DrainedServer) -> Optio
     if objections.is_empty() { None } else { Some(objections.join(". ")) }
 }
 
-/// Lets the erasure-coded classes accept shared disks, so that `zone wait` does too. Returns those that did not yet.
+/// Lets the erasure-coded storage classes accept shared disks, so that `zone wait` accepts them too. Returns the classes that did
+/// not accept them before.
 async fn accept_in_classes(author: &Author, database: &Database, is_dry_run: bool) -> ApiResult<Vec<String>> {
     let _guard = database.directory.lock().await;
     let layouts = database.store.class_layouts().await?;

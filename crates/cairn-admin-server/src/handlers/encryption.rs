@@ -127,7 +127,7 @@ async fn rotate(author: &Author, admin: &Admin) -> ApiResult<EncryptionStatus> {
         error
     };
     if first_database.backend.key_shares.is_none() {
-        // First, so that a gateway without the new key no longer starts.
+        // Record the new key in every database before the rotation, so that a gateway without that key can no longer start.
         for database in first_database.databases() {
             record_master_key(database.catalog.notes(), to).await.map_err(|error| incomplete(ApiError::unavailable(error.0)))?;
         }
@@ -136,7 +136,9 @@ async fn rotate(author: &Author, admin: &Admin) -> ApiResult<EncryptionStatus> {
     status(admin).await
 }
 
-/// Returns the master key that a rotation switches to. An embedded store generates it, or makes sure that it has its copies.
+/// Returns the master key that a rotation switches to: the current key if an earlier rotation is unfinished, a newly generated
+/// key in an embedded store without Vault, and otherwise a spare key. An embedded store makes sure that the spare key has its
+/// copies.
 async fn prepare_next_key(database: &Database) -> ApiResult<MasterKeyId> {
     let store = &database.store;
     let file = &database.backend.file_keys;
@@ -147,7 +149,7 @@ async fn prepare_next_key(database: &Database) -> ApiResult<MasterKeyId> {
     }
     if let Some(shares) = &database.backend.key_shares {
         if !file.has_wrapped() {
-            // A spare key of an embedded store may be left from a crash, and lack a share (C4).
+            // Generate a key instead of using a spare one, which may be left from a crash and lack a share (C4).
             return shares.add_key(store).await.map_err(|error| ApiError::unavailable(error.0));
         }
         if store.format_status().await?.format < WRAPPED_SINCE {

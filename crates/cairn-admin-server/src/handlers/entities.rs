@@ -125,6 +125,7 @@ async fn detailed(database: &Database, entities: Entities<'_>, found: Entity) ->
     if found.record.kind == EntityKind::User {
         used_by.extend(entities.keys(found.id).await?.iter().map(|key| format!("key {}", key.access_key_id)));
     }
+    // The kinds are ordered policy, group, user. Only an entity of a later kind can link to this one.
     for kind in EntityKind::ALL.into_iter().filter(|kind| *kind > found.record.kind) {
         used_by.extend(entities.all(kind, Some(found.id)).await?.iter().map(|holder| format!("{kind} {}", holder.record.name)));
     }
@@ -141,7 +142,7 @@ async fn detailed(database: &Database, entities: Entities<'_>, found: Entity) ->
     Ok(api::Entity { used_by, ..view })
 }
 
-/// The built-in policies precede the first page.
+/// Lists the entities of one kind. The first page of policies starts with the built-in ones.
 async fn list(store: &Store, kind: EntityKind, filter: BucketFilter) -> ApiResult<List<api::Entity>> {
     let entities = of_tenant(store, filter.tenant.as_deref()).await?;
     let mut found = if kind == EntityKind::Policy && filter.after.is_none() { entities.built_in().await? } else { Vec::new() };

@@ -1,7 +1,7 @@
 //! Decides whether the key that a request describes already exists.
 //!
-//! The gateway's lock on the directory orders this check and the creation. Two gateways can each create a key with the same
-//! description at the same moment, because the catalog has no index of descriptions.
+//! Within one gateway, the lock on the directory makes this check and the creation of the key atomic. Two gateways can still each
+//! create a key with the same description at the same moment, because the catalog has no index of descriptions.
 
 use cairn_admin_api::FailureCode;
 use cairn_store::administration::{AccessKeyInfo, Tenant};
@@ -24,7 +24,7 @@ pub(super) async fn check_missing(database: &Database, request: &KeyRequest, act
     if request.credentials.is_none() && request.description.trim().is_empty() {
         return Err(ApiError::invalid("the description identifies an existing key, so it must not be empty"));
     }
-    // The creation refuses such a request, without a lookup of each grant.
+    // The creation of the key refuses a request with too many grants, so do not look up each grant here.
     if request.grants.len() > GRANTS_MAX {
         return Ok(());
     }
@@ -49,7 +49,8 @@ fn conflict(id: &str, difference: &str) -> ApiError {
     ApiError::new(FailureCode::InUse, message)
 }
 
-/// Considers only the keys that the actor may list (K4). After a rotation, the newest key is the one in use.
+/// Finds the key with the request's access key ID or, if the request has none, with its description. Considers only the keys that
+/// the actor may list (K4). If several match, as after a rotation, the newest key is the one in use.
 async fn find(database: &Database, tenant: &Tenant, request: &KeyRequest, actor: &Actor) -> ApiResult<Option<AccessKeyInfo>> {
     let account = if actor.reach == Reach::OwnKeys { request.account.clone() } else { None };
     let filter = KeyFilter { tenant: Some(tenant.name.to_string()), account, ..KeyFilter::default() };
@@ -96,7 +97,7 @@ async fn difference(
     }
     let has_account = match &request.account {
         Some(account) => find_account(&database.store, tenant, account).await?.id == key.account,
-        // Without a named account, a key gets that of its user, of one of its buckets, or `root`.
+        // If the request names no account, a new key gets the account of its user, the owner of one of its buckets, or `root`.
         None => key.user.is_some() || owns_granted_bucket || key.account_name == "root",
     };
     let lower = |name: Option<&str>| name.map(str::to_ascii_lowercase);
@@ -128,7 +129,8 @@ fn is_same_scope(one: &KeyScopeRecord, other: &KeyScopeRecord) -> bool {
     without_policy(one) == without_policy(other) && bucket_policy::is_same(one.policy.as_deref(), other.policy.as_deref())
 }
 
-/// A lifetime such as `90d` ends later with each request, so an earlier expiry is no difference.
+/// How the key's expiry differs from the requested one, if it does. A lifetime such as `90d` ends later each time it is
+/// requested, so a key that expires earlier than requested still matches.
 fn expiry_difference(key: &AccessKeyInfo, wanted: Option<Now>, now: Now) -> Option<&'static str> {
     let ends = key.details.expires_wall.or_else(|| key.expires.map(|deadline| now.date_of(deadline)));
     match (ends, wanted) {

@@ -14,7 +14,7 @@ use crate::lookup::wall_time;
 use crate::routes::Routes;
 use crate::views::iso8601;
 
-/// What earlier releases have recorded for some changes of a policy.
+/// The setting names under which earlier releases recorded some changes of a policy. The API shows them as `policy`.
 const POLICY_NAMES: [&str; 2] =
     ["binding a policy to its principals", "a policy with an action or a condition key that a later release added"];
 
@@ -51,10 +51,11 @@ async fn get(database: &Database, name: &str, filter: HistoryFilter, is_confined
     let limit = limit.0 as usize;
     let query = HistoryQuery { tenant: tenant.id, bucket, selection, access_key_id, since, from, limit };
 
-    let coverage = if from.is_none() { Some(database.history.settle(&query).await?) } else { None };
+    let is_first_page = from.is_none();
+    let coverage = if is_first_page { Some(database.history.settle(&query).await?) } else { None };
     let page = database.history.page(&query).await?;
     // A misspelled name must not read as a bucket in which nothing was deleted.
-    if from.is_none() && page.changes.is_empty() && bucket_by_name(&database.store, tenant.id, &query.bucket).await?.is_none() {
+    if is_first_page && page.changes.is_empty() && bucket_by_name(&database.store, tenant.id, &query.bucket).await?.is_none() {
         let any = HistoryQuery { selection: Selection::All, access_key_id: None, since: WallTime::default(), limit: 1, ..query };
         if database.history.page(&any).await?.changes.is_empty() {
             return Err(ApiError::not_found(format!("the tenant {} has no bucket {name}, and no history of one", tenant.name)));
@@ -70,7 +71,7 @@ async fn get(database: &Database, name: &str, filter: HistoryFilter, is_confined
     })
 }
 
-/// The credentials and the addresses of store administrators belong to the store (K4).
+/// Hides a store administrator's credentials and address from a tenant administrator (K4).
 fn visible(caller: Caller, is_confined: bool) -> Caller {
     if is_confined && caller.name == STORE_ADMINISTRATOR { Caller { name: caller.name, ..Caller::default() } } else { caller }
 }

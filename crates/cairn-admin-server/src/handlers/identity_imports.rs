@@ -123,8 +123,9 @@ impl<'a> Import<'a> {
         Ok(Self { database, tenant, product, source: None, sync, entities, keys, shared_keys })
     }
 
-    /// An export does not name its server. The keys that it shares with an earlier import do, so that a sync of one server never
-    /// removes the users of another.
+    /// Returns the name of the source, which stands for the server that the export is from. An export does not name its server.
+    /// Unless the request gives a name, the keys that the export shares with an earlier import identify the source. A sync of one
+    /// server must never remove the users of another.
     fn choose_source(&self, given: Option<String>, export: &ForeignExport) -> ApiResult<String> {
         if let Some(given) = given {
             let invalid =
@@ -148,7 +149,8 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// Two servers can share a few keys. So the export must have half of the source's keys, or only keys of the source.
+    /// Whether the export is from the same server as `source`. Two servers can share a few keys, so the export must have at least
+    /// half of the source's keys, or only keys of the source.
     fn is_same_server(&self, source: &str, export: &ForeignExport) -> bool {
         let own: Vec<_> = self.keys.values().filter(|key| source_of(key) == Some(source) && self.is_of_product(key)).collect();
         let shared = own.iter().filter(|key| self.shared_keys.contains(&key.access_key_id)).count();
@@ -183,7 +185,8 @@ impl<'a> Import<'a> {
         key.description.starts_with(&format!("Imported from {}: ", self.product))
     }
 
-    /// Whether this import may change or revoke a key. An older one must have the export's secret.
+    /// Whether this import may change or revoke a key. Only a sync may, and only if the key is from the same source. A key that
+    /// was imported before store format 4 has no source, and must instead have the same secret as in the export.
     fn may_change(&self, key: &AccessKeyInfo) -> bool {
         let is_adopted = self.is_from_older_import(key) && self.shared_keys.contains(&key.access_key_id);
         self.sync && (is_adopted || source_of(key) == self.source.as_deref())

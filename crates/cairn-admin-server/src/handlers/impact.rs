@@ -11,10 +11,10 @@ use cairn_zone::Zone as _;
 use crate::error::{ApiError, ApiResult};
 use crate::{Admin, Database, Mode, views};
 
-/// How long a request waits for the probes, and then for a count. The count continues without it.
+/// How long a request waits for the probes, and then for a count. After a timeout, the count continues in the background.
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// What one catalog database would lose in a zone: these volumes, or all.
+/// What one catalog database would lose in a zone: the listed volumes or, with `None`, the whole zone.
 pub type Loss<'a> = (&'a Database, Option<Vec<u32>>);
 
 /// Probes every cluster, so that a decision covers the failures of the last seconds.
@@ -28,7 +28,7 @@ pub async fn refresh(first: &Database) -> ApiResult<()> {
     tokio::time::timeout(WAIT_MAX, probes).await.map(drop).map_err(late)
 }
 
-/// The figures of the data that has a copy in what is lost. `None` if the count needs more time.
+/// Counts the data that has a copy in the lost zone or volumes. `None` if the count needs more time.
 async fn count(zone: ZoneIndex, losses: &[Loss<'_>]) -> ApiResult<Option<Figures>> {
     let counts: Vec<_> =
         losses.iter().map(|(database, volumes)| database.store.figures_without(zone, volumes.as_deref())).collect();
@@ -64,7 +64,8 @@ async fn is_redundant(zone: ZoneIndex, database: &Database) -> bool {
     incomplete.blobs.is_empty() && zones.iter().all(is_sound)
 }
 
-/// Refuses a loss that would leave a chunk unreadable, unless that `is_accepted`. Returns the figures, if they are known.
+/// Refuses a loss that would leave a chunk unreadable, unless `is_accepted` is set. If the count times out, a loss that is not
+/// accepted is allowed only if the other two zones hold all their copies. Returns the figures, if they are known.
 pub async fn check(admin: &Admin, zone: ZoneIndex, losses: &[Loss<'_>], is_accepted: bool) -> ApiResult<Option<Figures>> {
     let figures = count(zone, losses).await?;
     if is_accepted {

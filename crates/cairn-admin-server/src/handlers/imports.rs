@@ -29,6 +29,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::ListImportedKeys(id, query)| {
             let imports = &context.database()?.imports;
             let id = parse_id(&id)?;
+            // The status is not needed. Reading it checks that the import exists.
             imports.status(id).await?;
             Ok(imports.reported_keys(id, query.after, query.limit.0).await?)
         })

@@ -31,7 +31,8 @@ pub(super) async fn list(admin: &Admin) -> ApiResult<List<Job>> {
     Ok(List::new(items, None))
 }
 
-/// The jobs of one database. If it is unavailable, they are only this gateway's, and the second value gives the cause.
+/// The jobs of one database. If the database is unavailable, the list has only this gateway's jobs, and the second value gives
+/// the cause of the outage.
 async fn list_one(store: &cairn_store::Store) -> (Vec<ListedJob>, Option<String>) {
     match store.if_available(Box::pin(async { StoreResult::Ok(store.jobs().list().await) })).await {
         Ok(listed) => (listed, store.outage()),

@@ -27,7 +27,8 @@ pub(super) struct KeyNames {
 }
 
 impl KeyNames {
-    /// Has all names of a new key, so that no read can fail after the commit and lose the only copy of its secret.
+    /// A cache that already has every name that a new key needs. No read can then fail after the commit, which would lose the
+    /// only copy of the key's secret.
     pub(super) fn of_new(created: &directory::CreatedKey) -> Self {
         let buckets = created.buckets.iter().map(|(id, name)| (*id, Some(name.clone()))).collect();
         Self { tenants: TenantNames::of(&created.tenant), buckets }
@@ -120,7 +121,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
         .on(async |context, endpoints::SetKeyState(id, query, body)| {
             let database = context.database()?;
-            // Disabling is urgent, and is one commit that depends on no other record.
+            // Only enabling takes the directory's lock. Disabling is urgent, and is one commit that depends on no other record.
             let _guard = if body.enabled { Some(database.directory.lock().await) } else { None };
             let key = database
                 .directory
@@ -187,7 +188,8 @@ async fn rotate(
     let rotation = Rotation { overlap: Duration::from_secs(request.overlap_seconds), expires };
     let (created, replaced) = database.directory.rotate_key(author, name, rotation, &caller.actor()).await?;
     let mut names = KeyNames::of_new(&created);
-    // The other buckets of the old key were deleted.
+    // A bucket that only the old key has a grant on was deleted or is in the trash. Caching it without a name avoids a read after
+    // the commit.
     for grant in &replaced.grants {
         if let records::GrantScope::Bucket(id) = grant.scope {
             names.buckets.entry(id).or_default();

@@ -46,7 +46,8 @@ fn invalid_position() -> ApiError {
     ApiError::invalid("`after` must be the `next` value of the previous response")
 }
 
-/// Bucket ids sort by database, so one id is a position in all of them.
+/// Lists the lifecycle status of the buckets in all databases. Bucket IDs sort by database, so one ID is enough as a page
+/// position.
 pub async fn list(first: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<LifecycleStatus>> {
     let after = after.map(|id| id.parse().map(BucketId).map_err(|_| invalid_position())).transpose()?;
     let mut items = Vec::new();
@@ -108,7 +109,8 @@ fn cursor(after: Option<&str>) -> ApiResult<LifecycleCursor> {
     LifecycleCursor::decode(&bytes.into()).map_err(|_| invalid_position())
 }
 
-/// The commits enforce the same conditions. The checks here refuse a preview too, and name the cause at once.
+/// Applies a temporary rule that deletes noncurrent versions or aborts uploads of any age, or previews that rule. The commits
+/// enforce the same conditions as the checks here. These checks also refuse a preview, and name the cause at once.
 async fn expire_now(
     author: &Author,
     database: &Database,
@@ -120,6 +122,7 @@ async fn expire_now(
     let from = cursor(after.as_deref())?;
     let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
     let store = database.stores.get(bucket.id.database())?;
+    // Only `is_paused` is needed, which applies to the whole database, so this reads the smallest page.
     if store.lifecycle_status(Some(bucket.id), 1).await?.is_paused {
         let message = "Cairn deletes nothing until the restored catalog is reviewed; see `cairn admin catalog status`.";
         return Err(ApiError::new(FailureCode::InUse, message));

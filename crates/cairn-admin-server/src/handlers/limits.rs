@@ -79,7 +79,8 @@ async fn of_tenant(database: &Database, tenant: &Tenant) -> ApiResult<TenantLimi
     let limits = database.directory.limits(tenant.id).await?;
     let size = database.metering.tenant_size(tenant.id).await?;
     let mut unavailable_databases = database.stores.unavailable();
-    // The size is exact if those databases have none of the tenant's buckets.
+    // The size is still exact if the unavailable databases have none of the tenant's buckets. `tenant_sizes` returns the tenant's
+    // size only in that case.
     if !unavailable_databases.is_empty()
         && database.metering.tenant_sizes(&[tenant.id]).await.is_ok_and(|sizes| !sizes.is_empty())
     {

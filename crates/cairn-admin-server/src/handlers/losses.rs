@@ -28,7 +28,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::AcceptLosses(body)| accept(&context.admin, context.database()?, body).await)
 }
 
-/// What is unknown must not hide a known risk (B16).
+/// The worse of two states. `Unknown` sorts after `AtRisk`, but must not hide a known risk (B16).
 fn worse(one: DataState, other: DataState) -> DataState {
     match one.max(other) {
         DataState::Unknown if one.min(other) == DataState::AtRisk => DataState::AtRisk,
@@ -52,6 +52,7 @@ pub fn verdict(verdict: &Verdict) -> api::Verdict {
         Condition::AtRisk => Some(DataState::AtRisk),
         Condition::Unavailable | Condition::Lost => Some(DataState::Unreadable),
     });
+    // `None` means no problem and sorts first, so `max` selects the worse of the two.
     let state = catalog.max(master_key).map_or(chunks, |metadata| worse(metadata, chunks));
     let found = if verdict.figures.is_none() && !verdict.found.is_healthy() { Some(figures(verdict.found)) } else { None };
     api::Verdict { state, figures: verdict.figures.map(figures), found, age_seconds: verdict.age.as_secs(), catalog, master_key }
@@ -101,7 +102,7 @@ fn unavailable(error: impl ToString) -> ApiError {
     ApiError::unavailable(error.to_string())
 }
 
-/// The tables of a position, with their names in it.
+/// The tables that the scan for lost objects reads, each with the letter that stands for it in a page position.
 const STAGES: [(Stage, &str); 3] = [(Stage::Current, "c"), (Stage::Noncurrent, "n"), (Stage::Uploads, "u")];
 
 /// A position is the database's number, the table, and the last row in hexadecimal, with dots between them.
@@ -118,14 +119,14 @@ pub(crate) fn parse_position(text: &str) -> Option<(usize, Cursor)> {
 
 async fn list(first_database: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<LostObject>> {
     let invalid = || ApiError::invalid("`after` must be the `next` of the previous page");
-    let (first, mut cursor) = match after {
+    let (start_number, mut cursor) = match after {
         Some(text) => parse_position(text).ok_or_else(invalid)?,
         None => (0, Cursor::default()),
     };
     let mut page =
         LossPage { items: Vec::new(), names: BTreeMap::new(), limit: limit as usize, deadline: Instant::now() + SCAN_TIME };
     let mut unavailable = Vec::new();
-    for (number, database) in first_database.databases().enumerate().skip(first) {
+    for (number, database) in first_database.databases().enumerate().skip(start_number) {
         let scan = Box::pin(page.scan(first_database, database, std::mem::take(&mut cursor)));
         let Some(next) = outage::read(first_database, number, scan).await? else {
             unavailable.push(number);

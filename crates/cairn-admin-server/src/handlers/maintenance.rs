@@ -73,7 +73,7 @@ fn of_data(status: &StoreStatus, stopped: &Zone) -> Vec<String> {
 fn data_problem(status: &StoreStatus, stopped: &Zone) -> Option<&'static str> {
     match status.data_state() {
         DataState::Healthy => None,
-        // Repair may be waiting for the maintenance.
+        // The zone to stop is itself unhealthy, so repair may be unable to finish until after its maintenance.
         DataState::Degraded if !stopped.is_healthy() => None,
         DataState::AtRisk if is_readable_without(status, stopped) || lacks_only_key_share(status) => None,
         DataState::Degraded => Some("Repair has not finished."),
@@ -83,8 +83,8 @@ fn data_problem(status: &StoreStatus, stopped: &Zone) -> Option<&'static str> {
     }
 }
 
-/// Whether the verdict has already done without the zone. It counts no copy in an offline zone, so whatever it calls readable is
-/// readable without that zone.
+/// Whether the verdict shows that the data is readable without the zone. The verdict counts no copy in an offline zone, so
+/// whatever it calls readable does not depend on that zone.
 fn is_readable_without(status: &StoreStatus, zone: &Zone) -> bool {
     let is_offline = matches!(zone.phase, ZonePhase::Away { .. } | ZonePhase::Refused { .. } | ZonePhase::Unreachable { .. });
     // Partial figures do not show that all data is readable.
@@ -95,6 +95,7 @@ fn is_readable_without(status: &StoreStatus, zone: &Zone) -> bool {
 /// Whether only the master key is at risk. A zone that lacks its share is not healthy, so [`of_data`] lets only that zone stop.
 fn lacks_only_key_share(status: &StoreStatus) -> bool {
     let Some(verdict) = status.verdict else { return false };
+    // `None` means that the catalog has no problem, and sorts before every state.
     let is_catalog_safe = verdict.catalog < Some(DataState::AtRisk);
     let are_chunks_safe = verdict.figures.is_some_and(|figures| figures.at_risk.chunks == 0);
     verdict.master_key == Some(DataState::AtRisk) && is_catalog_safe && are_chunks_safe
@@ -107,10 +108,10 @@ struct Site {
     masters: Vec<String>,
 }
 
-/// How many of these hosts would surely be left.
+/// How many of these hosts are sure to keep running when the zone stops.
 ///
-/// A host is in the zone whose master it also runs, if that is true of one zone only. Other hosts are taken to be in different
-/// zones, and one of them in the zone that stops unless a host is known to be there.
+/// A host is in a zone if it runs a SeaweedFS master of that zone, and of no other. The remaining hosts are assumed to be in
+/// different zones. One of them is assumed to be in the zone that stops, unless another host is known to be there.
 fn left_without(zones: &[Site], hosts: &[String]) -> usize {
     let runs_master = |masters: &[String], host: &str| {
         let mut names = masters.iter().filter_map(|master| master.rsplit_once(':'));
@@ -118,15 +119,15 @@ fn left_without(zones: &[Site], hosts: &[String]) -> usize {
     };
     let mut elsewhere = 0;
     let mut unknown = 0_usize;
-    let mut is_found = false;
+    let mut has_host_in_stopping_zone = false;
     for host in hosts {
         match zones.iter().filter(|site| runs_master(&site.masters, host)).collect::<Vec<_>>()[..] {
-            [Site { stops: true, .. }] => is_found = true,
+            [Site { stops: true, .. }] => has_host_in_stopping_zone = true,
             [Site { stops: false, .. }] => elsewhere += 1,
             _ => unknown += 1,
         }
     }
-    if is_found { elsewhere + unknown } else { elsewhere + unknown.saturating_sub(1) }
+    if has_host_in_stopping_zone { elsewhere + unknown } else { elsewhere + unknown.saturating_sub(1) }
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use crate::routes::Routes;
 
 const ENTRIES_MAX: usize = 32;
 const FIELD_BYTES_MAX: usize = 64;
-/// It fits a digest of each action of the old and the new lifecycle rules.
+/// Large enough for a digest of each action of both the old and the new lifecycle rules.
 const ENTRY_BYTES_MAX: usize = 4096;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -67,7 +67,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
 }
 
-/// The records outlive the tenant, so it is not looked up.
+/// Parses the names of a tenant and a bucket. It does not look the tenant up, because the records of declared buckets outlive it.
 fn declared_names(query: &InTenant, bucket: &str) -> ApiResult<(TenantName, BucketName)> {
     let tenant = query.tenant.as_deref().unwrap_or("default").parse::<TenantName>();
     let tenant = tenant.map_err(|error| ApiError::invalid(error.to_string()))?;

@@ -20,7 +20,8 @@ const SETTLING: Duration = Duration::from_mins(1);
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::GetUsage(query)| {
         let database = context.database()?;
-        // The history of a deleted tenant is searched for among all tenants', and belongs to the store.
+        // A confined caller's tenant must exist. A deleted tenant's history is found by a search of all tenants' histories, which
+        // only a store administrator may make.
         if context.caller.is_confined() {
             find_tenant(&database.store, query.tenant.as_deref()).await?;
         }
@@ -73,12 +74,12 @@ fn parse(filter: &UsageFilter, now: WallTime) -> ApiResult<HistoryQuery> {
         Ok(hour)
     };
     let start = hour("from", &filter.from, false)?;
-    let present = Hour(Hour::of(now).0 + 1);
+    let next_hour = Hour(Hour::of(now).0 + 1);
     let end = match &filter.to {
         Some(to) => hour("to", to, true)?,
-        None => present,
+        None => next_hour,
     };
-    if start >= present {
+    if start >= next_hour {
         return Err(ApiError::invalid(format!("the range starts in the future; it is now {}", iso8601(now.0))));
     }
     if start >= end {
@@ -95,7 +96,7 @@ fn parse(filter: &UsageFilter, now: WallTime) -> ApiResult<HistoryQuery> {
     };
     let invalid = || ApiError::invalid("`after` must be the `next` value of a page of usage");
     let after = filter.after.as_deref().map(|text| position(text).ok_or_else(invalid)).transpose()?;
-    let query = HistoryQuery { hours: start..end.min(present), step, tenant: None, after };
+    let query = HistoryQuery { hours: start..end.min(next_hour), step, tenant: None, after };
     check_not_expired(&query, now)?;
     Ok(query)
 }

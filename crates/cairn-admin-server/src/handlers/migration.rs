@@ -39,7 +39,8 @@ fn start(admin: &Admin, database: &Database, request: NewMigration) -> ApiResult
     }
     let load = || (admin.load_target)(&configuration).map_err(ApiError::invalid);
     let target = load()?;
-    // At the cutover, the file may be gone or describe another store.
+    // The migration opens the target a second time after the cutover, for the last log lines. Load that copy now, because by then
+    // the file may be gone or describe another store.
     let for_logs = load()?;
     let migration = Migration::start(database, configuration, target, for_logs);
     *slot = Some(migration.clone());

@@ -69,7 +69,7 @@ async fn replace(admin: &Admin, first: &Database, name: &str, request: ReplaceMi
         return Ok(result);
     }
     if result.whole_zone {
-        // With the incarnation that was inspected, two requests at once replace the zone only once.
+        // The request names the incarnation that was inspected, so two concurrent requests replace the zone only once.
         let life = shares.first().and_then(Share::incarnation);
         result.impact = clusters::replace(admin, first, name, ReplaceZone { life, confirm, accept_data_loss }).await?.impact;
     } else if !findings.affected.is_empty() {
@@ -78,7 +78,8 @@ async fn replace(admin: &Admin, first: &Database, name: &str, request: ReplaceMi
         result.impact = clusters::decommission(admin, first, name, request).await?.impact;
         tracing::warn!(zone = name, ?volumes, "an administrator has declared missing volumes lost");
     }
-    // Last, because a master that creates volumes can reuse the numbers of those that a refusal tells the caller to bring back.
+    // Volume growth resumes last. If a step above refuses, it tells the caller to bring volumes back, and a master that creates
+    // volumes could reuse their numbers.
     if let Some(share) = shares.first() {
         result.resumed_growth = share.cluster.resume_growth().await.map_err(|error| {
             ApiError::unavailable(format!(
@@ -89,7 +90,7 @@ async fn replace(admin: &Admin, first: &Database, name: &str, request: ReplaceMi
     Ok(MissingReplacement { done: true, ..result })
 }
 
-/// The inventory of each database, or why the cluster gives none.
+/// The volumes that each database has recorded in the zone. The inner error says why the zone's cluster cannot list them.
 async fn shares<'a>(admin: &Admin, first: &'a Database, name: &str) -> ApiResult<Result<Vec<Share<'a>>, String>> {
     let mut shares = Vec::new();
     for database in first.databases() {
@@ -110,7 +111,7 @@ async fn shares<'a>(admin: &Admin, first: &'a Database, name: &str) -> ApiResult
     Ok(Ok(shares))
 }
 
-/// The rest of the outage that must precede the replacement of a whole zone.
+/// A whole zone can be replaced only after an outage of [`OUTAGE_MIN`]. Returns a sentence with the time that remains, if any.
 fn outage_wait(admin: &Admin, shares: &[Share<'_>], name: &str) -> ApiResult<Option<String>> {
     let mut lasts = OUTAGE_MIN;
     for share in shares {
@@ -124,7 +125,8 @@ fn outage_wait(admin: &Admin, shares: &[Share<'_>], name: &str) -> ApiResult<Opt
     Ok(Some(format!("The zone must stay without its volumes for another {} s.", left.as_secs() + 1)))
 }
 
-/// Runs the checks of the change on the volumes that it would abandon, or on the whole zone.
+/// Runs the checks of the replacement without changing anything. `affected` has the volumes that it would abandon, or is `None`
+/// for the whole zone.
 async fn preview(
     admin: &Admin,
     zone: ZoneIndex,

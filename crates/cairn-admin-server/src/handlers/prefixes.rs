@@ -16,7 +16,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::GetPrefixUsage(name, query)| list(context.database()?, &name, query).await)
 }
 
-/// The versions of one key so far, which come newest first.
+/// The usage of one key, summed over its versions and delete markers. They arrive newest first.
 #[derive(Default)]
 struct OfKey {
     usage: PrefixUsage,

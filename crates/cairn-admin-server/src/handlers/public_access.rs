@@ -16,7 +16,7 @@ use crate::lookup::find_with_settings;
 use crate::request::RequestContext;
 use crate::routes::Routes;
 
-/// Every anonymous request searches the list.
+/// The limit on the public prefixes of a bucket. It is low because every anonymous request searches the list.
 const PREFIXES_MAX: usize = 100;
 
 pub(crate) fn routes(routes: Routes) -> Routes {

@@ -45,6 +45,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
 }
 
+/// Adds or replaces a remote. Returns `None` if the stored remote changed in the meantime, so that the caller retries.
 async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiResult<Option<AddedRemote>> {
     let NewRemote {
         name,
@@ -102,7 +103,8 @@ async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiRes
     if omit_tags && !is_s3 {
         return Err(ApiError::invalid("only an S3 remote can omit tags"));
     }
-    // A request that names no tenant means the default one. That must not give it a remote that belongs to others.
+    // A grant that names no tenant means the default tenant. Drop such grants if the remote belongs to other tenants, so that the
+    // default tenant does not gain access to it.
     if stored.as_ref().is_some_and(|old| belongs_to_other_tenants(&old.record, is_s3)) {
         allow.retain(|grant| grant.tenant.is_some());
     }
@@ -134,20 +136,21 @@ fn kafka_service(kafka: KafkaTopic, password: Option<&str>, ca: Option<&str>) ->
     Ok(RemoteService::Kafka { brokers: broker_list(&brokers), topic, uses_tls: tls || ca.is_some(), sasl })
 }
 
-/// An S3 remote without grants belongs to no tenant.
+/// Whether a stored remote is reserved for tenants other than the default one. An S3 remote without grants belongs to no tenant.
 fn belongs_to_other_tenants(old: &RemoteRecord, is_s3: bool) -> bool {
     let is_unowned = is_s3 && old.grants.is_empty();
     let allows_default_tenant = old.grants.iter().any(|grant| grant.tenant.is_none_or(|tenant| tenant == TenantId::DEFAULT));
     !is_unowned && !allows_default_tenant
 }
 
-/// Compares what decides where the changes go. A client can compare the grants and the limits itself.
+/// The error for an `if_missing` request whose remote exists: `Exists` if the remote is as requested, and otherwise `InUse`. It
+/// compares only the settings that decide where the changes go. A client can compare the grants and the limits itself.
 fn existing(name: &str, old: &Definition, new: &Definition, batch: Option<u32>) -> ApiError {
-    let has_service = match (&old.service, &new.service) {
+    let has_same_service = match (&old.service, &new.service) {
         (RemoteService::Webhook { url, .. }, RemoteService::Webhook { url: wanted, .. }) if batch.is_none() => url == wanted,
         (stored, wanted) => stored == wanted,
     };
-    let difference = if !has_service {
+    let difference = if !has_same_service {
         "other connection settings"
     } else if old.secret != new.secret {
         "another secret"
@@ -242,7 +245,8 @@ fn change_connection(new: &mut Definition, request: &mut RemoteChange) -> ApiRes
     Ok(())
 }
 
-/// Like [`grants`], but a tenant can also be given by its ID. One that an earlier release has deleted left its grants behind.
+/// Like [`grants`], but a tenant can also be given as `#ID`. Earlier releases left a deleted tenant's grants behind, and such a
+/// tenant has no name any more.
 async fn grants_to_remove(database: &Database, disallow: Vec<RemoteGrant>, is_s3: bool) -> ApiResult<Vec<records::RemoteGrant>> {
     let deleted = |grant: &RemoteGrant| TenantNames::parse_unknown(grant.tenant.as_deref()?);
     let (by_id, by_name): (Vec<_>, _) = disallow.into_iter().partition(|grant| deleted(grant).is_some());

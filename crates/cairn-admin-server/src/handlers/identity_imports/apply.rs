@@ -40,7 +40,8 @@ impl Import<'_> {
     }
 
     pub(super) async fn apply(&self, author: &Author, entities: &mut EntityPlans, keys: &mut [KeyPlan]) -> ApiResult<()> {
-        // Keys lose their access first. A replaced key without a user keeps it until just before its replacement is written.
+        // Keys lose their access first. The exception is a key without a user that the import replaces, which keeps its access
+        // until just before its replacement is written.
         for plan in keys.iter_mut().filter(|plan| plan.creates.is_none() || self.has_stored_user(plan)) {
             self.withdraw(author, plan).await?;
         }
@@ -50,7 +51,7 @@ impl Import<'_> {
         }
         self.write_entities(author, entities, &paused, keys).await?;
         self.remove_entities(author, entities).await?;
-        // A key without a user can have the name of one that was just removed.
+        // The remaining keys come last, because the ID of a key without a user can be the name of a user that was just removed.
         for plan in keys {
             self.withdraw(author, plan).await?;
             self.provide(author, plan).await?;
@@ -106,7 +107,8 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// The users that are removed, and those for which several entities change. A mixture of old and new ones could lack a Deny.
+    /// The users to disable while the import writes: those that it removes, and those for which it updates several entities.
+    /// Between those updates, a mixture of old and new entities could lack a Deny statement.
     fn users_to_pause(&self, plans: &EntityPlans) -> BTreeSet<EntityName> {
         let names: BTreeMap<EntityId, &EntityName> = self.entities.iter().map(|(name, entity)| (entity.id, name)).collect();
         let mut paused = BTreeSet::new();
@@ -179,7 +181,7 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// Does the part of a key's plan that takes access away, once.
+    /// Applies the part of a key's plan that takes access away. It clears that part, so a second call does nothing.
     async fn withdraw(&self, author: &Author, plan: &mut KeyPlan) -> ApiResult<()> {
         let id = plan.report.access_key_id.as_deref().unwrap_or_default();
         if std::mem::take(&mut plan.revokes) {
@@ -194,7 +196,7 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// Does the part of a key's plan that gives access, once.
+    /// Applies the part of a key's plan that gives access. It clears that part, so a second call does nothing.
     async fn provide(&self, author: &Author, plan: &mut KeyPlan) -> ApiResult<()> {
         let store = &self.database.store;
         let id = plan.report.access_key_id.clone().unwrap_or_default();
@@ -244,7 +246,7 @@ impl Import<'_> {
         Ok(self.database.directory.set_key_state(author, name, enabled, &actor).await.map(drop)?)
     }
 
-    /// The request's own event has the caller, but cannot name what changed.
+    /// Writes one change to the audit log. The event of the request itself names the caller, but cannot name what changed.
     fn log(&self, kind: &str, name: &str, change: &str) {
         let tenant = self.tenant.name.as_str();
         let source = self.source.as_deref();

@@ -16,7 +16,7 @@ pub(super) struct EntityPlan {
     pub wanted: Option<ForeignEntity>,
 }
 
-/// It is ordered so that each entity follows those that it links to.
+/// The plans of all entities. The order of the keys puts each entity after those that it links to.
 pub(super) type EntityPlans = BTreeMap<EntityName, EntityPlan>;
 
 /// The documents of a user or a group.
@@ -70,6 +70,7 @@ impl<'a> Census<'a> {
 impl Import<'_> {
     pub(super) fn plan_entities(&self, export: &ForeignExport) -> EntityPlans {
         let mut plans = EntityPlans::new();
+        // Only a store before format 4 has no source, and such a store has no users, groups or managed policies.
         if self.source.is_none() {
             return plans;
         }
@@ -136,6 +137,7 @@ impl Import<'_> {
         }
     }
 
+    /// Only a sync changes an existing entity. Any other import reports a conflict instead of `outcome`.
     fn outcome_of_change(&self, outcome: IdentityOutcome) -> IdentityOutcome {
         if self.sync { outcome } else { IdentityOutcome::Conflict }
     }
@@ -160,6 +162,7 @@ impl Import<'_> {
                 return Some(format!("Its {kind} {name:?} is not the same here as at the source."));
             }
         }
+        // The last check applies only if a stored key has the name of this entity as its ID.
         let namesake = self.keys.get(&wanted.name)?;
         let is_own_key = existing.is_some_and(|user| namesake.details.origin.user() == Some(user.id));
         if wanted.kind == EntityKind::User && !self.may_change(namesake) && !is_own_key {

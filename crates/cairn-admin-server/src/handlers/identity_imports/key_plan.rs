@@ -14,7 +14,8 @@ use crate::error::ApiResult;
 use crate::lookup::wall_time;
 use crate::views::iso8601;
 
-/// The key policy of a key without a user narrows this grant. Grants on buckets would not do: the buckets may not exist yet.
+/// The grant of every imported key without a user. The key's own policy narrows it. Grants on individual buckets would not work,
+/// because the buckets may not exist yet.
 const GRANT: Grant = Grant { scope: GrantScope::Tenant, access: Access::Administer };
 /// The end of the year 9999, in seconds since 1970.
 const EXPIRY_MAX: u64 = 253_402_300_799;
@@ -31,11 +32,11 @@ pub(super) struct WantedKey {
 
 pub(super) struct KeyPlan {
     pub report: ImportedIdentity,
-    /// The stored key must go.
+    /// Whether to revoke the stored key.
     pub revokes: bool,
-    /// The key to create then.
+    /// The key to create, after any revocation.
     pub creates: Option<WantedKey>,
-    /// The stored key needs only this state.
+    /// Set if the stored key only needs to be enabled (`true`) or disabled (`false`).
     pub enables: Option<bool>,
 }
 
@@ -48,7 +49,7 @@ impl WantedKey {
         KeyScopeRecord { policy: self.policy.clone(), ..KeyScopeRecord::default() }
     }
 
-    /// Ignores the secret and the state.
+    /// How the stored key differs from this one, apart from its secret and whether it is enabled.
     fn difference(&self, stored: &AccessKeyInfo) -> Option<&'static str> {
         if stored.user != self.user || stored.grants != self.grants() || stored.details.scope != self.scope() {
             Some("with other permissions")
@@ -60,7 +61,8 @@ impl WantedKey {
     }
 }
 
-/// The key with its user, or else with a key policy of its own. The error says why there is none.
+/// The key to store for an identity. It belongs to the identity's user if `has_user` is set and the export gives it a user.
+/// Otherwise it has a key policy of its own. The error says why the identity cannot have a key.
 fn wanted(identity: &ForeignIdentity, has_user: bool) -> Result<WantedKey, String> {
     let (user, policy, expires, enabled) = match &identity.of_user {
         Some(key) if has_user => (Some(identity.user.clone()), key.policy.clone(), key.expires, key.enabled),
@@ -147,7 +149,7 @@ impl Import<'_> {
         let id = identity.access_key_id.as_deref().unwrap_or_default();
         let user = entities.get(&entity_name(EntityKind::User, &identity.user)).and_then(|plan| plan.wanted.as_ref());
         let stored = self.keys.get(id);
-        let has_secret = self.shared_keys.contains(id);
+        let has_same_secret = self.shared_keys.contains(id);
         // An earlier import may have created the key without a user. If it is otherwise unchanged, only a sync gives it one.
         let wanted = match (wanted(identity, false), stored) {
             (Ok(alone), Some(key)) if !self.sync && alone.difference(key).is_none() => Ok(alone),
@@ -162,7 +164,7 @@ impl Import<'_> {
                 plan.report.notes.retain(|note| *note != reason);
                 plan.conclude(IdentityOutcome::Skipped, reason);
                 if let Some(stored) = stored
-                    && (has_secret || source_of(stored).is_some() || self.is_from_older_import(stored))
+                    && (has_same_secret || source_of(stored).is_some() || self.is_from_older_import(stored))
                 {
                     self.plan_removal(&mut plan, stored);
                 }
@@ -185,12 +187,12 @@ impl Import<'_> {
 
     /// Plans for a key that both the export and the tenant have.
     fn plan_change(&self, plan: &mut KeyPlan, wanted: WantedKey, stored: &AccessKeyInfo) {
-        let has_secret = self.shared_keys.contains(&stored.access_key_id);
-        let difference = if has_secret { wanted.difference(stored) } else { Some("with another secret") };
+        let has_same_secret = self.shared_keys.contains(&stored.access_key_id);
+        let difference = if has_same_secret { wanted.difference(stored) } else { Some("with another secret") };
         if difference.is_none() && stored.enabled == wanted.enabled {
             plan.report.outcome = IdentityOutcome::Unchanged;
         } else if !self.may_change(stored) {
-            let works_only_here = plan.report.disabled && has_secret && works(stored);
+            let works_only_here = plan.report.disabled && has_same_secret && works(stored);
             let cause = if works_only_here { NOT_ALLOWED.to_owned() } else { conflict(difference.unwrap_or("and is disabled")) };
             plan.conclude(IdentityOutcome::Conflict, format!("{cause} {}", self.advice(stored, "revoke it and import again")));
         } else if difference.is_none() {

@@ -13,9 +13,9 @@ use cairn_zone::seaweedfs::{Evidence, RecordedVolume};
 pub struct Findings {
     /// The servers that do not serve all of their volumes.
     pub servers: Vec<AffectedServer>,
-    /// What keeps Cairn from knowing, one sentence each.
+    /// What must happen before Cairn knows which volumes are lost, one sentence each.
     pub waits_for: Vec<String>,
-    /// The lost volumes. While Cairn waits, also those that the loss of the servers in question would add.
+    /// The lost volumes. While Cairn waits for some servers, this also has the volumes that would be lost with those servers.
     pub affected: BTreeSet<u32>,
 }
 
@@ -25,7 +25,8 @@ impl Findings {
         let states = server_states(volumes, lost_servers);
         check_names(volumes, &states, lost_servers)?;
 
-        // The administrator replaces a whole disk, including the volumes that it still serves.
+        // A volume that is still served is affected too if Cairn waits for all of its servers, because an administrator replaces
+        // a whole disk, with every volume on it.
         let is_in_question = |address: &str| states.get(address).is_some_and(|state| wait(address, *state).is_some());
         let affected: Vec<&RecordedVolume> = volumes
             .iter()
@@ -62,8 +63,8 @@ fn server_states<'a>(volumes: &'a [RecordedVolume], lost_servers: &[String]) -> 
     evidence.into_iter().map(|(address, evidence)| (address, state(address, evidence))).collect()
 }
 
-/// Rejects an unknown name only while a server is silent. After its volumes are abandoned, a server is in no record, and the same
-/// request must still succeed then.
+/// Rejects a name in `lost_servers` that matches no recorded server, but only while some server is silent. Once a server's
+/// volumes are abandoned, no record names it any more, and a repeat of the same request must still succeed.
 fn check_names(
     volumes: &[RecordedVolume],
     states: &BTreeMap<&str, VolumeServerState>,
