@@ -52,6 +52,7 @@ impl CpuMonitor {
 fn read_thread_stat(thread: u32) -> Option<(bool, Duration)> {
     let status = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat")).ok()?;
     let (_, after_name) = status.rsplit_once(')')?;
+    // The first field after the thread's name is its state. Ten more fields precede `utime`.
     let mut fields = after_name.split_whitespace();
     let is_runnable = fields.next()? == "R";
     let ticks: u64 = fields.nth(10)?.parse().ok()?;

@@ -22,8 +22,8 @@
 //! Two properties of the library shape this file:
 //!
 //! * This module assigns sequence numbers, but the library draws from the same counter whenever it changes its manifest. It then
-//!   raises its own "visible" counter, even past a half-inserted batch. That counter is not used; [`Views::visible`] is, and it
-//!   advances only between batches.
+//!   raises its own "visible" counter, even past a half-inserted batch. This module ignores that counter and uses
+//!   [`Views::visible`], which advances only between batches.
 //! * A read finds its manifest version by sequence number, and panics if that version was released. Every read therefore
 //!   registers in [`Views::open`] first, and the lowest number there limits what is released.
 
@@ -166,7 +166,7 @@ struct Views {
     open: BTreeMap<u64, usize>,
 }
 
-/// State that only the holder of the apply lock changes.
+/// State that only the holder of the apply lock, [`StoreInner::writer`], changes.
 struct Writer {
     /// The tree's active memtable. Inserting through the tree would take its manifest lock for each row, and that lock is held
     /// during the syncs of a flush or compaction. Only [`StoreInner::seal`] replaces the memtable.
@@ -182,6 +182,7 @@ struct Writer {
 /// Requests to the background thread, and its status.
 #[derive(Default)]
 struct Background {
+    /// Whether the thread has been asked to check for work.
     wanted: bool,
     stop: bool,
     /// The last error, until the work succeeds again.
@@ -252,7 +253,8 @@ impl LsmTreeStore {
             .age_cutoff(compaction_limit.fraction());
         let config = Config::new(&tree_directory, sequence.clone(), unused_visible)
             .use_cache(engine.cache.clone())
-            // One table per store, because descriptors left open by a closed store would prevent unmounting its disk.
+            // Each store has its own descriptor table, because descriptors left open by a closed store would prevent unmounting
+            // its disk.
             .use_descriptor_table(Some(Arc::new(DescriptorTable::new(engine.options.open_files))))
             .with_kv_separation(Some(separation));
         let (tree, visible, applied) = guarded(&tree_directory, || {
@@ -355,6 +357,11 @@ fn translate(directory: &Path, error: ::lsm_tree::Error) -> KeyValueError {
     }
 }
 
+/// The smallest key that sorts after `key`.
+fn key_after(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
 /// The key under which the library stores a row.
 fn stored_key(table: Table, key: &[u8]) -> Vec<u8> {
     let mut stored = Vec::with_capacity(1 + key.len());
@@ -386,7 +393,7 @@ impl StoreInner {
         }
     }
 
-    /// No read needs what was superseded before this sequence number.
+    /// The lowest sequence number that a current or future read can use. The library may release what was superseded before it.
     fn released(&self) -> u64 {
         let views = self.views.lock();
         views.open.keys().next().map_or(views.visible, |lowest| views.visible.min(*lowest))
@@ -577,7 +584,7 @@ impl LsmTreeSnapshot {
         let end = match to {
             Bound::Unbounded => vec![table.number() + 1],
             Bound::Excluded(key) => stored_key(table, key),
-            Bound::Included(key) => [&stored_key(table, key)[..], &[0]].concat(),
+            Bound::Included(key) => key_after(&stored_key(table, key)),
         };
         match self.open((Bound::Included(stored_key(table, from)), Bound::Unbounded), Some(end)) {
             Ok(rows) => Box::new(rows),
@@ -595,7 +602,7 @@ impl LsmTreeSnapshot {
             (Some(Ok((key, value))), _) => Some((key.clone(), Some(value))),
             (Some(Err(_)), _) => None,
             (None, Bound::Included(to) | Bound::Excluded(to)) => Some((Bytes::copy_from_slice(to), None)),
-            // Any key is a valid end for this gap, and almost no row sorts after this one.
+            // The rest of the table is empty, so any key is a valid end for the gap. This one sorts after almost every real key.
             (None, Bound::Unbounded) => Some((Bytes::from_static(&[u8::MAX; 8]), None)),
         };
         self.inner.gaps.lock().end(search, found);
@@ -613,7 +620,7 @@ impl Snapshot for LsmTreeSnapshot {
     }
 
     fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Rows<'_> {
-        // Skips a cached gap but caches no new one, because every lookup of a missing key would add one.
+        // This method skips a cached gap but caches no new one, because every lookup of a missing key would add one.
         let gap = match from {
             Bound::Included(from) => self.inner.gaps.lock().end_of(table, from, self.visible),
             Bound::Excluded(_) | Bound::Unbounded => None,
@@ -646,10 +653,10 @@ impl Snapshot for LsmTreeSnapshot {
         if is_empty_range(Bound::Included(&key), to) {
             return Box::new(std::iter::empty());
         }
-        // Most callers read only this row and then skip again.
-        let row = key.clone();
+        // The first row is cached. Most callers read only that row and then skip again, so the seek for the rest is lazy.
+        let first_key = key.clone();
         let to = to.map(<[u8]>::to_vec);
-        let rest = move || self.forward(table, &[&row[..], &[0]].concat(), to.as_ref().map(Vec::as_slice));
+        let rest = move || self.forward(table, &key_after(&first_key), to.as_ref().map(Vec::as_slice));
         Box::new(std::iter::once(Ok((key, value))).chain(std::iter::once_with(rest).flatten()))
     }
 }

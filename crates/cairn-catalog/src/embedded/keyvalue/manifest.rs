@@ -91,8 +91,8 @@ pub(super) fn blob_bytes(directory: &Path) -> u64 {
 }
 
 /// The table and blob files that are referenced neither by manifest version `newest` nor by an older version kept for readers.
-/// Nothing may write to the directory during the call. Older versions have no checksum, but all live files are in the one that
-/// has.
+/// Nothing may write to the directory during the call. Only the current manifest has a checksum. The older ones are read
+/// unverified, which is safe because the current one lists all live files.
 pub(super) fn unreferenced(directory: &Path, newest: u64) -> Result<BTreeSet<PathBuf>, KeyValueError> {
     // The failed operation may already have made its manifest current. Recovery after a crash would then need its files.
     if current_manifest(directory)? != Some(directory.join(format!("v{newest}"))) {
@@ -101,8 +101,8 @@ pub(super) fn unreferenced(directory: &Path, newest: u64) -> Result<BTreeSet<Pat
             io::Error::other("it names a different manifest than the open store uses"),
         ));
     }
-    let there = [numbered(&directory.join(TABLES), "")?, numbered(&directory.join(BLOBS), "")?];
-    let mut files: BTreeSet<_> = there.into_iter().flatten().map(|(_, file)| file).collect();
+    let on_disk = [numbered(&directory.join(TABLES), "")?, numbered(&directory.join(BLOBS), "")?];
+    let mut files: BTreeSet<_> = on_disk.into_iter().flatten().map(|(_, file)| file).collect();
     for (_, list) in numbered(directory, "v")?.into_iter().filter(|(number, _)| *number <= newest) {
         for entry in entries_in(directory, &list)? {
             files.remove(&entry.file);

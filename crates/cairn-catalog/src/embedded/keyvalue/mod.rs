@@ -187,8 +187,8 @@ pub trait KeyValue: Send + Sync + 'static {
     /// The store's current resource usage.
     fn statistics(&self) -> Statistics;
 
-    /// A background finding that requires closing the store once its zone is not needed: [`KeyValueError::Corrupt`] or
-    /// [`KeyValueError::FreeSpaceChanged`]. The store keeps serving until then. Never blocks on the disk.
+    /// An error found in the background: [`KeyValueError::Corrupt`] or [`KeyValueError::FreeSpaceChanged`]. The store must then
+    /// be closed once its zone is not needed, and keeps serving until then. Never blocks on the disk.
     fn trouble(&self) -> Option<KeyValueError> {
         None
     }
@@ -237,6 +237,7 @@ pub trait KeyValueEngine: Send + Sync {
 
 /// Validates a batch's order and sizes.
 fn check_batch(writes: &[Write], before: Option<Position>, applied: Position) -> Result<(), KeyValueError> {
+    // Index 0 may repeat while the store is being filled from a copy.
     if let Some(before) = before
         && applied.index <= before.index
         && before.index != 0

@@ -1,8 +1,9 @@
 //! Re-admits a zone that is permanently no longer on its own mount. An administrator does this while the server is stopped.
 //!
-//! A zone that used to be a mount point is refused once it is not (L9), because its path may hold stale files that the mount had
-//! hidden. Only an administrator can know otherwise. [`examine`] checks the zones and changes nothing. [`Adoption::carry_out`]
-//! clears the mount-point flag in every zone's identity and does nothing else. All other rules still apply at the next startup.
+//! Startup refuses a zone whose directory was a mount point and no longer is one (L9), because the path may hold stale files that
+//! the mount had hidden. Only an administrator can know that the files are current. [`examine`] checks the zones and changes
+//! nothing. [`Adoption::carry_out`] clears the mount-point flag in every zone's identity and does nothing else. All other rules
+//! still apply at the next startup.
 //!
 //! Only the mount check stops a stale copy under a mount from voting while the newer zones are offline. To waive it safely, all
 //! three zones must be present and able to vote:
@@ -12,7 +13,8 @@
 //!   (L7).
 //! - An empty directory is admitted as a zone that lost its data, and the other two rebuild it (L7). Only one zone may be empty.
 //!
-//! If the operation is interrupted, any identity that still has the flag keeps the zone out (L9), and it can be repeated.
+//! If the operation is interrupted, any identity that still has the flag keeps the zone out (L9). The operation can then
+//! be repeated.
 
 use std::io;
 use std::path::PathBuf;

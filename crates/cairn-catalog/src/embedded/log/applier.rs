@@ -45,11 +45,9 @@ impl Default for ApplierSettings {
 }
 
 enum Request {
-    /// Apply everything up to `index`, then stop applying. The response repeats the number `request`.
-    TakeOver {
-        index: u64,
-        request: u64,
-    },
+    /// The sequencer takes over: apply everything up to `index`, then stop applying. The response repeats the number `request`.
+    TakeOver { index: u64, request: u64 },
+    /// Resume applying batches.
     Follow,
 }
 
@@ -99,8 +97,9 @@ pub(super) struct Parts {
     pub log: LogWorker,
     pub spares: Arc<Spares>,
     pub trim_floor: Arc<AtomicU64>,
-    /// Progress counters, incremented on every apply: one for all zones and one for this zone.
+    /// A progress counter that all zones share. Every apply increments it.
     pub applying: Arc<AtomicU64>,
+    /// The same counter for this zone alone.
     pub progress: Arc<AtomicU64>,
     pub settings: ApplierSettings,
 }
@@ -152,6 +151,7 @@ async fn run(
     commits: &Latest<Committed>,
     notify: &(impl Fn(ApplierEvent) + Send + Sync),
 ) -> Result<(), Ended> {
+    // In the primary zone, which serves reads, the sequencer applies the batches.
     let mut is_primary = false;
     let mut persisted_at_bytes = None;
     loop {
@@ -249,7 +249,7 @@ async fn apply_up_to(parts: &Parts, index: u64) -> Result<bool, Ended> {
         }
         let Some(position) = last else { return Ok(false) };
         match parts.state.apply(&gathered, position) {
-            // A late call from the sequencer has applied them in the meantime.
+            // A late call from the sequencer has applied some of these batches in the meantime.
             Err(KeyValueError::OutOfOrder { .. }) if applied_index(parts) > applied => {}
             result => result.map_err(|error| Ended::by(&error))?,
         }

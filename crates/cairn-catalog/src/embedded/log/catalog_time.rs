@@ -24,13 +24,13 @@ impl CatalogTime {
 
     /// Returns the current time in ms since 1970.
     pub fn advance(&mut self, monotonic: Duration, wall: Duration) -> u64 {
-        let served = monotonic.saturating_sub(self.monotonic);
+        let elapsed = monotonic.saturating_sub(self.monotonic);
         self.monotonic = self.monotonic.max(monotonic);
-        let slew_max = served / SLEW;
-        let steady = self.now + served;
-        let ahead = wall.saturating_sub(steady).min(slew_max);
-        let behind = steady.saturating_sub(wall).min(slew_max);
-        self.now = (steady + ahead).saturating_sub(behind);
+        let slew_max = elapsed / SLEW;
+        let steady = self.now + elapsed;
+        let forward_slew = wall.saturating_sub(steady).min(slew_max);
+        let backward_slew = steady.saturating_sub(wall).min(slew_max);
+        self.now = (steady + forward_slew).saturating_sub(backward_slew);
         u64::try_from(self.now.as_millis()).unwrap_or(u64::MAX)
     }
 }

@@ -2,9 +2,10 @@
 //!
 //! The contents of every other zone are set aside. If two zones hold the chosen history, startup then rebuilds the third (L7).
 //!
-//! One zone is not a quorum, so a history in one zone needs more. A batch in its log retires the other two incarnations, and each
-//! of the other zones gets an empty log in its new incarnation. At startup they catch up like zones that were offline, and repair
-//! copies the chunks. They keep their shares of the master key, because one share is not enough (K1).
+//! If only one zone holds the chosen history, more steps are needed, because one zone is not a quorum. A new batch in that zone's
+//! log retires the incarnations of the other two zones, and each of them gets an empty log in its new incarnation. At startup
+//! they catch up like zones that were offline, and repair copies the chunks. They keep their shares of the master key, because
+//! one share is not enough (K1).
 //!
 //! The chosen history loses no batch at any step, so an interrupted choice can be repeated.
 
@@ -80,6 +81,7 @@ impl Candidates {
         let matching: Vec<&History> = self.histories.iter().filter(|history| history.zones.contains(zone)).collect();
         match matching[..] {
             [] => Err(NotChosen(format!("Zone {zone} holds no readable catalog."))),
+            // A choice is needed if there are several histories, or if the only one has no quorum.
             [history] if self.histories.len() > 1 || history.zones.len() == 1 => Ok(history),
             [_] => Err(NotChosen("The zones agree, so there is nothing to choose. Start the gateway.".to_owned())),
             _ => Err(NotChosen(format!("Zone {zone} belongs to both histories. Name one of the other zones."))),
@@ -94,7 +96,8 @@ impl Candidates {
         let mut kept = Vec::new();
         for (location, probed) in &losers {
             let label = probed.found.identity().map_or(0, |identity| identity.incarnation.0).to_string();
-            let moves = |name: &str| !(is_alone && name.starts_with(zone_directory::KEY_SHARE));
+            let is_needed_key_share = |name: &str| is_alone && name.starts_with(zone_directory::KEY_SHARE);
+            let moves = |name: &str| !is_needed_key_share(name);
             kept.extend(zone_directory::set_aside(&*location.environment.disk, &location.path, &label, moves).await?);
         }
         if is_alone && let Some((location, probed)) = winners.pop() {

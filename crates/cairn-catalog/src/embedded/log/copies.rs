@@ -45,7 +45,8 @@ impl Copies {
         self.corrupt[zone.get()].load(Ordering::Acquire)
     }
 
-    /// Ends the backoff after a failed copy. Call it when a row that no zone could read has been deleted.
+    /// Ends the backoff that follows a failed attempt to replace a corrupt catalog. Call it when a row that no zone could read
+    /// has been deleted.
     pub fn retry_replacement(&self) {
         self.should_retry.store(true, Ordering::Release);
     }

@@ -157,13 +157,14 @@ fn needs_initialization(found: &[Found; ZONE_COUNT]) -> bool {
         return true;
     }
     // Some zones are initialized, others are not, and none has a batch: initialization was interrupted in its second phase.
-    // A later incarnation without a batch is waiting for the history that an administrator chose.
-    let young = |found: &Found| found.member().is_some_and(|member| member.last.index == 0 && member.identity.incarnation.0 == 1);
-    let was_interrupted = found.iter().all(|found| young(found) || forming(found)) && found.iter().any(forming);
+    // Only the first incarnation counts as unused. A later one without a batch awaits the history that an administrator chose.
+    let unused =
+        |found: &Found| found.member().is_some_and(|member| member.last.index == 0 && member.identity.incarnation.0 == 1);
+    let was_interrupted = found.iter().all(|found| unused(found) || forming(found)) && found.iter().any(forming);
     // Every quorum includes one of any two zones. If two zones hold no batch, nothing was acknowledged, so a wiped zone held
     // nothing either. A single zone proves this only while it is still initializing.
-    let proof = |found: &Found| young(found) || found.is_in_state(ZoneState::Forming);
-    let nothing_was_acknowledged = found.iter().filter(|found| proof(found)).count() >= 2;
+    let holds_no_batch = |found: &Found| unused(found) || found.is_in_state(ZoneState::Forming);
+    let nothing_was_acknowledged = found.iter().filter(|found| holds_no_batch(found)).count() >= 2;
     was_interrupted && nothing_was_acknowledged
 }
 
@@ -232,7 +233,8 @@ pub(super) fn majority(stores: &[StoreId]) -> Option<StoreId> {
     stores.iter().copied().max_by_key(|store| stores.iter().filter(|other| *other == store).count())
 }
 
-/// L7: describes what this zone lacks according to any other zone's marks. Those of a zone with another history prove nothing.
+/// L7: describes what this zone lacks according to any other zone's marks. The marks of the `diverged` zone are ignored, because
+/// they belong to another history.
 fn lost_data(found: &[Found; ZONE_COUNT], zone: ZoneIndex, diverged: Option<ZoneIndex>) -> Option<String> {
     let member = |zone: ZoneIndex| found[zone.get()].member();
     let identity = found[zone.get()].identity()?;

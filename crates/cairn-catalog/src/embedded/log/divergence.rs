@@ -25,18 +25,20 @@ pub struct History {
 
 /// What is known about a zone that conflicts with a quorum.
 pub(super) struct Evidence {
-    /// Whether the quorum includes the zone's committed batches, and whether L3 would make it keep them.
+    /// Whether the quorum includes the zone's committed batches. It is also `No` if L3 would discard a committed batch of any
+    /// zone.
     pub committed: Includes,
     /// Whether the quorum includes the zone's last change.
     pub changed: Includes,
-    /// See [`Member::is_in_place`].
+    /// Whether the zone is in the directory where it last served. See [`Member::is_in_place`].
     pub is_in_place: bool,
     /// The same for the quorum.
     pub quorum_is_in_place: bool,
 }
 
 impl Evidence {
-    /// What to keep of the zone when it is rebuilt from the quorum. `None` if only an administrator can decide.
+    /// What to keep of the zone when it is rebuilt from the quorum. `None` if only an administrator can decide. The cases
+    /// follow the table in ADR 34.
     pub(super) fn verdict(&self) -> Option<Keep> {
         if self.is_in_place && !self.quorum_is_in_place {
             return None;
@@ -56,9 +58,9 @@ impl Evidence {
     }
 }
 
-/// Checks a zone whose committed batches precede the start of the quorum's log. The zone has another history if it holds batches
-/// that the quorum never recorded for it. The exception is a zone that has served with this quorum: its disk may have finished
-/// writing them after it was unlinked.
+/// Refines `committed` if it is `Unknown`, which means that the zone's committed batches precede the start of the quorum's log.
+/// The zone has another history if it holds batches beyond the `mark` that the quorum recorded for it. The exception is a zone
+/// that has served with this quorum: its disk may have finished writing those batches after the zone was unlinked.
 pub(super) fn with_mark(committed: Includes, member: &Member, mark: ZoneMark, quorum_is_in_place: bool) -> Includes {
     let is_ahead = member.identity.incarnation.0 >= mark.incarnation && member.outline.committed().index > mark.log_index;
     let has_served_here = member.is_in_place && quorum_is_in_place;

@@ -10,7 +10,8 @@ pub(super) enum Ended {
     Offline(String),
     /// Its key-value store cannot apply committed batches and must be replaced by a copy.
     StateLost(String),
-    /// Some of its rows are unreadable and the other two zones vote. It gets a new copy, unless its vote is needed first.
+    /// Some of its rows are unreadable, and the quorum can spare it because the other two zones vote. It gets a new copy of the
+    /// catalog, unless its vote is needed first.
     Spared(String),
     /// Its incarnation was retired. This is the next one, which has no data yet.
     Retired(Incarnation),

@@ -46,8 +46,8 @@ pub trait Machine: Send + Sync + 'static {
     /// The pending writes of a batch, layered over the previous state.
     type Batch: Send;
 
-    /// A table whose rows are all referenced by other rows. A copy that cannot scan it reads it by key, in any zone (L11).
-    /// A row must therefore never change, and its key must never be reused.
+    /// A table whose rows are all referenced by other rows. If the table cannot be scanned while the catalog is copied, each row
+    /// is read by its key, from any zone (L11). A row must therefore never change, and its key must never be reused.
     const REFERENCED_TABLE: Option<Table> = None;
 
     /// The keys in [`Machine::REFERENCED_TABLE`] that the rows of this snapshot reference.
@@ -103,7 +103,8 @@ pub struct SequencerSettings {
     pub offline_bytes_max: u64,
     /// A zone that does not respond for this long is unlinked.
     pub hang_after: Duration,
-    /// Reads and evaluation fail over to another zone if the current one does not respond for this long. It keeps its vote.
+    /// Reads and evaluation fail over to another zone if the current one does not respond for this long. The slow zone keeps
+    /// its vote.
     pub failover_after: Duration,
     /// Queued commands are rejected once there has been no quorum for this long. Until then they wait, because a zone that is
     /// being reopened returns quickly.

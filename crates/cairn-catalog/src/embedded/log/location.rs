@@ -95,7 +95,7 @@ impl Location {
         let lock = match held {
             Some(lock) if lock.is_on(disk, &self.path).await => Some(lock),
             held => {
-                // The locked directory no longer exists.
+                // If a lock is held, it is on a directory that is no longer at this path.
                 drop(held);
                 match ZoneLock::take_existing(disk, &self.path).await {
                     Ok(lock) => lock,
@@ -109,8 +109,8 @@ impl Location {
         }
     }
 
-    /// Records that the zone's path is a mount point. If it no longer is one, this fails: the disk has dropped off since the
-    /// probe, and nothing may be written in its place (L9).
+    /// Records in `known` whether the zone's path is a mount point. Fails if it was one and no longer is: the disk has dropped
+    /// off since the probe, and nothing may be written in its place (L9).
     pub(super) async fn check_mount(&self, known: &watch::Sender<MountPoints>) -> io::Result<()> {
         let is_mounted = match self.environment.disk.is_mount_point(&self.path).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
@@ -148,7 +148,7 @@ impl Location {
         lock: Option<&ZoneLock>,
         progress: &AtomicU64,
     ) -> io::Result<(Found, Option<LogFound>)> {
-        let only = |found| Ok((found, None));
+        let without_log = |found| Ok((found, None));
         let inspection = self.inspect().await?;
         let exists = !matches!(inspection, Inspection::Empty { exists: false });
         let records_mount_point = matches!(&inspection, Inspection::Identity(identity) if identity.mount_points[self.zone.get()]);
@@ -157,33 +157,33 @@ impl Location {
         if needs_mount && !(exists && disk.is_mount_point(&self.path).await?) {
             let reason =
                 "its file system is not mounted: the directory used to be a mount point and is now on its parent's file system";
-            return only(Found::Refused(reason.to_owned()));
+            return without_log(Found::Refused(reason.to_owned()));
         }
         let identity = match inspection {
             Inspection::Identity(identity) => identity,
-            Inspection::Foreign(reason) => return only(Found::Refused(reason)),
-            Inspection::Empty { .. } => return only(Found::Empty),
+            Inspection::Foreign(reason) => return without_log(Found::Refused(reason)),
+            Inspection::Empty { .. } => return without_log(Found::Empty),
             Inspection::NoIdentity(reason) => {
                 if let Some(store) = store
                     && let Some(other) = self.other_store(store).await
                 {
-                    return only(Found::Refused(format!("{reason}, and its log belongs to another store, {other}")));
+                    return without_log(Found::Refused(format!("{reason}, and its log belongs to another store, {other}")));
                 }
-                return only(Found::DataLost(reason));
+                return without_log(Found::DataLost(reason));
             }
         };
         if !self.is_identified_by(&identity, store) {
             // The caller refuses it because of its identity (L9). Its log must not be opened.
-            return only(Found::Voteless(Box::new(identity), "it is another zone or belongs to another store".to_owned()));
+            return without_log(Found::Voteless(Box::new(identity), "it is another zone or belongs to another store".to_owned()));
         }
         let is_in_place = identity.has_origin(lock, &self.path);
         let may_be_copy = lock.is_some() && identity.origin.is_some() && !is_in_place;
         if may_be_copy && disk.metadata(&self.path.join("lock")).await?.links > 1 {
             let reason = "it is a copy made of hard links, so writing to it would change the original. Copy it with `cp -a`";
-            return only(Found::Refused(reason.to_owned()));
+            return without_log(Found::Refused(reason.to_owned()));
         }
         if identity.state == ZoneState::Rebuilding {
-            return only(Found::Voteless(Box::new(identity), "its rebuild was not finished".to_owned()));
+            return without_log(Found::Voteless(Box::new(identity), "its rebuild was not finished".to_owned()));
         }
         let path = self.path.join(format!("log-{}", identity.catalog));
         match ZoneLog::scan(disk, path, identity.store, self.find_change, progress).await {
@@ -194,7 +194,7 @@ impl Location {
                 Ok((Found::Member(Box::new(Member { identity, last, cut_epoch, marks, outline, is_in_place })), Some(log)))
             }
             Err(OpenError::Io(error)) => Err(error),
-            Err(error) => only(Found::Voteless(Box::new(identity), error.to_string())),
+            Err(error) => without_log(Found::Voteless(Box::new(identity), error.to_string())),
         }
     }
 

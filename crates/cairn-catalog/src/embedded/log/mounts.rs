@@ -16,8 +16,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Whether each zone's path is a mount point.
 pub type MountPoints = [bool; ZONE_COUNT];
 
-/// Keeps a zone's record current while it is linked, because a zone that moves to its own disk may be unmounted at the next
-/// startup.
+/// Runs `participation`, and keeps the zone's identity file current until it ends. The update cannot wait for the next startup,
+/// because a zone that has moved to its own disk may be unmounted by then.
 ///
 /// A write in progress is not cancelled when `participation` ends. It could otherwise finish after a later write and undo it.
 pub async fn recording<T>(
@@ -56,6 +56,7 @@ pub async fn recording<T>(
             }
             if let Err(error) = directory.update(|identity| *identity = wanted).await {
                 tracing::warn!(%error, "could not update a zone's identity file; retrying");
+                // Make the next iteration run even if nothing changes.
                 known.mark_changed();
                 tokio::select! {
                     biased;

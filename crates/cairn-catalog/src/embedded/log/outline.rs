@@ -11,7 +11,7 @@ use crate::embedded::keyvalue::Write;
 pub struct Change {
     /// When it happened, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The key of the object that it created. Without one, the time is catalog time, which may be too early (T1).
+    /// The key of the object that it created. If there is none, `time_ms` is catalog time, which may be too early (T1).
     pub object: Option<Bytes>,
 }
 
@@ -39,7 +39,8 @@ impl Includes {
         if is_included { Self::Yes } else { Self::No }
     }
 
-    /// The result for a batch that precedes the start of a log. Epochs never fall within one history.
+    /// The result for a batch whose index precedes `base`, the start of a log. Epochs never decrease within one history, so a
+    /// batch with a later epoch than `base` belongs to another history.
     pub(super) fn before(base: Position, batch: Position) -> Self {
         if batch.epoch > base.epoch { Self::No } else { Self::Unknown }
     }
@@ -106,6 +107,7 @@ impl Outline {
 
     /// Whether this log's history includes a batch of another log.
     pub fn includes(&self, batch: Position) -> Includes {
+        // Index 0 is the position before the first batch, which all histories share.
         if batch.index == 0 {
             return Includes::Yes;
         }

@@ -124,7 +124,7 @@ impl<M: Machine> Replicated<M> {
         let incarnations = history.marks.map(|mark| {
             Mutex::new(IncarnationState { incarnation: Incarnation(mark.incarnation), segment_position: mark.segment_position })
         });
-        // A raised fence is in two zones, so any two voters include one that has it (U2).
+        // A raised format fence is stored in at least two zones, so any two voters include one that has it (U2).
         let format = ready.iter().flatten().map(|(directory, _)| directory.identity().format).max();
         let voter = |(directory, _): &Ready| Voter { origin: directory.origin(), identity: directory.identity() };
         let voters = ready.each_ref().map(|ready| ready.as_ref().map(voter));
@@ -200,7 +200,7 @@ impl<M: Machine> Replicated<M> {
     }
 
     /// Aborts this startup so that it can be retried without one zone. The retry inherits the lock of each zone whose supervisor
-    /// has stopped, because that thread may release its own handle only a moment later.
+    /// has stopped. Locking such a zone again could fail, because the supervisor's thread may still hold its handle for a moment.
     async fn abandon(self, without: ZoneIndex, locks: &mut Locks) {
         let _ = self.events.send(Event::Abandon);
         for zone in ZoneIndex::ALL {
@@ -477,7 +477,8 @@ async fn prepare_voters(
     ready
 }
 
-/// Zones that an administrator has emptied for another history have a later incarnation than their own logs record.
+/// Whether a voter still lacks the history that an administrator chose (L12). A zone that was emptied for that history has a
+/// later incarnation than its mark in `history`, the newest available log.
 fn awaits_chosen_history(ready: &[Option<Ready>; ZONE_COUNT], history: &Base) -> bool {
     ready.iter().zip(history.marks).any(|(zone, mark)| {
         let Some((directory, _)) = zone else { return false };

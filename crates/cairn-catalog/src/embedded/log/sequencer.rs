@@ -71,6 +71,7 @@ enum Primary {
 type Waiting<M> = (Arc<<M as Machine>::Command>, Reply<Result<<M as Machine>::Outcome, Unavailable>>);
 /// A request to retire an incarnation, and its reply channel.
 type Retirement = (ZoneIndex, Incarnation, Reply<Result<Incarnation, Unavailable>>);
+/// Sends a caller its outcome once the batch is committed and readable, or else the error.
 type Release = Box<dyn FnOnce(Result<(), Unavailable>) + Send>;
 
 /// The call to a zone's store that is in progress.
@@ -115,7 +116,7 @@ pub(super) struct Sequencer<M: Machine> {
     in_flight: Option<InFlight>,
     primary: Primary,
     /// The number of the latest takeover request.
-    request_next: u64,
+    last_request: u64,
     waiting: VecDeque<Waiting<M>>,
     retirements: VecDeque<Retirement>,
     snapshots: VecDeque<(CopyFrom, Reply<Copyable>)>,
@@ -176,7 +177,7 @@ impl<M: Machine> Sequencer<M> {
             recent_bytes: 0,
             in_flight: None,
             primary: Primary::None,
-            request_next: 0,
+            last_request: 0,
             waiting: VecDeque::new(),
             retirements: VecDeque::new(),
             snapshots: VecDeque::new(),
@@ -209,6 +210,7 @@ impl<M: Machine> Sequencer<M> {
                 break;
             }
             if let Some(work) = self.next_work() {
+                // If the call hangs, the watchdog takes the parked sequencer to another thread, and `reclaim` fails.
                 let slot = self.slot.clone();
                 let ticket = slot.park(self);
                 let done = work.run();
@@ -290,7 +292,7 @@ impl<M: Machine> Sequencer<M> {
             Event::Vote(zone, number) => {
                 if let Some(link) = self.links[zone.get()].as_mut().filter(|link| link.number == number) {
                     link.votes = true;
-                    self.count();
+                    self.commit_if_durable();
                     self.choose_primary();
                     self.update_quorum();
                 }
@@ -313,22 +315,20 @@ impl<M: Machine> Sequencer<M> {
     }
 
     fn history(&self) -> History {
-        let sources = ZoneIndex::ALL
-            .iter()
-            .filter_map(|zone| self.links[zone.get()].as_ref().map(|link| (*zone, link.worker.clone())))
-            .collect();
+        let source = |zone: ZoneIndex| self.links[zone.get()].as_ref().map(|link| (zone, link.worker.clone()));
+        let sources = ZoneIndex::ALL.into_iter().filter_map(source).collect();
         History { epoch: self.epoch, last: self.last, marks: self.marks, recent: self.recent.clone(), sources }
     }
 
     fn link(&mut self, linking: Linking) -> Linked {
         let Linking { zone, link: number, worker, applier, state, last, votes } = linking;
-        // Its log must end at a batch that is in memory, or just before the oldest one.
-        let known = if last.index == self.last.index {
+        // The zone's log must end at a batch that is in memory, or just before the oldest one.
+        let is_known_end = if last.index == self.last.index {
             last.checksum == self.last.checksum
         } else {
             self.recent.iter().any(|batch| batch.follows(last))
         };
-        if !known && holds(Rule::L1) {
+        if !is_known_end && holds(Rule::L1) {
             return Linked::Behind;
         }
         let missing: Vec<Arc<Batch>> = self.recent.iter().filter(|batch| batch.position.index > last.index).cloned().collect();
@@ -358,7 +358,7 @@ impl<M: Machine> Sequencer<M> {
         if self.established {
             self.publish_committed();
         }
-        self.count();
+        self.commit_if_durable();
         self.choose_primary();
         self.update_quorum();
         Linked::Yes(receiver)
@@ -394,8 +394,7 @@ impl<M: Machine> Sequencer<M> {
         self.choose_primary();
     }
 
-    /// Handles a hung read or a failed copy of this state. If no other zone can serve reads, this one stays, because it may
-    /// recover.
+    /// Fails over after a hung read or a failed copy of this state. A zone that is the only voter stays, because it may recover.
     fn read_elsewhere(&mut self, state: &Arc<dyn KeyValue>) {
         self.unreadable_at = Some(Instant::now());
         let Primary::Ready(zone) = self.primary else { return };
@@ -419,7 +418,7 @@ impl<M: Machine> Sequencer<M> {
                 link.waiting_since = (index < self.last.index).then(Instant::now);
                 self.marks[zone.get()].log_index = index;
                 self.shared.statistics.durable(zone, index);
-                self.count();
+                self.commit_if_durable();
                 self.publish_trim_floor();
             }
             LogReport::Failed(reason) => self.unlink(zone, Ended::Offline(reason)),
@@ -427,7 +426,7 @@ impl<M: Machine> Sequencer<M> {
     }
 
     /// Commits the batch in flight if it is durable in two voting zones (L4).
-    fn count(&mut self) {
+    fn commit_if_durable(&mut self) {
         let Some(in_flight) = &self.in_flight else { return };
         let index = in_flight.batch.position.index;
         let durable = self.links.iter().flatten().filter(|link| link.votes && link.durable >= index).count();
@@ -455,7 +454,7 @@ impl<M: Machine> Sequencer<M> {
         for release in in_flight.releases {
             release(Ok(()));
         }
-        // Only the next batch records that this one is durable. If none follows, an empty batch does.
+        // Only the next batch records that this one is durable. If no command follows, `mark_idle` appends an empty batch.
         let is_empty = in_flight.writes.is_empty();
         self.idle_mark_due = if is_empty { None } else { Some(Instant::now() + self.settings.idle_mark_after) };
     }
@@ -464,8 +463,8 @@ impl<M: Machine> Sequencer<M> {
         if !self.established || self.primary != Primary::None {
             return;
         }
-        // Prefer a zone that has not hung, then the one with the longest durable log, because only durable batches can be
-        // applied.
+        // Prefer a zone that has not hung (`None` ranks highest), or that hung longest ago. Then prefer the longest durable log,
+        // because only durable batches can be applied.
         let rank = |link: &Link| (Reverse(link.failed_over_at), link.durable, Reverse(link.number));
         let linked = ZoneIndex::ALL.into_iter().filter_map(|zone| Some((zone, self.links[zone.get()].as_ref()?)));
         let voting = linked.filter(|(_, link)| link.votes);
@@ -475,9 +474,9 @@ impl<M: Machine> Sequencer<M> {
 
     fn request_takeover(&mut self, zone: ZoneIndex, since: Instant) {
         if let Some(link) = &self.links[zone.get()] {
-            self.request_next += 1;
-            self.primary = Primary::TakingOver(zone, self.request_next, since);
-            link.applier.take_over(self.committed.index, self.request_next);
+            self.last_request += 1;
+            self.primary = Primary::TakingOver(zone, self.last_request, since);
+            link.applier.take_over(self.committed.index, self.last_request);
         }
     }
 
@@ -521,7 +520,7 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
-    /// Handles the result of that call.
+    /// Handles the result of the call that [`Self::next_work`] returned.
     fn done(&mut self, done: Done<M>) {
         match (self.calling.take(), done) {
             (Some(Calling::Snapshot(reply)), Done::Snapshot(snapshot)) => {
@@ -642,7 +641,7 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
-    /// Ends the `retired` incarnations that the batch records. Returns the new marks, the next incarnations and the replies.
+    /// Ends the incarnations that the batch records, `retired` in number. Returns the new marks, next incarnations and replies.
     fn end_incarnations(&self, queued: Vec<Retirement>, retired: usize) -> (Marks, Vec<(ZoneIndex, Incarnation)>, Vec<Release>) {
         let mut releases: Vec<Release> = Vec::new();
         let mut ended = Vec::new();
@@ -651,7 +650,7 @@ impl<M: Machine> Sequencer<M> {
             let mark = &mut marks[zone.get()];
             if mark.incarnation == incarnation.0 {
                 if ended.len() == retired {
-                    // The state could not be read. The caller sees its reply channel close.
+                    // A failed read kept this retirement out of the batch. The caller sees its reply channel close.
                     continue;
                 }
                 let next = Incarnation(incarnation.0 + 1);
@@ -661,9 +660,9 @@ impl<M: Machine> Sequencer<M> {
                 *self.shared.incarnations[zone.get()].lock() = IncarnationState { incarnation: next, segment_position: 0 };
                 ended.push((zone, next));
             }
-            let now = Incarnation(mark.incarnation);
+            let current = Incarnation(mark.incarnation);
             releases.push(Box::new(move |result| {
-                let _ = reply.send(result.map(|()| now));
+                let _ = reply.send(result.map(|()| current));
             }));
         }
         (marks, ended, releases)
@@ -753,6 +752,7 @@ impl<M: Machine> Sequencer<M> {
         self.fail_over_if_slow(now);
         self.refuse_without_quorum();
         self.publish_trim_floor();
+        // Publishes catalog time, which must advance even without batches.
         self.now_ms();
     }
 

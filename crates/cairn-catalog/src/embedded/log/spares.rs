@@ -1,6 +1,6 @@
 //! Spare log files, prewritten with zeros or recycled after trimming. An append to such a file changes no file metadata, so its
-//! sync costs one write (measured: 0.28 ms instead of 0.53 ms). None is prewritten before a file of the log has
-//! reached its full size.
+//! sync costs one write (measured: 0.28 ms instead of 0.53 ms). No spare is prewritten until a file of the log has reached its
+//! full size.
 
 use std::collections::VecDeque;
 use std::io;
@@ -28,6 +28,7 @@ pub struct Spares {
     files_max: usize,
     ready: Mutex<Ready>,
     wanted: Notify,
+    /// Whether a file of the log has reached its full size.
     has_grown: AtomicBool,
     is_short: AtomicBool,
 }

@@ -35,7 +35,7 @@ async fn bounded<T: Send + 'static>(
 ) -> Option<T> {
     let (sender, mut receiver) = oneshot::channel();
     let sending = async move {
-        // The other zones can start without this one.
+        // A panic is caught, because the other zones can start without this one.
         let _ = sender.send(cairn_jobs::catch_panic(work).await.ok());
     };
     executor.spawn_worker(name, Box::pin(sending));
@@ -60,6 +60,7 @@ pub(super) fn probe_all(
     limit: Duration,
 ) -> BoxFuture<'_, ([Probed; ZONE_COUNT], [bool; ZONE_COUNT])> {
     Box::pin(async move {
+        // Read all identity files first, because each probe needs the store and the mount points that they record.
         let inspect = async |location: &Location| {
             let executor = location.environment.executor.clone();
             let location = location.clone();

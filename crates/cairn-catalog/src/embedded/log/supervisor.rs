@@ -253,7 +253,8 @@ impl<M: Machine> Supervisor<M> {
         }
     }
 
-    /// L12: whether this zone, whose log cannot be read, may not have served with the other two.
+    /// L12: whether this zone, whose log cannot be read, may belong to another history. That is possible if its identity records
+    /// an origin, unless both the zone and the store are still in place.
     fn may_have_another_history(&self, identity: &Identity) -> bool {
         let is_in_place = identity.has_origin(self.lock.as_deref(), &self.location.path);
         if identity.origin.is_none() {
@@ -377,11 +378,12 @@ impl<M: Machine> Supervisor<M> {
         });
         let worker_ended = self.spawn_worker("log", running);
         let result = self.participate_with(&directory, &worker, &mut last, &mut durable, state.clone(), has_vote, spares).await;
-        // The files may be reopened only after the worker has stopped writing to them.
         self.trusted_index = Some(*durable.borrow());
+        // The files may be reopened only after the worker has stopped writing to them.
         worker.close();
         drop(worker);
         let _ = worker_ended.await;
+        // The worker may have finished another sync before it stopped.
         self.trusted_index = Some(*durable.borrow()).max(self.trusted_index);
         if matches!(result, Ok(Ended::Offline(_)) | Err(Failure::Retry(_))) {
             self.wait_while_read_only(&directory, &state).await;
@@ -412,8 +414,8 @@ impl<M: Machine> Supervisor<M> {
             progress: Arc::default(),
             settings: self.applier_settings,
         };
-        let (applier, running) = Applier::new(parts, move |notify| {
-            let _ = match notify {
+        let (applier, running) = Applier::new(parts, move |event| {
+            let _ = match event {
                 ApplierEvent::TakenOver { request, applied } => events.send(Event::TakenOver(zone, request, applied)),
                 ApplierEvent::Failed(ended) => events.send(Event::Unlink(zone, number, ended)),
             };
@@ -462,9 +464,9 @@ impl<M: Machine> Supervisor<M> {
     async fn start_voting(&self, directory: &ZoneDirectory, durable: &mut watch::Receiver<u64>) -> Result<(), Failure> {
         let zone = self.location.zone;
         // L7: once the identity gives the zone a vote, a restart relies on its log, so the log must be complete first.
-        let committed = self.history().await?.last.index;
+        let last_index = self.history().await?.last.index;
         let failed = |_| Failure::Retry("its log failed".to_owned());
-        durable.wait_for(|index| *index >= committed).await.map_err(failed)?;
+        durable.wait_for(|index| *index >= last_index).await.map_err(failed)?;
         directory.update(|identity| identity.state = ZoneState::Formed).await?;
         self.events.send(Event::Vote(zone, self.link)).map_err(gone)?;
         self.events.send(Event::Hold(zone, None)).map_err(gone)?;
@@ -509,6 +511,7 @@ impl<M: Machine> Supervisor<M> {
                     let _ = self.events.send(Event::Unlink(zone, number, Ended::Offline(reason.clone())));
                     Ok(Ended::Offline(reason))
                 }
+                // `making_spares` never finishes.
                 () = making_spares => Ok(Ended::Offline(String::new())),
             }
         };
@@ -581,7 +584,8 @@ impl<M: Machine> Supervisor<M> {
         }
     }
 
-    /// Gives the zone a new, empty incarnation and rebuilds its catalog.
+    /// Gives the zone a new, empty incarnation and rebuilds its catalog. `begun` is the new incarnation if the sequencer has
+    /// already created it, and `keep` says which of the old contents are preserved.
     async fn new_incarnation(&mut self, reason: &str, begun: Option<Incarnation>, mut keep: Keep) -> Result<Ended, Failure> {
         self.publish(ZonePhase::Rebuilding { reason: reason.to_owned(), rows: 0 }, None);
         self.wait_until_serving().await?;
@@ -603,7 +607,7 @@ impl<M: Machine> Supervisor<M> {
         if let Inspection::NoIdentity(_) = self.location.check_own(self.store).await? {
             let logs = self.location.intact_logs(self.store).await;
             keep = keep.max(keep_unidentified(&self.history().await?, logs, self.settings.source_timeout).await?);
-            // Reading the logs takes time.
+            // Check again, because the directory may have been replaced while the logs were read.
             self.location.check_own(self.store).await?;
         }
         if let Some(kept) = zone_directory::retire_contents(&*disk, &path, &old.to_string(), keep).await? {
@@ -670,7 +674,7 @@ impl<M: Machine> Supervisor<M> {
         self.copy_catalog(directory, reason, old).await
     }
 
-    /// Times out, because the contents of the zone's path may change in the meantime.
+    /// Waits until a zone serves reads. The wait times out, because the contents of this zone's path may change meanwhile.
     async fn wait_until_serving(&self) -> Result<(), Failure> {
         let end = Instant::now() + self.settings.probe_timeout;
         while self.shared.reader.read().is_none() {
@@ -690,7 +694,7 @@ impl<M: Machine> Supervisor<M> {
         self.request(|reply| Event::CanSpare(self.location.zone, reply)).await
     }
 
-    /// A zone may drop its vote only while the other two form a quorum.
+    /// Waits until the other two zones form a quorum. Only then may this zone drop its vote.
     async fn wait_for_two_voters(&self) -> Result<(), Failure> {
         let end = Instant::now() + self.settings.probe_timeout;
         while !self.can_be_spared().await? {

@@ -86,9 +86,10 @@ impl StoreInner {
             self.check_free_space(failure.as_ref());
             let has_failed_before = self.publish_failure(failure.as_ref());
             if let Some(error) = failure {
-                // A store on a read-only disk stays open, and fails every second (L14).
+                // A store on a read-only disk stays open, and fails every second (L14). Only its first failure is logged.
                 let is_read_only = matches!(&error, KeyValueError::Io { source, .. } if cairn_disk::forbids_writes(source));
-                if !has_failed_before || !is_read_only {
+                let is_repetition = has_failed_before && is_read_only;
+                if !is_repetition {
                     tracing::error!(directory = %self.directory.display(), %error, "the key-value store cannot flush or compact");
                 }
                 self.wait_to_retry(pause);
@@ -101,7 +102,7 @@ impl StoreInner {
         }
     }
 
-    /// Tells the writers that wait whether this round has failed. Returns whether the previous round had.
+    /// Publishes the outcome of this round to the waiting writers. Returns whether the previous round failed.
     fn publish_failure(&self, error: Option<&KeyValueError>) -> bool {
         let failure = error.map(Failure::from);
         let earlier = std::mem::replace(&mut self.background.lock().failure, failure);
@@ -126,7 +127,7 @@ impl StoreInner {
         }
     }
 
-    /// Waits for `pause`, but checks every second whether something needs flushing.
+    /// Waits for `pause`, but returns early if the store is closed or a check, once a second, finds a memtable to flush.
     fn wait_to_retry(&self, pause: Duration) {
         for _ in 0..pause.as_secs() {
             if !self.sleep(Duration::from_secs(1)) || self.has_sealed().unwrap_or(false) {

@@ -86,8 +86,8 @@ fn fitting_into(free_bytes: u64, directory: &Path) -> u16 {
 }
 
 impl StoreInner {
-    /// Whether this many bytes of rows can be compacted now, together with the rewritten values, of which at most three quarters
-    /// are live.
+    /// Whether the disk has space to compact this many bytes of rows, and to rewrite the blob files that the compaction selects.
+    /// At most three quarters of such a file are live, so only that share has to fit.
     pub(super) fn space_to_compact(&self, row_bytes: u64) -> Fit {
         let Ok(free) = (self.options.free_bytes)(&self.directory) else { return Fit::TooLittleForRows };
         let fitting_thousandths = fitting_into(free, &self.directory);
@@ -107,7 +107,7 @@ impl StoreInner {
         let is_changed = if is_full {
             fitting() < *thousandths
         } else {
-            // A limited store is reopened only once all of its files fit, or more than twice its fraction.
+            // A limited store is reopened only once all of its files fit, or the fraction that fits has more than doubled.
             *thousandths < ALL && fitting() >= ALL.min(2 * thousandths + 1)
         };
         has_changed.fetch_or(is_changed, Ordering::AcqRel);

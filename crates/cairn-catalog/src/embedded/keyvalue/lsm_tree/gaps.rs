@@ -1,8 +1,8 @@
 //! A cache of key ranges that contain no rows: after the common prefixes that listings skip, and before the heads of queues.
 //!
 //! A listing with a delimiter seeks to the first row after each common prefix. On disk that is a seek in every sorted run, and
-//! repeated listings repeat it. The result stays valid until that row or the gap before it is written. Writes under existing
-//! prefixes, flushes and compactions do not change it, so it is cached.
+//! repeated listings repeat it. The result stays valid until that row or the gap before it is written. Flushes, compactions and
+//! writes under existing prefixes do not change the result, so it is cached.
 //!
 //! A range that is consumed from the front (a queue such as the deletion queue, the versions of a key, a bucket being emptied)
 //! accumulates tombstones before its first row. A deletion adds no row to a gap, so the gap outlives the row at its end and the
@@ -13,7 +13,7 @@
 //! * Each batch is reported to [`Gaps::written`] before it becomes visible, which invalidates the gaps that it affects.
 //! * A search is cached only if no batch was reported between the reader's snapshot and the start of the search
 //!   ([`Gaps::begin`]), and only up to the first row inserted during the search ([`Gaps::end`]). Readers with an older snapshot
-//!   do not use it ([`Gaps::end_of`]).
+//!   do not use the cached gap ([`Gaps::end_of`]).
 
 use std::{collections::BTreeMap, ops::Bound};
 
@@ -156,8 +156,8 @@ impl Gaps {
     /// Adds a gap that overlaps no other.
     fn insert(&mut self, table: Table, end: Bytes, gap: Gap) {
         let bytes = gap.bytes(&end);
-        // Evict the table with the most gaps; the next seeks restore those in use. The few gaps of queues, which cost most to
-        // find, stay.
+        // Evict the table with the most gaps; later seeks restore the gaps that are in use. The tables of queues have few gaps,
+        // which are the most expensive to find, so those stay.
         while self.bytes + bytes > BYTES_MAX
             && let Some(fullest) = self.tables.values_mut().filter(|gaps| !gaps.is_empty()).max_by_key(|gaps| gaps.len())
         {

@@ -59,8 +59,9 @@ impl StoreInner {
         self.drop_tombstone_files()
     }
 
-    /// The library keeps the files of the previous manifest version until it writes another. In an idle store that may take long,
-    /// and after these merges it may be every file. An empty move forces a new version.
+    /// Makes the library delete the files that a merge has replaced, which may be all the old files of the store. The library
+    /// keeps the files of the previous manifest version until it writes another version, which may take long in an idle store.
+    /// Moving a level onto itself forces a new version.
     pub(super) fn release_files(&self) -> Result<(), KeyValueError> {
         self.compact(&Arc::new(MoveDown(1, 1))).map(drop)
     }
@@ -86,6 +87,7 @@ impl StoreInner {
         Ok((self.options.free_bytes)(&self.directory).is_ok_and(|free| free >= needed))
     }
 
+    /// Whether idle work must yield, because the background thread was asked to do other work or to stop.
     pub(super) fn is_wanted(&self) -> bool {
         let background = self.background.lock();
         background.wanted || background.stop

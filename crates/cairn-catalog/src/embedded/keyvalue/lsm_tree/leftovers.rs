@@ -11,7 +11,8 @@ use super::{StoreInner, guarded};
 use crate::embedded::keyvalue::{KeyValueError, manifest};
 
 impl StoreInner {
-    /// Calls a library function that creates files. Files of a corrupt store are never deleted.
+    /// Calls a library function that creates files, and schedules the deletion of leftovers if it fails with an I/O error.
+    /// Corruption schedules nothing, because the files of a corrupt store must not be deleted.
     pub(super) fn writing_files<Output>(
         &self,
         call: impl FnOnce() -> Result<Output, ::lsm_tree::Error>,

@@ -39,7 +39,8 @@ impl StoreInner {
                     break;
                 }
             }
-            // Even without a batch, a sealed memtable has the first and the last key, so it overlaps every file.
+            // Force a flush, even without a new batch, so that the merge involves every file. A sealed memtable has the first and
+            // the last key, so it overlaps them all.
             let mut writer = self.writer.lock();
             writer.dirty = true;
             self.seal(&mut writer)?;

@@ -30,8 +30,8 @@ impl Corruption {
 }
 
 impl StoreInner {
-    /// Reads through the library and records corruption. Only the first reader to hit it searches for the file; otherwise every
-    /// request for a corrupt row would read the whole store.
+    /// Reads through the library and records corruption. Only the first reader to hit corruption searches for the corrupt
+    /// file; otherwise every request for a corrupt row would read the whole store.
     pub(super) fn reading<Output>(
         &self,
         call: impl FnOnce() -> Result<Output, ::lsm_tree::Error>,
@@ -55,7 +55,8 @@ impl StoreInner {
         *self.corruption.lock() = Some(Corruption { file: file.clone(), detail: detail.clone(), can_be_rebuilt });
     }
 
-    /// A read error may be a bad sector or a transient failure. This reads all files to find out.
+    /// Converts a read error to corruption if a bad sector caused it. The error may also be transient, so this reads all files to
+    /// find out.
     pub(super) fn with_bad_sector_found(&self, error: KeyValueError) -> KeyValueError {
         if !is_unreadable(&error) {
             return error;

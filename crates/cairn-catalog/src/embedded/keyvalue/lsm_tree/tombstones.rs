@@ -3,7 +3,8 @@
 //! A deletion is stored as a tombstone until compaction brings it to the last level, where it is dropped with the row that it
 //! hides. The library compacts by size only, and tombstones are small. Those of a million deleted objects could stay forever, and
 //! every listing would step over them and the rows that they hide. So while the tombstones above the last level exceed a minimum
-//! and a fraction of all rows, everything is compacted down, cheapest first, which is where tombstones are densest.
+//! and a fraction of all rows, everything is compacted down. The cheapest compactions run first, and they cover the key ranges
+//! where tombstones are densest.
 //!
 //! Each step is an ordinary compaction of at most 50 files of the lower level. Files that overlap more than that are skipped,
 //! because their contents are too sparse to slow a listing.
@@ -32,8 +33,8 @@ pub(super) struct Strategies {
 impl Strategies {
     pub(super) fn new(options: &LsmTreeOptions) -> Self {
         let by_size = Leveled::default().with_table_target_size(options.table_file_bytes);
-        // Each level's capacity is a multiple of this threshold. The lowest non-empty level always goes first, so the newest
-        // files, which would otherwise be rewritten repeatedly, go last.
+        // Each level's capacity is a multiple of this threshold, so 0 makes every non-empty level overfull. The lowest such level
+        // is always compacted first. The newest files, which would otherwise be rewritten repeatedly, therefore go last.
         let to_the_last = by_size.clone().with_l0_threshold(0);
         Self { by_size: Arc::new(by_size), to_the_last: Arc::new(to_the_last) }
     }

@@ -29,6 +29,7 @@ impl Candidates {
 
     /// The rows at the end of a history. `scratch` is an empty directory that outlives the result.
     pub async fn rows(&self, history: &History, scratch: &Path) -> Result<Arc<dyn KeyValue>, Failure> {
+        // The first zone has the most recent log. The checkpoint may come from any zone, so each is tried in turn.
         let log = self.member(history.zones.first())?.log;
         let mut result = Err("the history has no zone".into());
         for zone in &history.zones {
@@ -48,8 +49,8 @@ impl Candidates {
         result
     }
 
-    /// The highest sequence number up to which `chosen` has seen the versions of `other`. If it lacks one of those, it has
-    /// deleted it. 0 if the logs no longer show where the histories part.
+    /// The highest sequence number up to which `chosen` has seen the versions of `other`. If `chosen` lacks such a version, it
+    /// has deleted that version. Returns 0 if the logs no longer show where the histories diverge.
     pub async fn shared_sequence(&self, chosen: &History, other: &History) -> Result<u64, Failure> {
         let chosen = self.member(chosen.zones.first())?.member;
         let log = self.member(other.zones.first())?.log;

@@ -1,7 +1,8 @@
 //! What the sequencer does with a zone whose key-value store is corrupt or must be reopened (L11).
 //!
-//! The zone's log is intact, and so are most of its rows, so it keeps voting until both other zones vote. Writes must not stop
-//! because of it, and corruption in different rows of several zones must still leave a source to copy from.
+//! The zone's log is intact, and so are most of its rows, so the zone is not unlinked until both other zones vote. Writes
+//! must not stop because of the corruption, and corruption in different rows of several zones must still leave a source to copy
+//! from.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +53,8 @@ impl<M: Machine> Sequencer<M> {
 
     /// Unlinks a zone whose store is corrupt or must be reopened, one zone at a time.
     pub(super) fn check_stores(&mut self) {
-        // A copy that is still running may predate the request, and its failure would start the backoff again.
+        // Honour a request to retry only while all zones vote, so that no copy is running. A running copy may predate the
+        // request, and its failure would start the backoff again.
         if self.voters() == ZONE_COUNT && self.shared.copies.take_retry() {
             self.unreadable_at = None;
             self.last_copies = [None; ZONE_COUNT];
@@ -87,7 +89,8 @@ impl<M: Machine> Sequencer<M> {
             return None;
         }
         let state = &link.state;
-        // A store that knows of its corruption reports it only if its disk has space for a copy.
+        // A store that knows of its corruption decides whether to report it: it does so only if its disk has space for a copy.
+        // This function reports the corruption for a store that does not know of it.
         let is_unaware = self.shared.copies.is_corrupt(zone) && !state.is_corrupt();
         match state.trouble() {
             None if is_unaware => {

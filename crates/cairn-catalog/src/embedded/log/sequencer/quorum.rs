@@ -86,12 +86,13 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
-    /// The retirements for the next batch. They concern one zone at most, so that the others are validated without its vote.
+    /// The retirements for the next batch. They concern one zone at most, so that the retirements of other zones are
+    /// validated after that zone has lost its vote.
     pub(super) fn next_retirements(&mut self) -> Vec<Retirement> {
         let Some(first) = self.retirements.front().map(|(zone, ..)| *zone) else { return Vec::new() };
-        let (now, later): (VecDeque<Retirement>, VecDeque<Retirement>) =
+        let (next, later): (VecDeque<Retirement>, VecDeque<Retirement>) =
             std::mem::take(&mut self.retirements).into_iter().partition(|(zone, ..)| *zone == first);
         self.retirements = later;
-        now.into()
+        next.into()
     }
 }
