@@ -3,8 +3,8 @@
 //! `/healthz` succeeds while the process responds. `/readyz` succeeds while the gateway accepts writes, is only out of space, or
 //! serves reads from PostgreSQL's standbys. Otherwise it gives the reason.
 //!
-//! The checks have their own thread. Behind the clients' requests they would time out in a surge, and a load balancer would move
-//! that surge to the remaining gateways.
+//! The checks have their own thread. If they queued behind the clients' requests, they would time out in a surge, and a load
+//! balancer would move that surge to the remaining gateways.
 
 use std::io;
 use std::sync::Arc;
@@ -24,8 +24,9 @@ use super::connections::{self, HttpResponse};
 use super::{Admin, Database, space};
 
 const CONNECTIONS_MAX: usize = 64;
-/// How often the threads that serve requests show that they run, and after how long without that both checks fail.
+/// How often a task on the threads that serve requests reports progress to the thread of the health checks.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// Both checks fail after this long without such a report.
 const STALL_MAX: Duration = Duration::from_secs(30);
 
 impl Admin {
@@ -72,6 +73,7 @@ impl Admin {
 /// Serves health checks until `stop` is true. The returned task ends after that.
 pub fn start(admin: Arc<Admin>, listener: TcpListener, stop: watch::Receiver<bool>) -> io::Result<JoinHandle<()>> {
     let (progress, progressed) = watch::channel(Instant::now());
+    // Move the listener from the caller's runtime to that of the new thread.
     let listener = listener.into_std()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let listener = {

@@ -3,8 +3,8 @@
 //! The API is served on a Unix socket and, if configured, over TLS (K2). The listeners start as soon as the data directory is
 //! locked, before the store is open, so that a slow or stuck start can be inspected.
 //!
-//! `cairn-admin-api` declares the endpoints, `handlers/` implements them, and `router.rs` connects them to HTTP. What several
-//! handlers need is below them, in `lookup.rs`, `views.rs` and `bucket_update.rs`. The binary supplies the running store as a
+//! `cairn-admin-api` declares the endpoints, `handlers/` implements them, and `router.rs` connects them to HTTP. Code that
+//! several handlers share is in `lookup.rs`, `views.rs` and `bucket_update.rs`. The binary supplies the running store as a
 //! [`Database`], and implements the traits in `backend.rs`.
 
 // The event macro in `audit_log.rs` recurses once for each field.
@@ -140,7 +140,8 @@ impl Database {
 
 /// Issues the console's sign-in links.
 pub trait LinkIssuer: Send + Sync {
-    /// Issues a link that ends with its holder's credential. `tenant` confines the link of a store administrator.
+    /// Issues a link that is valid only as long as its holder's credential. `tenant` confines a store administrator's link to
+    /// that tenant.
     fn issue(&self, holder: caller::LinkHolder, tenant: Option<String>) -> BoxFuture<'_, Result<ConsoleLink, String>>;
 }
 
@@ -156,7 +157,8 @@ pub struct Admin {
     /// The settings of each PostgreSQL database, which are known before the store is open. An embedded store has none.
     catalog_settings: OnceLock<Vec<PostgresSettings>>,
     database: OnceLock<Database>,
-    /// The S3 service, which explains its access decisions. It holds this state for its health checks.
+    /// The S3 service, which explains its access decisions. The reference is weak, because the service holds this `Admin` for its
+    /// health checks.
     s3: OnceLock<std::sync::Weak<cairn_s3::http::shared::Shared>>,
     stopping: AtomicBool,
     /// Set while the starting gateway creates the buckets of its manifests.
@@ -180,7 +182,7 @@ pub struct Admin {
     root_key: OnceLock<root_keys::Configured>,
     tracer: OnceLock<Arc<trace::Tracer>>,
     log_check: OnceLock<fn() -> Option<String>>,
-    /// What the gateway's manifests declare, and it has not created.
+    /// Warnings about what the gateway's manifests declare but the gateway has not created.
     manifest_findings: parking_lot::Mutex<Vec<String>>,
     locks: locks::Locks,
     admission: admission::Admission,

@@ -62,6 +62,7 @@ impl Listeners {
         for running in self.running {
             let _ = running.await;
         }
+        // Mutations outlive their connections. Taking every lock waits for those that hold one.
         if let Ok(database) = self.admin.database()
             && tokio::time::timeout(CHANGE_TIMEOUT, self.admin.locks.take(database, crate::locks::Locks::ALL)).await.is_err()
         {

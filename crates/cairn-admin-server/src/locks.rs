@@ -7,8 +7,8 @@ use tokio::sync::{Mutex, MutexGuard};
 use crate::Database;
 use crate::caller::Caller;
 
-/// The mutations whose duration a tenant chooses, with a large document, a long history or many buckets. Their commits detect
-/// conflicts, as they must between gateways.
+/// The mutations that a tenant can make slow, with a large document, a long history or many buckets. They are safe without locks:
+/// their commits already detect conflicts, because other gateways do not share these locks.
 const LONG: [&str; 6] = [
     SetBucketConfig::OPERATION.name,
     CreateEntity::OPERATION.name,
@@ -18,7 +18,8 @@ const LONG: [&str; 6] = [
     RotateKey::OPERATION.name,
 ];
 
-/// The locks of a request. Other tenants would wait for those of a long mutation, and a tenant's turns already limit these.
+/// The locks that a request takes. A tenant administrator's long mutation takes none, because other tenants would wait for them.
+/// The tenant's turns (`admission.rs`) already limit how many such mutations run.
 pub fn needed(operation: &Operation, caller: &Caller) -> &'static [Lock] {
     if caller.is_confined() && LONG.contains(&operation.name) { &[] } else { operation.locks }
 }

@@ -16,7 +16,7 @@ pub fn wall_time() -> cairn_types::WallTime {
     cairn_types::WallTime(cairn_disk::Environment::real().clock.wall().as_millis() as u64)
 }
 
-/// Reads both clocks.
+/// Reads catalog time and the wall clock.
 pub async fn now(database: &Database) -> ApiResult<Now> {
     Ok(database.directory.now().await?)
 }
@@ -54,7 +54,7 @@ pub fn parse_new_name(name: &str) -> ApiResult<BucketName> {
 /// Fails if no bucket may be created now.
 pub async fn check_names_are_known(database: &Database) -> ApiResult<()> {
     // A restored catalog may lack a bucket whose objects still exist. A new bucket with that name would hide them permanently.
-    // An embedded catalog is copied together with its objects.
+    // Only a shared catalog has this risk, because an embedded catalog is copied together with its objects.
     let catalog = &database.catalog;
     if catalog.is_shared() && catalog.generations().await.map_err(administered::AdministrationError::from)?.has_unreviewed_loss()
     {
@@ -86,7 +86,7 @@ pub async fn name_tenants(store: &Store, tenants: Vec<&mut String>) -> ApiResult
     Ok(())
 }
 
-/// Parses a position that consists of two parts.
+/// Parses a listing's position of the form `FIRST:SECOND`. Only the first part may contain a colon.
 pub fn parse_key_position<A: std::str::FromStr, B: std::str::FromStr>(text: &str) -> ApiResult<(A, B)> {
     let invalid = || ApiError::invalid("`after` must be the `next` value of the previous response");
     let (first, second) = text.rsplit_once(':').ok_or_else(invalid)?;

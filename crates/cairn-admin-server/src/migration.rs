@@ -17,9 +17,9 @@ use cairn_admin_api::{self as api, MigrationState};
 
 /// How long the target store may take to finish its uploads and close its session.
 const STOP_MAX: std::time::Duration = std::time::Duration::from_secs(10);
-/// How long the waiting lines of server access logs may delay the write freeze.
+/// How long writing the buffered lines of server access logs may delay the write freeze.
 const LOGS_BEFORE_MAX: std::time::Duration = std::time::Duration::from_secs(5);
-/// How long the target may take to open for the last lines, and to write them.
+/// After the cutover, how long the target may take to open again, and then to write the last log lines.
 const LOGS_AFTER_MAX: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// One migration, from opening the target to closing it.
@@ -27,10 +27,11 @@ pub struct Migration {
     configuration: PathBuf,
     logs: Arc<ServerLogs>,
     run: Run,
-    /// Alive while the target is open, and gone after a panic. It keeps the target's directories locked.
+    /// The copy, while it runs. It keeps the target's directories locked, so the reference is weak: a panic then releases them.
     running: Mutex<Weak<StoreMigration>>,
     /// The final report.
     last: Mutex<Option<MigrationReport>>,
+    /// Whether the cutover has been requested.
     ending: watch::Sender<bool>,
 }
 
@@ -71,7 +72,7 @@ impl Migration {
         self.run.stop();
     }
 
-    /// After the cutover, the run continues until the target has the last log lines.
+    /// Whether the cutover has happened. The run continues after it, until the target has the last log lines.
     pub fn has_cut_over(&self) -> bool {
         self.report().is_some_and(|report| matches!(report.step, MigrationPhase::Done))
     }
@@ -84,6 +85,7 @@ impl Migration {
             None => {}
         }
         match self.running.lock().upgrade().map(|running| running.report().step) {
+            // The copy has ended, and the target is being closed or is getting the last log lines.
             None if self.last.lock().is_some() => MigrationState::Finishing,
             None => MigrationState::Opening,
             Some(MigrationPhase::Copying) => MigrationState::Copying,
@@ -183,8 +185,9 @@ impl Migration {
         }
     }
 
-    /// The frozen source cannot store the lines of its last requests. The target is opened again for them, as a gateway
-    /// would open it, because the session and the caches of the copy are older than the copied rows.
+    /// Writes the log lines of the source's last requests to the target, because the frozen source cannot store them. The target
+    /// is opened again, as a gateway would open it, because the session and the caches that the copy used are older than the
+    /// copied rows.
     async fn deliver_last_logs(&self, target: Box<dyn MigrationTarget>) -> Result<(), String> {
         let engines = tokio::time::timeout(LOGS_AFTER_MAX, target.open()).await.map_err(|_| "it did not open in time")??;
         let delivering = async {
@@ -199,7 +202,8 @@ impl Migration {
     }
 }
 
-/// Catalog time never goes back (T1). A target whose clock is ahead would end retention and grace periods early.
+/// Rejects a target whose clock is ahead. Catalog time never goes back (T1), so such a target would end retention and grace
+/// periods early.
 async fn check_clock(catalog: &AdminCatalog) -> Result<(), String> {
     const AHEAD_MAX: std::time::Duration = std::time::Duration::from_secs(60);
     let there = catalog.time().await.map_err(|error| format!("cannot read the target's catalog: {error}"))?;

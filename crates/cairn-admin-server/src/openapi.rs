@@ -98,8 +98,9 @@ fn parameters(context: &mut GenContext, operation: &Operation, query: Schema) ->
     }
     for parameter in &mut parameters {
         if let ParameterSchemaOrContent::Schema(SchemaObject { json_schema, .. }) = &mut parameter.parameter_data_mut().format {
-            // The parameter itself has the description. An optional parameter can be absent, but never null.
+            // The parameter itself already has the description.
             json_schema.remove("description");
+            // An optional parameter can be absent, but never null, so a type such as `["string", "null"]` becomes `"string"`.
             if let Some(first) = json_schema.get("type").and_then(|types| types.get(0)).cloned() {
                 json_schema.insert("type".to_owned(), first);
             }

@@ -1,7 +1,8 @@
 //! Keeps the outage of an additional catalog database from affecting more of the admin API than it must (ADR 16).
 //!
-//! The router uses a request's [`OutageScope`] to refuse it, as its endpoint's [`Outage`] declares. The handler of a partial
-//! report reads each database through [`read`] or [`read_each`]. Neither waits for a failover.
+//! Each endpoint's [`Outage`] declares which databases its requests need. The router refuses a request if a database in its
+//! [`OutageScope`] is unavailable. The handler of a partial report instead reads each database through [`read`] or [`read_each`].
+//! Neither the router nor those functions wait for a failover.
 
 use std::time::Duration;
 
@@ -52,7 +53,7 @@ impl OutageScope {
         Self::Bucket { tenant: in_query_or_body("tenant"), name }
     }
 
-    /// The numbers of the databases. If the bucket cannot be found, the handler reports that.
+    /// The numbers of the databases in this scope. There are none if the bucket cannot be found, which the handler reports.
     async fn databases(&self, first: &Database) -> Vec<usize> {
         match self {
             Self::None => Vec::new(),
@@ -75,6 +76,7 @@ impl OutageScope {
 
     /// Completes when one of the databases is unavailable.
     async fn next_outage(&self, first: &Database) -> String {
+        // Finding the numbers can take I/O, so it is done only once, when any database becomes unavailable.
         let mut numbers = None;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -116,7 +118,8 @@ impl OutageScope {
         Ok(())
     }
 
-    /// Corrects the error of a change during which an outage began. An earlier commit of that change may have succeeded.
+    /// Turns `Unavailable` into `OutcomeUnknown` if an outage began during a change, because an earlier commit of that change may
+    /// have succeeded.
     pub async fn qualify(&self, first: &Database, error: ApiError) -> ApiError {
         if error.code != FailureCode::Unavailable {
             return error;

@@ -6,11 +6,12 @@ use http::HeaderMap;
 
 use crate::error::{ApiError, ApiResult};
 
-/// A handler evaluates it on the state from which it derives its commit. An unconditional request has one that always holds.
+/// A request's precondition. A handler evaluates it on the state from which the handler derives its commit. The precondition of
+/// an unconditional request always holds.
 pub struct Precondition(Option<Revision>);
 
 impl Precondition {
-    /// Rejects a precondition that the operation would ignore.
+    /// Parses the header. Rejects a precondition that the operation would ignore.
     pub fn of(headers: &HeaderMap, operation: &Operation) -> ApiResult<Self> {
         let mut values = headers.get_all(IF_REVISION_HEADER).iter();
         let Some(value) = values.next() else { return Ok(Self(None)) };

@@ -32,7 +32,8 @@ impl Probes {
         if let Some((_, result)) = cached.filter(|(checked, _)| checked.elapsed() < CACHE_TIME) {
             return result;
         }
-        // Recorded first, so that a client cannot bypass the cache by disconnecting.
+        // A failure is cached before the check starts, so that a client cannot bypass the cache by disconnecting during the
+        // check.
         *cached = Some((Instant::now(), false));
         let result = zone_status(&self.admin).await.is_ok_and(|status| status.is_fully_replicated());
         *cached = Some((Instant::now(), result));
@@ -58,7 +59,7 @@ impl Health for Probes {
                     (database.has_primaries() || database.backend.reads_from_standbys())
                         && database.databases().all(has_read_quorum)
                 }
-                // An embedded store has no other gateway.
+                // This probe always fails for an embedded store, because no other gateway could serve during the maintenance.
                 Probe::Maintenance => matches!(database.backend.form, Mode::Clusters { .. }) && self.is_fully_replicated().await,
             }
         })

@@ -29,7 +29,7 @@ const EMPTY_SEGMENT: &str = "\0";
 pub struct RequestContext {
     pub admin: Arc<Admin>,
     pub caller: Caller,
-    /// The caller, as the store needs them for a change.
+    /// The caller as the author of a change, which is the form that the store needs.
     pub author: Author,
     pub precondition: Precondition,
 }
@@ -98,6 +98,7 @@ pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<Adm
         }
     };
     authority.check_operation(operation).inspect_err(log)?;
+    // `standing::check` uses this hash to detect that the token was replaced while the request waited.
     let token = if authority == Authority::Store { None } else { standing::token_hash(&admin, &caller).await? };
     let precondition = Precondition::of(&parts.headers, operation)?;
     let captured = RawPathParams::from_request_parts(&mut parts, &()).await;
@@ -109,10 +110,12 @@ pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<Adm
     } else {
         Bytes::from_static(b"null")
     };
-    // A slow sender holds no turn, but even an invalid body costs one.
+    // The turn is taken after the body has arrived, so that a slow sender holds none. It is taken before the body is validated,
+    // so that even an invalid body costs one.
     let turn = admin.request_turn(&caller, operation, &body).await.inspect_err(log)?;
     let confining = async {
-        // `curl --data-binary @FILE` sends a file as it was saved.
+        // The body is decoded like a text file, because `curl --data-binary @FILE` sends a file in the encoding in which it was
+        // saved.
         let body =
             cairn_config::file::decode(&body).map_err(|cause| ApiError::invalid(format!("invalid request body: it {cause}")))?;
         if authority == Authority::Store {

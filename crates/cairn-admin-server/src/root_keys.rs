@@ -12,7 +12,8 @@ use crate::{Admin, lookup};
 /// The root key of this gateway's configuration.
 pub struct Configured {
     own: Credentials,
-    /// Read once, so that during a rollout a gateway with the old key does not call the new one replaced.
+    /// The IDs of the root keys that any gateway has been configured with. They are read only once, so that during a rollout a
+    /// gateway with the old key does not report the new key as replaced.
     earlier: OnceCell<BTreeSet<String>>,
 }
 
@@ -30,7 +31,8 @@ impl Admin {
         let now = lookup::now(database).await?;
         let is_valid = database.store.is_root_key(own).await? && database.store.root_key_works(&own.access_key_id, now).await?;
         let mut replaced = Vec::new();
-        for id in earlier.iter().filter(|id| !is_valid || **id != own.access_key_id) {
+        let is_valid_own_key = |id: &String| is_valid && *id == own.access_key_id;
+        for id in earlier.iter().filter(|id| !is_valid_own_key(id)) {
             if database.store.root_key_works(id, now).await? {
                 replaced.push(id.clone());
             }

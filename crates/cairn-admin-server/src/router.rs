@@ -82,7 +82,7 @@ where
 async fn route(mut request: Request<Body>) -> ApiResult<Response> {
     let path = request::normalize_path(request.uri().path())?;
     let query = request.uri().query().unwrap_or_default();
-    // A malformed query is a bad request on any path.
+    // The query is parsed here only to reject a malformed one on any path, even an unknown path.
     request::parse_query(query)?;
     *request.uri_mut() = format!("{path}?{query}").parse().map_err(|error| ApiError::invalid(format!("invalid URL: {error}")))?;
     let span = tracing::trace_span!(target: cairn_types::STATEMENT_LOG, "admin", method = %request.method(), path = %path);
@@ -118,7 +118,7 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
     // Only a mutation has an action for the audit log.
     let Some(action) = operation.action else {
         let reading = async move {
-            // Freeing a large body takes time too.
+            // The inputs are dropped within the turn, because freeing a large body takes time too.
             drop(inputs);
             let Ok(first) = admin.database() else { return work.await };
             scope.unless_unavailable(first, work).await.map_err(|cause| outage::refusal(&cause))?
@@ -138,7 +138,7 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
             ApiResult::Ok(outcome)
         };
         let outcome = turn.run(Box::pin(changing)).await?;
-        // The wait for the caches does no work, so it holds no turn.
+        // Waiting for the gateways' caches to forget a removed bucket is no work, so it needs no turn.
         drop(turn);
         if operation.removes_bucket {
             admin.database()?.objects.wait_for_cache_expiry().await;
@@ -163,8 +163,8 @@ async fn change(
     } else if let Ok(outcome) = scope.unless_unavailable(first, &mut work).await {
         outcome
     } else {
-        // The change of one bucket now waits for its database, and must not delay the others. Its commits detect conflicts, as
-        // they must between gateways.
+        // The bucket's database became unavailable during the change. The change waits for it without the locks, so that it does
+        // not delay other mutations. That is safe: its commits detect conflicts, because other gateways do not share the locks.
         guards.clear();
         work.await
     };

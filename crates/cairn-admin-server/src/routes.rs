@@ -43,7 +43,7 @@ pub struct Done {
 }
 
 impl Routes {
-    /// Adds the handler of the endpoint whose request it takes.
+    /// Adds a handler. The type of its second argument selects the endpoint.
     pub fn on<E: Endpoint, Work>(self, handler: impl Fn(RequestContext, E) -> Work + Send + Sync + Copy + 'static) -> Self
     where
         Work: Future<Output = ApiResult<E::Response>> + Send + 'static,
@@ -51,7 +51,7 @@ impl Routes {
         self.add(handler, |_| None)
     }
 
-    /// Like [`Self::on`], for the read of a setting. The response has its revision.
+    /// Like [`Self::on`], for the read of a setting. The response has the setting's revision in a header.
     pub fn on_read<E: Endpoint<Response: Setting>, Work>(
         self,
         handler: impl Fn(RequestContext, E) -> Work + Send + Sync + Copy + 'static,
@@ -75,7 +75,8 @@ impl Routes {
             let inputs = request.inputs();
             let work = async move {
                 let body = handler(context, request).await?;
-                // Only the response has the ID of a generated key.
+                // The audit log takes the access key ID from a mutation's response, because the request lacks the ID of a
+                // generated key.
                 let logged = if E::OPERATION.action.is_some() { serde_json::to_value(&body).ok() } else { None };
                 let access_key_id = logged.and_then(|body| body.get("accessKeyId").cloned());
                 let mut response = connections::json(StatusCode::OK, &body);

@@ -1,7 +1,8 @@
 //! Serves the API on the Unix socket `DIR/admin.sock`.
 //!
 //! Three checks keep other users out (K2): the data directory has mode 0700, the socket has mode 0600, and the peer's user ID
-//! must be the gateway's or root's. So no token needs to be stored on disk. The last check suffices where a socket has no mode.
+//! must be the gateway's or root's. So no token needs to be stored on disk. The last check suffices on a file system that cannot
+//! set a socket's mode.
 
 use std::fs::Permissions;
 use std::io;

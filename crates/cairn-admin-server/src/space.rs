@@ -16,12 +16,13 @@ pub fn full_zones(database: &Database) -> ZoneSet {
     ZoneIndex::ALL.into_iter().filter(is_full).collect()
 }
 
+/// The embedded zones that have only the space left that is reserved for deletions. The catalog rejects writes because of them.
 fn in_reserve(database: &Database) -> ZoneSet {
     database.backend.full_zones.as_ref().map_or(ZoneSet::EMPTY, |zones| *zones.borrow())
 }
 
-/// Explains why writes are rejected while these zones are full, or returns `None` if two others can take them. `/readyz` serves
-/// this without authentication, so it must not contain paths.
+/// Explains why writes are rejected while the zones in `full` are full. Returns `None` if no zone is full, or if two other zones
+/// are online and no zone is down to its reserve. `/readyz` serves the text without authentication, so it must not contain paths.
 pub fn shortage(admin: &Admin, database: &Database, full: ZoneSet) -> Option<String> {
     let is_reserved = !in_reserve(database).is_empty();
     let others = ZoneIndex::ALL.into_iter().filter(|zone| !full.contains(*zone) && database.backend.is_online(*zone));

@@ -43,10 +43,10 @@ pub(crate) async fn check(
     let directory = &admin.database()?.directory;
     let token = token_hash(admin, caller).await?;
     let demand = demand(operation);
-    // The request may have waited for its turn meanwhile.
+    // The token file may have changed while the request waited for its turn.
     let has_changed = token != first_token;
     let is_removed = token.is_none() && caller.token().is_some() && admin.tokens.get().is_some();
-    // The console still revokes its temporary keys.
+    // The console must be able to revoke its temporary keys even after the token is gone.
     let is_console_revocation = caller.is_in_console() && demand == Demand::Revocation;
     if (has_changed || is_removed) && !is_console_revocation {
         return Err(ApiError::new(FailureCode::Unauthenticated, "the token has been removed or replaced. Nothing was changed."));
@@ -66,6 +66,7 @@ pub(crate) async fn request_limit(admin: &Admin, caller: &Caller, tenant: &str) 
     Ok(database.directory.request_limit(tenant, token_hash(admin, caller).await?).await?)
 }
 
+/// The current hash of the token with the caller's token name. `None` if the caller used no token, or no token has that name.
 pub(crate) async fn token_hash(admin: &Admin, caller: &Caller) -> ApiResult<Option<[u8; 32]>> {
     let Some(name) = caller.token() else { return Ok(None) };
     Ok(tokens(admin).await?.and_then(|tokens| tokens.hash_of(name)))

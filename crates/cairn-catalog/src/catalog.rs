@@ -20,8 +20,8 @@ pub const WRITES_FROZEN: &str = "writes are frozen because the store is being mi
 
 /// All metadata, on any [`Backend`]. The crate's documentation states the contract.
 ///
-/// Only code that needs one backend's own methods names `Machine`. A reference or an `Arc` to such a catalog coerces to one to
-/// the plain `Catalog`, which has the operations.
+/// `Machine` is the backend's type. Only code that needs one backend's own methods names it. A reference or an `Arc` to a
+/// `Catalog<Machine>` coerces to the plain `Catalog`, which has the operations.
 ///
 /// Methods name their specific variants of [`CatalogError`]. In addition:
 ///
@@ -98,7 +98,7 @@ impl Catalog {
         self.machine.is_shared()
     }
 
-    /// Why the catalog accepts no commits, if only an administrator can end that. S3 clients may see the text.
+    /// Why the catalog accepts no commits, if only an administrator can end the outage. S3 clients may see the text.
     pub fn outage_cause(&self) -> Option<&'static str> {
         self.machine.outage_cause()
     }
@@ -108,7 +108,7 @@ impl Catalog {
         self.machine.outage()
     }
 
-    /// Adds the load of this catalog to that of the gateway's others.
+    /// Adds this catalog's load to `load`, the sum over the gateway's catalogs.
     pub fn add_load(&self, load: &mut CatalogLoad) {
         self.queue.add_load(load);
         self.machine.add_load(load);
@@ -193,7 +193,8 @@ impl Catalog {
     }
 }
 
-/// Rejects a command during a write freeze. Sessions, leases and notes are exempt.
+/// Rejects a command during a write freeze. Otherwise returns a guard that makes a new freeze wait for the command. Sessions,
+/// leases and notes are exempt, and get no guard.
 fn admit(writes: &Arc<RwLock<()>>, command: &Command) -> CatalogResult<Option<OwnedRwLockReadGuard<()>>> {
     match command {
         Command::OpenSession(_)
@@ -208,7 +209,8 @@ fn admit(writes: &Arc<RwLock<()>>, command: &Command) -> CatalogResult<Option<Ow
     }
 }
 
-/// The state machine always responds with the variant of the request's name, so this reports a bug.
+/// The error for a response of the wrong variant. It reports a bug, because the state machine always responds with the variant
+/// that is named like the request.
 pub(crate) fn wrong_variant(method: &str) -> CatalogError {
     CatalogError::Corrupt(format!("the response to {method} has the wrong type"))
 }

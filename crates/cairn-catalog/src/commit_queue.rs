@@ -2,8 +2,8 @@
 //!
 //! - A limited number of them run at once, so the backend keeps capacity for queries, heartbeats, jobs and administrators. The
 //!   limit falls while commits are slow, because more of them would only delay everything else.
-//! - A free slot goes to the party with the fewest running commits. One more slot is only for a party that has none, in case the
-//!   others wait for a lock.
+//! - A free slot goes to the party with the fewest running commits. One extra slot beyond the limit is reserved for a party with
+//!   no running commit, in case the commits in all other slots wait for a lock.
 //! - A commit that has waited too long is rejected, and the backend never sees it. The queue checks that only when the backend
 //!   responds, and an outage restarts every wait. A failover therefore rejects nothing.
 
@@ -20,7 +20,8 @@ use crate::{CatalogError, CatalogFuture, CatalogLoad, CatalogResult, Party, Subm
 
 /// A commit that takes longer halves the limit. PostgreSQL's heartbeats are as slow as commits, and have 3 s (P4).
 const SLOW_COMMIT: Duration = Duration::from_millis(500);
-/// The limit stays above this fraction (1/n) of its maximum. A slow disk makes commits slow too, and serves many with one sync.
+/// The limit never falls below this fraction (1/n) of its maximum. A slow disk also makes commits slow, but a low limit would not
+/// help then, because the disk serves many commits with one sync.
 const LIMIT_FLOOR: usize = 4;
 /// Each round of fast commits raises the limit by this fraction (1/n) of its maximum.
 const LIMIT_STEP: usize = 32;
@@ -34,7 +35,7 @@ pub(crate) struct CommitQueue {
     commit_times: Histogram,
 }
 
-/// The commits that are served in order of arrival.
+/// Identifies a line: the commits of one party with the same `wait_max`. A line is served in order of arrival.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct LineId {
     party: Party,
@@ -59,18 +60,21 @@ struct QueueState {
     limit: Limit,
     running: usize,
     lines: BTreeMap<LineId, Line>,
-    /// When the backend last responded to a commit, and when it first did after its last outage.
+    /// When the backend last responded to a commit.
     responded: Instant,
+    /// When the backend first responded after its last outage. No wait counts from before this time.
     resumed: Instant,
 }
 
 /// The number of commits that may run at once: additive increase and multiplicative decrease, as in TCP.
 #[derive(Debug)]
 struct Limit {
+    /// The current limit.
     now: usize,
     max: usize,
     /// The fast commits since the last change.
     fast: usize,
+    /// When the limit was last reduced.
     reduced: Instant,
 }
 
@@ -83,7 +87,7 @@ impl Limit {
                 self.fast = 0;
             }
         } else if started >= self.reduced {
-            // Earlier commits ran under the previous limit, and say nothing about this one.
+            // A commit that started before the last reduction ran under the previous limit, so it does not reduce this one.
             self.now = self.max.div_ceil(LIMIT_FLOOR).max(self.now / 2);
             self.fast = 0;
             self.reduced = ended;
@@ -98,6 +102,7 @@ impl QueueState {
             let is_extra_slot = self.running == self.limit.now;
             let may_start = |line: &Line| !line.waiters.is_empty() && (!is_extra_slot || line.running == 0);
             let candidates = self.lines.values_mut().filter(|line| may_start(line));
+            // Prefer the line with the fewest running commits, and then the one that has waited longest.
             let next = candidates.min_by_key(|line| (line.running, line.waiters.front().map(|waiter| waiter.since)));
             let Some(line) = next else { break };
             let Some(waiter) = line.waiters.pop_front() else { break };
@@ -160,7 +165,8 @@ impl CommitQueue {
         Self { state: Mutex::new(state), queue_times: Histogram::of_times(), commit_times: Histogram::of_times() }
     }
 
-    /// Starts a commit when it is its turn, which is at once unless it is that of an S3 client. Holds `guard` until the end.
+    /// Runs a commit, and holds `guard` until it ends. A commit with a submitter, which is that of an S3 client, waits for a
+    /// slot. Any other commit starts at once.
     pub(crate) fn run<'a, T: Send + 'a>(
         &'a self,
         submitter: Option<&'a Submitter>,
@@ -184,6 +190,7 @@ impl CommitQueue {
             submitter.sent.fetch_add(1, Ordering::Relaxed);
             let started = Instant::now();
             let result = start().await;
+            // A commit that is known to have failed has changed nothing, so it no longer counts as sent.
             if !matches!(result, Ok(_) | Err(CatalogError::OutcomeUnknown(_))) {
                 submitter.sent.fetch_sub(1, Ordering::Relaxed);
             }

@@ -20,6 +20,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
 }
 
+/// Returns `None` if the key is not a role.
 async fn view(database: &Database, names: &mut KeyNames, found: AccessKeyInfo) -> ApiResult<Option<Role>> {
     let Some(RoleRecord { name, issuer, subjects, claims }) = found.details.role.clone() else { return Ok(None) };
     let Key { access_key_id: id, tenant, account, account_id, grants, scope, description, created, last_used, .. } =
@@ -71,7 +72,8 @@ async fn create(author: &Author, admin: &Admin, request: NewRole, caller: &crate
     role.ok_or_else(|| ApiError::new(FailureCode::Internal, "the new key is not a role"))
 }
 
-/// Returns the issuer as its tokens spell it, which may differ from the given one by a trailing slash.
+/// Returns the trusted issuer that matches `given`, as its tokens spell it. The two may differ by a trailing slash. `given` may
+/// be absent if the gateway trusts exactly one issuer.
 fn configured_issuer(configured: &[String], given: Option<&str>) -> ApiResult<String> {
     let is_same = |issuer: &&String| given.is_none_or(|given| given.trim().trim_end_matches('/') == issuer.trim_end_matches('/'));
     match configured.iter().filter(is_same).collect::<Vec<_>>().as_slice() {

@@ -27,7 +27,7 @@ async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {
     let layouts = first.store.class_layouts().await?;
     let reads: Vec<_> = first.databases().map(|database| database.store.class_report()).collect();
     let (reports, unavailable) = outage::read_each(first, reads).await?;
-    // A sum without one database would look complete.
+    // The usage is shown only if every database is available and has a report, because a partial sum would look complete.
     let reports: Option<Vec<_>> =
         if unavailable.is_empty() { reports.into_iter().map(|(_, report)| report).collect() } else { None };
     let view = |(index, class): (usize, StorageClass)| {
@@ -65,14 +65,14 @@ async fn set(author: &Author, admin: &Admin, name: &str, request: SetStorageClas
     if request.accept_shared_disks && !is_coded {
         return Err(ApiError::invalid("shared disks concern only erasure coding. Omit --accept-shared-disks"));
     }
-    let mut small = Vec::new();
+    let mut small_zones = Vec::new();
     for ((name, _), disks) in admin.zone_locations.iter().zip(store.disk_counts()) {
         if is_coded && disks < DISKS_NEEDED {
-            small.push((name, disks));
+            small_zones.push((name, disks));
         }
     }
-    if !small.is_empty() && !request.accept_shared_disks {
-        let counts: Vec<String> = small.iter().map(|(name, disks)| format!("{name} has {disks}")).collect();
+    if !small_zones.is_empty() && !request.accept_shared_disks {
+        let counts: Vec<String> = small_zones.iter().map(|(name, disks)| format!("{name} has {disks}")).collect();
         return Err(ApiError::invalid(format!(
             "erasure coding needs {DISKS_NEEDED} independent disks with free space in each zone, but {}. Shards would share a \
              disk, so the loss of a zone and one more disk would lose the data. Three copies survive that. Each SeaweedFS volume \
@@ -84,11 +84,11 @@ async fn set(author: &Author, admin: &Admin, name: &str, request: SetStorageClas
     let record = StorageClassRecord { layout, accepts_shared_disks: request.accept_shared_disks };
     let changed = store.class_layouts().await?.get(class) != record;
     store.set_class_layout(author, class, record).await?;
-    let zones_with_too_few_disks = small.into_iter().map(|(name, _)| name.to_string()).collect();
+    let zones_with_too_few_disks = small_zones.into_iter().map(|(name, _)| name.to_string()).collect();
     Ok(StorageClassChange { name: class.name().to_owned(), changed, zones_with_too_few_disks })
 }
 
-/// Whether a database had erasure-coded data at its last scan, or was about to. Does no I/O.
+/// Whether a database's last scan found data that is erasure-coded or waits for conversion. Does no I/O.
 pub fn may_have_shards(database: &Database) -> bool {
     let (_, report) = database.store.recent_class_report();
     report.is_some_and(|report| report.usage.iter().any(|usage| usage.erasure_coded_bytes + usage.waiting_bytes > 0))
@@ -98,6 +98,7 @@ pub fn may_have_shards(database: &Database) -> bool {
 pub async fn erasure_coding(first: &Database) -> Option<api::ErasureCoding> {
     let mut sum = api::ErasureCoding::default();
     for database in first.databases().filter(|database| may_have_shards(database)) {
+        // The values in memory are the fallback if the catalog does not respond in time.
         let (mut layouts, mut report) = database.store.recent_class_report();
         let reading = database.store.if_available(Box::pin(database.store.current_class_report()));
         if let Ok(Ok(Some(current))) = tokio::time::timeout(REPORT_TIMEOUT, reading).await {

@@ -46,7 +46,7 @@ async fn trace(context: &RequestContext, query: TraceQuery) -> ApiResult<TracePa
     Ok(page)
 }
 
-/// Replaces each `#ID` by the tenant's name, as far as the catalog responds.
+/// Replaces each `#ID` by the tenant's name. If the catalog fails or is slow, the page keeps the IDs.
 async fn name_tenants(store: &Store, page: &mut TracePage) {
     let of_requests = page.requests.iter_mut().filter_map(|request| request.tenant.as_mut());
     let of_totals = page.totals.iter_mut().filter_map(|total| total.tenant.as_mut());

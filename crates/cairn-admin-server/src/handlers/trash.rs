@@ -61,7 +61,8 @@ async fn put(
     let by = if caller.is_confined() {
         DeletedBy::Tenant
     } else if removal.created.is_some() && !caller.is_in_console() {
-        // The operator has a store administrator's token. Unlike the command, it names the bucket's creation time.
+        // The Kubernetes operator and `cairn admin` both act as a store administrator, but only the operator sends the bucket's
+        // creation time.
         DeletedBy::Operator
     } else {
         DeletedBy::StoreAdministrator
@@ -88,7 +89,7 @@ fn retained(name: &str, refusal: LockRefusal) -> String {
     }
 }
 
-/// Skips a bucket that was purged in the meantime.
+/// Converts the buckets to the API's type, with their usage. Skips a bucket that was purged in the meantime.
 async fn views(database: &Database, all: Vec<Found>) -> ApiResult<Vec<TrashedBucket>> {
     let mut usage = BTreeMap::new();
     for (number, store) in database.stores.all().iter().enumerate() {

@@ -14,7 +14,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::FinalizeUpgrade(_)| finalize(context.database()?).await)
 }
 
-/// An unavailable database may be in any state, so the status then claims neither a finalized upgrade nor a possible rollback.
+/// Combines the status of all databases. An unavailable database may be in any state, so the status then claims neither a
+/// finalized upgrade nor a possible rollback.
 pub async fn status(first: &Database) -> ApiResult<UpgradeStatus> {
     let reads: Vec<_> = first.databases().map(|database| database.store.format_status()).collect();
     let (known, unavailable_databases) = outage::read_each(first, reads).await?;
@@ -47,7 +48,8 @@ fn combine(databases: Vec<DatabaseFormat>, latest_format: u32) -> UpgradeStatus 
     }
 }
 
-/// A database that fails does not cancel the others, and repeating the request completes it.
+/// Finalizes the upgrade in all databases. A failure in one does not cancel the others, and repeating the request completes the
+/// upgrade.
 pub async fn finalize(first: &Database) -> ApiResult<UpgradeStatus> {
     let incomplete = |cause: String| {
         let message =
@@ -59,7 +61,8 @@ pub async fn finalize(first: &Database) -> ApiResult<UpgradeStatus> {
         outcome.map_err(|error| incomplete(format!("cannot finalize catalog database {database}: {error}")))?;
     }
     if !first.additional.is_empty() {
-        // Not left to the first request, so that backups of the first database have the key before any shard needs it.
+        // The store key is created now instead of on first use, so that backups of the first database have it before any
+        // additional database needs it.
         first.store.ensure_store_key().await.map_err(|error| incomplete(format!("cannot create the store key: {error}")))?;
     }
     status(first).await.map_err(|error| incomplete(error.message))

@@ -15,7 +15,8 @@ use crate::lookup::name_tenants;
 use crate::routes::Routes;
 use crate::views::{next_position, usage_view};
 
-/// It is below the deadline of `cairn status`, so that an offline database does not hide the others.
+/// The deadline for the scan of an additional database. It is below the deadline of `cairn status`, so that an offline database
+/// does not hide the others.
 const ADDITIONAL_TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -46,11 +47,13 @@ async fn summary(database: &Database) -> ApiResult<UsageSummary> {
     }
     let (first, additional) = tokio::join!(database.store.all_usage(), futures::future::join_all(scans));
     let (mut counted, elsewhere): (Vec<_>, Vec<_>) = first?.into_iter().partition(|bucket| bucket.id.database() == 0);
-    // Outside the trash, a bucket in an additional database exists only while the first has its name.
+    // The first database has only the names of the other databases' buckets. Their usage is unknown until their own database's
+    // scan succeeds.
     let mut unknown: BTreeSet<_> = elsewhere.iter().map(|bucket| bucket.id).collect();
     let mut summary = UsageSummary::default();
     for (number, scan) in (1..).zip(additional) {
         if let Ok(Ok(scanned)) = scan {
+            // Outside the trash, a bucket in an additional database exists only while the first database has its name.
             let exists = |bucket: &UsedBucket| bucket.record.trashed.is_some() || unknown.contains(&bucket.id);
             counted.extend(scanned.into_iter().filter(exists));
             unknown.retain(|id| id.database() != number);
@@ -63,6 +66,7 @@ async fn summary(database: &Database) -> ApiResult<UsageSummary> {
         let quota = Quota { objects: record.quota.objects, bytes: record.quota.bytes };
         match record.trashed {
             None => summary.add(&TenantNames::unknown(record.tenant), record.name.as_str(), usage_view(&usage), quota),
+            // Its trash period has ended, and it is being purged.
             Some(trashed) if trashed.is_over => {}
             Some(_) => summary.trash_bytes += usage.total_bytes(),
         }

@@ -10,7 +10,7 @@ use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
 
-/// It is below the deadline of `cairn status`, so that a slow check does not hide the others.
+/// The deadline for each check. It is below the deadline of `cairn status`, so that a slow check does not hide the others.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -24,6 +24,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     })
 }
 
+/// Returns the warnings of a check. If the check fails or times out, that failure is the only warning.
 async fn check(subject: &str, findings: impl Future<Output = ApiResult<Vec<String>>>) -> Vec<String> {
     let late = |_| Err(ApiError::unavailable("the catalog did not respond in time"));
     let found = tokio::time::timeout(CHECK_TIMEOUT, Box::pin(findings)).await.unwrap_or_else(late);

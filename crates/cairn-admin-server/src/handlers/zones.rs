@@ -25,7 +25,7 @@ const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The deadline for the catalog to list under-replicated blobs.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
-/// Older figures of the verdict do not give the time left.
+/// The verdict's figures are used to estimate the remaining repair time only up to this age.
 const FIGURES_AGE_MAX: Duration = Duration::from_secs(60);
 /// Under-replicated blobs are counted up to this number.
 const INCOMPLETE_COUNTED_MAX: u32 = 1000;
@@ -41,7 +41,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 /// The status, combined over all catalog databases.
 pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
     let first = super::gate::open_database(admin).await?;
-    // A gateway stays ready while it waits for a failover, but a hold does not end by itself (P12).
+    // A gateway stays ready while it waits for a failover. A held primary (P12) is reported as not ready, because a hold does not
+    // end by itself.
     let hold = if first.backend.divergence().holders.is_empty() { None } else { first.catalog.outage_cause() };
     let reason = hold.map(str::to_owned).or_else(|| admin.readiness().err());
     let others: Vec<_> = first.additional.iter().map(|additional| status_of_additional(admin, additional)).collect();
@@ -54,6 +55,7 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
             merge_unavailable(&mut status, number, other);
         }
     }
+    // An unavailable database may still have data on a server that is being drained.
     if !status.unavailable_databases.is_empty() {
         for drain in status.zones.iter_mut().flat_map(|zone| &mut zone.drains) {
             drain.done = false;
@@ -123,7 +125,8 @@ fn merge_unavailable(all: &mut api::StoreStatus, number: usize, additional: api:
     all.unavailable_databases.push(number);
 }
 
-/// The work of repair by the verdict. A zone that repair saturates may not report its size in time.
+/// The bytes that repair has left, according to a recent verdict. This is the fallback for the zones' sizes, because a zone that
+/// repair saturates may not report its size in time.
 fn recently_degraded_bytes(status: &api::StoreStatus) -> Option<u64> {
     let verdict = status.verdict?;
     let bytes = verdict.figures?.degraded.bytes;
@@ -132,7 +135,7 @@ fn recently_degraded_bytes(status: &api::StoreStatus) -> Option<u64> {
     if is_recent && are_zones_online && bytes > 0 { Some(bytes) } else { None }
 }
 
-/// A drain is done only if every database reports that.
+/// Adds another database's drains. A drain is done only if every database lists it as done.
 fn merge_drains(all: &mut Vec<api::Drain>, mut others: Vec<api::Drain>) {
     for drain in all.iter_mut() {
         let Some(index) = others.iter().position(|other| other.server == drain.server) else {
@@ -256,7 +259,7 @@ async fn zones_of(admin: &Admin, database: &Database) -> (Vec<api::Zone>, ZoneSe
     (zones, full)
 }
 
-/// `wait` is the deadline for the catalog.
+/// The status of one database. `reason` says why it is not ready, if the caller knows. `wait` is the deadline for the catalog.
 async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, wait: Duration) -> api::StoreStatus {
     let (mut zones, full) = zones_of(admin, database).await;
     let verdict = database.store.replicator().verdict_within(wait);
@@ -267,7 +270,8 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, w
         && verdict.has_losses
         && let Some(backlog) = &mut backlog
     {
-        // The blobs that are still listed as under-replicated are lost, and either accepted or unneeded.
+        // Repair has nothing left to do. The blobs that are still listed as under-replicated are lost, and either the loss is
+        // accepted or nothing needs them.
         backlog.refilling = ZoneSet::EMPTY;
         backlog.incomplete_blobs = 0;
     }
@@ -362,7 +366,7 @@ async fn backlog(database: &Database, wait: Duration) -> Option<Backlog> {
             if zone.incarnation.0 <= last_complete {
                 continue;
             }
-            // The scan ends long before the copying does.
+            // The scan for lost copies ends long before the copying does, so check whether the zone still lacks a blob.
             let lacking = incomplete(ZoneSet::EMPTY.with(index), 1).await.ok()?;
             if lacking.blobs.is_empty() {
                 rebuilt.store(zone.incarnation.0, Ordering::Relaxed);

@@ -1,7 +1,7 @@
 //! A per-source rate limit on authentication failures.
 //!
-//! Tokens have 256 bits, so they cannot be guessed at any rate. The limit only bounds the cost of the attempts: over it, a
-//! failure gets status 429, the connection is closed, and the log counts it in a later line.
+//! Tokens have 256 bits, so they cannot be guessed at any rate. The limit only bounds the cost of the attempts. A failure
+//! over the limit gets status 429, and its connection is closed. It is not logged, but the source's next log line counts it.
 //!
 //! **A valid credential is always accepted.** Many clients can share an address behind a proxy or NAT, and one with an outdated
 //! token must not lock an administrator out.
@@ -36,6 +36,7 @@ pub enum Verdict {
 }
 
 struct Failures {
+    /// The attempts that are left in the source's token bucket.
     left: u32,
     /// When `left` was last updated.
     at: Instant,
@@ -74,7 +75,8 @@ impl Attempts {
             for failures in sources.values_mut() {
                 failures.refill(now);
             }
-            // The shared bucket is kept, or each new source would reset it.
+            // Make room by forgetting the sources whose token buckets are full again. The shared bucket is kept, or each new
+            // source would reset it.
             sources.retain(|source, failures| failures.left < BURST || *source == SourceAddress::others());
             if sources.len() >= SOURCES_MAX {
                 source = SourceAddress::others();

@@ -1,4 +1,4 @@
-//! Client certificates, and the CAs that a console session from one depends on (K4).
+//! Client certificates and their CAs. A console session that began with a certificate depends on that certificate's CA (K4).
 
 use std::fmt;
 use std::sync::Arc;

@@ -135,6 +135,7 @@ impl Server {
     async fn respond(self: Arc<Self>, peer: Peer, config: Arc<ServerConfig>, request: http::Request<Incoming>) -> HttpResponse {
         let server = self.clone();
         let headers = request.headers().clone();
+        // `config` is the TLS configuration of the handshake. The current one is a different `Arc` after a reload.
         let admitting = tokio::task::spawn_blocking(move || {
             if peer.certificate.is_some() && !Arc::ptr_eq(&config, &(server.tls)()) {
                 // The CA that verified the client certificate may have been replaced since the handshake.

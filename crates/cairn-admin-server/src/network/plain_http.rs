@@ -1,4 +1,4 @@
-//! Tells a client that sends plain HTTP to a TLS port what is wrong. It could not read a TLS alert.
+//! Tells a client that sends plain HTTP to a TLS port what is wrong. Such a client could not read a TLS alert.
 
 use std::io;
 use std::time::Duration;

@@ -15,10 +15,10 @@ use super::filter::{TraceFilter, bucket_of, milliseconds};
 
 /// The most batches of a feed that wait for their reader, in memory and in the catalog.
 pub(super) const BATCHES_MAX: usize = 12;
-/// The most names of one kind that a batch counts, and how many of them it reports.
+/// For a summary: the most names of one kind, such as buckets or clients, that a batch counts, and the most that it reports.
 const NAMES_COUNTED_MAX: usize = 2000;
 const NAMES_REPORTED_MAX: usize = 100;
-/// A client can send a longer name, but only for a bucket that does not exist.
+/// A longer bucket name is not counted. A client can send one, but only for a bucket that does not exist.
 const NAME_LENGTH_MAX: usize = 1100;
 /// About the size of a total's JSON without its name.
 const TOTAL_JSON_BYTES: usize = 150;
@@ -48,7 +48,7 @@ pub(super) struct Feed {
     open: Mutex<Open>,
     pub sealed: Mutex<Sealed>,
     pub lease: Mutex<Lease>,
-    /// Queries take turns, so that a reader cannot multiply its commits.
+    /// The queries of a trace take turns, so that a reader cannot cause more catalog commits by querying in parallel.
     pub turn: tokio::sync::Mutex<()>,
 }
 
@@ -79,7 +79,7 @@ pub(super) struct Sealed {
 /// The signs that the reader is still there.
 pub(super) struct Lease {
     pub renewed: Instant,
-    /// The count of renewals that the catalog had last.
+    /// The trace's count of renewals, as this gateway last read it from the catalog.
     pub renewals: Option<u64>,
     /// When the reader last queried this gateway.
     pub queried: Option<Instant>,
@@ -89,6 +89,7 @@ impl Feed {
     /// Creates a feed whose first batch has `room` bytes.
     pub fn new(filter: TraceFilter, source: u64, gateway: &str, room: usize) -> Self {
         Self {
+            // A tenant administrator sees a pseudonym: the top 24 bits of the feed's random ID.
             gateway: if filter.is_confined { format!("gateway-{:06x}", source >> 40) } else { gateway.to_owned() },
             filter,
             source,
@@ -118,6 +119,7 @@ impl Feed {
         }
     }
 
+    /// Adds a request to the totals of a summary.
     fn count(&self, record: &RequestRecord) {
         let Some(exchange) = &record.exchange else { return };
         let counts = TraceCounts {
@@ -199,7 +201,7 @@ fn busiest(kind: Kind, totals: BTreeMap<Name, TraceCounts>, room: usize) -> impl
     totals.into_iter().take(fitting).map(total)
 }
 
-/// About the size of its JSON.
+/// Estimates the size of a record's JSON. The constants stand for the field names and the short fields.
 fn size_of_record(record: &RequestRecord) -> usize {
     let mut size = 500;
     if let Some(exchange) = &record.exchange {

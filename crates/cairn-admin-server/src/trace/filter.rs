@@ -33,7 +33,7 @@ pub(crate) struct TraceFilter {
     min_duration_ms: Option<u64>,
     pub has_headers: bool,
     pub is_summary: bool,
-    /// Whether it is a summary of a single query.
+    /// Whether the trace is a sample: a summary that starts and ends in a single query.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_sample: bool,
 }
@@ -74,7 +74,8 @@ impl TraceFilter {
         })
     }
 
-    /// Whether the request's record could match. It spares other tenants and buckets the cost of a record.
+    /// Whether the request's record could match. This check spares the requests of other tenants and buckets the cost of building
+    /// a record.
     pub fn may_match(&self, request: &Outline<'_>) -> bool {
         let may_be = |bucket: &Bucket| {
             let may_name = |name: &String| name == bucket.name.as_str() || alias_bucket_id(name) == Some(bucket.id);
@@ -199,7 +200,7 @@ pub(super) fn milliseconds(duration: Duration) -> f64 {
 
 fn parse_operation(text: &str) -> ApiResult<String> {
     let name = text.trim().trim_start_matches("s3:");
-    // Only the metrics have that label.
+    // Only the metrics use the label `RateLimited`, so it would match no record.
     let labels = OperationLabel::ALL.into_iter().filter(|label| *label != OperationLabel::RateLimited);
     let mut known = labels.map(OperationLabel::name).chain([Origin::Lifecycle, Origin::Rewind].map(Origin::name));
     known.find(|known| known.eq_ignore_ascii_case(name)).map(str::to_owned).ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! Traces: the view of the request records that administrators read while they are made (ADR 71).
+//! Traces, which let administrators watch the request records live (ADR 71).
 //!
 //! A reader queries any gateway about twice a second. Every gateway collects the matching records in a [`Feed`]. The queried one
 //! serves its own from memory, and the others [`relay`] theirs through the catalog. A request never waits for any of that.
@@ -38,24 +38,26 @@ const LEASE: Duration = Duration::from_secs(10);
 const QUERIED_WITHIN: Duration = Duration::from_secs(2);
 /// The bytes that a gateway relays in a round, for all traces together.
 const RELAYED_ROOM: usize = 512 << 10;
-/// The most of that for a tenant administrator's trace, because the catalog's WAL and its backups grow by it.
+/// The bytes that it relays in a round for a tenant administrator's trace. They are few, because they add to the catalog's WAL
+/// and its backups.
 const RELAYED_ROOM_OF_TENANT: usize = 32 << 10;
-/// How long a query waits for what it can do without.
+/// How long a query waits for an optional lookup, such as the tenants' names.
 pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 const TRACES_MAX: usize = 16;
-/// Tenant administrators leave some traces to store administrators, and to each other.
+/// The most traces of all tenant administrators together, which leaves some for store administrators.
 const OF_TENANTS_MAX: usize = 12;
+/// The most traces of one tenant's administrators, which leaves some for other tenants.
 const OF_A_TENANT_MAX: usize = 4;
 
 /// One gateway's part in all traces.
 pub(crate) struct Tracer {
     gateway: String,
-    /// Set if other gateways share it.
+    /// The catalog, if other gateways share it.
     catalog: Option<AdminCatalog>,
     random: Arc<dyn Random>,
     feeds: RwLock<BTreeMap<String, Arc<Feed>>>,
-    /// Whether there is a feed. Until then, a request reads only this.
+    /// Whether there is a feed. While there is none, a request reads only this flag and takes no lock.
     is_watched: AtomicBool,
 }
 
@@ -141,7 +143,7 @@ impl Tracer {
         let traces = relay.traces().await?;
         self.retain(|id, feed| traces.contains_key(id) || feed.is_queried_here());
         let room = RELAYED_ROOM / traces.len().max(1);
-        // A sample ends before this gateway's next round.
+        // A sample ends before this gateway's next round, so this round counts requests for a moment and then reports them.
         if self.join_samples(&traces, room) {
             tokio::time::sleep(sample::SPAN_MIN).await;
         }

@@ -18,13 +18,13 @@ use crate::error::{ApiError, ApiResult};
 const PAUSE: Duration = Duration::from_millis(500);
 /// The room of a batch that does not pass through the catalog.
 const LOCAL_ROOM: usize = 1 << 20;
-/// More than the gateways that can come and go during a trace.
+/// The most feeds in a cursor. It exceeds the number of gateways that can come and go during a trace.
 const SOURCES_MAX: usize = 1024;
 
 /// How far a reader has read.
 struct Cursor {
     nonce: u64,
-    /// The last batch of each source.
+    /// For each feed's `source`, the number of the last batch that was read.
     read: BTreeMap<u64, u64>,
 }
 
@@ -128,6 +128,8 @@ impl Tracer {
         let _turn = feed.turn.lock().await;
         feed.mark_queried();
         let relay = self.relay();
+        // The first query lists the trace in the catalog, so that the other gateways join it. `Ok(false)` means that too many
+        // traces are listed. An error does not fail the query, because this gateway can still report its own requests.
         if is_first
             && let Some(relay) = &relay
             && relay.renew(&id, &filter, &[]).await == Ok(false)
@@ -140,7 +142,7 @@ impl Tracer {
         }
         feed.confirm(cursor.last_of(feed.source));
         feed.seal(LOCAL_ROOM);
-        // In this order, a batch that moves to the catalog meanwhile is found in one of the two places.
+        // Memory is read before the catalog, so that a batch that moves to the catalog meanwhile is found in one of the two.
         let mut batches: Vec<Batch> = feed.sealed.lock().batches.iter().cloned().collect();
         if let Some(relay) = &relay
             && let Err(error) = fetch(relay, &id, &filter, &cursor, &mut batches).await
@@ -153,6 +155,7 @@ impl Tracer {
         if is_last {
             self.retain(|other, _| other != id);
             if let Some(relay) = &relay {
+                // If this fails, the trace expires.
                 let _ = relay.end(&id).await;
             }
         }
@@ -180,6 +183,7 @@ async fn fetch(
     };
     let (spent, new): (Vec<_>, Vec<_>) = found.into_iter().partition(is_spent);
     batches.extend(new);
+    // A sample ends with this query, so it needs no renewal.
     if filter.is_sample {
         return Ok(());
     }

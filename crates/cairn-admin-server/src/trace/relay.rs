@@ -1,7 +1,7 @@
 //! Carries traces between gateways, which share nothing but the catalog.
 //!
-//! The note's text lists the running traces. Its entries are the batches that their readers have not confirmed. A batch is added
-//! only while its trace is listed, and the commit that ends a trace deletes its batches.
+//! The text of one catalog note lists the running traces. The note's entries are the batches that the readers have not confirmed.
+//! A batch is added only while its trace is listed, and the commit that ends a trace deletes its batches.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +26,8 @@ pub(super) type Traces = BTreeMap<String, Listed>;
 #[derive(Serialize, Deserialize)]
 pub(super) struct Listed {
     pub filter: TraceFilter,
-    /// Each query changes it. A count needs no agreement between the gateways' clocks.
+    /// Each query increments it, which shows that the reader is still there. Unlike a timestamp, a count needs no agreement
+    /// between the gateways' clocks.
     pub renewals: u64,
 }
 
@@ -69,7 +70,7 @@ impl<'a> Relay<'a> {
         NOTE.update_entries(self.0, Some(deletions), change).await
     }
 
-    /// Adds batches of several traces. Returns `false`, and adds none, if one of those has ended.
+    /// Adds batches of several traces. Returns `false`, and adds none, if one of those traces has ended.
     pub async fn publish(&self, batches: &[(&str, Batch)]) -> CatalogResult<bool> {
         let entry = |(trace, batch): &(&str, Batch)| (entry_key(trace, batch), serde_json::to_vec(batch).ok().map(Bytes::from));
         let are_listed = |traces: &Traces| batches.iter().all(|(trace, _)| traces.contains_key(*trace));

@@ -11,7 +11,7 @@ pub(super) const SPAN_MIN: Duration = Duration::from_millis(250);
 /// Scales each gateway's totals to the longest time for which any has counted, and returns that time in milliseconds. Returns
 /// `None`, and changes nothing, if a gateway has not counted long enough.
 pub(super) fn extrapolate(batches: &mut [Batch]) -> Option<u64> {
-    // In this order, each gateway's last batch gives its span.
+    // A gateway's span is the time for which it has counted. After the sort, the map keeps that of each gateway's last batch.
     batches.sort_by_key(|batch| batch.elapsed);
     let spans: BTreeMap<_, _> = batches.iter().map(|batch| (batch.source, batch.elapsed)).collect();
     if spans.values().any(|span| *span < SPAN_MIN) {

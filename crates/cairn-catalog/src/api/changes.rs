@@ -30,7 +30,8 @@ pub struct QueuePage {
 }
 
 impl QueuePage {
-    /// The time of the oldest change that has not arrived, if this is the queue's first page.
+    /// The time of the oldest change that has not been delivered, whether it is queued or was dropped. It is valid only for the
+    /// queue's first page.
     #[must_use]
     pub fn oldest(&self) -> Option<WallTime> {
         let dropped = self.queue.as_ref().and_then(|queue| queue.state.behind_since);
@@ -88,7 +89,7 @@ pub struct SetAsideChange {
     pub change: Change,
     /// Why the remote rejected it, or an earlier change of its key.
     pub cause: String,
-    /// Whether it is the earliest of its key.
+    /// Whether it is the earliest change of its key that is set aside.
     pub is_first: bool,
 }
 
@@ -110,7 +111,7 @@ pub struct UpdateQueue {
 pub enum QueueUpdate {
     /// The deleted changes were not delivered. The oldest was committed at this time (N3).
     Dropped(WallTime),
-    /// The number of changes, and why the delivery fails.
+    /// Records the number of changes in the backlog, and the error if the delivery fails.
     Report(u64, Option<String>),
     /// A version could not be replicated.
     Failed,
@@ -126,9 +127,9 @@ pub enum QueueUpdate {
     Discard(Vec<ChangeId>),
     /// Asks replication to retry one key.
     Retry(ObjectKey),
-    /// Replaces the sample, unless the replication has left this epoch (N8).
+    /// Replaces the sample replica, unless the given replication epoch is no longer current (N8).
     Sample(u64, Option<ReplicaSample>),
-    /// Records a verification, unless the replication has left this epoch.
+    /// Records a verification, unless the given replication epoch is no longer current.
     Verified(u64, Verification),
     /// Sets the interval of the scheduled verification, in seconds.
     Schedule(Option<u64>),
@@ -142,7 +143,7 @@ pub enum QueueUpdate {
     Restored(u64),
     /// Starts a comparison for all requests so far.
     StartComparison,
-    /// The comparison for this request has finished through a key. Without a key, it has ended.
+    /// The comparison for the request with this number has advanced to this key. `None` means that it has finished.
     Compared(u64, Option<ObjectKey>),
     /// Deletes the queue if it is closed and empty.
     Delete,

@@ -248,7 +248,8 @@ pub enum BucketPart {
     Body(usize),
     /// The name, in the first database, which validates the tenant and account. The id identifies the database of the body.
     Name(BucketId),
-    /// The name of a body that has had one before, with the bucket's creation time. The tenant's bucket limit does not apply.
+    /// Like `Name`, for a body that has had a name before. It includes the bucket's creation time. The tenant's bucket limit does
+    /// not apply.
     RestoredName(BucketId, cairn_types::Now),
 }
 
@@ -281,8 +282,8 @@ pub struct RestoreBucket {
     pub body: Option<RestoredBody>,
 }
 
-/// What the caller has found out from the first database about a bucket of an additional one (ADR 16). After the restore, the
-/// caller registers the name there.
+/// What the caller has read from the first database about a bucket in an additional database (ADR 16). After the restore, the
+/// caller registers the bucket's name in the first database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RestoredBody {
     /// The bucket's tenant from now on.

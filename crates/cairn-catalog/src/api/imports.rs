@@ -28,7 +28,7 @@ pub struct KeyImport {
     pub key: ObjectKey,
     /// The phase that the caller read before it read the source.
     pub phase: ImportPhase,
-    /// The revision that it read then; `None` if the key had no record.
+    /// The revision of the key's record that the caller read at the same time; `None` if the key had no record.
     pub revision: Option<u64>,
     /// The versions and delete markers to remove.
     pub remove: Vec<VersionId>,
@@ -85,7 +85,7 @@ pub struct ListImportedKeys {
 pub struct SaveImport {
     /// The bucket.
     pub bucket: BucketId,
-    /// The progress that must be stored.
+    /// The progress that the catalog must currently have. Otherwise the error is `PreconditionFailed`.
     pub expected: ImportProgress,
     /// The progress that replaces it.
     pub progress: ImportProgress,

@@ -69,7 +69,8 @@ pub enum LifecycleTarget {
         key: ObjectKey,
         /// Its sequence number, which an overwrite changes.
         sequence: u64,
-        /// For a noncurrent row, the sequence number of a newer one, from whose creation its age is counted (E2).
+        /// For a noncurrent row, the sequence number of a newer row. The noncurrent row's age counts from the creation of that
+        /// newer row (E2).
         successor: Option<u64>,
         /// The action.
         action: Action,
@@ -93,7 +94,7 @@ pub struct ApplyLifecycle {
     /// The progress from which the scan started.
     pub expected: LifecycleProgress,
     /// An administrator's rules for one pass, in place of the stored ones. The caller keeps the progress of that pass, so the
-    /// commit neither compares nor stores it.
+    /// commit neither compares nor stores any progress.
     pub once: Option<Arc<LifecycleRecord>>,
     /// The scan's result, with at most [`crate::Limits::delete_count_max`] targets.
     pub scan: LifecycleScan,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use cairn_types::TenantId;
 use cairn_types::records::Requester;
 
-/// `None` for the work of a job or an administrator.
+/// The request as a commit's events name it. `None` for the work of a job or an administrator.
 pub type SharedRequester = Option<Arc<Requester>>;
 
 /// On whose behalf a request runs.
@@ -65,7 +65,8 @@ impl Submitter {
         self.was_rejected.load(Ordering::Relaxed)
     }
 
-    /// `None` if the queue must not reject the request. A request that has made one of its changes makes the others too.
+    /// How long the request's next commit may be queued. `None` if the queue must not reject it, because the request is exempt or
+    /// may already have made one of its changes. Such a request must make its other changes too.
     pub(crate) fn wait_max(&self) -> Option<Duration> {
         if self.is_exempt.load(Ordering::Relaxed) || self.may_have_committed() { None } else { Some(self.wait_max) }
     }
