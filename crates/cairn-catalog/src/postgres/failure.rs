@@ -77,9 +77,9 @@ impl Failure {
             "CN001" | "CN002" => return Self::Unreachable(text),
             // The session's id was reused.
             "CN004" => return Self::Rejected(CatalogError::SessionClosed),
-            // check_quota.
+            // From check_quota.
             "CN005" => return Self::Rejected(CatalogError::QuotaExceeded),
-            // require_complete_restore.
+            // From require_complete_restore.
             "CN011" => return Self::Rejected(CatalogError::Refused(text)),
             _ => {}
         }
@@ -123,7 +123,7 @@ fn is_unreachable(code: &SqlState) -> bool {
 }
 
 /// Whether the server is shutting down in good order, or starting. A backend whose postmaster was killed sends the same code as
-/// in a shutdown, from another function, and only the localized text differs.
+/// in a shutdown. The texts differ but are localized, so the name of the reporting function tells the two cases apart.
 pub(super) fn announces_restart(error: &tokio_postgres::Error) -> bool {
     error.as_db_error().is_some_and(|report| {
         *report.code() == SqlState::CANNOT_CONNECT_NOW

@@ -37,7 +37,8 @@ use crate::{
 const ATTEMPTS_MAX: u32 = 4;
 /// The SQLSTATE with which `other_case` declines a command.
 const DECLINED: &str = "CN003";
-/// A change ends with its requester only if every gateway can read that (U1).
+/// The condition on `meta` under which a logged change includes its requester, as its last field. Only from store format 4 on
+/// can every gateway read that field (U1).
 const HAS_FORMAT_4: &str = "key = 'format' AND value >= int8send(4::bigint)";
 /// The column that says whether a deletion has removed the `null` version.
 const HAS_REPLACED: &str = "has_replaced";
@@ -153,12 +154,14 @@ impl FunctionCall {
         all.extend(parameters);
         let check_arguments = placeholders(4, last_check_parameter);
         let arguments = placeholders(last_check_parameter + 1, all.len());
-        // As an argument, the check runs first. It takes the locks and returns an empty list of them.
+        // The check is passed as the function's list of locks, so that PostgreSQL runs it first. It takes the locks itself and
+        // returns an empty list.
         let check = format!("check_fast_path({check_arguments})");
         let mut text = format!("SELECT r.* FROM {function}($1, $2, $3, {check}, '{{}}', {arguments}) r");
         if let Some(LoggedChange { key, version }) = change {
             all.extend(parameters![signed(key.as_bytes().len() as u64)]);
             // $9 to $11 are the keys of the bucket and the target, and $15 has the new attributes.
+            // `key_bytes` is the number of the parameter that holds the key's length.
             let key_bytes = all.len();
             let replaced = if version.is_some() { String::new() } else { replaced_columns(key_bytes) };
             text = format!(
@@ -182,7 +185,8 @@ impl FunctionCall {
 
 /// The columns that show whether a deletion has removed the `null` version. The parameter `key_bytes` has the key's length.
 fn replaced_columns(key_bytes: usize) -> String {
-    // A version has more text than its key, and a delete marker does not. Before format 4, no text is counted.
+    // `t.bytes` is the size of the removed row's key and attributes. It exceeds the key's length for a version, but not for a
+    // delete marker. Before format 4 it is NULL, so the statement then declines if versioning is suspended (`r.kept = 2`).
     format!(
         ", t.bytes > ${key_bytes} AS {HAS_REPLACED}, \
          CASE WHEN r.kept = 2 AND t.bytes IS NULL THEN other_case('the null version is unknown') END"
@@ -290,7 +294,8 @@ impl FastPath<'_> {
         }
     }
 
-    /// Translates a command. This and the following methods return `None` to decline it. Their patterns must name every field.
+    /// Translates a command. This and the following methods return `None` to decline it. Their patterns must name every field,
+    /// so that a new field causes a compile error instead of being ignored.
     fn call(&self, command: &Command) -> Option<Call> {
         let call = match command {
             Command::PutVersion(request) => return self.put_parameters(request).map(Call::Put),
@@ -321,11 +326,11 @@ impl FastPath<'_> {
         let blobs_max = RELEASE_AT_ONCE_EXTENTS_MAX.min(self.limits.content_chunks_max / self.limits.blob_chunks_max.max(1));
         let blobs_max = i32::try_from(blobs_max).ok()?;
         let abandoned = AbandonedRecord { bucket: None }.encode().to_vec();
-        let row = current_key(bucket, key.as_bytes()).to_vec();
-        let others = rows_of_key(bucket, key.as_bytes()).to_vec();
+        let row_key = current_key(bucket, key.as_bytes()).to_vec();
+        let others_key = rows_of_key(bucket, key.as_bytes()).to_vec();
         let bucket_key = bucket_key(bucket).to_vec();
-        let target = VersionKeys { current: row.clone(), other: others.clone() };
-        let parameters = parameters![bucket_key.clone(), row, others, condition, etags, grace_ms, blobs_max, abandoned];
+        let target = VersionKeys { current: row_key.clone(), other: others_key.clone() };
+        let parameters = parameters![bucket_key.clone(), row_key, others_key, condition, etags, grace_ms, blobs_max, abandoned];
         let change = Some(LoggedChange { key: key.clone(), version: None });
         Some(FunctionCall { parameters, bucket_key, target, change, ..FunctionCall::default() })
     }

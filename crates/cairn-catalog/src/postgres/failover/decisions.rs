@@ -10,7 +10,8 @@ pub type Lsn = i64;
 
 /// The most filler that a primary writes to overtake a server (P11).
 pub const OVERTAKE_MAX: Lsn = 1 << 30;
-/// A standby that is offline or missing from DNS may return, so one standby is never all of them.
+/// The fewest standbys that a gateway must consult. A standby that is offline or missing from DNS may return, so the gateway
+/// never assumes that a single standby is the only one.
 pub(super) const STANDBYS_MIN: usize = 2;
 
 /// What a gateway knows when a heartbeat has committed, a standby has it (P3) and the witness has confirmed its server (P4).
@@ -29,9 +30,10 @@ pub struct ProvenHeartbeat {
 pub enum LeaseDecision {
     /// A lease.
     Grant,
-    /// Nothing yet. While the gateway had no lease, others may have read from the standbys (P6) or fenced the server (P7, P9).
+    /// No lease until the witness has confirmed the server again. While the gateway had no lease, other gateways may have read
+    /// from the standbys (P6) or fenced the server (P7, P9).
     Readmit,
-    /// Nothing.
+    /// No lease.
     Refuse,
 }
 
@@ -46,7 +48,7 @@ pub fn lease(heartbeat: ProvenHeartbeat) -> LeaseDecision {
     }
 }
 
-/// How far a standby is.
+/// A standby's WAL positions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Progress {
     /// The end of the WAL on its disk.
@@ -57,7 +59,8 @@ pub struct Progress {
     pub is_promoted: bool,
 }
 
-/// The highest position of the standbys, if the next primary may lack it. The witness has confirmed that `durable` will survive.
+/// The highest position of the standbys, if the next primary may lack it. `durable` is a position that will survive the next
+/// election, as the witness has confirmed.
 pub fn at_risk(standbys: &[Progress], durable: Option<Lsn>) -> Option<Lsn> {
     let highest = standbys.iter().map(|standby| standby.received).max()?;
     let is_any_behind = standbys.iter().any(|standby| standby.received < highest);
@@ -73,7 +76,7 @@ pub fn reader(standbys: &[Progress], durable: Option<Lsn>) -> Option<usize> {
     if at_risk(standbys, durable).is_some() || standbys.iter().any(|standby| standby.is_promoted && is_behind(standby)) {
         return None;
     }
-    // Equal positions do not prove equal histories, and only the promoted server's will survive.
+    // Equal positions do not prove equal histories, and only the promoted server's history will survive.
     let promoted = standbys.iter().position(|standby| standby.is_promoted);
     promoted.or_else(|| standbys.iter().position(|standby| standby.replayed == highest))
 }
@@ -85,7 +88,8 @@ pub struct History {
     pub server: String,
     /// The latest timeline that it writes, receives or has a heartbeat of.
     pub timeline: i64,
-    /// The catalog time of the first heartbeat on its last timeline that has one. It differs between two histories.
+    /// The catalog time of the first heartbeat on its last timeline that has a heartbeat. This time tells two histories apart,
+    /// even if they use the same timeline number.
     pub opened_ms: i64,
     /// The end of the WAL that it has replayed, if it is a standby.
     pub replayed: Option<Lsn>,
@@ -97,7 +101,7 @@ pub struct History {
     pub is_incomplete: bool,
     /// Its catalog time.
     pub time_ms: i64,
-    /// The lanes of earlier store formats were deleted (U2).
+    /// Its store format. The lanes of earlier formats were deleted (U2).
     pub format: i32,
     /// The number of the last commit of each lane.
     pub lanes: BTreeMap<i64, i64>,
@@ -120,8 +124,9 @@ pub struct Comparison {
     pub too_far_ahead: Vec<String>,
 }
 
-/// Compares a primary with the `others` that have responded, of `listed` other servers (P11, P12). The primary must have been
-/// queried last, so that it shows everything that its own standbys do. `own` are the receipts in the gateway's memory.
+/// Compares a primary with the `others` that have responded (P11, P12). `listed` counts all other servers, including the silent
+/// ones, and `own` are the receipts in the gateway's memory. The primary must have been queried last, so that it shows
+/// everything that its own standbys show.
 pub fn compare(primary: &History, others: &[History], listed: usize, own: &[Receipt]) -> Comparison {
     let mut comparison = find_holds(primary, others, listed, own);
     if !comparison.holds.is_empty() {
@@ -130,7 +135,8 @@ pub fn compare(primary: &History, others: &[History], listed: usize, own: &[Rece
     let reach = primary.position + 1..=primary.position + OVERTAKE_MAX;
     let positions = others.iter().map(|other| other.position).chain([primary.claimed]);
     let ahead = positions.filter(|position| reach.contains(position));
-    // With a reused timeline number, a standby also acknowledges WAL just beyond its own. The primary leaves that segment.
+    // A standby of another history can have the same timeline number. It then also acknowledges WAL just beyond its own
+    // position. The primary must therefore leave that position's segment, even if the standby is behind.
     let foreign = others.iter().filter(|other| other.opened_ms != primary.opened_ms).filter_map(|other| other.replayed);
     let behind = foreign.filter(|replayed| *replayed <= primary.position);
     comparison.overtake = ahead.chain(behind).max();

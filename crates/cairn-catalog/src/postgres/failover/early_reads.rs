@@ -1,7 +1,7 @@
 //! Reads rows that have not just changed from the standbys, while the primary is silent (P10, ADR 53).
 //!
 //! The standbys together have every commit that anyone has seen, so a row that they still show was current when the request
-//! began. If the primary had shown that row before, no later read can go back behind it.
+//! began. If the primary had already shown that row, no later read can return an older one.
 
 use std::time::Duration;
 
@@ -25,9 +25,9 @@ const PATIENCE: Duration = Duration::from_millis(100);
 const CONNECTIONS_MAX: usize = 8;
 const REPLAY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The writers of the settings epoch and of a version's row, and the first transaction that the standby has not seen end. The
-/// version is the current one of key `$1`, or `$3` among the others. There is no row for a gateway that is locked out (U2),
-/// or on a standby that lacks the commit `$6` of lane `$5`.
+/// Returns three transaction IDs: the writer of the settings epoch, the writer of a version's row, and the first transaction
+/// that the standby has not seen end. The version is the current one with key `$1` and sequence `$2`, or else the noncurrent one
+/// with key `$3`. The query returns no row if the gateway is locked out (U2), or if the standby lacks commit `$6` of lane `$5`.
 const WRITERS: &str = "SELECT (SELECT xmin::text::bigint FROM meta WHERE key = 'epoch'), \
     coalesce((SELECT xmin::text::bigint FROM current_versions WHERE key = $1 AND sequence = $2), \
         (SELECT xmin::text::bigint FROM other_versions WHERE key = $3)), \
@@ -53,7 +53,8 @@ pub(in crate::postgres) fn applies_to(query: &Query) -> bool {
 
 pub(in crate::postgres) struct EarlyReads {
     free: Semaphore,
-    /// When the last heartbeat was sent after which a query waited for the primary in vain.
+    /// The send time of the last valid heartbeat, as of the last query that stopped waiting for the primary. Until there is a
+    /// newer heartbeat, queries skip the wait of [`PATIENCE`].
     silent_since: Mutex<Option<Instant>>,
 }
 
@@ -110,10 +111,11 @@ impl EarlyReads {
     }
 }
 
-/// Keeps a connection to each standby ready while the primary responds. Opening one after a fault would take most of the pause.
+/// Keeps a connection to each standby ready while the primary responds. Opening one only after a fault would take most of the
+/// time for which reads pause.
 ///
-/// Those that early reads have opened stay too. A busy primary is silent for a moment again and again, and new connections each
-/// time would add to the load.
+/// The connections that early reads have opened are kept too. A busy primary is often silent for a moment, and opening new
+/// connections each time would add to the load.
 pub(super) async fn keep_connections_ready(monitor: &PrimaryMonitor, settings: &PostgresSettings) {
     loop {
         sleep(HEARTBEAT_INTERVAL).await;
@@ -152,7 +154,8 @@ async fn connection_to(monitor: &PrimaryMonitor, settings: &PostgresSettings, st
         return reused;
     }
     let connection = Connection::open_on_standby(settings, target_for(settings, &standby.endpoint).ok()?, instance).await.ok()?;
-    // After a backend crash, the same process accepts connections before it has replayed its WAL again. That closes this link.
+    // After a backend crash, the same server process accepts connections before it has replayed its WAL again. Such a crash also
+    // closes the probes' older link, so a successful query on that link rules it out.
     readable_status(&standby.link).await?;
     Some(connection)
 }
@@ -175,7 +178,8 @@ async fn caught_up(standbys: &Standbys<Link>) -> Option<&Standby<Link>> {
     Some(reader)
 }
 
-/// Whether the primary had shown the rows that decide a result. Rows that are that old after the query were the same during it.
+/// Whether the primary had already shown the rows that decide a result. The check runs after the query. That is enough, because
+/// a row whose writer ended before the last heartbeat cannot have changed during the query.
 ///
 /// Every change of access rewrites the epoch, and every change of a version that a client can see rewrites its row. The parts
 /// of a manifest never change, and locators are hints that a reader reloads.

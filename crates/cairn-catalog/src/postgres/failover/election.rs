@@ -21,7 +21,8 @@ use crate::postgres::settings::{Endpoint, LEASE_DURATION, PostgresSettings, Prim
 
 /// How long a gateway that has just started waits for the first probe of every server.
 const FIRST_PROBES_WAIT: Duration = Duration::from_secs(1);
-/// Heartbeats move a standby twice a second, so one that this many probes find unchanged does not follow.
+/// Heartbeats advance a standby's WAL twice a second. If this many probes find its positions unchanged, the standby does not
+/// follow the primary.
 const STALLED_PROBES: u32 = 2;
 
 const OVERTAKE: &str = "SELECT overtake('0/0'::pg_lsn + $1::bigint)";
@@ -153,7 +154,8 @@ pub(super) enum Filler {
     Deferred,
 }
 
-/// Compares the servers if that is due, and acts on the result. Fails if the primary must not be used. `client` leads to it.
+/// Compares the servers if that is due, and acts on the result. Fails if the primary must not be used.
+/// `client` is a connection to the primary.
 pub(super) async fn check(
     monitor: &PrimaryMonitor,
     settings: &PostgresSettings,
@@ -166,6 +168,7 @@ pub(super) async fn check(
     }
     let first_probes_until = monitor.comparisons.lock().started + FIRST_PROBES_WAIT;
     let are_all_probed = || monitor.servers.lock().outcomes().all(|(_, outcome)| outcome.is_some());
+    // After the deadline, the comparison goes ahead with the servers that have responded.
     let _ = timeout_at(first_probes_until, poll_until(are_all_probed)).await;
     let Some(scope) = monitor.comparisons.lock().due(primary) else { return Ok(()) };
 
@@ -179,7 +182,8 @@ pub(super) async fn check(
     let mut comparison = decisions::compare(&on_primary, &others, listed, &own);
 
     if comparison != Comparison::default() {
-        // A primary that has been replaced lacks its successor's changes, and must not overtake it.
+        // Confirm the primary again before acting. If it has been replaced, it lacks its successor's changes, and must not
+        // overtake the successor.
         monitor.admit(settings, primary).await?;
     }
     monitor.comparisons.lock().record(primary, &comparison);
@@ -190,12 +194,14 @@ pub(super) async fn check(
     if filler != Filler::Allowed {
         comparison.overtake = None;
     }
+    // Only the holds that the primary does not have yet must be stored.
     comparison.holds.retain(|hold| !on_primary.holds.contains(hold));
     timeout(LEASE_DURATION, apply(settings, primary, &comparison)).await.map_err(timed_out)??;
     if is_held {
         return Err(Failure::Unreachable(HELD.to_owned()));
     }
-    // The servers can change while the first commit waits for a standby, so a comparison before it settles nothing.
+    // The servers can change while the first commit waits for a standby, so a comparison before that commit, which has
+    // `Filler::Deferred`, must be repeated.
     let mut comparisons = monitor.comparisons.lock();
     if have_all_responded && filler == Filler::Allowed && comparisons.divergence == Divergence::default() {
         comparisons.settled = Some(scope);

@@ -30,6 +30,7 @@ pub enum Permit {
 }
 
 impl Permit {
+    /// Whether the permit is for another incarnation than the one that has reported, which therefore cannot use it.
     fn excludes<Name>(self, report: &WalReport<Name>) -> bool {
         matches!(self, Self::Only(incarnation) if incarnation != report.incarnation)
     }
@@ -79,7 +80,8 @@ impl<Name: PartialEq> Record<Name> {
         }
     }
 
-    /// No other server can have been approved since the override, so the approved one needs no proof.
+    /// If both other servers are excluded, neither can have been approved since the override. The approved server then needs no
+    /// proof.
     fn excludes_both_others(&self) -> bool {
         self.excluded.iter().all(Option::is_some)
     }
@@ -114,7 +116,8 @@ impl<Name> WalReport<Name> {
         self.replayed.max(self.received.unwrap_or(0))
     }
 
-    /// The approved server has all the WAL of its own timeline, even if it died after it had written only the history file.
+    /// The timeline on which this server counts as being. For the approved server, that is its newest timeline: it has all the
+    /// WAL of a timeline that it started, even if it died after it had written only the history file.
     fn timeline_under(&self, approved: &Approval<Name>) -> i64
     where
         Name: PartialEq,
@@ -250,8 +253,10 @@ pub fn decide_override<Name: Clone + PartialEq>(observation: &Observation<'_, Na
     })
 }
 
-/// For a candidate on the approved timeline, which has every commit of the earlier ones. Two servers have each commit of this
-/// timeline, so the candidate or any second server is one of them.
+/// Decides on a candidate that is on the approved timeline, and therefore has every commit of the earlier timelines.
+///
+/// Two of the three servers have each commit of the approved timeline, so the candidate or any second server has it. The
+/// candidate therefore has all commits if one second server has no more WAL than the candidate.
 fn approve<Name: Clone + PartialEq>(
     record: &Record<Name>,
     observation: &Observation<'_, Name>,
@@ -282,8 +287,10 @@ fn approve<Name: Clone + PartialEq>(
     Decision::Refuse(refusal)
 }
 
-/// For a candidate that the approval in force excludes. PostgreSQL would give a second promotion the same timeline number, so
-/// only the approved server can end its approval: it must show that it has not started the timeline, and no longer can.
+/// Tries to withdraw the approval in force, because the candidate cannot be approved under it.
+///
+/// PostgreSQL would give a second promotion the same timeline number. An approval therefore ends only if the approved server
+/// shows that it has not started the timeline, and no longer can.
 fn withdraw<Name: Clone + PartialEq>(record: &Record<Name>, observation: &Observation<'_, Name>) -> Decision<Name> {
     let approved = &record.approved;
     let Some(previous) = &record.previous else {

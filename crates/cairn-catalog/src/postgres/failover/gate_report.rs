@@ -49,7 +49,8 @@ pub struct ServerLogin {
     pub port: u16,
     /// Any database that `pg_hba.conf` opens to the user.
     pub database: String,
-    /// A superuser, or a role with `REPLICATION` that may list `pg_wal`. Only `pg_read_all_stats` shows it a wait for WAL.
+    /// A superuser, or a role with `REPLICATION` that may list `pg_wal`. Such a role also needs `pg_read_all_stats` to see
+    /// that a standby waits for WAL.
     pub user: String,
     /// The user's password.
     pub password: Option<String>,
@@ -71,7 +72,7 @@ impl ReportSession {
         Self::connect_at(login, &login.host).await
     }
 
-    /// The same at another address. The server's certificate must still have the login's host.
+    /// Like [`Self::connect`], but connects to `address`. The server's certificate must still name the login's host.
     pub(super) async fn connect_at(login: &ServerLogin, address: &str) -> Result<Self, String> {
         let failed = |error: io::Error| format!("cannot connect to {address}:{}: {error}", login.port);
         let mut stream = TcpStream::connect((address, login.port)).await.map_err(failed)?;
@@ -100,6 +101,7 @@ impl ReportSession {
             "user\0{}\0database\0{}\0replication\0database\0application_name\0cairn-gate\0client_encoding\0UTF8\0\0",
             login.user, login.database
         );
+        // The length includes its own four bytes and the four of the protocol version.
         let length = (parameters.len() as u32 + 8).to_be_bytes();
         let message = [length.as_slice(), &PROTOCOL_VERSION, parameters.as_bytes()].concat();
         stream.write_all(&message).await.map_err(|error| format!("cannot start a session: {error}"))?;
@@ -171,7 +173,8 @@ fn describe(error: &tokio_postgres::Error) -> String {
     }
 }
 
-/// A stream that already has a startup message. It discards the one of tokio-postgres, which is the first write.
+/// A stream on which a startup message was already sent. It discards the first write, which is tokio-postgres's own startup
+/// message.
 struct Started<Stream> {
     stream: Stream,
     has_skipped: bool,

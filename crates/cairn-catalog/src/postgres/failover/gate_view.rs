@@ -31,6 +31,7 @@ pub struct GateView {
     pub reports: Vec<WalReport<String>>,
     /// Every other server, with the error of its query.
     pub silent: BTreeMap<String, String>,
-    /// When each of those last responded to this member, if it has since the member's watcher started.
+    /// When each silent server last responded to this member. A server is missing if it has not responded since the member's
+    /// watcher started.
     pub silent_since_ms: BTreeMap<String, u64>,
 }

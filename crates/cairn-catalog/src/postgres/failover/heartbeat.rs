@@ -49,6 +49,7 @@ struct Heartbeats {
     /// Returns the connections that have responded after their heartbeats timed out.
     late: mpsc::UnboundedSender<Connection>,
     openings: FuturesUnordered<BoxFuture<'static, Opened>>,
+    /// The indexes of the hosts that have an attempt in `openings`.
     opening: BTreeSet<usize>,
     /// The hosts whose last attempt failed, with the error if an administrator must resolve it.
     failed: BTreeMap<usize, Option<CatalogError>>,
@@ -57,12 +58,13 @@ struct Heartbeats {
     next_lane_expiry: Instant,
 }
 
-/// After a panic, the job restarts with new connections. The lease lasts for longer than the first delay.
+/// After a panic, the job restarts with new connections. The lease outlasts the delay before the first restart.
 pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, clock: Arc<dyn Clock>) -> Registration {
     Registration::watcher("catalog-heartbeat", move |_| run(monitor.clone(), settings.clone(), clock.clone()))
 }
 
 async fn run(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, clock: Arc<dyn Clock>) {
+    // No heartbeat may be sent while `closed` holds a reason.
     let _ = monitor.closed.subscribe().wait_for(Option::is_none).await;
     let hosts = match hosts(&settings) {
         Ok(hosts) => hosts,
@@ -92,7 +94,8 @@ async fn run(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, clock: Ar
             Some(connection) = responded_late.recv() => heartbeats.keep(connection),
             Some(opened) = heartbeats.openings.next() => heartbeats.opened(opened),
             () = tokio::time::sleep_until(next) => {
-                // Jitter keeps gateways that lost the same server from all reconnecting at once.
+                // Jitter keeps gateways that lost the same server from all reconnecting at once. The lane's ID serves as the
+                // random number.
                 let jitter = heartbeats.idle.last().map_or(0, |connection| connection.lane.rem_euclid(50).unsigned_abs());
                 next = Instant::now() + HEARTBEAT_INTERVAL - Duration::from_millis(jitter);
                 match heartbeats.idle.pop() {
@@ -142,7 +145,8 @@ impl Heartbeats {
         }
     }
 
-    /// The connections to a replaced server would take the places of those to its successor.
+    /// Keeps a connection whose heartbeat was late, if there is room. A connection to a replaced server is dropped, because it
+    /// would count towards [`IN_FLIGHT_MAX`] and keep out connections to the successor.
     fn keep(&mut self, connection: Connection) {
         if self.beats.len() + self.idle.len() < IN_FLIGHT_MAX && !self.monitor.is_replaced(&connection.server) {
             self.idle.push(connection);

@@ -8,14 +8,15 @@ use super::decisions::History;
 use super::holds;
 use crate::postgres::connection::INSTANCE;
 
-/// Follows [`INSTANCE`]. A promoted server keeps the positions of its recovery. A standby has no receive position until it has
-/// replayed its local WAL.
+/// The columns that follow those of [`INSTANCE`]. They test `pg_is_in_recovery()`, because a promoted server keeps the positions
+/// of its recovery. A standby has no receive position until it has replayed its local WAL.
 const POSITIONS: &str = "(SELECT received_tli::bigint FROM pg_stat_wal_receiver) AS received_timeline, \
     (CASE WHEN pg_is_in_recovery() THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) \
         ELSE pg_current_wal_insert_lsn() END - '0/0')::bigint AS position, \
     pg_is_in_recovery() AND coalesce(pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn(), true) AS is_replaying, \
     CASE WHEN pg_is_in_recovery() THEN (pg_last_wal_replay_lsn() - '0/0')::bigint END AS replayed";
-/// It is queried before the server's own position, which a real standby therefore never exceeds.
+/// The highest position that one of the server's standbys claims to have. It is queried before the server's own position, so a
+/// standby that really follows the server never appears to be ahead.
 const CLAIMED: &str = "SELECT coalesce(max(flush_lsn) - '0/0', 0)::bigint FROM pg_stat_replication";
 const TIMELINES: &str = "SELECT (SELECT max(t.timeline) FROM timelines t JOIN identity USING (system)), \
     (SELECT coalesce(max(seen_ms), 0) FROM timelines)";
@@ -39,6 +40,7 @@ pub(super) async fn read(client: &Client, server: String, has_receipts: bool) ->
         rows(client, TIMELINES),
         try_join_all(of_holds)
     )?;
+    // The timelines that the server writes (column 1 of `INSTANCE`), receives, and has a heartbeat of.
     let timelines: [Option<i64>; 3] =
         [positions.get(1), positions.get("received_timeline"), state.first().and_then(|row| row.get(0))];
     let mut history = History {

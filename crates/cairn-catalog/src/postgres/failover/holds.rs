@@ -23,7 +23,7 @@ pub(super) const HELD: &str = "the PostgreSQL primary lacks acknowledged changes
     must choose between them (P12)";
 
 const ADD_HOLD: &str = "INSERT INTO holds (server, until_ms) VALUES ($1, $2) ON CONFLICT DO NOTHING";
-/// The changes are lost, so the catalog needs a review (P5).
+/// Removes a void hold. The changes that it protected are lost, so the statement also makes the catalog await a review (P5).
 const REMOVE_HOLD: &str = "WITH void AS (DELETE FROM holds WHERE server = $1 AND until_ms = $2 AND NOT is_accepted RETURNING 1) \
     SELECT has_forgotten($3) FROM void";
 /// The queries of [`add_to`]. The receipts must be read first, so that the lanes show their commits.
@@ -34,7 +34,8 @@ pub(super) const QUERIES: [&str; 3] = [
     "SELECT server, until_ms, is_accepted FROM holds ORDER BY 1, 2",
 ];
 
-/// Whether P12 applies to the primary to which `client` leads. A hold from before the gate must still end by its own rules.
+/// Whether P12 applies to the primary to which `client` leads. P12 also applies while the primary has a hold from before the
+/// gate was turned on, because only P12 can end that hold.
 pub(super) async fn apply_to(monitor: &PrimaryMonitor, client: &Client) -> Result<bool, Error> {
     if monitor.gate.lock().record.is_none() {
         return Ok(true);

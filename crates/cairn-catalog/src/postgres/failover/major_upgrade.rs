@@ -4,8 +4,9 @@ use super::acked_commits::Snapshot;
 use crate::postgres::connection::Connection;
 use crate::postgres::failure::Failure;
 
-/// The conditions are those for attesting a timeline, and one more. `pg_upgrade` keeps the rows and recreates the tables, so
-/// the clock's row is older than its table. A dump or a logical replica, which can lack sequence values, has the opposite order.
+/// The conditions are those for attesting a timeline, and one more: the clock's row must be older than its table. That holds
+/// after `pg_upgrade`, which keeps the rows and recreates the tables. In a restored dump or a logical replica, the table is
+/// older. Those must not be attested, because they can lack sequence values.
 const ATTEST: &str = "WITH upgraded AS (UPDATE identity i SET system = $1 FROM clock c \
         WHERE i.system = $2 AND $3 = (SELECT max(timeline) FROM timelines WHERE system = $2) AND c.catalog_ms >= $4 \
         AND may_lack() = 0 AND NOT EXISTS (SELECT FROM unnest($5::bigint[], $6::bigint[]) k (id, number) \

@@ -11,8 +11,8 @@ use crate::{CatalogError, CatalogResult};
 const REPLAY_WAIT_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The addresses of the standbys that commits can wait for and that have replayed `$1`, and the number of all such standbys.
-/// A dead standby stays in the view for a minute, so only its position shows that it works.
+/// Considers the standbys that commits can wait for. Returns the addresses of those that have replayed `$1`, and the number of
+/// all of them. A dead standby stays in `pg_stat_replication` for a minute, so only its position shows that a standby works.
 const STANDBYS: &str = "SELECT coalesce(array_agg(coalesce(host(client_addr), '')) FILTER (WHERE replay_lsn >= $1::text::pg_lsn), \
     '{}'), count(*) FROM pg_stat_replication WHERE sync_state <> 'async'";
 

@@ -24,7 +24,8 @@ const WARN_AFTER: Duration = Duration::from_secs(30);
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 const URGENT_REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Without probes, the gateway knows no standbys and can only report that.
+/// Without probes (`is_probed`), the gateway knows no standbys. The job then handles no outages, and only reports that standby
+/// reads and early failover are disabled.
 pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: &PostgresSettings, is_probed: bool) -> Registration {
     let witness = settings.witness.clone();
     let is_replicated = settings.replication == Replication::Required;
@@ -64,13 +65,13 @@ async fn report_readiness(monitor: Arc<PrimaryMonitor>) {
 
 /// Lets the witness prepare for an outage, and help to end one.
 async fn maintain(monitor: Arc<PrimaryMonitor>, witness: Arc<dyn Witness>) {
-    let mut last = None;
+    let mut last_primary = None;
     loop {
         sleep(HEARTBEAT_INTERVAL).await;
         if let Some(primary) = monitor.verified_primary() {
             witness.maintain(&primary).await;
-            last = Some(primary);
-        } else if let Some(lost) = &last {
+            last_primary = Some(primary);
+        } else if let Some(lost) = &last_primary {
             witness.recover(lost).await;
         }
     }

@@ -188,8 +188,10 @@ impl LeaderState {
         self.record.clone().map(|record| Approvals { record, server: self.leader.clone() })
     }
 
-    /// Whether `check_timeline` already excludes the earlier timelines. Patroni derives the required one from its parent, which
-    /// is too low if the primary has skipped a number. It then shows in the leader's record, which is written after the history.
+    /// Whether Patroni has published this timeline, so that `check_timeline` excludes the earlier ones.
+    ///
+    /// Patroni derives the required timeline from the parent timeline in its history. The result is too low if the primary has
+    /// skipped a number. In that case the timeline in the leader's record counts, because Patroni writes it after the history.
     fn has_published(&self, timeline: i64) -> bool {
         self.required_timeline >= timeline || (self.timeline == Some(timeline) && self.member.fields["role"] == "primary")
     }
@@ -238,6 +240,7 @@ impl Patroni {
             }
             let term = text(&ttl, "/header/raft_term")?;
             let seconds = text(&ttl, "/TTL")?;
+            // In another Raft term, the TTL may have come from a partitioned member of etcd.
             if term != state.term {
                 continue;
             }
@@ -298,7 +301,8 @@ impl Witness for Patroni {
 
     fn readmit<'a>(&'a self, primary: &'a Primary) -> BoxFuture<'a, Result<bool, String>> {
         Box::pin(async move {
-            // Until then, a server that lacks the changes of this lease could win an election (P11).
+            // Waits until Patroni has published the primary's timeline. Until then, a server that lacks the changes made under
+            // this lease could win an election (P11).
             loop {
                 let state = self.state().await?;
                 if !state.election.checks_timeline || state.has_published(primary.instance.timeline) {

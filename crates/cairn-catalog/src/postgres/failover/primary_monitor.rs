@@ -68,8 +68,14 @@ const TIME_COLUMN: usize = 3;
 const INCARNATIONS_COLUMN: usize = 4;
 const EPOCH_COLUMN: usize = 5;
 
-/// Whether a standby has the heartbeat (P3), the fence (U2), the fields of a [`Membership`], and whether a gateway ignores the
-/// gate (P14). An asynchronous client counts only if it is a physical standby, which a cluster manager may make synchronous next.
+/// Runs right after a heartbeat. Its columns are:
+///
+/// - whether a standby has the heartbeat (P3);
+/// - the store format of the fence (U2);
+/// - `connected` and `sufficient` of a [`Membership`];
+/// - whether a gateway ignores the gate (P14).
+///
+/// An asynchronous client counts as connected only if it is a physical standby, which a cluster manager may make synchronous.
 const REPLICATION: &str = "SELECT was_awaited(), (SELECT format FROM fence), \
     count(*) FILTER (WHERE sync_state <> 'async' OR (replay_lsn IS NOT NULL \
         AND NOT EXISTS (SELECT FROM pg_replication_slots s WHERE s.active_pid = r.pid AND s.slot_type = 'logical'))), \
@@ -93,7 +99,8 @@ struct Beat {
     epoch: u64,
     /// Catalog time.
     time: CatalogTime,
-    /// `None` if some gateway's lease may not follow P6 and P7: replication is waived, or 0.1.0 is not locked out.
+    /// `None` if some gateway's lease may not follow P6 and P7: replication is waived, or gateways of store format 1 are not
+    /// locked out.
     membership: Option<Membership>,
     /// The record of approvals excludes a server, whose history may differ from the primary's (P14).
     has_excluded: bool,
@@ -175,10 +182,12 @@ fn membership(row: &tokio_postgres::Row) -> Option<Membership> {
     if format > StoreFormat::V1 { Some(membership) } else { None }
 }
 
-/// Waits until the primary shows every commit that a gateway may have read from a standby (P6). Such a commit has been running
-/// for longer than a lease. The standby's acknowledgement has released it, but its backend may not have been scheduled yet. A
-/// backend that waits for a lock or for its client is not committing. During a rotation of the passwords, other gateways log in
-/// as other members of the same role (ADR 75).
+/// Waits until the primary shows every commit that a gateway may have read from a standby (P6).
+///
+/// Such a commit has been running for longer than a lease. The standby's acknowledgement has released it, but its backend may not
+/// have been scheduled yet. The query ignores a backend that waits for a lock or for its client, because that backend is not
+/// committing. It includes all members of the gateway's role, because other gateways log in as other members while the passwords
+/// are rotated (ADR 75).
 async fn await_delayed_commits(connection: &Connection) -> Result<(), Failure> {
     let query = format!(
         "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND (usename IN (session_user, current_user) \
@@ -223,8 +232,13 @@ impl PrimaryMonitor {
         let is_refused = why.is_some();
         *self.refused.lock() = why;
         if is_refused {
-            self.last.send_modify(|_| {});
+            self.wake_waiters();
         }
+    }
+
+    /// Wakes the requests that watch the last heartbeat, so that they check their conditions again.
+    fn wake_waiters(&self) {
+        self.last.send_modify(|_| {});
     }
 
     /// Checks that a server may become the verified primary: no probe has seen its replacement, and the witness confirms it.
@@ -236,7 +250,8 @@ impl PrimaryMonitor {
         }
         let record = settings.check_witness(primary).await?;
         if record.as_ref().is_some_and(approvals::excludes_any) {
-            // An override can choose an earlier timeline than that of a server which never responds again.
+            // Forgets the primaries that no longer respond. An override can choose an earlier timeline than theirs, and they
+            // would then disqualify the chosen server forever.
             self.probes.lock().retain(|_, probe| probe.responded.elapsed() < LEASE_DURATION);
         }
         self.gate.lock().record = record;
@@ -309,7 +324,7 @@ impl PrimaryMonitor {
         let lacks_standby_names = is_required && !row.get::<_, bool>(HAS_STANDBY_NAMES_COLUMN);
         if lacks_standby_names && !self.has_no_standby.swap(true, Ordering::AcqRel) {
             tracing::error!("synchronous_standby_names is empty: this gateway rejects all writes until it is restarted (P3)");
-            self.last.send_modify(|_| {});
+            self.wake_waiters();
         }
         let proof = proof?;
         let has_excluded = record.as_ref().is_some_and(approvals::excludes_any);
@@ -345,6 +360,7 @@ impl PrimaryMonitor {
             mark,
             is_revoked: false,
         };
+        // With required replication, a gateway whose lease has lapsed must be readmitted before it takes a new one.
         if !self.grant(&beat, is_required)? {
             self.readmit(settings, connection, beat).await?;
         }
@@ -461,7 +477,7 @@ impl PrimaryMonitor {
             return None;
         }
         let standbys = self.servers.lock().standbys(&beat.primary, membership, beat.sent).ok()?;
-        // A successor that is none of these standbys may be committing.
+        // The primary may have been replaced by a server that is not among these standbys, and that server may be committing.
         if beat.is_revoked && standbys.promoted().next().is_none() {
             return None;
         }
@@ -558,8 +574,8 @@ impl PrimaryMonitor {
             Some(instance) => instance.system == probe.instance.system && instance.timeline < probe.instance.timeline,
         };
         if let Some(probe) = probes.get_mut(endpoint).filter(|probe| denies(probe)) {
-            // The server was promoted by mistake and is a standby again, or it was recreated. One report is not enough to trust
-            // that.
+            // The server was promoted by mistake and is a standby again, or it was recreated. One report is not enough to forget
+            // its later timeline.
             let denied_since = *probe.denied.get_or_insert(now);
             if now.duration_since(denied_since) >= DEMOTION_CONFIRMED_AFTER {
                 probes.remove(endpoint);

@@ -166,8 +166,9 @@ async fn successor_status(
     Some(status)
 }
 
-/// A standby has no receive position until it has replayed its local WAL and started streaming. That position then starts at the
-/// beginning of a segment, below the replay position. A promotion freezes both positions.
+/// Parses a probe's row. Returns `None` for a standby that has no receive position, which it gets only once it has replayed its
+/// local WAL and started streaming. That position starts at the beginning of a segment, below the replay position, so the higher
+/// of the two counts as received. A promotion freezes both positions.
 fn standby_status(row: &Row) -> Option<StandbyStatus> {
     let instance = ServerInstance::of(row);
     let received = row.get::<_, Option<Lsn>>(3)?;
@@ -188,8 +189,8 @@ pub(super) async fn readable_status(link: &Link) -> Option<StandbyStatus> {
     standby_status(&row)
 }
 
-/// Whether the result of a read from `reader` is valid (P6). A diverged standby can have the highest position, but it lacks the
-/// last heartbeat.
+/// Whether the result of a read from `reader` is valid (P6): the standbys are unchanged, and `reader` has the last heartbeat.
+/// The second check rules out a diverged standby, which can have the highest position but lacks that heartbeat.
 pub(in crate::postgres) async fn confirm_read(monitor: &PrimaryMonitor, standbys: &Standbys<Link>, reader: &Primary) -> bool {
     let heartbeat = async {
         let LaneCommit { lane, number } = monitor.last_mark()?.commit;

@@ -19,7 +19,7 @@ use super::gate::{self, Decision, Observation, Record, WalReport};
 pub const REQUEST_KEY: &str = "cairn-override";
 /// How long a gateway waits for a driver to execute a request.
 pub const WAIT_MAX: Duration = Duration::from_secs(40);
-/// How far a driver's clock may be ahead of the gateway's without shortening that time.
+/// How far a driver's clock may be ahead of the gateway's without shortening [`WAIT_MAX`].
 const CLOCK_MARGIN: Duration = Duration::from_secs(20);
 
 /// The error of a witness that cannot promote a server.
@@ -59,7 +59,7 @@ pub struct Server {
     pub silent_since: Option<u64>,
 }
 
-/// How far a server is.
+/// A server's role and its position in the WAL.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Position {
     /// It is not in recovery.
@@ -79,7 +79,7 @@ pub struct Request {
     pub others: [String; 2],
     /// The record to replace.
     pub record: Record<String>,
-    /// When it expires, in seconds since 1970. A lease in etcd is not enough, because it starts again when etcd does.
+    /// When it expires, in seconds since 1970. A lease in etcd is not enough, because its time starts again when etcd restarts.
     pub not_after: u64,
     /// Why the driver has refused it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

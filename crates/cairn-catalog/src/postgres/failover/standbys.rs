@@ -17,7 +17,8 @@ use crate::postgres::settings::{Endpoint, LEASE_DURATION, Primary, ServerInstanc
 
 /// A lease, and a margin for clocks that run at different rates.
 const QUIESCENT_AFTER: Duration = LEASE_DURATION.saturating_add(Duration::from_millis(100));
-/// Time alone would also pass while this gateway is stalled.
+/// How many probes must also find a standby unchanged. Time alone proves nothing, because it also passes while this gateway is
+/// stalled.
 const UNCHANGED_PROBES_MIN: u32 = 5;
 
 /// What a standby reports once it has started streaming. Before that, it may have WAL that it does not report.
@@ -49,7 +50,7 @@ const MARK_USED_FOR: Duration = LEASE_DURATION.saturating_mul(2);
 /// What the primary had shown at a heartbeat (P10).
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Mark {
-    /// Every earlier transaction had ended. It has 64 bits.
+    /// The 64-bit ID of the oldest transaction that was running. Every earlier transaction had ended.
     pub oldest_running: i64,
     /// The lane and the number of the heartbeat's commit. A standby that lacks it may follow another timeline.
     pub commit: LaneCommit,
@@ -62,8 +63,11 @@ impl Mark {
         self.sent.elapsed() < MARK_USED_FOR
     }
 
-    /// Whether the primary had shown a row with this `xmin`, which has 32 bits and wraps. A standby shows only the transactions
-    /// before `next`, so a newer row has one of the IDs in between. A very old row can have one too, and then only waits.
+    /// Whether the primary had shown a row with this `xmin`, which has 32 bits and wraps.
+    ///
+    /// A standby shows only the transactions before `next`. A row that is newer than the heartbeat therefore has an ID in
+    /// `oldest_running..next`. After a wraparound, a very old row can have such an ID too. That is safe, because its read then
+    /// only waits.
     pub(super) fn covers(self, xmin: i64, next: i64) -> bool {
         let newer_ids = next - self.oldest_running;
         // An older row wraps to a large distance.
@@ -137,6 +141,7 @@ pub(super) struct Servers<Link> {
 #[derive(Debug, Clone)]
 pub(in crate::postgres) struct Standbys<Link> {
     pub(super) all: Vec<Standby<Link>>,
+    /// Each of these standbys can acknowledge a commit alone (`ANY 1`).
     is_any_sufficient: bool,
     durable: Option<Lsn>,
 }
@@ -163,7 +168,8 @@ impl<Link: Clone> Servers<Link> {
         server.responded = now;
         server.is_current = standby.is_some();
         let Some((status, link)) = standby else { return };
-        // After a backend crash, PostgreSQL recovers without changing its start time.
+        // After a backend crash, PostgreSQL recovers without changing its start time. A position that has gone back therefore
+        // counts as a restart too.
         let is_same_process =
             |old: &Standby<Link>| old.status.instance == status.instance && old.status.received <= status.received;
         let before = server.standby.take().filter(is_same_process);
@@ -261,7 +267,7 @@ impl<Link> Standbys<Link> {
         })
     }
 
-    /// The standby that serves reads, under the same condition.
+    /// The standby that serves reads, provided that a query sent after `now` still finds these positions.
     pub(super) fn reader(&self, now: Instant) -> Option<&Standby<Link>> {
         let index = decisions::reader(&self.progress(), self.durable)?;
         if self.are_quiescent(now) { self.all.get(index) } else { None }

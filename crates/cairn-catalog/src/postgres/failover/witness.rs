@@ -87,7 +87,7 @@ pub trait Witness: Send + Sync {
         Box::pin(std::future::ready(()))
     }
 
-    /// What those calls have found and done; `None` if this witness repairs nothing.
+    /// What [`Self::repair_standbys`] has found and done; `None` if this witness repairs nothing.
     fn standby_repairs(&self) -> Option<StandbyRepairs> {
         None
     }

@@ -63,7 +63,8 @@ impl CloudNativePg {
                 None => GateState::Unsupported(NO_POLICY.to_owned()),
             });
         };
-        // An operator that does not run publishes nothing.
+        // If Cairn's operator is not running, it reports no problem. The gateway therefore checks for itself whether
+        // CloudNativePG wants to promote a server that is not approved.
         let target = self.last_status().map(|status| status.target_primary);
         if blocked.is_none()
             && let Some(target) = target
@@ -124,7 +125,8 @@ impl CloudNativePg {
         outcome
     }
 
-    /// Stores the request unless it is there. Returns its outcome, once it has one.
+    /// Stores the request in the ConfigMap, unless it or another running request is already there. Returns `None` while the
+    /// request is pending, and then its outcome. The outer error means that this poll failed.
     async fn follow_request(&self, request: &Request) -> Result<Option<Result<(), String>>, String> {
         let stored = self.record().await?.ok_or("the operator has not created the ConfigMap for the votes")?;
         let lease = self.lease().await?;

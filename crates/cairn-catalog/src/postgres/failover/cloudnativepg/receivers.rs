@@ -15,11 +15,14 @@ use crate::postgres::failure::Failure;
 use crate::postgres::schema;
 use crate::postgres::settings::{Endpoint, PostgresSettings, Primary};
 
-/// The timeout for one standby. With that of the API server, it fits in a lease.
+/// The timeout for one standby. This timeout and the API server's timeout together fit in a lease.
 const TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// The view has a row from when a WAL receiver has connected until it exits. PostgreSQL 19 also lists one that has no sender yet.
-/// It reports `streaming` on a silent link until `wal_receiver_timeout`, so its last message must be recent too.
+/// Returns the WAL receiver's process ID, the server's start time, and whether the receiver streams the primary's timeline.
+///
+/// `pg_stat_wal_receiver` has a row from when a receiver has connected until it exits. PostgreSQL 19 also lists a receiver that
+/// has no sender yet, which the query omits. A receiver reports `streaming` on a silent link until `wal_receiver_timeout`, so
+/// its last message must be recent too.
 const RECEIVER: &str = "SELECT pid, (extract(epoch FROM pg_postmaster_start_time()) * 1e6)::bigint, \
     coalesce(pg_is_in_recovery() AND (SELECT system_identifier FROM pg_control_system()) = $1 AND status = 'streaming' \
     AND received_tli = $2::bigint AND last_msg_receipt_time > now() - interval '2 s', false) FROM pg_stat_wal_receiver \
@@ -30,7 +33,8 @@ const RESTART: &str = "SELECT cloudnativepg.restart_wal_receiver()";
 const FUNCTIONS: &str = "SELECT proname::text FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace \
     JOIN pg_roles r ON r.oid = p.proowner WHERE nspname = 'cloudnativepg' AND rolsuper";
 
-/// A standby without a received position may have more WAL than it has replayed.
+/// The end of a standby's WAL. A standby without a received position returns no row, because it may have more WAL than it has
+/// replayed.
 const POSITION: &str = "SELECT (greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0')::bigint \
     WHERE pg_last_wal_receive_lsn() IS NOT NULL";
 
@@ -47,7 +51,7 @@ pub(super) struct Process {
 pub(super) enum Receiver {
     /// It receives the primary's timeline.
     Streaming(Process),
-    /// None is connected.
+    /// No receiver is connected.
     Stopped,
     /// The standby does not respond, or its receiver is silent or follows another primary.
     Unknown,
@@ -71,7 +75,7 @@ impl Receivers {
     ) -> impl Stream<Item = Receiver> + Unpin + use<'a> {
         self.idle.lock().retain(|address, _| standbys.contains(address));
         let query = |standby| async move {
-            match timeout(TIMEOUT, self.of(standby, primary)).await {
+            match timeout(TIMEOUT, self.query_one(standby, primary)).await {
                 Ok(Ok(receiver)) => receiver,
                 Ok(Err(_)) | Err(_) => Receiver::Unknown,
             }
@@ -126,7 +130,7 @@ impl Receivers {
         Ok(RawConnection::open_in_any_role(&self.database, &target).await?)
     }
 
-    async fn of(&self, standby: IpAddr, primary: &Primary) -> Result<Receiver, Failure> {
+    async fn query_one(&self, standby: IpAddr, primary: &Primary) -> Result<Receiver, Failure> {
         let connection = self.connection(standby, primary).await?;
         let row = connection.client().query_opt(RECEIVER, &[&primary.instance.system, &primary.instance.timeline]).await?;
         self.idle.lock().insert(standby, connection);

@@ -1,6 +1,7 @@
 //! Brings back the standbys that cannot follow the primary (P13, ADR 80).
 //!
-//! Every gateway does this by itself. A repeated rewind fails on the standby, and the operator limits the clones.
+//! The gateways do this without coordination. Duplicate requests are harmless, because a repeated rewind fails on the standby,
+//! and the operator limits the clones.
 
 mod decisions;
 mod servers;
@@ -65,11 +66,11 @@ struct Stall {
     address: IpAddr,
     replayed: Option<i64>,
     is_disconnected: bool,
-    /// The primary's position at its start.
+    /// The primary's flushed WAL position when the stall began.
     flushed: i64,
     length: Duration,
     last_remedy: Remedy,
-    /// The length at which that remedy is repeated.
+    /// The `length` at which `last_remedy` is repeated.
     repeat_at: Duration,
 }
 
@@ -123,7 +124,8 @@ impl Survey {
         Timeline { system: self.primary.instance.system, number: self.primary.instance.timeline }
     }
 
-    /// The timeline of a standby's last row, if the primary has the same row.
+    /// The timeline of a standby's last row, if the primary has the same row. A timeline's *row* is the row of `timelines` that
+    /// its first heartbeat inserts.
     fn shared_timeline(&self, standby: &StandbyState) -> Option<i64> {
         let (timeline, seen_ms) = standby.rows.last_key_value()?;
         let is_shared = standby.system == self.timeline().system && self.primary.rows.get(timeline) == Some(seen_ms);
@@ -143,7 +145,7 @@ impl Survey {
     fn has_copy_up_to(&self, position: i64) -> bool {
         let following = self.others.iter().filter(|other| self.follows(other));
         let mut senders = following.filter_map(|other| self.primary.senders.get(&other.pod));
-        senders.any(|sender| sender.is_synchronous && sender.flushed >= Some(position))
+        senders.any(|sender| sender.is_synchronous && sender.flushed.is_some_and(|flushed| flushed >= position))
     }
 
     /// Whether the last row of a standby, or the timeline of a parked standby, is missing on the primary.
@@ -181,7 +183,8 @@ impl Survey {
             timeline: own.number,
             complete_timeline: recorded.as_ref().map(|recorded| recorded.timeline.number),
             fenced_at: self.fenced_at(previous, &annotations),
-            // The fork is at the last whole record, but the votes include half a record.
+            // The fork is at the end of the last whole WAL record, but a position in the votes can include a partial record.
+            // The primary's received position includes that part too, so it is used if it is known and higher.
             received: fork.max(self.primary.received),
             unconfirmed: unconfirmed.len(),
             is_recorded_unconfirmed: recorded.is_some_and(|recorded| unconfirmed.contains(&&recorded.pod)),
@@ -227,6 +230,8 @@ impl CloudNativePg {
         })
     }
 
+    /// Diagnoses each instance that does not follow the primary, and applies the remedy. Then records the primary as complete,
+    /// if it is. `leased` is the server on which the gateway has a lease, and `elapsed` is added to each continuing stall.
     async fn repair_all(&self, leased: Option<ServerInstance>, elapsed: Duration) -> Result<StuckStandbys, String> {
         let survey = self.survey().await?;
         let primary = &survey.primary;

@@ -49,7 +49,7 @@ pub(super) struct ClusterStatus {
     /// From the spec: a failover compares enough standbys to find every acknowledged commit.
     #[serde(skip)]
     pub has_failover_quorum: bool,
-    /// From the spec: any one standby acknowledges a commit, so that quorum consists of all standbys.
+    /// From the spec: any one standby acknowledges a commit, so a failover's quorum consists of all standbys.
     #[serde(skip)]
     pub is_any_one: bool,
 }
@@ -139,12 +139,12 @@ impl ClusterStatus {
         names.map(|name| (name.clone(), self.address_of(name))).collect()
     }
 
-    /// The same without the primary.
+    /// Every instance except the current primary, with the address of its pod.
     pub(super) fn others(&self) -> BTreeMap<String, Option<IpAddr>> {
         self.instances().into_iter().filter(|(name, _)| *name != self.current_primary).collect()
     }
 
-    /// The timelines of the standbys that CloudNativePG has stopped because they diverged. It does that from 1.31 on.
+    /// The timelines of the standbys that CloudNativePG has stopped because they diverged. It does that from version 1.31 on.
     pub(super) fn parked(&self) -> BTreeMap<String, i64> {
         let parked = self.diverged_instances.iter().filter(|(_, divergence)| divergence.parked);
         parked.map(|(name, divergence)| (name.clone(), divergence.timeline)).collect()
@@ -163,7 +163,7 @@ impl ClusterStatus {
         self.addresses().into_iter().filter(|address| *address != primary).collect()
     }
 
-    /// At least one, so that an incomplete status confirms nothing.
+    /// The number of standbys. It is at least one, so that an incomplete status confirms nothing.
     pub(super) fn standby_count(&self) -> usize {
         let names: BTreeSet<_> = self.instance_names.iter().chain(self.instances_reported_state.keys()).collect();
         names.len().saturating_sub(1).max(1)

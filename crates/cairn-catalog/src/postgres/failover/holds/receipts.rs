@@ -13,7 +13,7 @@ const LANES_MAX: usize = 64;
 pub(in crate::postgres) enum CommitKind {
     /// A client or an administrator.
     Change,
-    /// Only the gateways. P5 makes its loss harmless, so that does not stop the store.
+    /// Only the gateways. P5 makes the loss of such a commit harmless, so the loss causes no hold.
     Housekeeping,
 }
 
@@ -54,7 +54,7 @@ pub(in crate::postgres) struct Receipts {
     latest: VecDeque<Receipt>,
     /// The newest one that a heartbeat has stored.
     stored: Option<Receipt>,
-    /// The promotion gate protects the store, so none are kept.
+    /// The promotion gate protects the store, so no receipts are kept.
     is_gated: bool,
 }
 

@@ -2,7 +2,8 @@
 
 use crate::postgres::decisions::{Comparison, History, STANDBYS_MIN};
 
-/// A lane exists for an hour of catalog time after a commit. The margin covers the time until that commit was acknowledged.
+/// For how long after a receipt's time its lane certainly exists. A lane exists for an hour of catalog time after a commit. The
+/// margin of ten minutes covers the time until that commit was acknowledged.
 const LANE_EXISTS_MS: i64 = 50 * 60 * 1000;
 /// The time of a receipt precedes its commit by less than a lease. A primary with a later time has served since the loss.
 const RECEIPT_LAG_MS: i64 = 3000;

@@ -36,7 +36,7 @@ impl Patroni {
             if self.transact(&conditions, &[self.put(&vote, &state.revision, &lease)]).await? {
                 *self.vote_lease.lock() = Some(lease);
             } else {
-                // Each attempt during the cooldown leaves an unused lease in etcd.
+                // Slows down the retries, because each attempt during the cooldown leaves an unused lease in etcd.
                 tokio::time::sleep(HEARTBEAT_INTERVAL).await;
             }
             return Ok(false);
@@ -59,8 +59,9 @@ impl Patroni {
         ];
         conditions.extend(state.votes.iter().map(|(vote, revision)| self.has_revision(vote, revision)));
         let cooldown = self.put(COOLDOWN, &state.leader, &self.grant(state.ttl_seconds).await?);
-        // Each candidate waits 2 s for the status of a member that has an `api_url`. Patroni remembers a deleted record, and
-        // rewrites its own when it returns. The leader key comes second, because its deletion wakes the candidates.
+        // Removes the old leader's `api_url`, because each candidate would wait 2 s for the status of a member that has one.
+        // Deleting the whole member record would not help, because Patroni remembers a deleted record. The member rewrites its
+        // record when it returns. The leader key is deleted after this change, because its deletion wakes the candidates.
         let mut fields = state.member.fields.clone();
         if let Some(fields) = fields.as_object_mut() {
             fields.remove("api_url");
@@ -86,6 +87,7 @@ impl Patroni {
         json!({ "key": self.key(name), "target": "MOD", "mod_revision": revision })
     }
 
+    /// etcd gives an absent key the revision 0.
     pub(super) fn is_absent(&self, name: &str) -> Value {
         self.has_revision(name, "0")
     }

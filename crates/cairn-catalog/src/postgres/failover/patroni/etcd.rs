@@ -40,7 +40,7 @@ impl std::fmt::Debug for EtcdUser {
 /// An etcd cluster.
 pub struct Etcd {
     endpoints: Vec<EtcdEndpoint>,
-    /// The index of the endpoint that responded last.
+    /// The index of the endpoint to try first, which is the one that responded last.
     first: AtomicUsize,
     user: Option<EtcdUser>,
 }
@@ -158,8 +158,8 @@ impl EtcdEndpoint {
         }
     }
 
-    /// Returns a token other than `rejected`. There is none while etcd's authentication is off, so that gateways can get their
-    /// password before an administrator turns it on.
+    /// Returns a token other than `rejected`. Returns `None` instead of an error while etcd's authentication is off, so
+    /// that an administrator can configure the gateways' password before turning authentication on.
     async fn token(&self, user: &EtcdUser, rejected: Option<&str>) -> Result<Option<String>, Error> {
         let mut token = self.token.lock().await;
         if token.is_none() || token.as_deref() == rejected {

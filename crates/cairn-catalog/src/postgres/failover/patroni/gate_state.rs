@@ -48,7 +48,8 @@ fn read(response: &Value) -> Result<GateState, String> {
         }
         return Ok(GateState::On { record, blocked });
     }
-    // Patroni does not list a member that is down, so a smaller number counts only if nothing shows a gate.
+    // Patroni does not list a member that is down. Too few members therefore mean an unsupported cluster only if no key shows
+    // that the gate was installed.
     let shows_gate = !servers.is_empty() || !off.is_empty();
     if members.len() > MEMBERS || (members.len() < MEMBERS && !shows_gate) {
         return Ok(GateState::Unsupported(wrong_number(members.len())));

@@ -145,8 +145,10 @@ impl Patroni {
         self.submit(keys, &request).await
     }
 
-    /// Patroni promotes the member that holds the leader lock, whatever its timeline, and moves the key to its own lease. Without
-    /// the `sync` key, the `pre_promote` script asks for no second server. The new primary writes that key again.
+    /// Promotes `server` in a cluster without the gate, by writing its name to the leader key.
+    ///
+    /// Patroni promotes the member that holds the leader lock, whatever its timeline, and moves the key to its own lease. The
+    /// `sync` key is deleted, so that the `pre_promote` script asks for no second server. The new primary writes that key again.
     async fn hand_over(&self, keys: &Keys, server: &str) -> Result<(), String> {
         let mut changes = vec![json!({ "requestDeleteRange": { "key": self.key("sync") } })];
         if keys.leader().is_none() {
@@ -162,7 +164,8 @@ impl Patroni {
         }
     }
 
-    /// A second command for the same server waits for the request of the first.
+    /// Stores the request for an override, and waits for its outcome. If another command's request for the same server is
+    /// pending, it waits for that request instead.
     async fn submit(&self, mut keys: Keys, request: &Request) -> Result<(), String> {
         let server = &request.server;
         let deadline = Instant::now() + WAIT_MAX;

@@ -29,19 +29,19 @@ pub struct Assessment {
     pub situation: Situation,
     /// The name of the primary that is held (P12).
     pub held: Option<String>,
-    /// The servers that have the changes which it lacks, by name, or else by address.
+    /// The servers that have the changes which the held primary lacks, by name, or else by address.
     pub holders: Vec<String>,
     pub(super) sightings: Vec<Sighting>,
 }
 
-/// What choosing a server takes.
+/// What the gateway must do to make the chosen server the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// No promotion, because that has happened.
+    /// The server was already promoted.
     Nothing,
-    /// Ending its hold.
+    /// The server is the held primary, and its hold must end.
     EndHold,
-    /// Its promotion.
+    /// The server must be promoted.
     Promote,
 }
 
@@ -134,7 +134,8 @@ impl Assessment {
     /// Takes the step that [`Self::step`] has returned. Returns whether the server is the primary by now.
     pub async fn take(&self, settings: &PostgresSettings, server: &str, step: Step) -> Result<bool, String> {
         match step {
-            // The first command may have ended before the promotion. With the gate, the record then starts the review.
+            // An earlier run of the command may have ended before the promotion, and so without starting the review. With the
+            // gate, the record of approvals starts the review instead.
             Step::Nothing if self.situation.record.is_none() => self.start_review(settings).await.map(|()| true),
             Step::Nothing => Ok(true),
             Step::EndHold => {
@@ -152,8 +153,8 @@ impl Assessment {
             _ => tracing::warn!(server, "an administrator has chosen the primary, and accepted the loss of the writes it lacks"),
         }
         while Instant::now() < deadline {
-            if let Some(now) = Self::read(settings).await.ok().filter(|now| now.primary() == Some(server)) {
-                return now.start_review(settings).await.map(|()| true);
+            if let Some(latest) = Self::read(settings).await.ok().filter(|latest| latest.primary() == Some(server)) {
+                return latest.start_review(settings).await.map(|()| true);
             }
             sleep(POLL_INTERVAL).await;
         }

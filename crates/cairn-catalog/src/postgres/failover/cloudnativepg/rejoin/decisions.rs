@@ -3,9 +3,10 @@
 //! No I/O and no dependencies, so that the model of the failover can call these functions. A timeline's *row* is what its first
 //! heartbeat inserts. Every acknowledged commit follows that row, and two timelines with one number have different rows.
 
-/// How long a diverged standby stands still before it is rewound, in seconds. Every lease on an earlier primary is over then.
+/// For how many seconds a diverged standby must make no progress before it is rewound. By then, every lease on an earlier
+/// primary has ended.
 pub const REWIND_AFTER_S: u64 = 5;
-/// How long a standby stands still before it is cloned, in seconds.
+/// For how many seconds a standby must make no progress before it is cloned.
 pub const CLONE_AFTER_S: u64 = 120;
 /// How long a server may accept no connections before it needs an administrator. `pg_rewind` and crash recovery take less.
 pub const START_MAX_S: u64 = 600;
@@ -23,7 +24,7 @@ pub struct Succession {
     pub received: Option<i64>,
     /// How many other instances do not show the row of the primary's timeline. Those that do not respond count.
     pub unconfirmed: usize,
-    /// Whether the recorded primary is one of those.
+    /// Whether the last primary that was recorded as complete is one of the `unconfirmed` instances.
     pub is_recorded_unconfirmed: bool,
     /// Whether the last row that some instance shows is missing on the primary.
     pub has_foreign_row: bool,
@@ -32,7 +33,8 @@ pub struct Succession {
 /// Whether the primary has every acknowledged commit that any instance has.
 pub fn is_complete(succession: Succession) -> bool {
     let Succession { timeline, complete_timeline, fenced_at, received, unconfirmed, is_recorded_unconfirmed, .. } = succession;
-    // A lease does not wait for the record, so a primary that was never recorded may have acknowledged commits.
+    // Gateways take a lease without waiting until the primary is recorded as complete. A row that this primary lacks may
+    // therefore come from an unrecorded primary that has acknowledged commits.
     if succession.has_foreign_row {
         return false;
     }
@@ -40,7 +42,8 @@ pub fn is_complete(succession: Succession) -> bool {
         return true;
     }
     let has_fenced_wal = fenced_at.zip(received).is_some_and(|(fenced_at, received)| received >= fenced_at);
-    // The standby that acknowledged a missing commit could not follow this primary.
+    // If this primary lacked an acknowledged commit, the standby that acknowledged it could not follow this primary. It is
+    // therefore enough that every instance except the former primary follows.
     let do_former_standbys_follow = unconfirmed == 1 && is_recorded_unconfirmed;
     complete_timeline == Some(timeline - 1) && (has_fenced_wal || do_former_standbys_follow)
 }
@@ -91,7 +94,8 @@ pub struct Case {
     pub is_held: bool,
     /// Whether the catalog awaits a review (P5).
     pub awaits_review: bool,
-    /// Whether the gateway has a lease, and another synchronous standby has all that the primary had when this one stopped.
+    /// Whether the gateway has a lease, and another synchronous standby has all the WAL that the primary had when this instance
+    /// stalled.
     pub has_other_copy: bool,
 }
 
@@ -108,12 +112,14 @@ pub enum Remedy {
     Clone,
 }
 
-/// A rewind needs no other standby, because it keeps everything that the primary has too.
+/// Chooses the remedy. A clone requires a copy on another standby. A rewind does not, because it keeps all the WAL that the
+/// instance shares with the primary.
 pub fn remedy(case: Case) -> Remedy {
     if case.stuck_s < REWIND_AFTER_S || case.fault == Fault::Disconnected {
         return Remedy::Wait;
     }
-    // Such a server shows no rows, so it may have the commits of a primary that was never recorded.
+    // An unstarted server is never repaired, because its rows cannot be read. It may have the commits of a primary that was
+    // never recorded as complete.
     if case.fault == Fault::Unstarted {
         return if case.stuck_s < START_MAX_S { Remedy::Wait } else { Remedy::Keep };
     }

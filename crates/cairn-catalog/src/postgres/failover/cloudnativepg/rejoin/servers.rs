@@ -19,13 +19,18 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 const ROWS: &str = "SELECT timeline, seen_ms FROM timelines WHERE system = (SELECT system_identifier FROM pg_control_system())";
 
-/// A standby has no received position until it has replayed its local WAL. Half a record keeps the two positions apart, but
-/// recovery then looks for another source.
+/// Whether a standby has replayed every whole WAL record that it has.
+///
+/// A standby has no received position until it has replayed its local WAL. After a partial record, the replayed position stays
+/// below the received one. Recovery then looks for another source of WAL, which the query detects by the wait event.
 const IS_REPLAYED: &str = "SELECT pg_last_wal_receive_lsn() IS NOT NULL AND (pg_last_wal_receive_lsn() <= pg_last_wal_replay_lsn() \
     AND pg_get_wal_replay_pause_state() = 'not paused' OR EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' \
     AND wait_event IN ('RecoveryRetrieveRetryInterval', 'RestoreCommand')))";
 
-/// The primary may have expired older lanes. No commit that was acknowledged took ten minutes, so the last one is among these.
+/// A standby's system identifier, replayed position and timeline, and the IDs and last commits of its recently used lanes.
+///
+/// Only the lanes of the standby's last ten minutes are read, because the primary may have expired older ones. No acknowledged
+/// commit took ten minutes, so the last acknowledged commit is in one of these lanes.
 const STANDBY: &str = "SELECT (SELECT system_identifier FROM pg_control_system()), (pg_last_wal_replay_lsn() - '0/0')::bigint, \
     greatest((SELECT timeline_id FROM pg_control_checkpoint()), (SELECT min_recovery_end_timeline FROM pg_control_recovery()))::bigint, \
     coalesce(array_agg(id), '{}'), coalesce(array_agg(committed), '{}') FROM lanes \
@@ -120,7 +125,7 @@ impl Servers {
 
     pub(super) async fn standby(&self, address: IpAddr) -> Result<StandbyState, Silence> {
         self.on(address, |link| async move {
-            // First, so that the later snapshots show everything that it had.
+            // This query runs first. If it returns true, the later queries then see everything that the standby had.
             let is_replayed = link.client().query_typed_one(IS_REPLAYED, &[]).await?.try_get(0)?;
             let row = link.client().query_typed_one(STANDBY, &[]).await?;
             let rows = pairs(&link.client().query_typed(ROWS, &[]).await?);
@@ -197,6 +202,7 @@ impl Servers {
         self.on(address, |link| async move { Ok(!call(link.client(), function, &query).await?.is_empty()) }).await
     }
 
+    /// Runs `work` on the connection to `address`. The connection is kept for reuse only if the work succeeds.
     async fn on<T, Work>(&self, address: IpAddr, work: impl FnOnce(Link) -> Work) -> Result<T, Silence>
     where
         Work: Future<Output = Result<T, Error>>,
@@ -226,7 +232,8 @@ fn pairs(rows: &[Row]) -> BTreeMap<i64, i64> {
     rows.iter().map(|row| (row.get(0), row.get(1))).collect()
 }
 
-/// Returns no rows if the database lacks the function, which `doctor` reports. A failed call would add to the server's log.
+/// Runs a `query` that calls the chart's `function`. Returns no rows if the database lacks the function, which `doctor` reports.
+/// The function is looked up first, because a failed call would add an error to the server's log.
 async fn call(client: &Client, function: &str, query: &str) -> Result<Vec<Row>, Error> {
     let lookup = "SELECT FROM pg_proc WHERE pronamespace = to_regnamespace('cloudnativepg') AND proname = $1";
     let exists = !client.query(lookup, &[&function]).await?.is_empty();
