@@ -21,6 +21,7 @@ pub(super) async fn read(pool: &Pool) -> CatalogResult<Fence> {
     Ok(Fence { oldest_allowed: StoreFormat(row.get::<_, i32>(0).cast_unsigned()), has_older_gateways: row.get(1) })
 }
 
+/// Raises the fence. If an older gateway may still hold a lease, this waits until that gateway has stopped serving.
 pub(super) async fn raise(pool: &Pool, format: StoreFormat) -> CatalogResult<()> {
     let raise = "SELECT FROM raise_fence($1, $2) AS had_older WHERE had_older";
     if pool.execute(raise, &[&format.0.cast_signed(), &first_version_of(format)]).await? > 0 {

@@ -1,7 +1,8 @@
 //! The statement that fetches a listing of versions or uploads with a delimiter, in one round trip whatever its folders hold.
 //!
-//! It returns only the first row of each folder. The state machine skips the others anyway, so it reads the result like the whole
-//! range. This is the only new SQL that addresses bytes. They are those of row keys, whose encodings never change.
+//! The statement returns only the first row of each folder. The state machine skips the other rows anyway, so it can read the
+//! result as if it were the whole range. New SQL otherwise never parses bytes. This statement is an exception because it parses
+//! only row keys, whose encodings never change.
 
 use super::row_cache::MissingRange;
 use super::rows::{Parameters, parameters};
@@ -23,8 +24,11 @@ pub(super) fn statement(scope: &ListScope, range: &MissingRange, columns: &str, 
         }
         _ => return None,
     };
+    // The position of the first delimiter ($5) in a row key, between the listing's prefix ($4 bytes) and the tail ($6 bytes). It
+    // is 0 if the key is in no folder.
     let found_at = "position($5::bytea IN substring(f.key FROM $4::int + 1 FOR greatest(length(f.key) - $4::int - $6::int, 0)))";
-    // No byte that follows a folder's name is 255, so that sorts after all its keys.
+    // The next row is the first one after this bound. For a key in a folder, the bound is the folder's name and the byte 255. No
+    // key continues with that byte, so the bound sorts after all keys in the folder. Any other key is its own bound.
     let last_skipped = format!(
         "coalesce(substring(f.key FOR $4::int + nullif({found_at}, 0) - 1 + length($5::bytea)) || '\\xff'::bytea, f.key)"
     );
@@ -35,6 +39,6 @@ pub(super) fn statement(scope: &ListScope, range: &MissingRange, columns: &str, 
         first_row(">= $1"),
         first_row(&format!("> {last_skipped}")),
     );
-    let head = i32::try_from(head.len()).ok()?;
-    Some((text, parameters![range.from.clone(), range.limit, range.span.to.clone()?, head, delimiter, tail]))
+    let head_length = i32::try_from(head.len()).ok()?;
+    Some((text, parameters![range.from.clone(), range.limit, range.span.to.clone()?, head_length, delimiter, tail]))
 }

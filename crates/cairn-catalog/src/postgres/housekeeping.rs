@@ -5,7 +5,8 @@
 use super::pool::Pool;
 use crate::CatalogResult;
 
-/// Limits how long a writer can wait for a merge. With a literal limit, the planner may sort a table that it takes to be small.
+/// The size of a page, which limits how long a writer can wait for a merge. It is passed as a parameter, because with a literal
+/// limit the planner may sort a table that it estimates to be small.
 const PAGE_ROWS: i64 = 2000;
 /// The last bucket of a page, and the page's buckets that have several idle rows.
 const USAGE_PAGE: &str = "SELECT last, ARRAY (SELECT key FROM usage_deltas WHERE key > $1 AND key <= last GROUP BY key \
@@ -16,7 +17,9 @@ const USAGE_PAGE: &str = "SELECT last, ARRAY (SELECT key FROM usage_deltas WHERE
 /// A pass over all usage rows. A row is idle if no commit has written it since the pass was created.
 #[derive(Debug, Clone)]
 pub struct UsagePass {
+    /// The first transaction ID after the pass was created. Rows that older transactions wrote are idle.
     horizon: i64,
+    /// The key of the last bucket that the pass has handled.
     after: Vec<u8>,
 }
 

@@ -1,7 +1,8 @@
 //! The pool's idle connections, and those that wait for the next lease.
 //!
-//! A slow primary lets leases lapse (P4). If every gateway then replaced all its connections, their new processes and TLS
-//! handshakes would keep the primary slow. A lapse therefore discards only the responses.
+//! A slow primary lets leases lapse (P4). If every gateway then replaced all its connections, the new server processes and TLS
+//! handshakes would keep the primary slow. After a lapse, the pool therefore discards the pending responses but keeps the
+//! connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use super::settings::{PostgresSettings, Primary};
 const IDLE_MAX: Duration = Duration::from_mins(3);
 
 pub(super) struct Idle {
-    /// With the time of their last use, oldest first.
+    /// The idle connections, each with the time of its last use, oldest first.
     connections: Mutex<Vec<(Instant, Connection)>>,
     /// Wakes a request that waits for its turn to connect.
     pub(super) released: Notify,
@@ -60,8 +61,8 @@ impl Idle {
         self.connections.lock().extract_if(.., |(used, _)| *used < since).map(|(_, connection)| connection).collect()
     }
 
-    /// Makes a connection idle again if it still responds, and its server gets the next lease. It takes a new lane, because the
-    /// old one must keep its last commit for the caller who resolves that (P2).
+    /// Makes a connection idle again if it still responds and its server gets the next lease. The connection takes a new lane,
+    /// because the old lane must keep the record of its last commit until a caller has resolved that commit's outcome (P2).
     pub(super) fn put_after_lapse(
         self: &Arc<Self>,
         connection: Connection,

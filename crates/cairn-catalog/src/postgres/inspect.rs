@@ -80,7 +80,8 @@ pub(super) async fn open_primary(settings: &PostgresSettings) -> CatalogResult<R
     })
 }
 
-/// Every session of an older schema ignores the gate, and a new database has none.
+/// Whether a session's gateway ignores the promotion gate. An older schema lacks the SQL function, and then every session ignores
+/// the gate. A new database also lacks the table, and has no sessions.
 async fn has_ungated_sessions(connection: &RawConnection) -> Result<bool, tokio_postgres::Error> {
     for query in ["SELECT has_ungated_sessions()", "SELECT EXISTS (SELECT FROM sessions)"] {
         match connection.client().query_typed_one(query, &[]).await {
@@ -95,7 +96,8 @@ async fn has_ungated_sessions(connection: &RawConnection) -> Result<bool, tokio_
 pub async fn inspect(settings: &PostgresSettings) -> CatalogResult<Inspected> {
     let connection = open_primary(settings).await?;
     let failed = |error: tokio_postgres::Error| CatalogError::Unavailable(describe(&error));
-    // The usual advice for a missing standby would destroy the changes. A schema of 0.5.0 lacks the table.
+    // A held primary is reported first, because the usual advice for a missing standby would destroy the changes that the primary
+    // lacks. An error is ignored, because a schema of 0.5.0 has no table `holds`.
     let holders =
         connection.client().query_typed_one("SELECT string_agg(server, ' and ') FROM holds WHERE NOT is_accepted", &[]).await;
     if let Some(holders) = holders.ok().and_then(|row| row.get::<_, Option<String>>(0)) {

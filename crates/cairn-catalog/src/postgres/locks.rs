@@ -74,6 +74,7 @@ pub(super) fn new_session(settings: &PostgresSettings) -> i64 {
     number(Scope::NewSession, &[], seed(settings))
 }
 
+/// The id of the advisory lock on `name` in this scope.
 fn number(of: Scope, name: &[u8], seed: u64) -> i64 {
     xxh3_64_with_seed(name, seed.wrapping_add(of as u64)).cast_signed()
 }
@@ -99,8 +100,9 @@ impl Locks {
     fn lock(&mut self, of: Scope, name: &[u8], shared: bool) {
         // A hash collision only makes two commits wait for each other.
         let id = number(of, name, self.seed);
-        let here = self.is_shared.entry(id).or_insert(shared);
-        *here = *here && shared;
+        // A lock that is requested in both modes is exclusive.
+        let is_shared = self.is_shared.entry(id).or_insert(shared);
+        *is_shared = *is_shared && shared;
     }
 
     fn exclusive(&mut self, of: Scope, name: &[u8]) {

@@ -1,4 +1,4 @@
-//! Collects concurrent lookups of versions into one statement, which costs PostgreSQL much less for each.
+//! Collects concurrent lookups of versions into one statement, which costs PostgreSQL much less than one statement per lookup.
 //!
 //! A lookup joins only a batch that has not been sent, so its snapshot is taken after its request began (R1).
 
@@ -17,7 +17,8 @@ use crate::GetVersion;
 const BATCH_MAX: usize = 32;
 /// While fewer batches than this are running, a new one is sent at once.
 const UNDELAYED_MAX: usize = 4;
-/// How long any other batch collects lookups. It does not wait for a running one, which could take a whole round trip.
+/// How long a new batch collects lookups if [`UNDELAYED_MAX`] batches are already running. It does not wait for one of them to
+/// finish, which could take a whole round trip.
 const COLLECT_FOR: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
@@ -30,7 +31,7 @@ struct Batch {
 #[derive(Default)]
 pub(super) struct Lookups {
     newest: Mutex<Arc<Mutex<Batch>>>,
-    /// Each running batch holds a clone.
+    /// Counts the running batches through its reference count: each of them holds a clone.
     running: Arc<()>,
 }
 
@@ -55,6 +56,7 @@ impl Lookups {
 struct Sending(Arc<Mutex<Batch>>);
 
 impl Sending {
+    /// Closes and empties the batch, and returns its callers. Dropping a caller's sender aborts its lookup.
     fn take_callers(&self) -> Vec<oneshot::Sender<Found>> {
         std::mem::take(&mut *self.0.lock()).callers
     }

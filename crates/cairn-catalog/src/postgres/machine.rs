@@ -48,12 +48,13 @@ pub struct PostgresMachine {
 struct MachineInner {
     pool: Arc<Pool>,
     queries: Arc<Queries>,
-    judged: JudgedBuckets,
+    /// The buckets whose writes the fast path would decline.
+    declined_buckets: JudgedBuckets,
     limits: Limits,
     lock_seed: u64,
     /// The sessions that this gateway has opened.
     sessions: Mutex<Sessions>,
-    /// Each running command holds a clone.
+    /// Counts the running commands through its reference count: each of them holds a clone.
     running: Arc<()>,
 }
 
@@ -71,10 +72,10 @@ impl PostgresMachine {
         let lock_seed = super::locks::seed(&settings);
         let pool = Arc::new(Pool::new(settings, clock));
         let queries = Queries::new(pool.clone(), limits.clone());
-        let judged = JudgedBuckets::default();
+        let declined_buckets = JudgedBuckets::default();
         let sessions = Mutex::default();
         let running = Arc::default();
-        Self { inner: Arc::new(MachineInner { pool, queries, judged, limits, lock_seed, sessions, running }) }
+        Self { inner: Arc::new(MachineInner { pool, queries, declined_buckets, limits, lock_seed, sessions, running }) }
     }
 
     /// Starts the heartbeats of a closed backend.
@@ -133,7 +134,8 @@ impl PostgresMachine {
         approvals::unattested(&self.inner.pool).await
     }
 
-    /// Ends the review of these timelines. The caller must have found since that the zones are no newer than the catalog.
+    /// Ends the review of these timelines. After it obtained `approved`, the caller must have verified that the zones are no
+    /// newer than the catalog.
     pub async fn attest(&self, approved: &ApprovedTimelines) -> CatalogResult<()> {
         approvals::attest(&self.inner.pool, approved).await
     }
@@ -303,8 +305,8 @@ impl Backend for PostgresMachine {
     }
 
     fn submit(&self, command: Command, requester: SharedRequester) -> CatalogFuture<'_, Outcome> {
-        // Runs in its own task, so that a started transaction finishes even if the caller stops waiting. One that has not started
-        // by then is dropped.
+        // The command runs in its own task, so that a started transaction finishes even if the caller stops waiting. If the
+        // caller stops waiting before the transaction has started, the command is dropped.
         let (sender, response) = oneshot::channel();
         let caller = Caller { response: sender, requester };
         let inner = self.inner.clone();
@@ -320,7 +322,8 @@ impl Backend for PostgresMachine {
     }
 
     fn settled(&self) -> CatalogFuture<'_, ()> {
-        // Session heartbeats keep running, but there are gaps between them.
+        // This waits for a moment at which no command is running. Session heartbeats are commands too and never stop, but there
+        // are gaps between them.
         const POLL_INTERVAL: Duration = Duration::from_millis(2);
         Box::pin(async move {
             while Arc::strong_count(&self.inner.running) > 1 {
@@ -339,7 +342,7 @@ impl Backend for PostgresMachine {
 enum Attempt {
     Finished(CatalogResult<Outcome>),
     Retry(String),
-    /// A commit with an unknown outcome, and its result in case it did happen.
+    /// The response to a commit was lost. `outcome` is the result to return if the commit turns out to have happened.
     Unresolved {
         lane: i64,
         number: i64,
@@ -364,7 +367,7 @@ impl MachineInner {
 
     async fn run_with_retries(self: &Arc<Self>, command: Command, until: Instant, caller: &Caller) -> CatalogResult<Outcome> {
         let fast_path = FastPath { pool: &self.pool, limits: &self.limits, sessions: &self.sessions, lock_seed: self.lock_seed };
-        if !self.judged.has(&command)
+        if !self.declined_buckets.has(&command)
             && let Some(outcome) = fast_path.run(&command, until, caller).await?
         {
             return Ok(outcome);
@@ -419,7 +422,8 @@ impl MachineInner {
         let mut committing = None;
         let transact = Box::pin(self.transact(&connection, command, caller, locks, number, &mut committing));
         let transacted = self.pool.under_lease(&connection, transact).await;
-        // The server may have been replaced, so neither its acknowledgement nor its reads can be trusted.
+        // If the lease has lapsed or the request has timed out, the server may have been replaced. Neither its acknowledgement
+        // nor its reads can then be trusted.
         let transacted = transacted.unwrap_or_else(|reason| {
             Err(match &committing {
                 Some(_) => Failure::Unknown(reason.to_owned()),
@@ -463,17 +467,19 @@ impl MachineInner {
         let mut prefetched = prefetch::of_command(command);
         pause_gc_if_unfenced(self.pool.settings(), &mut cache, &mut prefetched);
         let session = self.own_session(command);
-        let (now, steady) = begin(connection, locks, number, session, prefetched, &mut cache).await?;
-        self.judged.update(command, &cache);
+        let (now, steady_for) = begin(connection, locks, number, session, prefetched, &mut cache).await?;
+        self.declined_buckets.update(command, &cache);
         let now = self.pool.limit_wall_time(now);
         let mut command = command.clone();
         if let Command::CloseSilentSessions(CloseSilentSessions { silent_for }) = &mut command
-            && steady < *silent_for
+            && steady_for < *silent_for
         {
-            // No gateway could send heartbeats for a while, probably during a failover. Give each time to send one again.
+            // Catalog time has jumped recently, so no gateway could send heartbeats for a while, probably during a failover. This
+            // command closes no session, which gives each gateway time to send a heartbeat again.
             *silent_for = Duration::MAX;
         }
         cache.store(tables::META, Bytes::from_static(tables::META_TIME), Some(tables::number_value(now.catalog.0)));
+        // An evaluation that reads a row which is not in the cache is discarded, and repeated after that row has been fetched.
         for _ in 0..EVALUATIONS_MAX {
             let sequenced = sequence(&cache, &Overlay::default(), &self.limits, now, command.clone(), caller.requester.clone());
             if cache.is_missing() {
@@ -515,11 +521,11 @@ impl MachineInner {
     async fn silent_sessions(self: &Arc<Self>, request: CloseSilentSessions) -> CatalogResult<Vec<SessionId>> {
         let view = Box::pin(self.queries.run(Query::Sessions(()))).await?;
         let now = Box::pin(self.queries.run(Query::Time(()))).await?;
-        let (QueryResult::Sessions(SessionView { open: view, .. }), QueryResult::Time(now)) = (view, now) else {
+        let (QueryResult::Sessions(SessionView { open, .. }), QueryResult::Time(now)) = (view, now) else {
             return Err(CatalogError::Corrupt("a query returned the wrong type".to_owned()));
         };
         let is_silent = |record: &SessionRecord| now.since(record.heartbeat) >= request.silent_for;
-        Ok(view.into_iter().filter(|(_, record)| is_silent(record)).map(|(session, _)| session).collect())
+        Ok(open.into_iter().filter(|(_, record)| is_silent(record)).map(|(session, _)| session).collect())
     }
 }
 

@@ -29,10 +29,10 @@ use crate::{CatalogError, CatalogLoad, CatalogResult};
 
 /// The delay before a failed connection attempt is retried.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
-/// The most connection attempts at once. Each costs the server a process and a TLS handshake, and ends when the lease does. One
-/// for each waiting request would keep an overloaded server too busy to renew the leases.
+/// The most connection attempts at once. Each attempt costs the server a process and a TLS handshake, and is abandoned when the
+/// lease lapses. One attempt for each waiting request would keep an overloaded server too busy to renew the leases.
 const OPENINGS_MAX: usize = 4;
-/// The same limit as for a client's clock.
+/// How far the server's wall clock may be ahead of the gateway's. A client's clock has the same limit.
 const SERVER_CLOCK_LEAD_MAX: Duration = Duration::from_mins(15);
 
 const TIMED_OUT: &str = "the catalog database did not respond in time on this connection";
@@ -56,7 +56,7 @@ pub(super) struct Caller {
 
 /// What became of a commit whose response was lost.
 pub(super) enum Resolution {
-    /// With the row of `fence_lane`, which has the result of a fast path commit.
+    /// The commit happened. The row comes from `fence_lane`, and holds the result if the commit used the fast path.
     Committed(Row),
     NotCommitted,
     Unknown,
@@ -66,12 +66,14 @@ pub(super) struct Pool {
     settings: PostgresSettings,
     monitor: Arc<PrimaryMonitor>,
     idle: Arc<Idle>,
+    /// Limits the concurrent connection attempts.
     openings: Semaphore,
+    /// Limits the connections in use.
     free: Arc<Semaphore>,
     clock: Arc<dyn Clock>,
     read_waits: Histogram,
     write_waits: Histogram,
-    /// They keep the lease on the primary (P4), so none can be paused.
+    /// These jobs keep the lease on the primary (P4), so none of them can be paused.
     pub(super) jobs: Runner,
 }
 
@@ -116,8 +118,8 @@ impl Pool {
         load.standby_repairs = load.standby_repairs.or_else(|| self.settings.witness.as_ref()?.standby_repairs());
     }
 
-    /// Limits how far the server's wall clock is ahead of the gateway's. A client chooses a retain-until date by a clock that is
-    /// close to the gateway's, so a later one would shorten the period (K3).
+    /// Limits how far the server's wall clock is ahead of the gateway's. A client computes a retain-until date from its own
+    /// clock, which is close to the gateway's. A server clock that is further ahead would shorten the retention period (K3).
     pub(super) fn limit_wall_time(&self, now: Now) -> Now {
         Now { wall: now.wall.min(WallTime(0).after(self.clock.wall() + SERVER_CLOCK_LEAD_MAX)), ..now }
     }
@@ -136,7 +138,7 @@ impl Pool {
         }
     }
 
-    /// The same without a timeout.
+    /// Like [`Pool::under_lease`], but without a timeout.
     pub(super) async fn under_lease_without_timeout<T>(
         &self,
         connection: &PooledConnection,
@@ -149,7 +151,7 @@ impl Pool {
         if Box::pin(probes::confirm_read(&self.monitor, standbys, &connection.server)).await {
             return Ok(response);
         }
-        // Until the next probe, every retry would fail in the same way.
+        // Delays the error, because until the next probe every retry would fail in the same way.
         let _ = self.while_standbys_are_readable(tokio::time::sleep(HEARTBEAT_INTERVAL)).await;
         Err(STANDBYS_CHANGED)
     }
@@ -321,7 +323,7 @@ impl Pool {
     /// If only the lease has lapsed, it waits for the next one. Otherwise it is closed.
     pub(super) async fn release_after_failure(&self, connection: PooledConnection, failure: &Failure) {
         match failure {
-            // The cause is unknown and may be permanent for this connection.
+            // The connection is closed, because the cause is unknown and may be permanent for this connection.
             Failure::Rejected(CatalogError::Unavailable(_)) => {}
             Failure::Retry(_) | Failure::Rejected(_) => {
                 let rolled_back = self.under_lease(&connection, connection.client().batch_execute("ROLLBACK")).await;
@@ -333,7 +335,8 @@ impl Pool {
                 // The idle connections that have not been used since this one was taken may share its network fault.
                 let mut suspects = self.idle.take_unused_since(connection.since);
                 suspects.push(connection.connection);
-                if reason == NOT_PROVEN {
+                let has_lease_lapsed = reason == NOT_PROVEN;
+                if has_lease_lapsed {
                     for suspect in suspects {
                         self.idle.put_after_lapse(suspect, self.monitor.clone(), self.settings.clone());
                     }

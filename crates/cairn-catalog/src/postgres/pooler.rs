@@ -7,7 +7,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 use super::failure::Failure;
 use crate::CatalogError;
 
-/// A busy pooler may assign the same sessions twice by chance.
+/// The check is repeated, because a busy pooler may assign the same sessions twice by chance.
 const ROUNDS: usize = 3;
 
 /// Fails unless two connections to one address each keep a server session of their own.

@@ -42,6 +42,11 @@ fn of_batch(queries: &[Query], limits: &Limits) -> Prefetch {
     all
 }
 
+/// The smallest row key that is greater than `key`.
+fn key_after(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
 /// The rows that a page needs of each table. One extra row shows whether more follow.
 fn page_rows(scope: &ListScope, limits: &Limits) -> i64 {
     i64::from(scope.limit.min(limits.page_length_max)) + 1
@@ -89,11 +94,12 @@ impl Prefetch {
         self.points.is_empty() && self.ranges.is_empty()
     }
 
-    /// Adds what an evaluation of a query has missed. A range is then fetched from its start, with the rows that follow.
+    /// Adds the rows that an evaluation of a query has read but not found in the cache. The next attempt uses a new snapshot, so
+    /// it fetches a missed range from its start again, with a higher limit.
     pub fn add(&mut self, query: &Query, limits: &Limits, missing: Missing) {
         let (points, ranges) = missing;
         for (table, key) in points {
-            // Parts are nearly always numbered from 1 without a gap.
+            // Parts are nearly always numbered from 1 without a gap, so the requested part probably has the requested number.
             if let Query::GetVersion(GetVersion { part_number: Some(number), .. }) = query
                 && table == tables::MANIFESTS
                 && let Ok(owner) = tables::read_number(&key)
@@ -152,7 +158,7 @@ impl Prefetch {
         self.with_prefix(tables::BUCKET_CONFIG, bucket, RANGE_ROWS_FIRST);
     }
 
-    /// Adds what a new or changed lock of a version reads.
+    /// Adds the rows that a commit reads when it sets or changes a version's Object Lock.
     fn retention(&mut self, bucket: BucketId) {
         self.with_prefix(tables::RETAINED, &tables::bucket_key(bucket), 2);
     }
@@ -231,6 +237,7 @@ impl Prefetch {
         }
     }
 
+    /// Adds an upload's row, and returns the id that owns the upload's parts.
     fn upload(&mut self, name: &UploadName) -> ManifestId {
         let (_, number) = read_upload_id(name.upload_id);
         self.point(tables::UPLOADS, tables::upload_key(name.bucket, name.key.as_bytes(), number));
@@ -473,8 +480,7 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
         }
         Query::ListParts(request) => {
             let owner = all.upload(&request.upload);
-            let mut from = tables::part_key(owner, request.after).to_vec();
-            from.push(0);
+            let from = key_after(&tables::part_key(owner, request.after));
             let span = Span { table: tables::PARTS, from: from.clone(), to: tables::prefix_end(&tables::owner_key(owner)) };
             let limit = i64::from(request.limit.min(limits.page_length_max)) + 2;
             all.ranges.push(MissingRange { span, from, limit });
@@ -567,7 +573,7 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
             all.ranges.push(MissingRange { span: Span { table: tables::NOTE_ENTRIES, from: from.clone(), to }, from, limit });
         }
         Query::BlobPage(request) => {
-            let from = request.after.map_or_else(Vec::new, |after| [&tables::blob_key(after)[..], &[0]].concat());
+            let from = request.after.map_or_else(Vec::new, |after| key_after(&tables::blob_key(after)));
             let limit = i64::from(request.limit.clamp(1, limits.page_length_max)) + 1;
             all.ranges.push(MissingRange { span: Span { table: tables::BLOBS, from: from.clone(), to: None }, from, limit });
         }
@@ -596,14 +602,14 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
         Query::Meters(request) => {
             let (prefix, after) = metering::range_of(request);
             let from = match after {
-                Some(after) if after >= prefix => [&after[..], &[0]].concat(),
+                Some(after) if after >= prefix => key_after(&after[..]),
                 _ => prefix.to_vec(),
             };
             let span = Span { table: tables::METERS, from: from.clone(), to: tables::prefix_end(&prefix) };
             all.ranges.push(MissingRange { span, from, limit: i64::from(request.limit.min(limits.page_length_max)) + 1 });
         }
         Query::Rows(request) => {
-            let from = request.after.as_ref().map_or_else(Vec::new, |after| [after.as_ref(), &[0]].concat());
+            let from = request.after.as_ref().map_or_else(Vec::new, |after| key_after(after.as_ref()));
             let span = Span { table: request.table, from: from.clone(), to: None };
             // One extra row shows whether more follow.
             all.ranges.push(MissingRange { span, from, limit: i64::from(request.limit.clamp(1, ROWS_MAX)) + 1 });

@@ -21,7 +21,7 @@ use crate::{CatalogError, CatalogResult, GetVersion, Limits};
 
 /// The maximum number of attempts of a query whose connection fails.
 const ATTEMPTS_MAX: u32 = 16;
-/// The snapshots of one round trip each that a query tries before it opens a transaction.
+/// How many snapshots a query tries, in one round trip each, before it keeps a transaction open over several round trips.
 const SNAPSHOTS_MAX: usize = 4;
 
 /// The statements of one attempt.
@@ -33,9 +33,11 @@ pub(super) struct Queries {
     limits: Limits,
     pub lookups: Lookups,
     early_reads: EarlyReads,
-    /// Keeps a flood of listings out of the pool's queue, where heartbeats and administrators wait. Lookups share connections.
+    /// Keeps a flood of listings out of the pool's queue, where heartbeats and administrators wait. Lookups need no permit,
+    /// because their batches share connections.
     object_permits: Arc<Semaphore>,
-    /// The same for a flood of unknown keys or buckets. Administrators read these too, and must not wait behind listings.
+    /// Does the same for a flood of requests with unknown access keys or buckets. The limit is separate because administrators
+    /// make these queries too, and must not wait behind listings.
     directory_permits: Arc<Semaphore>,
 }
 
@@ -57,8 +59,8 @@ impl Queries {
         })
     }
 
-    /// The limit on a kind of query that S3 clients can cause at any rate. None of them waits for a primary, so no permit is held
-    /// while the standbys could serve another query.
+    /// The permits that limit this query, if S3 clients can cause it at any rate. No such query waits for a primary, so none
+    /// holds a permit idly while the standbys could serve another query.
     fn permits_for(&self, query: &Query) -> Option<&Arc<Semaphore>> {
         match query.class() {
             QueryClass::Objects => Some(&self.object_permits),
@@ -86,6 +88,7 @@ impl Queries {
             if let Some(found) = self.look_up(request.clone()).await? {
                 return Ok(QueryResult::GetVersion(found));
             }
+            // The lookup was the fast path, and it has declined the request.
             statements = |queries, connection, query| Box::pin(queries.state_machine(connection, query));
         }
         let queries = self.clone();
@@ -137,7 +140,8 @@ impl Queries {
         }
     }
 
-    /// Each attempt is a whole snapshot in one round trip, with all rows that the earlier ones have missed.
+    /// Runs a query in the state machine. Each attempt fetches a new snapshot in one round trip, and includes all rows that the
+    /// earlier attempts have missed.
     async fn state_machine(&self, connection: &Connection, query: &Query) -> Result<CatalogResult<QueryResult>, Failure> {
         let mut wanted = prefetch::of_query(query, &self.limits);
         if wanted.is_empty() {
@@ -185,7 +189,8 @@ impl Queries {
         end: Option<&'static str>,
     ) -> Result<RowCache, Failure> {
         let mut cache = RowCache::of_snapshot();
-        // A lost commit cannot make a blob look deleted, so such a store still frees the space of deleted objects.
+        // The query for pending deletions is exempt from the pause, because a lost commit cannot make a blob look deleted. A
+        // store whose old primary is not fenced therefore still frees the space of deleted objects.
         if !matches!(query, Query::BlobsPendingDeletion(_)) {
             pause_gc_if_unfenced(self.pool.settings(), &mut cache, &mut wanted);
         }
@@ -199,8 +204,8 @@ impl Queries {
     }
 
     fn on_rows(&self, connection: &Connection, cache: &RowCache, query: &Query) -> CatalogResult<QueryResult> {
-        // `run_query` reads the time of the last heartbeat itself. On a standby that time does not advance, but keys must expire
-        // (T1).
+        // `run_query` reads the time of the last heartbeat itself. On a standby that time does not advance, but keys must still
+        // expire, so the gateway supplies an extrapolated time as a lower bound (T1).
         let is_primary = connection.server.instance.is_primary();
         let earliest = if is_primary { CatalogTime(0) } else { self.pool.monitor().extrapolated_time() };
         run_query(cache, &self.limits, earliest, query.clone())

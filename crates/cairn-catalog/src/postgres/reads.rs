@@ -83,7 +83,8 @@ pub(super) async fn get_versions(connection: &Connection, requests: &[GetVersion
     for GetVersion { bucket, key, version_id, with_content, .. } in requests {
         let bucket = *bucket;
         let name = key.as_bytes();
-        // Most IDs hold their sequence number. Any other is found here only if its version is current.
+        // Most version IDs contain their sequence number, which gives the key of the noncurrent row. For any other ID, the
+        // statement finds the version only if it is current.
         let sequence = version_id.and_then(|id| derived_sequence(bucket, name, id));
         bucket_keys.push(bucket_key(bucket).to_vec());
         current_keys.push(current_key(bucket, name).to_vec());
@@ -98,7 +99,8 @@ fn found_version(request: &GetVersion, row: &Row) -> Found {
     let name = request.key.as_bytes();
     let settings = row.get::<_, Option<&[u8]>>(BUCKET_COLUMN).ok_or(CatalogError::NoSuchBucket)?;
     let settings = cairn_types::records::BucketRecord::decode(&Bytes::copy_from_slice(settings))?;
-    if row.get::<_, Option<&[u8]>>(0).is_none() {
+    let has_no_version = row.get::<_, Option<&[u8]>>(0).is_none();
+    if has_no_version {
         // A versioned bucket may have a delete marker for the key.
         let is_absent = settings.versioning == Versioning::Unversioned && request.version_id.is_none();
         return if is_absent { Err(CatalogError::NoSuchKey) } else { Ok(None) };
@@ -160,8 +162,8 @@ async fn list_objects(
             None => Ok(Vec::new()),
         }
     };
-    let known: [&(dyn ToSql + Sync); 1] = [&bucket.as_ref()];
-    let exists = connection.fetch("SELECT true FROM buckets WHERE key = $1", &known);
+    let bucket_parameter: [&(dyn ToSql + Sync); 1] = [&bucket.as_ref()];
+    let exists = connection.fetch("SELECT true FROM buckets WHERE key = $1", &bucket_parameter);
     // The bucket is checked after the rows. If it still exists, no row was removed with it.
     let (rows, exists) = futures::future::join(rows, exists).await;
     let rows = rows?;
@@ -171,7 +173,8 @@ async fn list_objects(
     let mut entries = Vec::with_capacity(rows.len());
     for row in rows.iter().take(limit) {
         let (bucket, key) = read_current_key(row.get(1))?;
-        if row.get::<_, bool>(0) {
+        let is_folder: bool = row.get(0);
+        if is_folder {
             entries.push(ListEntry::Prefix(text(key)?));
             continue;
         }

@@ -37,7 +37,7 @@ pub(super) struct Span {
 struct FetchedRange {
     rows: Vec<(Bytes, Bytes)>,
     is_complete: bool,
-    fetched_last: i64,
+    last_fetch_limit: i64,
 }
 
 /// The next rows to fetch of a range.
@@ -73,7 +73,7 @@ fn blobs_in(extents: &[Extent]) -> impl Iterator<Item = (Table, Bytes)> {
 
 #[derive(Default)]
 pub(super) struct RowCache {
-    /// Whether all rows are from one snapshot, so that one range can answer for another.
+    /// Whether all rows are from one snapshot. Only then may the rows that were fetched for one range be used for another.
     is_snapshot: bool,
     points: BTreeMap<(Table, Bytes), Option<Bytes>>,
     ranges: BTreeMap<Span, FetchedRange>,
@@ -87,7 +87,9 @@ impl RowCache {
         Self { is_snapshot: true, ..Self::default() }
     }
 
-    /// The fetched range that has the first rows of a span. A listing that skips a folder continues in the same range.
+    /// The fetched range that contains the first rows of a span. That is the span's own range or, in a snapshot, an earlier range
+    /// with the same end that reaches the span. A listing that skips a folder therefore continues in the range that it has
+    /// already fetched.
     fn covering(&self, span: &Span) -> Option<(&Span, &FetchedRange)> {
         if let Some(exact) = self.ranges.get_key_value(span) {
             return Some(exact);
@@ -168,7 +170,7 @@ impl RowCache {
     /// a round trip for each.
     pub(super) fn take_missing_of_query(&mut self) -> CatalogResult<Missing> {
         let (mut points, mut ranges) = self.take_missing();
-        // Two spans can continue in one range, and fetching that twice would duplicate its rows.
+        // Two spans can miss in the same fetched range (see `covering`), and fetching that range twice would duplicate its rows.
         ranges.sort_by(|first, second| first.span.cmp(&second.span));
         ranges.dedup_by(|first, second| first.span == second.span);
         if points.iter().any(|(table, _)| *table == tables::BLOBS) {
@@ -222,11 +224,11 @@ impl RowCache {
     pub(super) fn store_range(&mut self, missing: MissingRange, rows: Vec<(Bytes, Bytes)>) {
         let fetched = self.ranges.entry(missing.span).or_default();
         fetched.is_complete = i64::try_from(rows.len()).unwrap_or(i64::MAX) < missing.limit;
-        fetched.fetched_last = missing.limit;
+        fetched.last_fetch_limit = missing.limit;
         fetched.rows.extend(rows);
     }
 
-    /// The end of a range's cached rows. The miss is recorded only if the evaluation reads that far.
+    /// An iterator to append to a range's cached rows. It records the miss only if the evaluation reads that far.
     fn miss_when_reached(&self, missing: MissingRange) -> impl Iterator<Item = CatalogResult<(Bytes, Bytes)>> {
         std::iter::once_with(move || {
             self.missing_ranges.borrow_mut().push(missing);
@@ -279,7 +281,7 @@ impl StateReader for RowCache {
             Some((last_key, _)) => successor(last_key),
             None => covering.from.clone(),
         };
-        let limit = (fetched.fetched_last * 4).min(RANGE_ROWS_MAX);
+        let limit = (fetched.last_fetch_limit * 4).min(RANGE_ROWS_MAX);
         let missing = MissingRange { span: covering.clone(), from: resume_at, limit };
         Box::new(cached.chain(self.miss_when_reached(missing)))
     }

@@ -63,33 +63,33 @@ pub(super) fn layout(table: Table) -> CatalogResult<SqlShape> {
 
 /// Converts an SQL row to the state machine's key and value.
 fn read(layout: SqlShape, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
-    let key = |column: usize| Bytes::copy_from_slice(row.get(column));
+    let bytes = |column: usize| Bytes::copy_from_slice(row.get(column));
     Ok(match layout {
         SqlShape::Plain(_) | SqlShape::Buckets | SqlShape::Meta | SqlShape::Uploads | SqlShape::Sessions | SqlShape::Zones => {
-            (key(0), key(1))
+            (bytes(0), bytes(1))
         }
         SqlShape::Manifests => {
-            let content = ManifestRecord::decode(&key(2))?;
-            (key(0), ManifestRecord { references: unsigned(row.get(1)), ..content }.encode())
+            let content = ManifestRecord::decode(&bytes(2))?;
+            (bytes(0), ManifestRecord { references: unsigned(row.get(1)), ..content }.encode())
         }
         SqlShape::Parts => {
             let written = Now { catalog: CatalogTime(unsigned(row.get(2))), wall: WallTime(unsigned(row.get(3))) };
-            let content = PartRecord::decode(&key(5))?;
+            let content = PartRecord::decode(&bytes(5))?;
             let part = PartRecord { sequence: unsigned(row.get(1)), written, length: unsigned(row.get(4)), ..content };
-            (key(0), part.encode())
+            (bytes(0), part.encode())
         }
         SqlShape::Versions(name) => {
-            let row_key = key(0);
+            let row_key = bytes(0);
             let (bucket, key) = object_of(name, &row_key)?;
             (row_key, VersionColumns::read(row).row(bucket, &key)?.encode())
         }
-        SqlShape::Blobs => (key(0), blob_record(row, 0)?.encode()),
+        SqlShape::Blobs => (bytes(0), blob_record(row, 0)?.encode()),
         SqlShape::Usage => {
             let mut sums = [0; USAGE.len()];
             for (index, sum) in sums.iter_mut().enumerate() {
                 *sum = unsigned(row.get::<_, i64>(index + 1).max(0));
             }
-            (key(0), usage_record(sums).encode())
+            (bytes(0), usage_record(sums).encode())
         }
         SqlShape::Incomplete => (Key::of(&[zones_byte(row.get(0))?]).then(row.get(1)).bytes(), Bytes::new()),
         SqlShape::PendingDeletion => {
@@ -188,6 +188,7 @@ impl Fetches {
         for (table, keys) in by_table {
             fetches.push(by_keys(table, keys, purpose)?);
         }
+        // A query's bounded ranges of one plain table share a statement.
         let mut bounded: BTreeMap<&str, Vec<MissingRange>> = BTreeMap::new();
         for missing in ranges {
             match layout(missing.span.table)? {
@@ -307,9 +308,10 @@ pub(super) async fn fetch_missing(connection: &Connection, cache: &mut RowCache,
 fn number_text(key: &[u8], purpose: Purpose) -> Option<&'static str> {
     match key {
         tables::META_TIME => Some("SELECT catalog_ms FROM clock"),
-        // Returns the number before a new block. It is allocated under the key's lock, so it exceeds all of the key's versions
-        // (R2).
+        // Allocates a block of sequence numbers, and returns the number before its first. The command holds the object key's
+        // lock, so the block's numbers exceed those of all the key's versions (R2).
         tables::META_SEQUENCE if purpose == Purpose::Write => Some("SELECT nextval('numbers') - 1"),
+        // A query allocates nothing. It reads the last number of the newest block, which has 4096 numbers.
         tables::META_SEQUENCE => Some("SELECT CASE WHEN is_called THEN last_value + 4095 ELSE last_value - 1 END FROM numbers"),
         tables::META_GENERATION => Some("SELECT generation FROM identity"),
         tables::META_UNREVIEWED_LOSS => Some("SELECT may_lack()"),
@@ -468,7 +470,7 @@ pub(super) async fn in_order_and_commit<'a, T: Send + 'a, E: Send + 'a>(
             Some(response)
         }));
     }
-    // First polled after every statement has been polled exactly once.
+    // This future is first polled after every statement has been polled exactly once, so it sees each failure to send.
     all.push(Box::pin(async move { if has_failed.load(Ordering::Acquire) { None } else { Some(commit.await) } }));
     let mut responses = in_order(all).await;
     let commit = responses.pop().flatten();

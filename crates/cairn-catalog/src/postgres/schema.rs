@@ -97,7 +97,8 @@ pub fn migrate(settings: &PostgresSettings) -> BoxFuture<'_, CatalogResult<()>> 
                 }
                 return Ok(());
             };
-            // One message: a gateway that stalled before the COMMIT would hold table locks that block every other gateway.
+            // The migration and its COMMIT are sent as one message. Otherwise a gateway that stalled between them would hold
+            // table locks that block every other gateway.
             let version = newest + 1;
             let apply =
                 format!("{next} INSERT INTO migrations (version, oldest) VALUES ({version}, {oldest_compatible}); COMMIT");

@@ -164,7 +164,8 @@ impl PostgresSettings {
         witness.readmit(primary).await.map_err(|reason| Failure::Unreachable(format!("cannot take a lease: {reason}")))
     }
 
-    /// How many connections the commits of S3 clients may hold, and how many their queries. Neither can then fill the pool.
+    /// How many connections the commits of S3 clients may hold. Their queries have a separate limit of the same size. Neither
+    /// kind can therefore fill the pool by itself.
     pub(super) fn client_connections_max(&self) -> usize {
         (self.connections_max - self.connections_max.div_ceil(8)).max(1)
     }

@@ -59,7 +59,8 @@ impl StatementCache {
         let preparing = async { Ok(self.prepare(client, text).await) };
         let running = async {
             match client.query_typed(text, &typed).await {
-                // Only an error without an SQLSTATE, which is not the server's, ends the wait for the preparation.
+                // `try_join` returns at the first `Err`, without waiting for the preparation. Only a client-side error, which has
+                // no SQLSTATE, may cause that. A server's error is therefore wrapped in `Ok`.
                 Err(error) if error.code().is_none() => Err(error),
                 response => Ok(response),
             }
@@ -75,7 +76,7 @@ impl StatementCache {
     }
 }
 
-/// A value of an unlisted type makes its statement fail before it is sent.
+/// The first of [`PARAMETER_TYPES`] as which the value can be encoded. If there is none, the statement fails before it is sent.
 fn type_of(value: &dyn ToSql) -> Type {
     let fits = |candidate: &Type| value.to_sql_checked(candidate, &mut BytesMut::new()).is_ok();
     PARAMETER_TYPES.into_iter().find(fits).unwrap_or(Type::UNKNOWN)

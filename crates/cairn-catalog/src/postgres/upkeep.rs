@@ -6,8 +6,9 @@ const SETTINGS: &str = "SELECT pg_size_bytes(current_setting('shared_buffers')) 
     pg_size_bytes(current_setting('max_wal_size')) >> 20, current_setting('autovacuum_freeze_max_age')::bigint, \
     age(datfrozenxid)::bigint, datname::text FROM pg_database ORDER BY 4 DESC LIMIT 1";
 
-/// Everything that keeps vacuum from removing rows of this database. A standby's feedback is in its WAL sender or in its slot.
-/// Other vacuums hold nothing back.
+/// Finds the oldest of the processes, prepared transactions and replication slots that keep vacuum from removing rows of this
+/// database. A standby's feedback appears in its WAL sender or in its slot. Running vacuums are excluded, because they do not
+/// keep other vacuums from removing rows.
 const OLDEST_SNAPSHOT: &str = "SELECT * FROM ( \
     SELECT format('process %s (%s)', pid, coalesce(nullif(application_name, ''), backend_type)), \
         greatest(age(backend_xmin), age(backend_xid))::bigint, extract(epoch FROM clock_timestamp() - xact_start)::bigint \
@@ -30,7 +31,7 @@ pub struct Upkeep {
     pub freeze_age_max: i64,
     /// The age of the oldest unfrozen transaction ID. All databases of a server share the IDs.
     pub transaction_id_age: i64,
-    /// The database that has it.
+    /// The database that has the oldest unfrozen transaction ID.
     pub oldest_database: String,
     /// The oldest snapshot, if there is one.
     pub held_snapshot: Option<HeldSnapshot>,

@@ -27,15 +27,16 @@ use crate::{CatalogError, CatalogResult};
 /// The size of the block of sequence numbers that one `nextval` allocates.
 const NUMBERS_AT_ONCE: u64 = 4096;
 
-/// A larger commit repeats its statements for many rows. It waits for their preparation, so that the server plans each only once.
+/// The most statements that a commit sends without preparing them first. A larger commit repeats the same statements for many
+/// rows, so it waits for their preparation, and the server plans each only once.
 const UNPREPARED_MAX: usize = 32;
 
 /// The statements of one commit.
 #[derive(Default)]
 pub(super) struct Statements(Vec<(String, Parameters)>);
 
-/// Translates a command's writes. `numbers` is the number before its block, if it allocated one. `checks_quota` is set if the
-/// command adds to a bucket.
+/// Translates a command's writes. If the command allocated a block of sequence numbers, `numbers` is the number before that
+/// block. `checks_quota` is set if the command adds to a bucket.
 pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, checks_quota: bool) -> CatalogResult<Statements> {
     let mut all = Statements::default();
     let mut puts: BTreeMap<&'static str, Vec<_>> = BTreeMap::new();
@@ -94,7 +95,8 @@ pub(super) fn statements(writes: Vec<Write>, numbers: Option<u64>, lane: i64, ch
     Ok(all)
 }
 
-/// A command that exceeded its block would assign the same numbers as another commit.
+/// Checks that the command has stayed within its block of sequence numbers. Otherwise it would assign the same numbers as another
+/// commit.
 fn check_numbers(value: &[u8], before: u64) -> CatalogResult<()> {
     let last = tables::read_number(value)?;
     match last.checked_sub(before) {
@@ -186,6 +188,7 @@ impl Statements {
     }
 
     fn change_usage(&mut self, key: &[u8], usage: &UsageRecord, lane: i64, checks_quota: bool) {
+        // The state machine has read `USAGE_BASE` for each counter (see `Fetches::of`), so the difference is the change.
         let deltas = usage_fields(usage).map(|number| signed(number.wrapping_sub(USAGE_BASE)));
         if deltas == [0; USAGE.len()] {
             return;

@@ -213,9 +213,15 @@ fn drop_retired_locators(content: &mut BlobContent, incarnations: &[Incarnation;
     }
 }
 
-/// Whether a new locator may be recorded: one of the current incarnation (B4), or a proved one from retired contents (B13).
+/// Whether a new locator may be recorded. It must be of the current incarnation (B4), or be a proved copy from retired contents
+/// (B13). Such a copy is recorded with incarnation 0, which is never current.
 fn is_acceptable(copy: &Replica, current: Incarnation) -> bool {
     copy.incarnation == current || copy.incarnation == Incarnation(0)
+}
+
+/// Whether a zone with this current incarnation has been initialized.
+fn is_initialized(current: Incarnation) -> bool {
+    current.0 != 0
 }
 
 fn put_inline(transaction: &mut Transaction<'_>, bytes: Bytes) -> CatalogResult<InlineId> {
@@ -315,6 +321,7 @@ pub(super) fn share_sections(transaction: &mut Transaction<'_>, sections: Vec<Se
             }
         }
     }
+    // Only the added references are needed, because `cut` already has these extents.
     share(transaction, blobs)?;
     Ok(cut)
 }
@@ -322,6 +329,7 @@ pub(super) fn share_sections(transaction: &mut Transaction<'_>, sections: Vec<Se
 /// Releases extents now, or queues them for `reap` if they are too many for one commit.
 pub(super) fn release(transaction: &mut Transaction<'_>, extents: Vec<Extent>) -> CatalogResult<()> {
     if extents.len() > RELEASE_AT_ONCE_EXTENTS_MAX || transaction.own_bytes() > RELEASE_AT_ONCE_BYTES_MAX {
+        // The extents become the only part of an abandoned manifest, whose parts `reap` releases. The ETag is a placeholder.
         let owner = ManifestId(transaction.next_sequence()?);
         let length = extents.iter().map(Extent::length).fold(0, u64::saturating_add);
         let part = PartRecord {
@@ -392,7 +400,7 @@ pub(super) fn add_locators(transaction: &mut Transaction<'_>, batch: AddLocators
 
 /// The record with the added locators; `None` if any of them is rejected.
 fn with_locators(before: &BlobRecord, addition: AddLocators, incarnations: &[Incarnation; ZONE_COUNT]) -> Option<BlobRecord> {
-    let current = incarnations.get(addition.zone.get()).filter(|incarnation| incarnation.0 != 0)?;
+    let current = incarnations.get(addition.zone.get()).filter(|incarnation| is_initialized(**incarnation))?;
     let mut after = before.clone();
     for (ordinal, copy) in addition.replicas {
         let slot = after.content.slot_mut(ordinal, addition.zone)?;
@@ -431,7 +439,8 @@ pub(super) fn clear_locators(transaction: &mut Transaction<'_>, batch: ClearLoca
     Ok(are_changed)
 }
 
-/// The record without these locators; `None` if a chunk would be left with too few. A corrupt one is better than none (B11).
+/// The record without these locators; `None` if a chunk would be left with too few to be read. It is better to keep the locator
+/// of a corrupt copy than to have none (B11).
 fn without_locators(
     before: &BlobRecord,
     clearance: &ClearLocators,
@@ -483,14 +492,15 @@ pub(super) fn move_locators(transaction: &mut Transaction<'_>, batch: MoveLocato
 
 /// The record with the locator replaced; `None` if the move is rejected.
 fn with_moved(before: &BlobRecord, moved: MoveLocator, incarnations: &[Incarnation; ZONE_COUNT]) -> Option<BlobRecord> {
-    let current = incarnations.get(moved.zone.get()).filter(|incarnation| incarnation.0 != 0)?;
+    let current = incarnations.get(moved.zone.get()).filter(|incarnation| is_initialized(**incarnation))?;
     if !is_acceptable(&moved.to, *current) || moved.from.incarnation != *current {
         return None;
     }
     let mut after = before.clone();
     let slot = after.content.slot_mut(moved.chunk.ordinal, moved.zone)?.as_mut()?;
     if *slot != moved.to {
-        // A different locator may come from a repair, so it is the copy that was verified last.
+        // A locator that is neither `from` nor `to` may come from a repair. Its copy was then verified last, so the move must not
+        // replace it.
         if *slot != moved.from {
             return None;
         }

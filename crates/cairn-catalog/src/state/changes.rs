@@ -1,6 +1,7 @@
 //! The rows of the change queues (ADR 43): commits add them, and the delivery job reads and deletes them.
 //!
-//! A queue that has work besides its changes has an empty row with the sequence number 0. So one table shows all work.
+//! A queue that has work besides its changes has an empty marker row with the sequence number 0. A scan of this one table
+//! therefore finds every queue that has work.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -24,6 +25,8 @@ use crate::{CatalogResult, Change, ListAfter, ListChanges, Page, QueuePage, Queu
 
 /// The most queues that one query seeks. On PostgreSQL, each costs a round trip.
 const SEEKS_MAX: usize = 16;
+/// The sequence number of a queue's marker row, which sorts before the queue's changes.
+const MARKER_SEQUENCE: u64 = 0;
 
 pub(crate) fn change_key(queue: u64, sequence: u64) -> Bytes {
     Key::number(queue).then_number(sequence).bytes()
@@ -100,9 +103,9 @@ pub(super) fn save(transaction: &mut Transaction<'_>, id: u64, queue: &QueueReco
     // Events that are set aside count towards the backlog, which the queue's worker limits (N3).
     let has_backlog = queue.state.checks.set_aside > 0 && queue.purpose != Purpose::Replication;
     if queue.is_closed || queue.state.needs_comparison() || has_backlog {
-        transaction.put(CHANGES, change_key(id, 0), Bytes::new());
+        transaction.put(CHANGES, change_key(id, MARKER_SEQUENCE), Bytes::new());
     } else {
-        transaction.delete(CHANGES, change_key(id, 0));
+        transaction.delete(CHANGES, change_key(id, MARKER_SEQUENCE));
     }
 }
 
@@ -116,7 +119,8 @@ fn after(reader: &(impl StateReader + ?Sized), queue: u64, sequence: u64) -> imp
 
 /// Whether a queue has delivered the change with this sequence number. The caller holds the lock of that change's key.
 pub(super) fn has_delivered(reader: &impl StateReader, queue: u64, key: &[u8], sequence: u64) -> CatalogResult<bool> {
-    // The row comes first, because the commit that drops it also requests the comparison.
+    // The change's row is read before the queue's record. A commit that drops the row undelivered also requests a comparison in
+    // the record, so this order cannot miss both.
     let is_queued = reader.get(CHANGES, &change_key(queue, sequence))?.is_some();
     let stored: Option<QueueRecord> = record(reader, QUEUES, &number_value(queue))?;
     if is_queued {
@@ -163,7 +167,7 @@ pub(super) fn waiting(reader: &dyn StateReader, mut after: u64) -> CatalogResult
     Ok(Page { is_truncated: entries.len() == SEEKS_MAX, entries })
 }
 
-/// What an update needs of the store's format (U1).
+/// The store format that an update requires (U1), or `None` if it has no requirement of its own.
 pub(super) fn kind_of(request: &UpdateQueue) -> Option<Kind> {
     let name = match request.update.as_ref()? {
         QueueUpdate::Reject(..) => "setting a rejected change aside",
@@ -173,7 +177,8 @@ pub(super) fn kind_of(request: &UpdateQueue) -> Option<Kind> {
     Some(Kind { number: 0, name, since: StoreFormat::V4 })
 }
 
-/// Whether the result of a check can be stored, and is still about the bucket's destination.
+/// Whether the store's format can hold the result of a check, and the bucket's replication configuration still has the `epoch`
+/// for which the check ran.
 fn is_current(transaction: &Transaction<'_>, bucket: BucketId, epoch: u64) -> CatalogResult<bool> {
     Ok(format(transaction)? >= StoreFormat::V4
         && subscribers::replication(transaction, bucket)?.is_some_and(|rules| rules.epoch() == epoch))
@@ -244,7 +249,8 @@ pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) ->
             state.failed = 0;
         }
         QueueUpdate::Compared(request, position) if state.comparing.as_ref().is_some_and(|(running, _)| *running == request) => {
-            if position.is_none() {
+            let has_finished = position.is_none();
+            if has_finished {
                 state.compared = request;
                 if state.requested <= request {
                     state.behind_since = None;
@@ -253,9 +259,9 @@ pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) ->
             state.comparing = position.map(|key| (request, Some(key)));
         }
         QueueUpdate::Delete if queue.is_closed && state.checks.set_aside == 0 => {
-            if after(transaction, id, 0).next().transpose()?.is_none() {
+            if after(transaction, id, MARKER_SEQUENCE).next().transpose()?.is_none() {
                 transaction.delete(QUEUES, number_value(id));
-                transaction.delete(CHANGES, change_key(id, 0));
+                transaction.delete(CHANGES, change_key(id, MARKER_SEQUENCE));
             }
             return Ok(());
         }

@@ -26,6 +26,8 @@ pub(super) fn convert(transaction: &mut Transaction<'_>, request: ConvertBlob) -
         return Ok(false);
     }
     if holds(Rule::B10) {
+        // A second record holds the replaced copies or shards until they are deleted. If an earlier conversion's record is still
+        // there, this conversion is declined.
         let superseded = id.superseded(from.layout);
         if blob(transaction, superseded)?.is_some() {
             return Ok(false);

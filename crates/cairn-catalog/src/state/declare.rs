@@ -2,7 +2,8 @@
 //!
 //! The methods are not generic, so only this crate compiles them.
 
-/// Declares an enum of requests and the enum of their results. A request holds its arguments as a tuple, unless it has one.
+/// Declares an enum of requests and the enum of their results. A variant holds a single argument directly, and any other number
+/// of arguments as a tuple.
 macro_rules! declare_enums {
     (
         $(#[$request_doc:meta])* $request:ident, $(#[$result_doc:meta])* $result:ident;

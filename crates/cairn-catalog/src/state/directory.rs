@@ -41,6 +41,7 @@ fn check_text(text: &str) -> CatalogResult<()> {
     }
 }
 
+/// Whether the table has a row with this key prefix.
 fn any(reader: &(impl StateReader + ?Sized), table: Table, prefix: &[u8]) -> CatalogResult<bool> {
     queue_with_prefix(reader, table, prefix).next().transpose().map(|row| row.is_some())
 }
@@ -142,7 +143,7 @@ fn check_bucket_count(transaction: &Transaction<'_>, tenant: &FoundTenant) -> Ca
 
 pub(super) fn delete_tenant(transaction: &mut Transaction<'_>, id: TenantId) -> CatalogResult<()> {
     let found = tenant(transaction, id)?.ok_or(CatalogError::NotFound("tenant"))?;
-    // The default tenant's id would be assigned again.
+    // The default tenant is never deleted, because its id would be assigned again.
     if id == TenantId::DEFAULT
         || any(transaction, BUCKET_NAMES, &tenant_key(id))?
         || any(transaction, TENANT_ACCOUNTS, &tenant_key(id))?
@@ -318,7 +319,7 @@ pub(super) fn update_access_key(transaction: &mut Transaction<'_>, request: Upda
         return Err(CatalogError::PreconditionFailed);
     }
     // No decision depends on the last use, so recording it must not invalidate every gateway's cache (R3).
-    let is_only_use = request.last_used.is_some()
+    let changes_only_last_used = request.last_used.is_some()
         && request == UpdateAccessKey { last_used: request.last_used, ..UpdateAccessKey::of(&request.access_key_id) };
     found.record.details.last_used = request.last_used.or(found.record.details.last_used);
     if let Some(expires) = request.expires_wall {
@@ -338,7 +339,7 @@ pub(super) fn update_access_key(transaction: &mut Transaction<'_>, request: Upda
         found.record.sealed_secret = secret;
     }
     transaction.put_record(ACCESS_KEYS, access_key_row(&found.access_key_id), &found.record);
-    if !is_only_use {
+    if !changes_only_last_used {
         transaction.settings_changed()?;
     }
     Ok(found)
@@ -378,6 +379,7 @@ fn read_bucket(reader: &(impl StateReader + ?Sized), id: BucketId, with_owner: b
     let Some(record) = record::<BucketRecord>(reader, BUCKETS, &bucket_key(id))? else {
         return Ok(None);
     };
+    // Both reads are attempted before an error is returned, so that PostgreSQL fetches all missing rows in one round trip.
     let owner_name = if with_owner { account_name(reader, record.owner) } else { Ok(String::new()) };
     let config = bucket_config::read(reader, id);
     Ok(Some(FoundBucket { id, record, config: config?, owner_name: owner_name? }))
@@ -408,6 +410,7 @@ pub(super) fn list_buckets(reader: &(impl StateReader + ?Sized), request: &ListB
 }
 
 pub(super) fn usage(reader: &(impl StateReader + ?Sized), id: BucketId) -> CatalogResult<UsageRecord> {
+    // Fails if the bucket does not exist.
     bucket_record(reader, id)?;
     Ok(record(reader, USAGE, &bucket_key(id))?.unwrap_or_default())
 }
@@ -513,8 +516,8 @@ pub(super) fn delete_bucket(transaction: &mut Transaction<'_>, request: DeleteBu
     transaction.delete(USAGE, bucket_key(id));
     bucket_config::delete_all(transaction, id)?;
     for table in [RETAINED, HISTORY_STARTS] {
-        for (time, _) in rows_with_prefix(transaction, table, &prefix).collect::<CatalogResult<Vec<_>>>()? {
-            transaction.delete(table, time);
+        for (row_key, _) in rows_with_prefix(transaction, table, &prefix).collect::<CatalogResult<Vec<_>>>()? {
+            transaction.delete(table, row_key);
         }
     }
     if has_name(transaction, id, &record)? {
@@ -581,6 +584,7 @@ pub(super) fn restore_bucket(transaction: &mut Transaction<'_>, request: Restore
         return Err(CatalogError::Refused("only a bucket of an additional database is restored as a body".to_owned()));
     }
     let is_nameless = request.body.is_some_and(|body| body.is_nameless);
+    // Two kinds of bucket can be restored: one in the trash that is not marked for purging, and a body that has lost its name.
     let (mut scope, name) = match found.record.trashed.clone() {
         Some(Trashed { tenant, name, is_over: false, .. }) if !is_nameless => (tenant, name),
         None if is_nameless && !has_name(transaction, found.id, &found.record)? => {
@@ -598,7 +602,9 @@ pub(super) fn restore_bucket(transaction: &mut Transaction<'_>, request: Restore
             return Err(CatalogError::BucketExists { owner: existing.record.owner });
         }
     }
-    if !matches!(found.config.get::<TrashPeriodRecord>(), Ok(None)) {
+    // A record that cannot be decoded is deleted too.
+    let has_trash_period = !matches!(found.config.get::<TrashPeriodRecord>(), Ok(None));
+    if has_trash_period {
         let no_period = BucketConfigChange::delete::<TrashPeriodRecord>();
         found.config.apply(no_period.clone());
         bucket_config::write(transaction, found.id, no_period)?;
@@ -627,6 +633,7 @@ fn rename(
 ) -> CatalogResult<FoundBucket> {
     let record = &mut found.record;
     transaction.delete(BUCKET_NAMES, bucket_name_key(record.tenant, record.name.as_str().as_bytes()));
+    // An additional database stores only the names of the buckets in its trash.
     if trashed.is_some() || found.id.database() == 0 {
         transaction.put(BUCKET_NAMES, bucket_name_key(scope, name.as_str().as_bytes()), number_value(found.id.0));
     }

@@ -32,7 +32,7 @@ enum Section {
     Account = 4,
     /// `entity` → the number of links to it, and `kind` → the number of entities. A count of 0 has no row.
     Count = 5,
-    /// `user` → the names that it has had. The default has no row.
+    /// `user` → the names that it has had. A record with the default value has no row.
     Names = 6,
 }
 
@@ -83,7 +83,7 @@ fn find(reader: &(impl StateReader + ?Sized), tenant: TenantId, id: EntityId) ->
     Ok(record?.map(|record| FoundEntity { id, record, incoming_links, names }))
 }
 
-/// Reads all before it returns an error, so that the round trips to PostgreSQL do not grow with their number.
+/// Reads every entity before it returns an error, so that the round trips to PostgreSQL do not grow with the number of entities.
 fn find_all(
     reader: &(impl StateReader + ?Sized),
     tenant: TenantId,
@@ -121,7 +121,8 @@ pub(super) fn select(reader: &(impl StateReader + ?Sized), request: FindEntities
     Ok(Page { entries: find_all(reader, tenant, ids.entries)?, is_truncated: ids.is_truncated })
 }
 
-/// The user of a key, if it has one. With `follows_links`, its groups and all their policies come after it.
+/// The user of a key, if it has one. With `follows_links`, the user is followed by its groups, and by the policies of the user
+/// and of those groups.
 pub(super) fn of_key(
     reader: &(impl StateReader + ?Sized),
     key: &AccessKeyRecord,
@@ -131,7 +132,7 @@ pub(super) fn of_key(
     let mut next = BTreeSet::from_iter(key.details.origin.user());
     while !next.is_empty() {
         let found = find_all(reader, key.tenant, next.iter().copied())?;
-        // A missing policy may have held a Deny.
+        // A missing entity is an error and is not skipped, because a missing policy may have held a Deny.
         if found.len() != next.len() {
             return Err(CatalogError::Corrupt("a key's user, group or policy is missing".to_owned()));
         }
@@ -191,6 +192,8 @@ fn write(
     Ok(())
 }
 
+/// Creates an entity (only `new` is set), deletes one (only `old`) or replaces one (both). A replacement removes all rows of the
+/// old record and adds those of the new one. `old` must match the stored record.
 pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeEntity) -> CatalogResult<EntityId> {
     let ChangeEntity { tenant, old, new } = request;
     let links = old.iter().map(|(_, old)| old).chain(&new).flat_map(|record| &record.links);
@@ -213,7 +216,7 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeEntity) -
     };
     if let Some(new) = &new {
         let is_valid = |(kind, id): &(EntityKind, EntityId)| {
-            // A user links to groups and policies, and a group links to policies.
+            // The kinds are ordered policy, group, user. A user therefore links to groups and policies, and a group to policies.
             let may_link = *kind < new.kind;
             may_link && targets.iter().any(|target| target.id == *id && target.record.kind == *kind)
         };
@@ -246,7 +249,8 @@ fn pass_names(
 ) -> CatalogResult<()> {
     let old = user_name(old);
     let new = user_name(new);
-    // An older gateway would rename users without advancing the clock (U1).
+    // Names are recorded only from the format that introduced the name clock, because an older gateway would rename users without
+    // advancing that clock (U1).
     if old == new || upgrade::format(transaction)? < RELEASED_NAMES.since {
         return Ok(());
     }
@@ -293,7 +297,7 @@ fn check_name(transaction: &Transaction<'_>, tenant: TenantId, id: EntityId, new
     Ok(())
 }
 
-/// Checks a new key against the tenant's users, and links it to its own.
+/// Checks that a new key's ID is not the name of another user in the tenant, and links the key to its own user, if it has one.
 pub(super) fn add_key(transaction: &mut Transaction<'_>, id: &str, key: &AccessKeyRecord) -> CatalogResult<()> {
     let tenant = key.tenant;
     let user = key.details.origin.user();
