@@ -1,7 +1,8 @@
 //! Builds the commands that messages suggest, so that each acts on the reader's store and tenant.
 //!
-//! The author of a message cannot know how its reader reaches the store: the message may be stored, or cross the admin API. It
-//! therefore has only the command's own arguments, and the process that prints it adds the rest with [`complete`].
+//! The code that writes a message cannot know how its reader reaches the store: the message may be stored, or cross the admin
+//! API. A message therefore contains only the command's own arguments, and the process that prints it adds the other options with
+//! [`complete`].
 //!
 //! A command stands between backticks, or it takes the rest of a line after a colon or an indentation. A string in double
 //! quotes, as `{:?}` prints an object key, is a user's text and contains no command.
@@ -20,13 +21,14 @@ pub struct Target {
     pub config: Option<PathBuf>,
     /// `--data`.
     pub data: Option<PathBuf>,
-    /// `--admin-endpoint` and the options that name its credential files, from [`option`]. They replace the two above.
+    /// `--admin-endpoint` and the options that name its credential files, formatted by [`option`]. They replace `config` and
+    /// `data`.
     pub remote: Option<String>,
     /// The `--zone` options, for the commands that open the zone directories themselves.
     pub zones: String,
     /// `--tenant`.
     pub tenant: Option<String>,
-    /// The tenant that the message is about, if that can be another one.
+    /// The tenant that the message is about, if that can differ from `tenant`.
     pub subject: Option<String>,
     /// Whether `--tenant` can be added to these words to select a tenant.
     pub takes_tenant: Option<fn(&[&str]) -> bool>,
@@ -37,7 +39,7 @@ pub fn complete(message: &str) -> String {
     TARGET.get().map_or_else(|| message.to_owned(), |target| target.complete(message))
 }
 
-/// The same for a message about this tenant.
+/// Like [`complete`], for a message about this tenant.
 pub fn complete_for(tenant: &str, message: &str) -> String {
     Target { subject: Some(tenant.to_owned()), ..TARGET.get().cloned().unwrap_or_default() }.complete(message)
 }
@@ -109,7 +111,7 @@ impl Target {
     }
 
     fn store_options(&self, words: &[&str]) -> String {
-        // A bare `cairn serve` is the name of the gateway.
+        // `cairn serve` is completed only if it has arguments, because messages use the bare command as the name of the gateway.
         if self.remote.is_none() && matches!(words[1..], ["serve", _, ..]) {
             return self.local_options(words);
         }
@@ -180,6 +182,7 @@ pub fn find(line: &str) -> Option<Found<'_>> {
     })
 }
 
+/// Splits the command that begins at `start` into words, as a shell would. It ends at a backtick or at the end of the line.
 fn split(line: &str, start: usize) -> Found<'_> {
     let mut found = Found { words: Vec::new(), end: start };
     let mut word = start;
@@ -217,6 +220,7 @@ pub fn quoted(word: &str) -> String {
         match character {
             '\'' => text += r"'\''",
             _ if crate::escape::is_hidden(character) => {
+                // Each byte closes the quotes, adds an octal escape in the shell's `$'…'` syntax, and reopens the quotes.
                 for byte in character.to_string().bytes() {
                     let _ = write!(text, r"'$'\{byte:03o}''");
                 }
@@ -232,7 +236,7 @@ pub fn option(name: &str, value: &str) -> String {
     format!(" {name}{}{}", if value.starts_with('-') { '=' } else { ' ' }, quoted(value))
 }
 
-/// The same for a path. A pipe cannot be read again, so it becomes a placeholder.
+/// Like [`option`], for a path. A pipe cannot be read again, so it becomes a placeholder.
 pub fn path_option(name: &str, path: &Path) -> String {
     let is_pipe = ["/dev/stdin", "/dev/fd", "/proc/self/fd"].iter().any(|pipe| path.starts_with(pipe));
     format!(" {name} {}", if is_pipe { "FILE".to_owned() } else { quoted_path(path) })

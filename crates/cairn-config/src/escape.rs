@@ -33,7 +33,7 @@ pub fn except<'a>(text: &'a str, kept: &[char]) -> Cow<'a, str> {
 
 /// Escapes the characters that a JSON serializer leaves in strings. The document keeps its value.
 pub fn json(document: &str) -> Cow<'_, str> {
-    // In valid JSON, these three occur only between tokens.
+    // These three characters are kept, because in valid JSON they occur only as white space between tokens.
     replace(document, &['\n', '\r', '\t'], |escaped, character| {
         for unit in character.encode_utf16(&mut [0; 2]) {
             let _ = write!(escaped, "\\u{unit:04x}");

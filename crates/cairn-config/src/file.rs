@@ -144,7 +144,8 @@ fn with_path<T>(path: &Path, read: impl FnOnce() -> Result<T, Cause>) -> Result<
 }
 
 fn read_bounded(file: File, bytes_max: u64) -> Result<Zeroizing<Vec<u8>>, Cause> {
-    // A buffer that grows leaves copies of a secret behind. A pipe reports a length of 0.
+    // The buffer is allocated up front, because one that grows leaves copies of a secret behind. A pipe reports a length of 0, so
+    // the capacity allows for the largest secret. One extra byte shows that the file exceeds the limit.
     let capacity = file.metadata()?.len().max(SECRET_BYTES_MAX).min(bytes_max) as usize + 1;
     let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
     if file.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes)? as u64 > bytes_max {

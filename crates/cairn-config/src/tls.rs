@@ -68,8 +68,8 @@ pub fn client_config(ca: Option<&Path>, identity: Option<(&Path, &Path)>) -> Res
     })
 }
 
-/// Makes AWS-LC the cryptography of rustls in this process, and returns it. Call it before any builder of rustls that takes no
-/// provider. Such a builder otherwise panics, because the Kafka client links a second provider.
+/// Makes AWS-LC the default cryptography provider of rustls in this process, and returns it. Call it before any rustls builder
+/// that takes no provider. Such a builder otherwise panics, because the Kafka client links a second provider.
 pub fn select_provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
         let provider = aws_lc_rs::default_provider();

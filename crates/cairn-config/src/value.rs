@@ -56,6 +56,7 @@ pub fn size_or(text: &str, bare_unit: u64) -> Result<u64, InvalidValue> {
 
 /// The bytes in one `unit`, which is in upper case.
 fn size_factor(unit: &str) -> Option<u128> {
+    // `E` followed by digits is a decimal exponent, as in `2e9`. Otherwise it means exa.
     if let Some(exponent) = unit.strip_prefix('E').and_then(|exponent| exponent.parse().ok()) {
         return 10_u128.checked_pow(exponent);
     }
@@ -87,7 +88,7 @@ pub fn duration(text: &str) -> Result<Duration, InvalidValue> {
     if text == "0" {
         return Ok(Duration::ZERO);
     }
-    // Elsewhere `1M` often means a month, so it is not read as a minute.
+    // Other tools often read `1M` as a month. A final `M` therefore keeps its case, so that it is not read as a minute.
     let text = if text.ends_with('M') { text.to_owned() } else { text.to_ascii_lowercase() };
     let signed = text.parse::<Span>().and_then(|span| {
         let days = i64::from(span.get_years()) * 365 + i64::from(span.get_months()) * 30 + i64::from(span.get_days());
@@ -175,7 +176,7 @@ pub fn period(text: &str, now: Duration) -> Result<Range<Duration>, InvalidValue
 }
 
 fn timestamp(text: &str) -> Option<Timestamp> {
-    // A zone name in brackets would be ignored, because there is no time zone database.
+    // A time zone name in brackets is rejected. There is no time zone database, so the name would be ignored.
     if text.contains('[') {
         return None;
     }
@@ -307,7 +308,8 @@ pub fn rate_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, Inval
     move |text| check_not_bits(text).and_then(|()| parse(text))
 }
 
-/// Like [`rate_in`], but `Mb/s` is megabytes. A gateway must start with the options of an earlier release, and only warns.
+/// Like [`rate_in`], but reads `Mb/s` as megabytes instead of rejecting it. A gateway must still start with the options of an
+/// earlier release, so it only warns about such a value.
 pub fn configured_rate_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, InvalidValue> + Clone {
     let parse = size_in(range);
     move |text| parse(text.trim().strip_suffix("/s").unwrap_or(text))

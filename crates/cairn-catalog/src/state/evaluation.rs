@@ -13,7 +13,8 @@ use crate::{CatalogError, CatalogResult, ImportKey, Limits};
 /// The maximum number of keys in a query that counts as a point read.
 pub(super) const POINTS_MAX: usize = 4;
 
-/// Who causes a query. The PostgreSQL backend derives from it which servers may respond, and which limit applies.
+/// Who causes a query. The PostgreSQL backend derives from the class which servers may respond, and which concurrency limit
+/// applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum QueryClass {
     /// S3 clients can cause it at any rate, and it reads objects or uploads.
@@ -23,7 +24,7 @@ pub(crate) enum QueryClass {
     /// A background job's query, which waits for a primary. The job could commit nothing without one, and only a primary can
     /// detect lost commits (P5).
     Background,
-    /// It has no limit of its own, and needs no primary.
+    /// Any other query. It has no concurrency limit of its own, and needs no primary.
     Other,
 }
 

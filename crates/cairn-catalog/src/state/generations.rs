@@ -33,6 +33,7 @@ pub(super) fn change(transaction: &mut Transaction<'_>, change: HistoryChange) -
             if seen > now {
                 return Err(CatalogError::Refused(format!("the catalog is in generation {now}, not {seen}")));
             }
+            // Stores the number of generations that are still unreviewed. A review of an older generation undoes no later review.
             transaction.set_meta(META_UNREVIEWED_LOSS, now.abs_diff(seen.max(reviewed)));
             Ok(())
         }

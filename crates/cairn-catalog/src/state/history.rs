@@ -11,9 +11,10 @@ use super::transaction::{Transaction, meta};
 use super::upgrade::format;
 use crate::CatalogResult;
 
-/// A deletion is recorded with the end of its second, so that a bucket's deletions write at most one row in each.
+/// The time of a deletion is rounded up to a whole second, so that a bucket's deletions write at most one row per second.
 const DELETION_STEP_MS: u64 = 1000;
 
+/// The time is inverted, so that a bucket's latest time is its first row.
 fn row_key(bucket: BucketId, time: WallTime) -> Bytes {
     Key::number(bucket.0).then_number(!time.0).bytes()
 }
@@ -50,5 +51,8 @@ pub(super) fn start(reader: &dyn StateReader, bucket: BucketId) -> CatalogResult
     if format(reader)? < StoreFormat::V4 {
         return Ok(None);
     }
-    Ok(recorded(reader, bucket)?.max(Some(WallTime(meta(reader, META_HISTORY_START)?))))
+    let last_gap = recorded(reader, bucket)?.unwrap_or(WallTime(0));
+    // Gaps from before the upgrade to format 4 were not recorded.
+    let upgraded = WallTime(meta(reader, META_HISTORY_START)?);
+    Ok(Some(last_gap.max(upgraded)))
 }

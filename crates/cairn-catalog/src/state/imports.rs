@@ -38,7 +38,8 @@ pub(super) fn phase(reader: &(impl StateReader + ?Sized), bucket: BucketId) -> C
     Ok(import.map_or(ImportPhase::Closed, |import| import.phase))
 }
 
-/// Starts the job for a new import, and lifecycle rules after its end (I5). `import` is about to be stored.
+/// Reacts to a change of the import record; `import` is about to be stored. When an import starts, this starts its job and
+/// suspends the bucket's lifecycle rules. When the import ends, the rules resume (I5).
 pub(super) fn record_changes(transaction: &mut Transaction<'_>, bucket: BucketId, import: &Bytes) -> CatalogResult<()> {
     let was_active = phase(transaction, bucket)?.is_active();
     let is_active = ImportRecord::decode(import)?.phase.is_active();
@@ -71,6 +72,8 @@ pub(super) fn import_key(transaction: &mut Transaction<'_>, request: ImportKey) 
     let appended = append.iter().filter_map(|version| version.object.as_ref()).map(|(_, attributes)| attributes);
     let updated = update.iter().map(|(_, attributes)| attributes);
     let has_lock = appended.chain(updated).any(|attributes| attributes.lock.is_some());
+    // Before the switch, an import neither settles a key nor locks a version (I5). After the switch, a settled key stays settled
+    // and keeps its versions (I2). Once the import is complete, only the key's record may change.
     let is_allowed = match read_phase {
         ImportPhase::Copying => !is_settled(&new) && !has_lock,
         ImportPhase::Switched => !is_settled(&old) || (keeps_versions && is_settled(&new)),
@@ -186,7 +189,8 @@ fn append_version(
             let name = UploadName { bucket, key: key.clone(), upload_id };
             let (owner, upload) = uploads::find(transaction, &name)?.ok_or(CatalogError::NoSuchUpload)?;
             metadata = upload.attributes.metadata;
-            uploads::close(transaction, &name, owner, &parts, 0)?
+            let part_length_min = 0;
+            uploads::close(transaction, &name, owner, &parts, part_length_min)?
         }
     };
     let summary = VersionSummary { sequence, id, last_modified, created, length, etag, checksum, storage_class };

@@ -54,6 +54,7 @@ pub(super) fn key_ids(reader: &(impl StateReader + ?Sized), request: &ListAccess
         KeysOf::User(tenant, user) => return in_index(ENTITIES, &super::entities::keys_of(tenant, user)),
         KeysOf::Tenant(tenant) => tenant_key(tenant),
     };
+    // No index lists a tenant's keys, so this merges one page from each of its accounts.
     let accounts = rows_with_prefix(reader, TENANT_ACCOUNTS, &prefix).collect::<CatalogResult<Vec<_>>>()?;
     let pages = read_all(accounts, |(key, _)| in_index(ACCOUNT_KEYS, &key[prefix.len()..]))?;
     let has_more = pages.iter().any(|page| page.is_truncated);
@@ -68,10 +69,10 @@ pub(super) fn scan_buckets(reader: &dyn StateReader, request: &ListAfter<BucketI
     let after = request.after.map(bucket_key);
     // Both tables have the same keys. Starting both ranges before any error saves a round trip.
     let mut rows = reader.range(USAGE, after.as_deref().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-    let first = rows.next();
+    let first_usage = rows.next();
     let buckets = page(reader, BUCKETS, &[], after.as_deref(), request.limit, |key, value| Ok(Some((key, value))))?;
     let mut usage = BTreeMap::<Bytes, Bytes>::new();
-    for row in first.into_iter().chain(rows) {
+    for row in first_usage.into_iter().chain(rows) {
         let (key, value) = row?;
         let is_on_page = buckets.entries.last().is_some_and(|(last, _)| key <= *last);
         if !is_on_page {

@@ -112,6 +112,7 @@ impl<'a> Parts<'a> {
         }
     }
 
+    /// Returns `value` if the whole key has been parsed.
     fn end<T>(&self, value: T) -> Option<T> {
         self.0.is_empty().then_some(value)
     }
@@ -134,7 +135,7 @@ pub fn read_current_key(row: &[u8]) -> CatalogResult<(BucketId, &[u8])> {
     Ok((BucketId(bucket), parts.rest()))
 }
 
-/// The key of a row in `NONCURRENT`.
+/// The key of a row in `NONCURRENT`. The sequence number is inverted, so that a key's newest version sorts first.
 #[must_use]
 pub fn noncurrent_key(bucket: BucketId, key: &[u8], sequence: u64) -> Bytes {
     Key::number(bucket.0).then_escaped(key).then_number(!sequence).bytes()
@@ -299,7 +300,8 @@ pub fn zone_key(zone: ZoneIndex) -> Bytes {
     Bytes::copy_from_slice(&[zone.0])
 }
 
-/// The key of a row in `RETAINED`. The time is rounded up to a whole day, to keep the table small.
+/// The key of a row in `RETAINED`. The time is rounded up to a whole day, to keep the table small. The day is inverted, so that
+/// the latest one sorts first.
 #[must_use]
 pub fn retained_key(bucket: BucketId, until: CatalogTime) -> Bytes {
     Key::number(bucket.0).then_number(!until.0.div_ceil(DAY_MS)).bytes()

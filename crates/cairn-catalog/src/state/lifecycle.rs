@@ -33,7 +33,8 @@ use crate::{
 /// The kind under which the rules are stored.
 pub(crate) const KIND: u8 = <LifecycleRecord as Registered<OfBucket>>::KIND.number;
 
-/// The most rows that a commit reads to count a key's newer versions. If delete markers fill them, the version is kept.
+/// The most rows that a commit reads to count a key's newer versions. If too many of those rows are delete markers, the count
+/// stays too low, and the version is kept.
 const NEWER_ROWS_MAX: usize = 2000;
 
 /// Keeps the bucket's row in `LIFECYCLE` in step with the rules that are about to be stored.
@@ -95,9 +96,9 @@ pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) 
     if has_unreviewed_loss(transaction)? {
         return Err(CatalogError::Unavailable("lifecycle rules are paused because the catalog may have lost commits".to_owned()));
     }
-    let rules = if let Some(given) = &once {
+    let rules = if let Some(one_pass_rules) = &once {
         let is_importing = super::imports::phase(transaction, bucket)?.is_active();
-        if is_importing { None } else { Some(LifecycleRecord::clone(given)) }
+        if is_importing { None } else { Some(LifecycleRecord::clone(one_pass_rules)) }
     } else {
         stored_rules(transaction, bucket, &expected)?
     };
@@ -110,12 +111,14 @@ pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) 
     let mut batch = Batch { bucket, versioning, rules, replication, moment, counts, expired: Vec::new() };
 
     // Noncurrent rows come first. Their successor may be a current version that this batch removes.
-    targets.sort_by_key(|target| !matches!(target, LifecycleTarget::Version { successor: Some(_), .. }));
+    let is_noncurrent = |target: &LifecycleTarget| matches!(target, LifecycleTarget::Version { successor: Some(_), .. });
+    targets.sort_by_key(|target| !is_noncurrent(target));
     let mut next = next;
     let mut outcome = Ok(());
     for target in targets {
         if transaction.own_bytes() > WRITES_SOFT_MAX {
-            // The next scan starts at the same position and finds the rest.
+            // The next scan starts at the same position and finds the remaining targets. It counts the examined and locked rows
+            // again.
             next = Some(expected.running.as_ref().map_or_default(|(_, cursor)| cursor.clone()));
             batch.counts.examined = 0;
             batch.counts.locked = 0;
@@ -239,6 +242,8 @@ impl Batch {
         let bucket = self.bucket;
         let key = name.as_bytes();
         let current = current(transaction, bucket, key)?;
+        // The target is a noncurrent row if it has a successor. Otherwise it is a current delete marker to remove, or the current
+        // version.
         let found = match successor {
             Some(successor) => self.noncurrent_row(transaction, key, sequence, successor, current.as_ref())?,
             None if action == Action::Remove => self.lone_marker(transaction, key, sequence, current.as_ref())?,

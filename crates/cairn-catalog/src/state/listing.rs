@@ -78,6 +78,7 @@ fn page<'a, Row, T>(
     let limit = scope.limit.min(limit_max) as usize;
     let mut entries = Vec::new();
     let mut rest = if limit > 0 { first } else { None };
+    // Each round of this loop reads rows up to the next folder. The next round continues with a seek past that folder.
     while let Some(mut here) = rest.take() {
         for row in here.by_ref() {
             let (key, row) = row?;

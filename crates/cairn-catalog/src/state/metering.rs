@@ -16,11 +16,11 @@ use super::tables::{DEMANDS, Key, METERS, number_value, read_number};
 use super::transaction::Transaction;
 use crate::{AddTraffic, CatalogResult, ExchangeDemand, ListMeters, MeterKey, MeteredBucket, Page};
 
-/// What the history needs of the store's format (U1).
+/// The store format that the usage history requires (U1).
 pub(super) const KIND: Kind = Kind { number: 0, name: "usage metering", since: StoreFormat::V3 };
-/// What the usage of replication, the trash and metadata needs of it.
+/// The store format that the counts for replication, the trash and metadata require.
 const ADDED_KIND: Kind = Kind { since: StoreFormat::V4, ..KIND };
-/// The section with the last batch of each writer. The resolutions have the lower numbers.
+/// The section that holds the number of each writer's last batch. The sections with lower numbers are the values of `Resolution`.
 const WRITERS: u8 = 2;
 /// The most rows that one commit deletes.
 const PRUNED_MAX: usize = 2000;
@@ -98,7 +98,8 @@ pub(super) fn add_sizes(transaction: &mut Transaction<'_>, samples: &[(MeteredBu
     Ok(())
 }
 
-/// The previous sample of the hour was counted until the hour's end. This one replaces it for the time that remains.
+/// Counts a size sample in its hour and its day. A sample counts as if the size stayed the same until the end of the hour. This
+/// one therefore replaces the previous sample for the rest of the hour.
 fn add_size(hours: &mut MeterRecord, day: &mut MeterRecord, sample: &SizeSample, now: Now) {
     let hour = Hour::of(sample.time);
     let Some(previous) = replaced_size(hours, sample, now) else { return };
@@ -118,7 +119,8 @@ fn add_size(hours: &mut MeterRecord, day: &mut MeterRecord, sample: &SizeSample,
 
 /// The size at which the sample's hour has been counted so far. Returns `None` if the sample must be ignored.
 ///
-/// After a clock was wrong, an hour can have a count whose sample is no longer known. The count is then the hour's mean size.
+/// Normally that is the previous sample of the same hour, or zero in a new hour. After a clock was wrong, an hour can have
+/// byte-hours whose sample is no longer known. Those byte-hours equal the hour's mean size, which is then used instead.
 fn replaced_size(hours: &MeterRecord, sample: &SizeSample, now: Now) -> Option<SizeSample> {
     let hour = Hour::of(sample.time);
     let counted = hours.periods.iter().find(|(own, _)| *own == hour.of_day()).map_or_default(|(_, meter)| *meter);
@@ -134,7 +136,8 @@ fn replaced_size(hours: &MeterRecord, sample: &SizeSample, now: Now) -> Option<S
             return Some(previous);
         }
     }
-    // A clock that is behind catalog time may be the wrong one, so it replaces no count.
+    // A sample for an hour that has already ended in catalog time may come from a wrong clock, so it may only fill an hour that
+    // has no count.
     let may_count = mean == SizeSample::default() || hour >= Hour::of(WallTime(now.catalog.0));
     if may_count { Some(mean) } else { None }
 }
@@ -146,6 +149,7 @@ fn byte_hours(meter: &mut Meter) -> impl Iterator<Item = &mut u64> {
 /// See [`crate::Catalog::prune_meters`].
 pub(super) fn prune(transaction: &mut Transaction<'_>) -> CatalogResult<bool> {
     let now = transaction.now();
+    // A record must be too old by both clocks (T1).
     let today = Hour::of(now.wall.min(WallTime(now.catalog.0))).day();
     let sections =
         [(Resolution::Hours as u8, Resolution::Hours), (Resolution::Days as u8, Resolution::Days), (WRITERS, Resolution::Days)];
@@ -153,7 +157,7 @@ pub(super) fn prune(transaction: &mut Transaction<'_>) -> CatalogResult<bool> {
     for (section, resolution) in sections {
         let end = day_key(section, today.saturating_sub(resolution.days_kept())).bytes();
         let rows = queue_with_prefix(transaction, METERS, &[section]);
-        // An error passes, so that the loop below returns it.
+        // A row that is an error is taken too, so that the loop below returns the error.
         let expired = rows.take_while(|row| !matches!(row, Ok((key, _)) if *key >= end));
         old.extend(expired.take(PRUNED_MAX - old.len()));
     }

@@ -61,7 +61,8 @@ pub(super) fn import(transaction: &mut Transaction<'_>, request: ImportRows) -> 
             ImportedRow::Numbers(AssignedNumbers { sequence, session }) => {
                 let newest = transaction.meta(META_SESSION)?.max(session);
                 transaction.set_meta(META_SESSION, newest);
-                // Written without a read, which would make the PostgreSQL backend allocate a block of numbers.
+                // The counter is written without reading it first, because a read would make the PostgreSQL backend allocate a
+                // block of numbers.
                 transaction.put(super::tables::META, Bytes::from_static(META_SEQUENCE), number_value(sequence));
             }
         }

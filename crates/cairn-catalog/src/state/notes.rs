@@ -16,7 +16,7 @@ use crate::{
     SaveNoteEntries,
 };
 
-/// What entries need of the store's format (U1).
+/// The store format that the entries of a note require (U1).
 pub(super) const ENTRIES: Kind = Kind { number: 0, name: "a record for each volume", since: StoreFormat::V3 };
 
 /// See [`crate::Catalog::note`].
@@ -72,7 +72,8 @@ pub(super) fn save_entries(transaction: &mut Transaction<'_>, request: SaveNoteE
     let SaveNoteEntries { note, generation, changes } = request;
     let name = note.name.clone();
     let current = transaction.meta(META_GENERATION)?;
-    if generation.is_some_and(|generation| generation != current) || !save(transaction, note)? {
+    let has_generation_changed = generation.is_some_and(|generation| generation != current);
+    if has_generation_changed || !save(transaction, note)? {
         return Ok(false);
     }
     for (key, value) in changes {

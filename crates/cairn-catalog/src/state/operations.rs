@@ -146,7 +146,7 @@ declare_commands! {
         pub import_key = ImportKey(request: ImportKey) -> Option<ImportedKeyRecord> => imports::import_key(transaction, request);
     }
 
-    // The changes that have none. These are methods of `Catalog`.
+    // The changes that have no author. These are methods of `Catalog`.
     bookkeeping {
         // Lifecycle. The rules themselves are bucket configuration.
 
@@ -169,7 +169,7 @@ declare_commands! {
         /// Deletes changes and updates the queue's state. A queue that no longer exists is not an error.
         pub update_queue = UpdateQueue(request: UpdateQueue) -> () => changes::update(transaction, request);
 
-        // Usage history. The first database has that of all databases. Additions need store format 3 (U1).
+        // Usage history. The first database stores it for all databases. Additions need store format 3 (U1).
 
         /// Adds a batch of counts, unless it was added before (M1).
         pub add_traffic = AddTraffic(request: AddTraffic) -> () => metering::add_traffic(transaction, &request);
@@ -218,8 +218,8 @@ declare_commands! {
         pub reap = Reap(request: Reap) -> Reaped => uploads::reap(transaction, request);
 
         /// Starts a zone's next incarnation. From this commit on, the copies of the old one count as missing and a rebuild cursor
-        /// points to the first blob (B2); a zone's first incarnation needs no cursor. The current incarnation is a no-op, and a
-        /// lower one is refused.
+        /// points to the first blob (B2); a zone's first incarnation needs no cursor. A request for the current incarnation
+        /// changes nothing, and one for a lower incarnation is refused.
         pub retire_incarnation = RetireIncarnation(request: RetireIncarnation) -> ZoneView => zones::retire(transaction, request);
 
         /// Advances a rebuild cursor and adds the under-replicated blobs that it passes to their index (B2).
@@ -303,8 +303,8 @@ declare_queries! {
         pub scan_versions = ScanVersions(request: ScanVersions) -> Page<(ObjectKey, VersionRow)>
             [class: Objects, is_point_read: false] => listing::scan(reader, limits.page_length_max, &request);
 
-        /// The time from which versioning was enabled, and no version that was current then or later has been deleted. `None` if
-        /// the store's format does not record that.
+        /// The time from which the bucket's history is complete: versioning has been enabled since then, and no version that was
+        /// current then or later has been deleted. `None` if the store's format does not record that time.
         pub history_start = HistoryStart(bucket: BucketId) -> Option<WallTime>
             [class: Objects, is_point_read: false] => history::start(reader, bucket);
 
@@ -467,7 +467,7 @@ declare_queries! {
         pub set_aside = SetAside(request: ListSetAside) -> Page<SetAsideChange>
             [class: Background, is_point_read: false] => set_aside::list(reader, limits.page_length_max, &request);
 
-        // Usage history. The first database has that of all databases. Additions need store format 3 (U1).
+        // Usage history. The first database stores it for all databases. Additions need store format 3 (U1).
 
         /// Lists the records of one day by tenant and bucket.
         pub meters = Meters(request: ListMeters) -> Page<(MeterKey, MeterRecord)>
@@ -530,7 +530,7 @@ declare_queries! {
             [class: Background, is_point_read: false] => migration::rows(reader, &request);
 
         /// Reads an inline body. The embedded catalog reads it in every zone, and so finds its corrupt copies (B15). Errors:
-        /// `Corrupt` only if every copy is.
+        /// `Corrupt` only if every copy is corrupt.
         pub inline_body = InlineBody(id: InlineId) -> InlineBody
             [class: Background, is_point_read: true] => blobs::find_inline(reader, id);
 

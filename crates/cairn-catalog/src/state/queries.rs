@@ -121,6 +121,7 @@ fn referenced_blobs<'a>(
             Extent::Inline { .. } => None,
         })
         .collect();
+    // Every blob is read before an error is returned, so that PostgreSQL fetches all missing rows in one round trip.
     let found: Vec<_> = ids
         .into_iter()
         .map(|id| {
@@ -166,6 +167,7 @@ pub(super) fn list_parts(
     limit_max: u32,
     request: &ListParts,
 ) -> CatalogResult<Page<FoundUploadPart>> {
+    // Fails unless the upload is open.
     upload(reader, request.upload.clone())?;
     let (_, number) = read_upload_id(request.upload.upload_id);
     let owner = ManifestId(number);
@@ -224,7 +226,8 @@ pub(super) fn blob_page(
     Ok(page)
 }
 
-/// Orders zone sets by their size, largest first, so that the blobs with the fewest copies are listed first.
+/// The sort key of a zone set. A larger set has fewer zero bits and sorts first, so that the blobs with the fewest copies are
+/// listed first.
 fn rank(bits: u8) -> (u32, u8) {
     (bits.count_zeros(), bits)
 }
@@ -234,6 +237,7 @@ pub(crate) fn index_spans(zones: ZoneSet, from: Option<&[u8]>) -> impl Iterator<
     let mut sets: Vec<u8> = (1..=ZoneSet::ALL.bits()).filter(|bits| bits & zones.bits() != 0).collect();
     sets.sort_by_key(|bits| rank(*bits));
     sets.into_iter().filter_map(move |bits| {
+        // The set that contains `from` resumes there. The sets that rank before it have already been listed.
         let start = match from {
             Some(from @ [first, ..]) if *first == bits => from.to_vec(),
             Some([first, ..]) if rank(*first) > rank(bits) => return None,
@@ -243,7 +247,7 @@ pub(crate) fn index_spans(zones: ZoneSet, from: Option<&[u8]>) -> impl Iterator<
     })
 }
 
-/// Pages through such an index. The scan of each zone set ends at the first position that is not `wanted`.
+/// Pages through an index whose keys start with a zone set. The scan of each set ends at the first position that is not `wanted`.
 fn indexed_blobs<Position>(
     reader: &(impl StateReader + ?Sized),
     table: Table,
@@ -291,7 +295,8 @@ pub(super) fn pending_deletion(
 ) -> CatalogResult<BlobPage<PendingDeletionPosition>> {
     let limit = request.limit.clamp(1, limit_max) as usize;
     let read = |key: &[u8]| read_pending_deletion_key(key).map(|position| (position.blob, position));
-    // The original of a restored catalog, or a later backup of it, may still reference what this one has deleted (P5).
+    // Deletion is paused after a restore, because the original catalog, or a later backup of it, may still reference blobs that
+    // this catalog has deleted (P5).
     let is_paused = super::sessions::has_unreviewed_loss(reader)?;
     // The rows are sorted by due time.
     let due = |position: &PendingDeletionPosition| !is_paused && position.due <= now;

@@ -63,6 +63,7 @@ impl QuotaCheck {
         let before = self.before;
         let after = usage(reader, self.bucket)?;
         let versions = |usage: UsageRecord| usage.objects.saturating_add(usage.noncurrent_versions);
+        // An overwrite adds no object. Nor does a noncurrent version that becomes current, because the number of versions stays.
         let has_new_object = versions(after) > versions(before) && after.objects > before.objects;
         let has_more_bytes = after.total_bytes() > before.total_bytes();
         let exceeds = |count: u64, most: Option<u64>| most.is_some_and(|most| count > most);

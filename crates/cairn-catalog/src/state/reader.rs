@@ -38,7 +38,7 @@ pub fn rows_with_prefix<'a>(reader: &'a (impl StateReader + ?Sized), table: Tabl
     reader.range(table, Bound::Included(prefix), to)
 }
 
-/// The same for a queue, whose consumer deletes the first rows and then scans again.
+/// Like [`rows_with_prefix`], for a queue, whose consumer deletes the first rows and then scans again.
 pub fn queue_with_prefix<'a>(reader: &'a (impl StateReader + ?Sized), table: Table, prefix: &[u8]) -> RowIterator<'a> {
     skip_within(reader, table, prefix, prefix)
 }

@@ -17,11 +17,13 @@ use super::tables::{CHANGES, Key, SET_ASIDE, number_value, prefix_end, read_numb
 use super::transaction::Transaction;
 use crate::{CatalogError, CatalogResult, Change, ChangeId, ListSetAside, Page, SetAsideChange};
 
+/// The sequence number in the row key of a [`RejectionRecord`], which therefore sorts before the object key's changes.
+const REJECTION_SEQUENCE: u64 = 0;
+
 fn rows_of(queue: u64, key: &[u8]) -> Key {
     Key::number(queue).then_escaped(key)
 }
 
-/// The sequence number 0 gives the key of the [`RejectionRecord`].
 fn row_key(queue: u64, key: &[u8], sequence: u64) -> Bytes {
     rows_of(queue, key).then_number(sequence).bytes()
 }
@@ -37,7 +39,7 @@ fn all<T>(reads: impl Iterator<Item = CatalogResult<T>>) -> CatalogResult<Vec<T>
 }
 
 fn rejection(reader: &(impl StateReader + ?Sized), queue: u64, key: &ObjectKey) -> CatalogResult<Option<RejectionRecord>> {
-    record(reader, SET_ASIDE, &row_key(queue, key.as_bytes(), 0))
+    record(reader, SET_ASIDE, &row_key(queue, key.as_bytes(), REJECTION_SEQUENCE))
 }
 
 pub(super) fn contains(reader: &impl StateReader, queue: u64, key: &[u8], sequence: u64) -> CatalogResult<bool> {
@@ -73,7 +75,7 @@ pub(super) fn list(reader: &dyn StateReader, limit_max: u32, request: &ListSetAs
         if entries.len() == limit {
             return Ok(Page { entries, is_truncated: true });
         }
-        if sequence == 0 {
+        if sequence == REJECTION_SEQUENCE {
             last = Some(RejectionRecord::decode(&value)?);
             continue;
         }
@@ -86,8 +88,9 @@ pub(super) fn list(reader: &dyn StateReader, limit_max: u32, request: &ListSetAs
     Ok(Page { entries, is_truncated: false })
 }
 
-/// Moves a change out of its queue. An event that has already left it stays gone. A delete marker that a comparison has found was
-/// never in it.
+/// Sets a change aside and removes it from its queue. Returns whether the change was newly set aside. A notification that has
+/// already left its queue is not set aside. A replication change need not be in the queue, because a delete marker that a
+/// comparison has found was never queued.
 fn add(transaction: &mut Transaction<'_>, id: u64, queue: &mut QueueRecord, change: &Change) -> CatalogResult<bool> {
     let queued = change_key(id, change.sequence);
     let key = change.record.key.as_bytes();
@@ -116,7 +119,11 @@ pub(super) fn reject(
         None => change.sequence,
     };
     if add(transaction, id, queue, change)? {
-        transaction.put_record(SET_ASIDE, row_key(id, change.record.key.as_bytes(), 0), &RejectionRecord { first, cause });
+        transaction.put_record(
+            SET_ASIDE,
+            row_key(id, change.record.key.as_bytes(), REJECTION_SEQUENCE),
+            &RejectionRecord { first, cause },
+        );
     }
     Ok(())
 }
@@ -134,7 +141,7 @@ pub(super) fn hold(transaction: &mut Transaction<'_>, id: u64, queue: &mut Queue
 
 /// A key's rejection, starting at its first remaining change. Returns `None` if no change remains.
 fn remaining_rejection(transaction: &Transaction<'_>, queue: u64, key: &ObjectKey) -> CatalogResult<Option<RejectionRecord>> {
-    let from = row_key(queue, key.as_bytes(), 1);
+    let from = row_key(queue, key.as_bytes(), REJECTION_SEQUENCE + 1);
     let to = prefix_end(&rows_of(queue, key.as_bytes()).bytes());
     // Both reads are attempted before an error is returned, so that PostgreSQL fetches their rows in one round trip.
     let next = transaction.skip_to(SET_ASIDE, &from, to.as_deref().map_or(Bound::Unbounded, Bound::Excluded)).next();
@@ -157,7 +164,7 @@ pub(super) fn take(
     let mut taken = Vec::new();
     let mut keys = BTreeSet::new();
     for ((row_key, (key, sequence)), row) in changes.into_iter().zip(rows) {
-        if sequence != 0
+        if sequence != REJECTION_SEQUENCE
             && let Some(row) = row
         {
             transaction.delete(SET_ASIDE, row_key);
@@ -168,8 +175,8 @@ pub(super) fn take(
     let rests = all(keys.iter().map(|key| remaining_rejection(transaction, id, key)))?;
     for (key, rest) in keys.into_iter().zip(rests) {
         match rest {
-            Some(rest) => transaction.put_record(SET_ASIDE, row_key(id, key.as_bytes(), 0), &rest),
-            None => transaction.delete(SET_ASIDE, row_key(id, key.as_bytes(), 0)),
+            Some(rest) => transaction.put_record(SET_ASIDE, row_key(id, key.as_bytes(), REJECTION_SEQUENCE), &rest),
+            None => transaction.delete(SET_ASIDE, row_key(id, key.as_bytes(), REJECTION_SEQUENCE)),
         }
     }
     queue.state.checks.set_aside = queue.state.checks.set_aside.saturating_sub(taken.len() as u64);

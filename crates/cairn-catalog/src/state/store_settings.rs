@@ -55,7 +55,8 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeStoreSett
     if keeps_epoch { Ok(()) } else { transaction.settings_changed() }
 }
 
-/// No decision depends on the time of a person's last sign-on.
+/// Whether two person records differ only in the time of the last sign-on. No decision depends on that time, so such a change
+/// need not raise the epoch.
 fn is_only_sign_on(old: Option<&Bytes>, new: Option<&Bytes>) -> bool {
     let without_time = |bytes: Option<&Bytes>| Some(PersonRecord { last_sign_on: None, ..PersonRecord::decode(bytes?).ok()? });
     without_time(old).is_some_and(|old| Some(old) == without_time(new))

@@ -1,6 +1,6 @@
 //! Derives a bucket's queues and subscribers from its notification and replication configuration (ADR 43).
 //!
-//! Its callers lock the bucket exclusively, so no commit adds a change to a queue after that queue is closed.
+//! The commands that change these configurations lock the bucket exclusively, so no commit adds a change to a closed queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -160,6 +160,7 @@ fn apply_requests(
     new: &mut ReplicationRecord,
     state: &mut QueueState,
 ) -> CatalogResult<()> {
+    // The stored value is kept, unless the new configuration requests a restart.
     let restarts = old.is_some() && new.restarted == ReplicationRecord::RESTART;
     new.restarted = old.and_then(|old| old.restarted);
     // In an older format, the comparison alone finds what the destination lacks.

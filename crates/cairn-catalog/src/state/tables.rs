@@ -181,7 +181,8 @@ pub const META_EPOCH: &[u8] = b"epoch";
 pub const META_SESSION: &[u8] = b"session";
 /// In [`META`]: the store format (U1). Absent in format 1.
 pub const META_FORMAT: &[u8] = b"format";
-/// In [`META`]: when a store with buckets got format 4, in Unix milliseconds. [`HISTORY_STARTS`] knows no earlier gap.
+/// In [`META`]: when a store that already had buckets was upgraded to format 4, in Unix milliseconds. [`HISTORY_STARTS`] records
+/// no gap from before that time.
 pub const META_HISTORY_START: &[u8] = b"history";
 /// In [`META`]: how often the catalog was found to be a copy, or to have lost acknowledged commits (P5).
 pub const META_GENERATION: &[u8] = b"generation";

@@ -12,6 +12,9 @@ use super::reader::{Overlay, OverlayIterator, RowIterator, StateReader, Table, W
 use super::tables::{META, META_EPOCH, META_SEQUENCE, META_TIME, number_value, read_number};
 use crate::{CatalogResult, Limits};
 
+/// The batch number of a transaction's own writes. It is a placeholder, because they are in no batch yet.
+const OWN_BATCH: u64 = 0;
+
 /// Commands are evaluated one at a time, each in its own transaction. A failed command writes nothing, because its transaction is
 /// dropped.
 pub struct Transaction<'a> {
@@ -59,7 +62,7 @@ impl<'a> Transaction<'a> {
     /// Sets a row.
     pub fn put(&mut self, table: Table, key: Bytes, value: Bytes) {
         self.own_bytes += key.len() + value.len();
-        self.own.set(table, key, Some(value), 0);
+        self.own.set(table, key, Some(value), OWN_BATCH);
     }
 
     /// Sets a row to a record.
@@ -70,7 +73,7 @@ impl<'a> Transaction<'a> {
     /// Removes a row.
     pub fn delete(&mut self, table: Table, key: Bytes) {
         self.own_bytes += key.len();
-        self.own.set(table, key, None, 0);
+        self.own.set(table, key, None, OWN_BATCH);
     }
 
     /// Reads a number from [`META`]; 0 if it was never set.

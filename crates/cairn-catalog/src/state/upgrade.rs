@@ -21,6 +21,7 @@ pub(super) fn raise(transaction: &mut Transaction<'_>, to: StoreFormat) -> Catal
     if from < to {
         transaction.set_meta(META_FORMAT, to.0.into());
     }
+    // Older formats did not record gaps in a bucket's history, so the history of existing buckets starts now.
     if from < StoreFormat::V4
         && to >= StoreFormat::V4
         && rows_with_prefix(transaction, BUCKETS, &[]).next().transpose()?.is_some()

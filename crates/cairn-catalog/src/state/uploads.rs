@@ -57,6 +57,7 @@ fn open(reader: &(impl StateReader + ?Sized), name: &UploadName) -> CatalogResul
     if let Some(found) = find(reader, name)? {
         return Ok(found);
     }
+    // If the bucket is gone too, the error is `NoSuchBucket`.
     bucket_record(reader, name.bucket)?;
     Err(CatalogError::NoSuchUpload)
 }
@@ -133,10 +134,10 @@ fn install_part(
 ) -> CatalogResult<()> {
     let before: Option<PartRecord> = record(transaction, PARTS, &part_key(owner, number))?;
     transaction.put_record(PARTS, part_key(owner, number), part);
-    let (count, bytes) = before.as_ref().map_or((0, 0), |before| (1, before.length));
+    let (replaced_parts, replaced_bytes) = before.as_ref().map_or((0, 0), |before| (1, before.length));
     change_usage(transaction, bucket, |usage| {
-        usage.parts = (usage.parts + 1).saturating_sub(count);
-        usage.part_bytes = usage.part_bytes.saturating_add(part.length).saturating_sub(bytes);
+        usage.parts = (usage.parts + 1).saturating_sub(replaced_parts);
+        usage.part_bytes = usage.part_bytes.saturating_add(part.length).saturating_sub(replaced_bytes);
     })?;
     match before {
         Some(before) => release(transaction, before.extents),
@@ -388,7 +389,7 @@ fn match_parts(
     }
 }
 
-/// Moves parts from an upload to a new number, and queues that for `reap`.
+/// Moves parts from an upload to a new owner number, and queues that owner for `reap`.
 fn queue_for_release(
     transaction: &mut Transaction<'_>,
     bucket: BucketId,
@@ -479,6 +480,8 @@ fn release_parts(
     Ok(true)
 }
 
+/// The first rows of a queue that is ordered by due time, with one extra row that shows whether more follow. The caller checks
+/// which of them are due.
 fn due_rows(transaction: &Transaction<'_>, table: super::reader::Table, limit: u32) -> CatalogResult<Vec<(Bytes, Bytes)>> {
     queue_with_prefix(transaction, table, &[]).take(limit as usize + 1).collect()
 }

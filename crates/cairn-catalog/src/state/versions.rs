@@ -298,7 +298,8 @@ impl Target {
         };
         let VersionAttributes { etag, checksum, metadata, tags, storage_class, lock } = attributes;
         let now = transaction.now();
-        // Older gateways compare the date with catalog time, so under a clock that is behind they would release it early.
+        // Gateways from before format 3 compare the retain-until date with catalog time. If the wall clock is behind catalog
+        // time, they would end a default retention early, so its period then starts at catalog time.
         let is_early_for_older =
             settings.lock.is_some() && now.lead() > Now::TOLERANCE && super::upgrade::format(transaction)? < StoreFormat::V3;
         let lock = ObjectLock::of_new(lock, settings.lock, if is_early_for_older { WallTime(now.catalog.0) } else { now.wall });
@@ -591,7 +592,8 @@ pub(super) fn set_lock(
     let retain_until = retention.map(|retention| retention.deadline(version.written(), now));
     for until in [hold_until, retain_until].into_iter().flatten() {
         let key = retained_key(bucket, until);
-        // Only the latest day counts. Its row sorts first, and PostgreSQL can fetch that before it knows the time.
+        // Only the latest day matters, so a row is added only for a later day. The latest day's row sorts first, so PostgreSQL
+        // can prefetch it before the commit's time is known.
         let latest = rows_with_prefix(transaction, RETAINED, &bucket_key(bucket)).next().transpose()?;
         if latest.is_none_or(|(latest, _)| key < latest) {
             transaction.put(RETAINED, key, Bytes::new());
@@ -673,6 +675,7 @@ fn delete_target(
 ) -> CatalogResult<Deleted> {
     let DeleteTarget { key, version_id, condition, bypasses_governance } = target;
     let key = key.as_bytes();
+    // Only an unconditional deletion by version id does not depend on which version is current.
     if version_id.is_none() || condition != WriteCondition::None {
         promotions.promote_key(transaction, bucket, key)?;
     }
@@ -737,8 +740,8 @@ fn delete_one(
         Some(Located::Noncurrent(row)) => {
             let is_delete_marker = matches!(row, VersionRow::Marker(_));
             remove_noncurrent(transaction, bucket, key, row, bypasses_governance)?;
-            // Without a current version, the newest row is a marker. Removing a version leaves that marker on top, or the key is
-            // already pending.
+            // Without a current version, the newest row is a marker, so only the removal of a marker can expose a version. The
+            // exception is a key that already has a pending promotion.
             if is_delete_marker && !has_current {
                 promotions.0.insert(key.to_vec());
             }

@@ -39,7 +39,8 @@ pub(super) fn retire(transaction: &mut Transaction<'_>, request: RetireIncarnati
         }
         // A new zone has no copies to lose. Otherwise the scan restarts, even if one was in progress.
         let first = BlobId { session: SessionId(0), counter: 0 };
-        let rebuild = (before.incarnation.0 != 0).then(|| RebuildCursor { next: first, since: transaction.now().catalog });
+        let was_initialized = before.incarnation.0 != 0;
+        let rebuild = was_initialized.then(|| RebuildCursor { next: first, since: transaction.now().catalog });
         transaction.put_record(ZONES, zone_key(request.zone), &ZoneRecord { incarnation: request.incarnation, rebuild });
     }
     view(transaction)
@@ -90,6 +91,7 @@ pub(super) fn advance(transaction: &mut Transaction<'_>, request: AdvanceRebuild
         progress.examined += 1;
         let before = BlobRecord::decode(&value)?;
         if before.pending_deletion.is_none() && before.content.missing(&incarnations) != before.indexed_missing {
+            // `write_blob` recomputes the missing zones and updates the index.
             write_blob(transaction, id, Some(&before), Some(before.clone()))?;
             progress.indexed += 1;
         }

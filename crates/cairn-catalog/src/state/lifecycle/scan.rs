@@ -20,6 +20,7 @@ const SEEK_ROWS: u64 = 32;
 /// See [`crate::Catalog::scan_lifecycle`].
 pub(in crate::state) fn run(reader: &dyn StateReader, now: CatalogTime, request: &ScanLifecycle) -> CatalogResult<LifecycleScan> {
     let versioning = bucket_record(reader, request.bucket)?.versioning;
+    // Without a wall clock, the wall time is the end of time, so that only catalog time decides what is due (E2).
     let moment = Moment { now: Now { catalog: now, wall: request.wall.unwrap_or(WallTime(u64::MAX)) }, day: request.day };
     let mut scanner = Scanner { reader, request, versioning, moment, seeks: 0, found: LifecycleScan::default() };
     let from = &request.from;
@@ -50,7 +51,7 @@ struct Scanner<'a> {
 }
 
 impl Scanner<'_> {
-    /// Never true at the start, so that every scan advances.
+    /// Whether the page has reached its limit of rows or targets. It is never true at the start, so that every scan advances.
     fn is_full(&self) -> bool {
         self.found.counts.examined + self.seeks * SEEK_ROWS >= u64::from(self.request.rows_max.max(1))
             || self.found.targets.len() >= self.request.targets_max.max(1) as usize
@@ -104,7 +105,8 @@ impl Scanner<'_> {
         Ok(None)
     }
 
-    /// Examines a key's next row. `newer` is `None` for its newest one.
+    /// Examines a key's next row, from newest to oldest, and returns the state for the row after it. `newer` is the state after
+    /// the key's newer rows, or `None` for its newest row.
     fn examine(&mut self, key: &[u8], row: &VersionRow, newer: Option<KeyScan>) -> CatalogResult<KeyScan> {
         self.found.counts.examined += 1;
         let (sequence, marker) = match row {
@@ -121,12 +123,14 @@ impl Scanner<'_> {
             return Ok(KeyScan { lone_marker: marker, ..kept });
         };
         if self.propose(key, sequence, row, Some(&newer))? == Some(Action::Remove) {
+            // A row that will be removed is neither a successor nor a newer version for the older rows.
             return Ok(KeyScan { position: sequence, ..newer });
         }
         let is_version = marker.is_none();
         Ok(KeyScan { newer_versions: newer.newer_versions.saturating_add(is_version.into()), ..kept })
     }
 
+    /// Evaluates a key's current delete marker, if no other row of the key stays.
     fn end_key(&mut self, key: &[u8], state: KeyScan) -> CatalogResult<()> {
         match state.lone_marker {
             Some(marker) => self.propose(key, marker.sequence, &VersionRow::Marker(marker), None).map(drop),
