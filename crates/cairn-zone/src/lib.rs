@@ -102,13 +102,13 @@ pub enum ReadSize {
 /// What must happen to the copies in a quarantined volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum VolumeTask {
-    /// The volume has lost some of them, so each is read.
+    /// The volume has lost some of its copies, so each copy is read.
     Verify,
-    /// The volume was declared lost, so they are restored from the other zones.
+    /// The volume was declared lost, so its copies are restored from the other zones.
     Replace,
-    /// The volume was declared lost and can be read, so they move to other volumes.
+    /// The volume was declared lost but can be read, so its copies move to other volumes.
     Recover,
-    /// The volume's server is being drained, so they move to other volumes.
+    /// The volume's server is being drained, so the copies move to other volumes.
     Drain,
 }
 
@@ -128,15 +128,15 @@ pub enum CopyState {
     Missing,
 }
 
-/// The state of the copies in each volume where it is not [`CopyState::Present`].
+/// Maps a volume to the state of its copies. Volumes whose copies are [`CopyState::Present`] are left out.
 pub type VolumeFaults = BTreeMap<u32, CopyState>;
 
-/// A copy in a zone's retired contents that has a chunk's ID. It may hold another history's data (B13).
+/// A copy that [`RetiredContents::find`] found by a chunk's ID. It may hold another history's data (B13).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RetiredCopy {
-    /// The name of the contents. Each holds one history.
+    /// The name of the retired contents that hold the copy. All copies under one name belong to the same history.
     pub contents: String,
-    /// Where it is stored.
+    /// Where the copy is stored.
     pub locator: Locator,
 }
 
@@ -189,12 +189,13 @@ pub trait Zone: Send + Sync + 'static {
     }
 
     /// The names of the independent disks that accept writes, the best for the next write first and slow ones last. An engine
-    /// that cannot choose among disks has one. Does no I/O.
+    /// that cannot choose among disks reports a single disk with an empty name. Does no I/O.
     fn disks(&self) -> Vec<String> {
         vec![String::new()]
     }
 
-    /// The disk whose loss would destroy this copy. `None` if that is unknown, or if the engine replicates it. Does no I/O.
+    /// The disk whose loss would destroy this copy. `None` if the disk is unknown, or if the engine replicates the copy. Does no
+    /// I/O.
     fn disk_of(&self, locator: &Locator) -> Option<String> {
         let _ = locator;
         Some(String::new())
@@ -283,7 +284,8 @@ pub trait Zone: Send + Sync + 'static {
         None
     }
 
-    /// Set until an opening zone knows what it holds. It may serve before that (B17). Does no I/O.
+    /// The progress of a zone that is still opening. `None` once the zone knows which chunks it holds. The zone may serve
+    /// requests before then (B17). Does no I/O.
     fn opening(&self) -> Option<OpeningProgress> {
         None
     }
@@ -331,7 +333,8 @@ pub trait Zone: Send + Sync + 'static {
 
 /// Read-only access to the chunks of a zone's earlier incarnations and of other histories (B13).
 pub trait RetiredContents: Send + Sync {
-    /// [`CopyState::Retired`] if they hold this copy, and [`CopyState::Unavailable`] if that is not known. Does no I/O.
+    /// [`CopyState::Retired`] if the retired contents hold this copy, [`CopyState::Missing`] if they do not, and
+    /// [`CopyState::Unavailable`] if that is not known. Does no I/O.
     fn copy_state(&self, locator: &Locator) -> CopyState;
 
     /// Changes whenever contents are added or removed. `None` if there are none. Does no I/O.

@@ -27,6 +27,7 @@ struct MemoryChunks {
     incarnation: Incarnation,
     /// Maximum total bytes of live chunks.
     capacity_bytes: u64,
+    /// The serial number of the next chunk.
     next: u64,
     chunks: BTreeMap<u64, Stored>,
     bytes: u64,

@@ -12,8 +12,8 @@ pub enum Access {
     Full,
     /// Everything, but deletes only until this time. Another catalog may take the cluster over while the probes fail.
     FullUntil(Instant),
-    /// It may add chunks and volumes, which harms no other catalog. It deletes nothing and renews no seal. A volume that lacks
-    /// its latest seal is reported, and the caller decides whether to quarantine it.
+    /// The process may add chunks and volumes, which harms no other catalog. It deletes nothing and renews no seal. A probe
+    /// reports a volume that lacks its latest seal, and the caller decides whether to quarantine the volume.
     AppendOnly,
     /// Nothing, for this reason.
     ReadOnly(String),

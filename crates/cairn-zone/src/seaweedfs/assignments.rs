@@ -24,7 +24,7 @@ use super::settings::Settings;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Attempts before the caller gets an error. The caller retries until its own deadline.
 const ATTEMPTS_MAX: usize = 5;
-/// One assignment books at most this fraction of a volume. A fast writer renews its assignments more often instead.
+/// One assignment books at most a volume's size divided by this number. A fast writer renews its assignments more often instead.
 const BOOKINGS_PER_VOLUME_MIN: u64 = 128;
 /// Consecutive writes go to one volume up to this size, so that they share its syncs. A volume server syncs up to 4 MiB at once.
 pub const TURN_BYTES: u64 = 2 << 20;
@@ -40,8 +40,10 @@ pub struct Assigned {
     pub servers: Arc<[Server]>,
 }
 
+/// An assigned volume, and what remains of its assignment.
 struct Ready {
     assigned: Assigned,
+    /// How many more writes the assignment covers.
     left: u64,
     /// Booked bytes that have not been written yet.
     bytes_left: u64,
@@ -77,7 +79,8 @@ enum Picked {
 }
 
 impl AssignmentState {
-    /// Picks a volume. They take turns of [`TURN_BYTES`].
+    /// Picks a volume for a write of `bytes`. The volume at the front of the queue gets the writes until its turn has reached
+    /// [`TURN_BYTES`] or its assignment is no longer fresh. It then moves to the back.
     fn pick(&mut self, bytes: u64, now: Instant) -> Picked {
         for _ in 0..self.ready.len() {
             let Some(mut ready) = self.ready.pop_front() else { break };
@@ -149,6 +152,7 @@ pub struct Assignments {
     node: Option<Node>,
     settings: Settings,
     state: Mutex<AssignmentState>,
+    /// Held during a renewal, so that only one renewal runs at a time.
     request: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -193,8 +197,8 @@ impl Assignments {
     }
 
     async fn choose(self: &Arc<Self>, bytes: u64) -> Result<Assigned, AssignError> {
-        for turn in 0..ATTEMPTS_MAX {
-            if turn > 0 {
+        for attempt in 0..ATTEMPTS_MAX {
+            if attempt > 0 {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
             match self.pick(bytes) {
@@ -204,6 +208,7 @@ impl Assignments {
                     if let Ok(request) = self.request.clone().try_lock_owned() {
                         let assignments = self.clone();
                         cairn_jobs::spawn_bounded(async move {
+                            // `renew_or_drop` has already logged and handled any error.
                             let _ = assignments.renew_or_drop(bytes).await;
                             drop(request);
                         });
@@ -212,6 +217,7 @@ impl Assignments {
                 }
                 Picked::Nothing => {
                     let _requesting = self.request.lock().await;
+                    // Another task may have renewed the assignments while this one waited for the lock.
                     if let Picked::Fresh(assigned) = self.pick(bytes) {
                         return Ok(assigned);
                     }
@@ -229,6 +235,7 @@ impl Assignments {
         self.state.lock().pick(bytes, Instant::now())
     }
 
+    /// Renews the assignments. Extends the current ones if no master responds, and drops them after any other error.
     async fn renew_or_drop(&self, bytes: u64) -> Result<(), AssignError> {
         let result = self.renew(bytes).await;
         match &result {
@@ -256,7 +263,7 @@ impl Assignments {
         for response in results {
             match response {
                 Ok(response) => responses.push(response),
-                // Among concurrent calls, only one reports that the master has no free slot.
+                // Among concurrent calls, only one reports that the master has no free slot. No other error may replace that one.
                 Err(_) if matches!(failed, Some(AssignError::Full(_))) => {}
                 Err(error) => failed = Some(error),
             }

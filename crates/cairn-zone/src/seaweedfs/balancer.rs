@@ -1,7 +1,9 @@
 //! Orders a zone's volume servers for the next write, by pending work and free space (ADR 91). No I/O.
 //!
 //! Each server has an account of the bytes that this gateway has sent to it, divided by its share of the free space. Among the
-//! servers with the least pending work, the lowest account is next.
+//! servers with the least pending work, the one with the lowest account gets the next write.
+//!
+//! To *prepare* a server is to get a verified volume on it in the background, before a write needs that volume.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -15,21 +17,21 @@ use super::settings::Settings;
 
 /// The weight of a server with the zone's average free space.
 const WEIGHT_AVERAGE: u64 = 100;
-/// A nearly full server still gets some writes, and a new one does not become the zone's bottleneck.
+/// The weights are limited, so that a nearly full server still gets some writes and a new one does not become the bottleneck.
 const WEIGHT_MIN: u64 = 10;
 const WEIGHT_MAX: u64 = 150;
 /// A server that was unavailable catches up by at most this much.
 const CATCH_UP_BYTES: u64 = 32 << 20;
-/// A write would wait longer behind this much than for a volume on another server.
+/// If a server has more pending bytes than this, a write would wait longer there than it takes to get a volume on another server.
 const LONG_QUEUE_BYTES: u64 = 4 << 20;
 /// The longest pause after repeated failures to get a writable volume on a server.
 const AVOID_FOR_MAX: Duration = Duration::from_secs(60);
-/// Servers that are prepared ahead of the writes, besides one for each busy server.
+/// How many servers are prepared ahead of the writes. Each busy server adds one more, up to [`AHEAD_MAX`].
 const AHEAD_MIN: usize = 2;
 const AHEAD_MAX: usize = 16;
 /// A preparation that takes longer may hang, so another server is prepared too.
 const PREPARATION_LATE_AFTER: Duration = Duration::from_secs(1);
-/// The servers whose volumes stay verified between writes. This bounds the work of an idle gateway.
+/// How many servers keep their volumes verified between writes. This limits the work of an idle gateway.
 const RECENT_MAX: usize = 8;
 
 /// What a write to a server would wait for, best first.
@@ -53,6 +55,7 @@ pub enum Preparation {
 struct Account {
     /// 0 while the server has no room.
     weight: u64,
+    /// The bytes sent to the server, scaled by [`Account::weighted`].
     sent: u64,
     pending_bytes: u64,
     failures: u32,
@@ -135,7 +138,8 @@ impl Balancer {
         ranked.into_iter().map(|(server, _)| server.clone()).collect()
     }
 
-    /// The position of the server for a write's first attempt. A burst must not queue on the few servers that are ready.
+    /// The position in `ranked` of the server for a write's first attempt. A server with a long queue counts as if it had no
+    /// volume, so that a burst of writes does not queue on the few servers that are ready.
     pub fn soonest(&self, ranked: &[String], readiness: impl Fn(&str) -> Readiness) -> Option<usize> {
         let has_long_queue = |server: &str| self.accounts.get(server).is_some_and(|it| it.pending_bytes > LONG_QUEUE_BYTES);
         most_ready(ranked, |server| if has_long_queue(server) { Readiness::NeedsVolume } else { readiness(server) })
@@ -184,7 +188,7 @@ impl Balancer {
         }
     }
 
-    /// Selects those of the `next` servers that need a preparation. The caller reports the end of each.
+    /// Selects those of the `next` servers that need a preparation. The caller must call [`Balancer::end_preparation`] for each.
     pub fn begin_preparations(&mut self, next: &[String], is_ready: impl Fn(&str) -> bool, now: Instant) -> Vec<String> {
         let busy = self.accounts.values().filter(|account| account.pending_bytes > 0).count();
         let mut left = (AHEAD_MIN + busy).min(AHEAD_MAX);
@@ -196,11 +200,13 @@ impl Balancer {
             }
             let Some(account) = self.accounts.get_mut(server) else { break };
             match account.preparing_since {
+                // A late preparation does not count towards `left`, so one more server is prepared.
                 Some(since) if now - since > PREPARATION_LATE_AFTER => continue,
                 None if !is_ready(server) => {
                     account.preparing_since = Some(now);
                     begun.push(server.clone());
                 }
+                // The server is ready, or its preparation is running.
                 _ => {}
             }
             left -= 1;
@@ -226,6 +232,7 @@ impl Balancer {
     /// Skips a server for a while after a failed or overdue write.
     pub fn avoid(&mut self, server: &str, now: Instant) {
         if let Some(account) = self.accounts.get_mut(server) {
+            // A longer pause is kept. `None` is less than any `Some`.
             account.avoided_until = account.avoided_until.max(Some(now + self.settings.avoid_for));
         }
     }

@@ -30,7 +30,8 @@ impl Observed {
         let known = record.volumes.get(&volume);
         let is_reachable = self.is_online && !self.unavailable.contains(&volume);
         if record.declared_lost.contains(&volume) {
-            // Only accepted losses can reference a volume that the record has forgotten.
+            // The record drops a lost volume's entry once only accepted losses reference the volume. For such a volume, only the
+            // master's list shows whether it has returned.
             if is_reachable && (known.is_some() || self.listed_lost.contains(&volume)) {
                 CopyState::Retired
             } else {
@@ -66,6 +67,7 @@ impl Core {
 
     /// See [`crate::Zone::fault_signature`].
     pub fn fault_signature(&self) -> Option<u64> {
+        // An offline zone lists no faults of single volumes, so its signature covers only the incarnation.
         let Some(faults) = self.volume_faults() else { return Some(signature([self.incarnation.0])) };
         if faults.is_empty() {
             return None;
@@ -101,8 +103,9 @@ impl Core {
         }
     }
 
-    /// The volumes that were declared lost, may still be referenced, and have not returned. A volume without its first seal is
-    /// another one. If that seal is only unreadable, the key and the cookie of each needle still identify it (B13).
+    /// The volumes that were declared lost, may still be referenced, and have not returned. A volume that has the same number but
+    /// lacks the first seal is a different volume. A volume whose first seal is only unreadable counts as returned, because each
+    /// needle's key and cookie still identify that needle (B13).
     pub async fn absent_lost_volumes(&self, recorded: &VersionedRecord) -> BTreeSet<u32> {
         let record = &recorded.record;
         let lost: Vec<u32> =

@@ -217,10 +217,10 @@ impl Core {
     /// Sends a request to a volume server, and records whether it responded.
     pub async fn send(&self, server: &Server, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let began = Instant::now();
-        // The writer times its own requests.
-        let has_timer = request.method == Method::PUT;
+        // The sender of a write reports the outcome to `health` itself.
+        let is_timed_by_caller = request.method == Method::PUT;
         let response = self.http.send(request).await;
-        if response.is_err() && !has_timer {
+        if response.is_err() && !is_timed_by_caller {
             self.health.timed_out(&server.http, began);
         }
         response.inspect(|_| self.record_response(server)).inspect_err(|_| self.record_failure(server))
@@ -261,11 +261,8 @@ impl Core {
         let ZoneError::Offline(why) = error else { return error };
         let mut last_response = self.last_response.lock();
         last_response.retain(|_, since| since.elapsed() < RECENT_RESPONSE);
-        if last_response.keys().any(|other| servers.iter().all(|server| server.http != *other)) {
-            ZoneError::VolumeUnavailable(why)
-        } else {
-            ZoneError::Offline(why)
-        }
+        let another_server_responded = last_response.keys().any(|other| servers.iter().all(|server| server.http != *other));
+        if another_server_responded { ZoneError::VolumeUnavailable(why) } else { ZoneError::Offline(why) }
     }
 
     /// Syncs a volume's data and index on each server. Callers that arrive during a sync share the next one.

@@ -74,14 +74,14 @@ impl Core {
 
     /// Deletes needles of one volume at its cached location. On failure, retries with a fresh lookup.
     async fn remove_from_volume(&self, volume: u32, fids: &[Fid]) -> Vec<Result<(), ZoneError>> {
-        // A volume that was declared lost keeps its chunks, and takes no new ones.
+        // The deletions count as done. A volume that was declared lost keeps its chunks, and takes no new ones.
         if self.volumes.is_declared_lost(volume) {
             return vec![Ok(()); fids.len()];
         }
         let mut contacted = Vec::new();
         let mut results = vec![no_result(); fids.len()];
-        for turn in 0..2 {
-            let servers = if turn == 0 { self.volumes.locate(volume).await } else { self.volumes.look_up(volume).await };
+        for attempt in 0..2 {
+            let servers = if attempt == 0 { self.volumes.locate(volume).await } else { self.volumes.look_up(volume).await };
             results = match servers {
                 Ok(servers) => {
                     contacted.extend(servers.iter().cloned());
@@ -179,22 +179,22 @@ impl Core {
     /// Deletes a corrupt needle. SeaweedFS reads a needle to compare its cookie, so it never deletes an unreadable one. This
     /// compares the cookie at the needle's offset instead (B7) and then skips SeaweedFS's check.
     async fn remove_corrupt(&self, server: &Server, fid: Fid, why: &str) -> Result<(), ZoneError> {
-        let not = |more: &str| Err(ZoneError::Offline(format!("{}: {fid} was not deleted: {why}; {more}", server.http)));
+        let fail = |more: &str| Err(ZoneError::Offline(format!("{}: {fid} was not deleted: {why}; {more}", server.http)));
         let mut replay = Replay::new(fid.key, 1);
         if let Err(error) = self.fetch_index(fid.volume, server, &mut replay).await {
-            return not(&error.to_string());
+            return fail(&error.to_string());
         }
         let window = replay.window(fid.volume, [server.clone()].into());
         let Some(needle) = window.needles.first().filter(|needle| needle.key == fid.key) else {
-            return not("it is not in the volume's index");
+            return fail("it is not in the volume's index");
         };
         match self.read_start(&window, *needle).await {
             Ok(Some((needle_header, _))) if (needle_header.key, needle_header.cookie) == (fid.key, fid.cookie) => {}
-            _ => return not("the needle at its offset cannot be identified"),
+            _ => return fail("the needle at its offset cannot be identified"),
         }
         match self.request_deletion(server, &[fid], true).await.pop() {
             Some(Removed::Now | Removed::Gone) => Ok(()),
-            Some(Removed::Corrupt(more) | Removed::Not(more)) => not(&more),
+            Some(Removed::Corrupt(more) | Removed::Not(more)) => fail(&more),
             None => no_result(),
         }
     }

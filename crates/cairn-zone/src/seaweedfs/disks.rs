@@ -21,7 +21,7 @@ use crate::ZoneError;
 /// The servers that this gateway can write to.
 pub struct Disks {
     balancer: Balancer,
-    /// The listing that the other fields follow.
+    /// Each server's free space in the master's listing from which `balancer` and `assignments` were last updated.
     rooms: Arc<[Room]>,
     assignments: BTreeMap<String, Arc<Assignments>>,
     /// The free bytes that the servers have reported for their file systems. Older masters do not know them.
@@ -54,7 +54,7 @@ impl Drop for Target {
 }
 
 impl Core {
-    /// Locks the servers, after it has applied the latest listing.
+    /// Locks the zone's [`Disks`], and updates them if there is a new listing from the master.
     fn current_disks(&self) -> MutexGuard<'_, Disks> {
         let masters = &self.assignments.masters;
         let mut guard = self.disks.lock();
@@ -63,7 +63,8 @@ impl Core {
             return guard;
         }
         let disks = &mut *guard;
-        // Other collections need the last slots: those of another catalog database, a new incarnation or `cairn doctor`.
+        // The gateway leaves the last free volume slots to other collections: those of another catalog database, a new
+        // incarnation or `cairn doctor`.
         let may_grow = rooms.iter().map(|room| room.free_slots).fold(0, u64::saturating_add) > GROWTH_MIN as u64;
         let mut earlier = std::mem::take(&mut disks.assignments);
         let mut free_bytes = BTreeMap::new();

@@ -55,7 +55,7 @@ impl SeaweedZone {
         seen.record.draining.iter().map(progress).collect()
     }
 
-    /// The same servers, from the catalog instead of the cache.
+    /// The addresses of the servers in [`SeaweedZone::drains`], read from the catalog instead of the cache.
     ///
     /// # Errors
     /// [`ZoneError::Offline`] if the record is unavailable.
@@ -72,7 +72,7 @@ impl SeaweedZone {
         let refuse = |why: String| Err(ZoneError::Refused(why));
         let recorded = self.core.record_cache.load().await?;
         let listing = self.core.volumes.list_cluster().await?;
-        // The record can be a cycle of probes behind a `volume.move`.
+        // The master's listing decides where a volume is, because the record can lag a `volume.move` by a cycle of probes.
         let is_here = |volume: &u32| {
             listing.volumes.get(volume).is_some_and(|found| found.servers.iter().any(|server| server.http == address))
         };
@@ -124,6 +124,7 @@ impl SeaweedZone {
             if record.format != FORMAT_ENTRIES {
                 return false;
             }
+            // The plan may include a volume that moved to this server after the probes last recorded its servers.
             for volume in &plan.volumes {
                 if let Some(known) = record.volumes.edit(*volume)
                     && known.servers.iter().all(|server| server != address)
@@ -165,7 +166,8 @@ impl Core {
     pub async fn refuse_if_draining(&self, record: &ClusterRecord, assigned: &Assigned) -> Result<(), ZoneError> {
         let volume = assigned.volume;
         let is_draining = is_draining(record, assigned);
-        // A volume that was drained before a cancellation must not be assigned forever either.
+        // A volume that was fully drained is declared lost, and stays so if the drain is cancelled. The master must stop
+        // assigning such a volume too.
         if (is_draining || record.declared_lost.contains(&volume)) && self.access().may_delete().is_ok() {
             for server in assigned.servers.iter() {
                 let _ = self.call(server, &VolumeMarkReadonlyRequest { volume_id: volume }).await;

@@ -1,7 +1,8 @@
 //! Recognizes a copy of the catalog from before the incarnation's first volume (P8).
 //!
-//! Such a catalog records no seal that the cluster could lack. But a volume is recorded before its first chunk (L7), so a chunk
-//! in the incarnation's collection proves that another catalog has used the cluster. So does a renewed seal.
+//! An outdated catalog normally notices that the cluster lacks a recorded seal, but this copy has recorded no seal. However, a
+//! volume is recorded before it gets its first chunk (L7). A chunk or a renewed seal in an unrecorded volume of the incarnation's
+//! collection therefore proves that another catalog has used the cluster.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -45,7 +46,8 @@ impl SeaweedZone {
             }
             core.disregards_foreign.store(true, Ordering::SeqCst);
             for volume in volumes {
-                // The other catalog is then refused if it returns. It keeps its first seal, so it can take the cluster back.
+                // Delete the volume's latest seal, so that the other catalog is refused if it returns. The first seal stays, so
+                // that the other catalog can take the cluster back.
                 let mut seals = core.seals_in(*volume).await.unwrap_or_default();
                 seals.sort_by_key(|seal| seal.number);
                 if let [_, .., latest] = seals[..] {

@@ -58,7 +58,8 @@ pub struct GrpcClient {
     failures: Arc<Failures>,
     idle_for: Duration,
     scheme: &'static str,
-    /// One for each address. A failure must not close the connections that show when other servers restart (L13).
+    /// A separate client for each address, so that replacing a failed client keeps the connections to other servers open. The
+    /// gateway notices a server's restart when that server closes its connection (L13).
     clients: RwLock<HashMap<String, Arc<Client<Connector, Pieces>>>>,
 }
 
@@ -98,6 +99,7 @@ impl GrpcClient {
         self.timed(server, self.open(server, call), timeout).await
     }
 
+    /// Runs a call with a timeout. If no response arrives, drops the client, so that the next call opens a new connection.
     async fn timed<T>(
         &self,
         server: &str,
@@ -111,6 +113,7 @@ impl GrpcClient {
         });
         if let Err(CallError::NoResponse(_)) = &response {
             let mut clients = self.clients.write();
+            // Another failed call may have replaced the client already. The replacement must stay.
             if clients.get(server).is_some_and(|current| Arc::ptr_eq(current, &used)) {
                 clients.remove(server);
             }
@@ -122,7 +125,7 @@ impl GrpcClient {
         let no_response = |why: String| CallError::NoResponse(format!("{server}: {why}"));
         let length = call.encoded_len();
         let mut body = BytesMut::with_capacity(PREFIX_BYTES + length);
-        body.put_u8(0);
+        body.put_u8(0); // The message is not compressed.
         body.put_u32(u32::try_from(length).map_err(|_| no_response("the request is too large".to_owned()))?);
         call.encode(&mut body).map_err(|error| no_response(error.to_string()))?;
         let mut request = Request::new(Pieces::new([body.freeze()]));
@@ -188,6 +191,7 @@ impl<A: Message + Default> ResponseStream<A> {
             };
             match frame.map_err(|error| no_response(&described(&error)))?.into_data() {
                 Ok(data) => self.buffer.extend_from_slice(&data),
+                // A frame without data holds the trailers, which end the response.
                 Err(frame) => {
                     let status = frame.trailers_ref().and_then(status_of);
                     status.unwrap_or_else(|| Err(no_response("the response ended without a status")))?;

@@ -30,7 +30,8 @@ use crate::ZoneError;
 
 /// A hardware test must have finished with a volume this long after its creation. Another run may then remove the volume.
 pub const VOLUME_LIFETIME: Duration = Duration::from_secs(30);
-/// The same for the doctor's ordinary check. It is far longer than the check, because two hosts' clocks are compared.
+/// Like [`VOLUME_LIFETIME`], for a volume of the doctor's ordinary check. It is far longer than the check takes, because the
+/// volume's age is computed from the clocks of two hosts.
 const CHECK_LIFETIME: Duration = Duration::from_secs(3600);
 /// The upper half of a test's store ID. A real store has a random ID, so no choice of prefix makes its data look like a test's.
 const TEST_MARK: u64 = u64::from_be_bytes(*b"cairndoc");
@@ -42,7 +43,7 @@ const SPARE_BYTES: u64 = 256 << 20;
 const STORED_READ_BYTES: i32 = 4096;
 /// Such a read starts at least this far from the volume's end.
 const STORED_MARGIN_BYTES: u64 = 8192;
-/// The servers from which volumes are removed concurrently.
+/// How many abandoned volumes are checked and removed concurrently.
 const REMOVALS_MAX: usize = 256;
 
 /// A new store ID that marks its collections as test data. From the top, it has the mark (64 bits), the time in Unix seconds (32
@@ -112,7 +113,7 @@ pub struct Contents {
     stored: Vec<VolumeStatus>,
     /// The number of its data directories. The server chooses one for the test volume.
     pub directories: usize,
-    /// Whether each of them has space for a test.
+    /// Whether every data directory has space for a test.
     pub has_space: bool,
 }
 
@@ -129,7 +130,8 @@ pub struct TestCluster {
     masters: Masters,
     cluster: Cluster,
     has_requested_volumes: AtomicBool,
-    /// The master has not responded to a request for a volume. It creates one at a time, so further requests would only queue.
+    /// Whether the master has failed to respond to a request for a volume. A master creates one volume at a time, so further
+    /// requests would only queue.
     is_growth_stuck: AtomicBool,
 }
 
@@ -150,7 +152,8 @@ impl TestCluster {
 
     /// Lists the servers and all test volumes.
     pub async fn topology(&self) -> Result<Topology, ZoneError> {
-        // A lookup moves on from a hung master after a short timeout. Its result is ignored, because a new leader rejects it.
+        // This lookup only finds a master that responds: unlike the listing, it moves on from a hung master after a short
+        // timeout. The result is ignored, because a new leader rejects lookups.
         let _ = self.masters.look_up(0).await;
         let response = self.masters.call(&VolumeListRequest::default(), MASTER_TIMEOUT).await?;
         let mut topology = Topology::default();
@@ -185,7 +188,7 @@ impl TestCluster {
         if !data_center.is_empty() && data_center != center {
             return None;
         }
-        // The default type has two names.
+        // SeaweedFS calls the default disk type either "hdd" or "".
         let wanted_type = disk_type.trim_start_matches("hdd");
         let (_, disk) = node.disk_infos.iter().find(|(name, _)| name.trim_start_matches("hdd") == wanted_type)?;
         let growth = VolumeGrowRequest {
@@ -212,7 +215,7 @@ impl TestCluster {
         Ok(Contents { stored, directories: disks.len(), has_space: disks.iter().all(has_space) })
     }
 
-    /// Makes a call that needs no disk.
+    /// Makes a call that needs no disk: it asks for volume 0, which never exists. An error status also counts as a response.
     pub async fn round_trip(&self, server: &TestServer) -> Result<(), ZoneError> {
         match self.core.call(&server.server, &ReadVolumeFileStatusRequest { volume_id: 0 }).await {
             Err(error @ CallError::NoResponse(_)) => Err(error.into()),
@@ -240,8 +243,8 @@ impl TestCluster {
         Ok(self.core.sync(self.any_stored(contents)?.id, std::slice::from_ref(&server.server)).await?)
     }
 
-    /// Creates a test volume. The server must have just responded: while a 4.18 master waits for it, that master creates no other
-    /// volume. If the call is cancelled, the volume can appear after the cleanup.
+    /// Creates a test volume. The server must have just responded, because a 4.18 master creates no other volume while it waits
+    /// for a hung server. If the call is cancelled, the volume can appear after the cleanup.
     pub async fn create_volume(&self, server: &TestServer) -> Result<u32, ZoneError> {
         if self.is_growth_stuck.load(Ordering::Relaxed) {
             return Err(ZoneError::Refused("the master has stopped creating volumes".to_owned()));
@@ -289,7 +292,7 @@ impl TestCluster {
         self.remove(&server.server, &self.core.collection).await
     }
 
-    /// Bypasses the master, which stops at the first server that fails.
+    /// Deletes a collection on one server. Bypasses the master, whose own deletion stops at the first server that fails.
     async fn remove(&self, server: &Server, collection: &str) -> Result<(), ZoneError> {
         self.core.call(server, &DeleteCollectionRequest { collection: collection.to_owned() }).await?;
         Ok(())
@@ -306,8 +309,8 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Removes the volumes that killed runs have left, and returns their number. A hardware test's volume is one of them if it
-    /// still exists after `lifetime`, so the call can take that long.
+    /// Removes the volumes that killed runs have left, and returns their number. A hardware test's volume counts as abandoned if
+    /// it still exists after `lifetime`, so the call can take that long.
     pub async fn sweep(&self, topology: &Topology, lifetime: Duration) -> Result<usize, ZoneError> {
         let deadline = Instant::now() + lifetime;
         let removals = stream::iter(&topology.volumes).map(|volume| self.remove_if_abandoned(volume, deadline));
@@ -315,6 +318,8 @@ impl TestCluster {
         removed.into_iter().map(|removed| removed.map(usize::from)).sum()
     }
 
+    /// Returns whether it removed the volume. A volume of the ordinary check is removed at once if it is older than
+    /// [`CHECK_LIFETIME`]. A hardware test's volume is removed if it still exists at `deadline`.
     async fn remove_if_abandoned(&self, volume: &TestVolume, mut deadline: Instant) -> Result<bool, ZoneError> {
         if let Some(start) = test_start(&check_prefix(&self.cluster), &volume.collection) {
             if self.core.environment.clock.wall() < start + CHECK_LIFETIME {

@@ -13,7 +13,7 @@ use super::masters::Server;
 pub struct Needle {
     pub key: u64,
     pub offset: u64,
-    /// The replica whose index lists it.
+    /// The replica whose index lists the needle, as a position in [`Window::servers`].
     pub server: u8,
 }
 
@@ -58,7 +58,7 @@ pub struct ZoneScans {
 /// What an idle volume held when it was listed.
 #[derive(Debug)]
 pub struct IdleVolume {
-    /// Its announcement at that time.
+    /// The volume's `announced` value in the cluster record at that time.
     pub announced: u64,
     pub highest_key: u64,
 }
@@ -82,6 +82,7 @@ impl ZoneScans {
 /// Splits a byte stream into index entries.
 pub struct Parser {
     entry_bytes: usize,
+    /// The start of an entry that continues in the next piece.
     pub rest: Vec<u8>,
 }
 
@@ -96,7 +97,9 @@ impl Parser {
             self.rest.extend_from_slice(begin);
             piece = after;
             if self.rest.len() == self.entry_bytes {
-                IndexEntry::decode(&self.rest).into_iter().for_each(&mut each);
+                if let Some(entry) = IndexEntry::decode(&self.rest) {
+                    each(entry);
+                }
                 self.rest.clear();
             }
         }
@@ -121,10 +124,12 @@ pub struct Replay {
 }
 
 impl Replay {
+    /// Keeps at most `most` needles, with keys of `from` or higher.
     pub fn new(from: u64, most: usize) -> Self {
         Self { from, most, server: 0, live: BTreeMap::new(), until: None, highest_key: 0, revisions: Vec::new(), awaited: None }
     }
 
+    /// Sets the replica that the following entries come from.
     pub fn begin(&mut self, server: u8) {
         self.server = server;
     }

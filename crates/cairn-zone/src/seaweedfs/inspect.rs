@@ -30,8 +30,9 @@ impl Core {
     }
 
     /// Inspects each server that holds one of the `recorded` volumes or a refused one. Skips the servers for which `is_silent`
-    /// holds. A server that does not respond keeps its finding while the master lists it.
+    /// holds. A server that does not respond keeps its finding as long as the master lists the finding's volume on that server.
     pub async fn inspect_servers(&self, listing: &Listing, recorded: &[u32], is_silent: impl Fn(&Server) -> bool) {
+        // For each server: the volume to inspect, and whether that volume is recorded.
         let mut samples = BTreeMap::new();
         self.unsupported.0.lock().retain(|server, finding| {
             let is_listed = listing.volumes.get(&finding.volume).is_some_and(|volume| volume.servers.contains(server));
@@ -40,8 +41,9 @@ impl Core {
             }
             is_listed
         });
-        // The last entry wins. Only a writable volume is sure to have the server's kind of index, and the newest is the least
-        // likely to have files from an earlier configuration.
+        // Each server's sample should be its newest writable volume. The sort puts that volume last, so it replaces the others in
+        // `samples`. Only a writable volume is sure to have the server's kind of index, and the newest is the least likely to
+        // have files from an earlier configuration.
         let mut volumes: Vec<_> = recorded.iter().filter_map(|number| Some((*number, listing.volumes.get(number)?))).collect();
         volumes.sort_by_key(|(number, volume)| (!volume.read_only, *number));
         for (number, volume) in volumes.into_iter().filter(|(_, volume)| !volume.erasure_coded) {
@@ -70,10 +72,11 @@ impl Core {
         Ok(None)
     }
 
-    /// Both implementations report the same name and version. Only the Rust server has a status code for an unknown volume, and
-    /// only it sends `X-Request-Id`. Both signs are required, so that one change in the Go server does not get it refused.
+    /// SeaweedFS's Go and Rust volume servers report the same name and version. Only the Rust server returns `NOT_FOUND` for an
+    /// unknown volume, and only it sends `X-Request-Id`. Both signs are required, so that one change in the Go server does not
+    /// get that server refused.
     async fn is_rust_server(&self, server: &Server) -> Result<bool, ZoneError> {
-        // Volume numbers start at 1.
+        // Volume 0 is always unknown, because volume numbers start at 1.
         match self.call(server, &ReadVolumeFileStatusRequest { volume_id: 0 }).await {
             Err(CallError::Status { code: NOT_FOUND, .. }) => {}
             Err(error @ CallError::NoResponse(_)) => return Err(error.into()),

@@ -1,7 +1,7 @@
 //! Asks the volume servers themselves for the recorded volumes, which tells a replaced disk from a server that is down.
 //!
-//! The master's list cannot: it omits the volumes of a server that is down, and of one that has not registered yet (traps 4 and
-//! 21). A volume server loads its volumes before it listens, so its own response is complete.
+//! The master's list cannot tell them apart: it omits the volumes of a server that is down, and of one that has not registered
+//! yet (traps 4 and 21). A volume server loads its volumes before it listens, so its own response is complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,7 +71,8 @@ impl Core {
         let held = self.held_volumes(&recorded.record, &listing).await;
         let holds = |address: &str, number: u32| held.get(address).is_some_and(|volumes| volumes.contains(&number));
         let mut volumes = Vec::new();
-        // One volume that may be the recorded one keeps the caller from acting, so the others need no check.
+        // The caller does not act if a server may still hold any missing volume. Once one such volume is found, the first seals
+        // of the others therefore need no check.
         let mut may_have_found_one = false;
         let expected: Vec<_> = recorded.record.expected().collect();
         for (number, known) in expected {

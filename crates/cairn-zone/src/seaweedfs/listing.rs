@@ -28,7 +28,8 @@ use super::record::VolumeRecord;
 use super::wire::{CopyFileRequest, ReadNeedleBlobRequest, ReadVolumeFileStatusRequest};
 use crate::{Found, Page, ZoneError};
 
-/// The needle size to request in order to get at least the chunk header. SeaweedFS adds its own header and trailer.
+/// The needle size to request in order to get at least the data length (4 bytes) and the chunk header. SeaweedFS adds its own
+/// header and trailer.
 const OPENING_SIZE: i32 = 4 + 64;
 const _: () = assert!(OPENING_SIZE as usize == 4 + HEADER_BYTES);
 /// After this long, a page ends at the next volume boundary.
@@ -52,8 +53,8 @@ impl Core {
             Some(bytes) => Cursor::decode(bytes).ok_or_else(foreign)?,
             None => Cursor { scan: self.environment.random.next_u64(), volume: 0, key: 0 },
         };
-        let recorded = if from.is_some() { self.scans.take(cursor.scan) } else { None };
-        let mut scan = if let Some(scan) = recorded {
+        let cached = if from.is_some() { self.scans.take(cursor.scan) } else { None };
+        let mut scan = if let Some(scan) = cached {
             scan
         } else {
             ZoneScan { number: cursor.scan, volumes: self.volumes_to_scan(since).await?, window: None }
@@ -84,14 +85,14 @@ impl Core {
         let recorded = self.record_cache.load().await?;
         if since > SessionId(0) && self.record_cache.is_large() {
             let idle = self.scans.idle_volumes.lock();
-            let is_older = |volume: &u32, known: &VolumeRecord| {
+            let has_only_older_keys = |volume: &u32, known: &VolumeRecord| {
                 idle.get(volume)
                     .is_some_and(|listed| listed.announced == known.announced && listed.highest_key < first_key(since))
             };
             return Ok(recorded
                 .record
                 .expected()
-                .filter(|(volume, known)| !is_older(volume, known))
+                .filter(|(volume, known)| !has_only_older_keys(volume, known))
                 .map(|(volume, _)| volume)
                 .collect());
         }
@@ -114,6 +115,7 @@ impl Core {
         found: &mut Vec<Found>,
     ) -> Result<Option<u64>, ZoneError> {
         let mut failed = ZoneError::Offline(format!("volume {volume} changes faster than it can be listed"));
+        // The key `u64::MAX` in a cursor means that the volume is finished.
         let Some(next_key) = after.checked_add(1) else { return Ok(None) };
         let from = next_key.max(first_key(since));
         // The revisions of the last index whose offsets were wrong.
@@ -135,7 +137,7 @@ impl Core {
                     // The volume may have more keys than the window holds.
                     return Ok(window.until.map(|until| until - 1));
                 }
-                // A vacuum or a move has changed all offsets.
+                // A vacuum or a move may have changed all offsets, so the next attempt fetches the index again.
                 Err(error) => {
                     failed = match error {
                         NotListed::Unreadable(why) => {
@@ -146,6 +148,7 @@ impl Core {
                     };
                     tracing::debug!(error = %failed, volume, "fetching the volume's index again");
                     scan.window = None;
+                    // The lookup refreshes the cached location of the volume.
                     self.volumes.look_up(volume).await?;
                 }
             }

@@ -25,9 +25,10 @@ const UNAVAILABLE: u32 = 14;
 const GRPC_PORT_ABOVE: u16 = 10_000;
 /// The longest host name (RFC 1035) with a colon and a port. The limit matters because each volume holds a copy of the address.
 const ADDRESS_BYTES_MAX: usize = 255 + 6;
-/// A master with a writable volume responds to `Assign` sooner. Without one, version 4.18 waits 10 s even with no free slot.
+/// If `Assign` takes longer than this, the gateway checks whether the cluster is full. A master with a writable volume responds
+/// sooner. Without one, version 4.18 waits 10 s even with no free slot.
 const ASSIGN_SLOW_AFTER: Duration = Duration::from_millis(250);
-/// A master needs up to a second for this many volumes of a list.
+/// A master needs up to a second to list this many volumes.
 const LISTED_PER_SECOND: u32 = 20_000;
 /// The most volumes in one lookup.
 const LOOKUP_MAX: usize = 2_000;
@@ -84,7 +85,7 @@ pub struct Room {
     pub node: Node,
     pub free_slots: u64,
     pub has_writable_volume: bool,
-    /// What fits in its free slots and writable volumes, and on its disks if the master knows them.
+    /// The bytes that fit in the server's free slots and writable volumes. Limited to the free disk space if the master knows it.
     pub free_bytes: u64,
     newest_volume: Option<u32>,
 }
@@ -142,7 +143,7 @@ pub struct Listing {
     pub volume_bytes_max: u64,
     /// The names of all collections in the response.
     pub collections: BTreeSet<String>,
-    /// What the response has of the zone's other incarnations.
+    /// The volumes of the zone's other incarnations that the response includes.
     pub retired: RetiredVolumes,
 }
 
@@ -283,7 +284,8 @@ impl Masters {
         }
     }
 
-    /// Requests a volume on a server that has just responded. While a 4.18 master waits for a hung one, it creates no volume.
+    /// Requests a volume on a server. Checks first that the server responds, because a 4.18 master creates no other volume while
+    /// it waits for a hung server.
     async fn grow(&self, node: &Node) -> Result<(), CallError> {
         self.contact(node).await?;
         let mut paused_until = self.growth_paused_until.lock().await;
@@ -296,7 +298,8 @@ impl Masters {
         let request =
             VolumeGrowRequest { writable_volume_count: 1, replication, collection, data_center, rack, data_node, disk_type };
         let result = self.call(&request, self.assign_timeout).await;
-        // The error may be that of a follower, which was tried after the leader.
+        // The elapsed time shows whether the leader timed out. The error does not, because it may come from a follower that was
+        // tried after the leader.
         if result.is_err() && began.elapsed() >= self.assign_timeout {
             tracing::warn!(server = node.http, "a SeaweedFS master has not created a volume in time; a volume server may hang");
             *paused_until = Some(Instant::now() + GROWTH_PAUSE);
@@ -306,7 +309,8 @@ impl Masters {
 
     fn assign_request(&self, bytes: u64) -> AssignRequest {
         let writable_volume_count = match self.assign.writable_volume_count {
-            // Two for each server spread the writes. The master's own default takes 7 of a server's default 8 slots.
+            // No count is configured. Two volumes for each server spread the writes. The master's own default would take 7 of a
+            // server's default 8 slots.
             0 => self.server_count.load(Ordering::Relaxed).saturating_mul(2).clamp(GROWTH_MIN, GROWTH_MAX) as u32,
             configured => configured,
         };
@@ -392,7 +396,8 @@ impl Masters {
         self.call(&CollectionDeleteRequest { name }, self.assign_timeout).await.map(drop)
     }
 
-    /// Returns whether the master had stopped creating volumes. One that lacks the call, such as 4.48, never stops (trap 13).
+    /// Lets the master create volumes again, and returns whether it had stopped. A master that lacks this call, such as 4.48,
+    /// never stops (trap 13).
     pub async fn resume_growth(&self) -> Result<bool, CallError> {
         match self.call(&ResumeVolumeGrowthRequest {}, self.assign_timeout).await {
             Err(CallError::Status { code: UNIMPLEMENTED, .. }) => Ok(false),
@@ -411,7 +416,7 @@ impl Masters {
     fn record(&self, response: VolumeListResponse) -> Listing {
         let rooms = rooms(&response, &self.assign);
         let listing = listing(response, &self.assign.collection);
-        // A new leader's first list is empty (trap 21), and writes must continue on their servers.
+        // A new leader's first list is empty (trap 21). The previous rooms then stay, so that writes continue on those servers.
         if !listing.servers.is_empty() {
             *self.rooms.lock() = rooms.into();
         }
@@ -450,6 +455,7 @@ fn refused(message: String) -> AssignError {
 pub(super) fn listing(response: VolumeListResponse, collection: &str) -> Listing {
     let volume_bytes_max = response.volume_size_limit_mb.saturating_mul(1 << 20);
     let mut listing = Listing { volume_bytes_max, ..Listing::default() };
+    // A collection's name ends with the incarnation, so the rest of the name is common to all incarnations of the zone.
     let zone_prefix = collection.trim_end_matches(|letter: char| letter.is_ascii_digit());
     let centers = response.topology_info.map_or_default(|topology| topology.data_center_infos);
     let nodes = centers.into_iter().flat_map(|center| center.rack_infos).flat_map(|rack| rack.data_node_infos);
@@ -480,7 +486,7 @@ pub(super) fn listing(response: VolumeListResponse, collection: &str) -> Listing
     listing
 }
 
-/// The servers that have a free slot or a writable volume for such assignments.
+/// The servers that have a free slot or a writable volume for the collection, data centre and disk type of `assign`.
 fn rooms(response: &VolumeListResponse, assign: &AssignRequest) -> Vec<Room> {
     let centers = response.topology_info.iter().flat_map(|topology| &topology.data_center_infos);
     let mut rooms = Vec::new();
@@ -499,17 +505,18 @@ fn rooms(response: &VolumeListResponse, assign: &AssignRequest) -> Vec<Room> {
     rooms
 }
 
-/// Adds up the space for such assignments on a server's disks.
+/// Adds up a server's space for the collection and disk type of `assign`.
 fn room_on(node: Node, listed: &DataNodeInfo, assign: &AssignRequest, volume_size_limit_mb: u64) -> Room {
     let volume_bytes_max = volume_size_limit_mb.saturating_mul(1 << 20);
-    // The default type has two names.
+    // SeaweedFS calls the default disk type either "hdd" or "".
     let is_type = |name: &str| name.trim_start_matches("hdd") == assign.disk_type.trim_start_matches("hdd");
     let mut room = Room { node, free_slots: 0, has_writable_volume: false, free_bytes: 0, newest_volume: None };
     for (_, disk) in listed.disk_infos.iter().filter(|(name, _)| is_type(name)) {
         let mut left_in_volumes: u64 = 0;
         for volume in disk.volume_infos.iter().filter(|volume| volume.collection == assign.collection) {
             room.newest_volume = room.newest_volume.max(Some(volume.id));
-            if !volume.read_only && volume.size >> 20 < volume_size_limit_mb {
+            let size_mb = volume.size >> 20;
+            if !volume.read_only && size_mb < volume_size_limit_mb {
                 left_in_volumes = left_in_volumes.saturating_add(volume_bytes_max.saturating_sub(volume.size));
             }
         }

@@ -8,7 +8,7 @@
 //! - No file ID is used twice. The engine generates a new one for each attempt, and each incarnation has its own collection (B2).
 //!
 //! The engine keeps no state on the gateway. All gateways of a store share one cluster record ([`record::ClusterRecordStore`]),
-//! and any number of them may open a zone at once. It starts no background task: the caller must probe the cluster
+//! and any number of them may open a zone at once. The engine does not probe by itself: the caller must probe the cluster
 //! ([`SeaweedZone::watch`]), or writes stop.
 
 mod access;
@@ -228,7 +228,8 @@ impl Zone for SeaweedZone {
     }
 
     fn write(&self, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> BoxFuture<'_, Result<Placed, ZoneError>> {
-        self.write_while(session, id, pieces, |_, _| true).boxed()
+        let always_retry = |_: AttemptFailure, _: &str| true;
+        self.write_while(session, id, pieces, always_retry).boxed()
     }
 
     fn disks(&self) -> Vec<String> {
@@ -250,7 +251,8 @@ impl Zone for SeaweedZone {
         id: ChunkId,
         pieces: Vec<Bytes>,
     ) -> BoxFuture<'a, Result<Placed, ZoneError>> {
-        self.core.write(Some(disk), session, id, pieces, |_, _| true).boxed()
+        let always_retry = |_: AttemptFailure, _: &str| true;
+        self.core.write(Some(disk), session, id, pieces, always_retry).boxed()
     }
 
     fn read<'a>(

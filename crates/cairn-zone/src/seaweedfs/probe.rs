@@ -26,7 +26,7 @@ use crate::ZoneError;
 const EARLY_PROBE_DELAY: Duration = Duration::from_secs(1);
 /// How many volumes are remembered as proofs of the cluster's identity.
 const PROOFS_MAX: usize = 64;
-/// A probe checks one volume at a time for this many servers, because each server can have a volume to seal.
+/// A probe runs at least one concurrent check for every this many servers, because each server can have a volume to seal.
 const SERVERS_PER_CHECK: usize = 4;
 
 /// The result of a probe. A volume that it did not check has the result of its last check.
@@ -55,7 +55,8 @@ pub struct ProbeResult {
     pub unchecked: usize,
 }
 
-/// A sample volume that its server did not report as recorded.
+/// A sample volume that is unavailable on its server, or is shorter than recorded. The schedule picks one volume of each server
+/// as that server's *sample*.
 struct Suspect {
     volume: u32,
     server: Server,
@@ -147,23 +148,23 @@ impl Core {
         let mut due = Vec::new();
         // Without the right to delete, the gateway is looking for the writes of another catalog (P8).
         let seeks_foreign_writes = !has_full_access && !schedule.is_catching_up();
-        let mut lists = has_lapsed || seeks_foreign_writes || schedule.needs_listing(&recorded);
-        if !lists {
+        let mut must_list = has_lapsed || seeks_foreign_writes || schedule.needs_listing(&recorded);
+        if !must_list {
             // A lookup is cheaper than a listing, and enough if it finds the due volumes.
             due = schedule.due(&recorded, self.in_use(began, is_sealer));
-            lists = match self.volumes.look_up_all(&due).await {
+            must_list = match self.volumes.look_up_all(&due).await {
                 Ok(located) => !schedule.relocate(&recorded.record, &due, located),
                 Err(_) => true,
             };
         }
-        if lists {
+        if must_list {
             if let Some(refused) = self.renew_listing(&mut schedule, &mut recorded, began, has_lapsed).await? {
                 return Ok(refused);
             }
             due = schedule.due(&recorded, self.in_use(began, is_sealer));
         }
         let (mut seen, suspects) = futures::join!(
-            self.check_volumes(&schedule, &recorded.record, &due, renewal, lists),
+            self.check_volumes(&schedule, &recorded.record, &due, renewal, must_list),
             self.contact_other_servers(&schedule, &recorded.record, &due)
         );
         seen.extend(self.unavailable_samples(&mut schedule, suspects).await);
@@ -172,13 +173,14 @@ impl Core {
                 let finding = if let VolumeResult::Unknown(why, _) = seen { Finding::Unavailable(why) } else { Finding::Missing };
                 schedule.record(volume, Some(finding));
             }
-            return Ok(self.unverified(schedule.report(began, &recorded, lists), why));
+            return Ok(self.unverified(schedule.report(began, &recorded, must_list), why));
         }
         self.conclude(&mut schedule, &recorded.record, seen, began).await?;
         schedule.finish(&recorded, began);
-        let mut probed = schedule.report(began, &self.record_cache.seen(), lists);
-        if !lists && !probed.unsealed.is_empty() {
-            // Other volumes may differ too, and the caller compares the sizes with those of the next probe.
+        let mut probed = schedule.report(began, &self.record_cache.seen(), must_list);
+        if !must_list && !probed.unsealed.is_empty() {
+            // A missing seal calls for a listing after all. Other volumes may differ from the record too, and the caller
+            // compares the listed sizes with those of the next probe.
             schedule.take_listing(self.volumes.list_cluster().await?, &self.record_cache.seen(), true);
             probed = schedule.report(began, &self.record_cache.seen(), true);
         }
@@ -227,7 +229,8 @@ impl Core {
         *self.observed.write() = Observed { is_online: true, unavailable, unverified, listed_lost: listed.copied().collect() };
     }
 
-    /// The volumes that this process writes to, and the announced ones. Only the sealing gateway checks those at every probe.
+    /// The volumes that this process writes to, and the announced ones. The sealing gateway checks every announced volume at
+    /// every probe. Other gateways check an announced volume only when its watch is due to end.
     fn in_use(&self, now: Instant, is_sealer: bool) -> Vec<u32> {
         let due = if is_sealer { None } else { Some(now) };
         let mut volumes = self.record_cache.watched(due);
@@ -239,11 +242,11 @@ impl Core {
     async fn list_own_cluster(&self, recorded: &mut Arc<VersionedRecord>, began: Instant) -> Result<Listed, ZoneError> {
         let refused = |why| self.unverified(ProbeResult::empty(began), why);
         let listing = self.volumes.list_cluster().await?;
-        let begins = recorded.record.expected().next().is_none();
-        if let Some(why) = self.ownership_conflict(&listing, begins) {
+        let is_starting = recorded.record.expected().next().is_none();
+        if let Some(why) = self.ownership_conflict(&listing, is_starting) {
             return Ok(Listed::Refused(refused(why)));
         }
-        if !begins {
+        if !is_starting {
             return Ok(Listed::Own(listing));
         }
         let foreign = self.foreign_volumes(&listing, &recorded.record).await?;
@@ -281,6 +284,7 @@ impl Core {
     ) -> Vec<(u32, VolumeResult)> {
         let unresponsive = &Mutex::new(BTreeSet::new());
         let check = |volume: u32| async move {
+            // Only one volume's seal is renewed even if the volume is unchanged. The others get at most `Renewal::Changed`.
             let renewal = if schedule.always_renewed == Some(volume) { renewal } else { renewal.min(Renewal::Changed) };
             let found = schedule.listing.volumes.get(&volume);
             let known = record.volumes.get(&volume)?;
@@ -333,7 +337,7 @@ impl Core {
     }
 
     /// Checks the collection names for evidence that the cluster is not this zone's.
-    fn ownership_conflict(&self, listing: &Listing, begins: bool) -> Option<String> {
+    fn ownership_conflict(&self, listing: &Listing, is_starting: bool) -> Option<String> {
         let incarnations: BTreeSet<_> = listing.collections.iter().filter_map(|name| incarnation_of(self.store, name)).collect();
         let own = self.zone;
         let current = self.incarnation;
@@ -343,9 +347,9 @@ impl Core {
                 later.0, current.0
             ));
         }
-        // A new zone probes again after it has created its first volumes. Of two zones that start together, the later one sees
-        // the other.
-        let (other, incarnation) = incarnations.into_iter().find(|(zone, _)| *zone != own && (begins || *zone < own))?;
+        // A starting zone yields to any other zone on the cluster. It checks again after it has created its first volumes, so of
+        // two zones that start together, the later one sees the other. A running zone yields only to a zone with a lower index.
+        let (other, incarnation) = incarnations.into_iter().find(|(zone, _)| *zone != own && (is_starting || *zone < own))?;
         Some(format!(
             "the cluster holds volumes of this store's zone number {} (incarnation {}), and two zones on one cluster fail together. \
              Give each zone its own cluster, or remove leftover volumes with SeaweedFS's collection.delete",
@@ -468,7 +472,7 @@ impl Core {
 }
 
 impl ProbeResult {
-    /// Why each volume is unverified, unless that is only its quarantine.
+    /// The reasons in [`ProbeResult::unknown`], except those that only say that the volume is quarantined.
     pub fn unknown_reasons(&self) -> impl Iterator<Item = &String> {
         self.unknown.iter().filter(|(volume, why)| **why != super::volume_check::quarantine_reason(**volume)).map(|(_, why)| why)
     }

@@ -60,6 +60,7 @@ impl SeaweedZone {
         Box::pin(async move {
             let core = &self.core;
             core.access().require_full_access()?;
+            // The caller verified the copies according to the cached record, so note that state before the record is reloaded.
             let was_lost = core.volumes.is_declared_lost(volume);
             let recorded = core.record_cache.load().await?;
             let Some(known) = recorded.record.volumes.get(&volume).filter(|known| known.quarantine.is_some()) else {
@@ -88,7 +89,7 @@ impl SeaweedZone {
                 Sealed::Everywhere | Sealed::Partly(..) => false,
             };
             if is_damaged && core.volumes.list_cluster().await?.volumes.get(&volume).is_some_and(|found| found.read_only) {
-                // It will never accept a seal or a deletion again (trap 28).
+                // The volume will never accept a seal or a deletion again (trap 28).
                 self.decommission(volume).await?;
                 return Err(ZoneError::Offline(format!(
                     "volume {volume} is corrupt and read-only, so its chunks move to other volumes"
@@ -103,20 +104,21 @@ impl Core {
     /// Writes a new seal and ends the quarantine, unless the volume's seal or quarantine is no longer that of `known`.
     async fn seal_and_release(&self, volume: u32, known: &VolumeRecord, servers: &[Server]) -> Result<(), ZoneError> {
         let marks = self.marks(volume, servers).await?;
-        // A copy of the catalog that recorded one of these must not find the volume unchanged (P8). They are listed before
-        // the new seal is recorded, so none of them can become this catalog's latest seal.
+        // The other seals in the volume are deleted below, because a copy of the catalog that recorded one of them must not find
+        // the volume unchanged (P8). They are listed before the new seal is recorded, so none of them can become this catalog's
+        // latest seal.
         let mut unrecorded = self.seals_in(volume).await?;
         unrecorded.retain(|seal| *seal != known.first_seal && *seal != known.seal);
         let fresh = self.trust.fresh(volume);
         let seal = self.put_seal(volume, servers).await?;
         let release = |record: &mut ClusterRecord| {
-            let Some(now) = record.volumes.edit(volume) else { return false };
-            if now.seal != known.seal || now.quarantine != known.quarantine {
+            let Some(current) = record.volumes.edit(volume) else { return false };
+            if current.seal != known.seal || current.quarantine != known.quarantine {
                 return false;
             }
-            now.take_seal(seal);
-            now.mark = marks.iter().min().copied().unwrap_or(now.mark);
-            now.quarantine = None;
+            current.take_seal(seal);
+            current.mark = marks.iter().min().copied().unwrap_or(current.mark);
+            current.quarantine = None;
             true
         };
         if !self.record_cache.update(release).await? {

@@ -60,9 +60,9 @@ impl Core {
     ) -> Result<Vec<Bytes>, ZoneError> {
         let volume = address.fid.volume;
         let mut failed = ZoneError::NotFound;
-        for turn in 0..2 {
+        for attempt in 0..2 {
             // Try the cached location first, then a fresh lookup.
-            let servers = if turn == 0 { self.volumes.locate(volume).await? } else { self.volumes.look_up(volume).await? };
+            let servers = if attempt == 0 { self.volumes.locate(volume).await? } else { self.volumes.look_up(volume).await? };
             contacted.extend(servers.iter().cloned());
             failed = match self.read_replicas(&servers, address, offset, length).await {
                 Ok(bytes) => return Ok(bytes),

@@ -176,10 +176,10 @@ pub struct ClusterRecord {
     /// The HTTP addresses of the servers that are being drained. Format 1 has none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub draining: BTreeSet<String>,
-    /// The number of revisions that held only announcements.
+    /// The number of revisions that changed nothing but announcements.
     #[serde(default, skip_serializing_if = "is_default")]
     announcing_revisions: u64,
-    /// The sum of the entries' hashes.
+    /// The sum of the entries' hashes. A gateway uses it to check that its cached entries match the stored ones.
     #[serde(default, skip_serializing_if = "is_default")]
     entries_hash: u64,
 }

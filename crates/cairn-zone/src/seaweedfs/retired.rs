@@ -1,6 +1,6 @@
 //! Reads the volumes of a zone's earlier incarnations, while its master lists them (B13). Nothing in them is ever changed.
 //!
-//! A locator proves its copy: a server returns a needle only for its key and its random cookie.
+//! A locator cannot lead to the wrong copy, because a server returns a needle only if both its key and its random cookie match.
 
 use bytes::Bytes;
 use cairn_types::Locator;

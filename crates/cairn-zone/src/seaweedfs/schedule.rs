@@ -1,5 +1,8 @@
 //! Selects the volumes that a probe checks, and remembers the results of earlier checks (L13, ADR 41). No I/O.
 //!
+//! A probe checks the volumes that are in use, a *sample* volume of some servers, the suspect volumes, and the next volumes of a
+//! *cycle* over all volumes. A *lapse* means that no probe has recently verified the cluster, so changes may have been missed.
+//!
 //! Only [`Schedule::take_listing`] visits every volume, and a healthy zone needs that once in a cycle over all volumes. The
 //! average work of a probe therefore does not depend on the size of the zone.
 
@@ -18,7 +21,7 @@ use super::trust::FailureCounts;
 const SUSPECTS_FACTOR: usize = 4;
 /// While a server is being drained, the zone is listed after this many probes, to find volumes that were moved to the server.
 const DRAIN_LISTING_PROBES: usize = 6;
-/// The servers whose sample a probe checks in full. The others get one request, and are checked in their turn.
+/// How many servers' samples a probe checks in full. Each other server gets one request, and a later probe checks its sample.
 const SAMPLES_PER_PROBE: usize = 32;
 
 /// Why a volume was not verified at its last check.
@@ -29,6 +32,7 @@ pub enum Finding {
     Unreadable,
     /// None of its servers responds for it, for this reason.
     Unavailable(String),
+    /// It could not be verified for this reason, but it can be read.
     Unknown(String),
     /// It lacks this seal, for this reason.
     Behind(Seal, String),
@@ -233,13 +237,13 @@ impl Schedule {
         samples
     }
 
-    /// Schedules the samples that their servers did not report as recorded. They may have moved, so the zone is listed too.
+    /// Schedules samples that were unavailable or shorter than recorded. They may have moved, so the zone is listed too.
     pub fn suspect_samples(&mut self, volumes: Vec<u32>) {
         self.is_listing_requested |= !volumes.is_empty();
         self.backlog.extend(volumes);
     }
 
-    /// The next volumes of the cycle. That is all of them while gateways can write without announcements.
+    /// The next volumes of the cycle. With a record of format 1, gateways write without announcements, so this is every volume.
     fn in_turn<'a>(&self, recorded: &'a VersionedRecord) -> impl Iterator<Item = u32> + use<'a> {
         let volumes = &recorded.record.volumes;
         let first = self.next_in_cycle;
@@ -263,8 +267,8 @@ impl Schedule {
         }
     }
 
-    /// The finding for a volume that could not be verified. It can be read if it has returned a seal, or if only some of its
-    /// replicas are offline.
+    /// The finding for a volume that could not be verified. The volume counts as readable if a server has returned one of its
+    /// seals, or if only some of its replicas are offline.
     pub fn inconclusive(&self, volume: u32, why: String, has_seal: bool) -> Finding {
         let is_partly_online = |found: &Volume| !found.servers.is_empty() && (found.servers.len() as u64) < found.copies;
         if has_seal || self.listing.volumes.get(&volume).is_some_and(is_partly_online) {
@@ -296,7 +300,7 @@ impl Schedule {
                 }
                 Finding::Ahead(_) => drop(probed.ahead.insert(*volume)),
             }
-            // A seal is also missing if another gateway has replaced it since the check began.
+            // The missing seal must still be the latest one, because another gateway may have replaced it since the check began.
             if matches!(finding, Finding::Behind(seal, _) | Finding::Ahead(seal) if *seal == known.seal)
                 && known.quarantine.is_none()
             {
@@ -315,7 +319,8 @@ fn from_around(findings: &BTreeMap<u32, Finding>, first: u32) -> impl Iterator<I
     findings.range(first..).chain(findings.range(..first)).map(|(volume, _)| *volume)
 }
 
-/// Whether a listed volume needs a check. One that is as in the `earlier` listing needs none, unless it has lost data since.
+/// Whether a listed volume needs a check: it is shorter than recorded, or it matches neither the record nor the `earlier`
+/// listing.
 fn differs(known: &VolumeRecord, found: &Volume, earlier: Option<&Volume>) -> bool {
     let mark_of = |volume: &Volume| Mark { revision: volume.revision, bytes: volume.size };
     let mark = mark_of(found);
@@ -339,8 +344,9 @@ fn samples(record: &ClusterRecord, listing: &Listing) -> BTreeMap<Server, u32> {
     best.into_iter().map(|(server, (_, volume))| (server.clone(), volume)).collect()
 }
 
-/// The volume whose seal is renewed even if it has not changed. It is the oldest suitable one, which most copies of the record
-/// list. A first seal is never deleted, so a volume that has no other reveals nothing to a copy.
+/// The volume whose seal is renewed even if it has not changed, so that a copy of the catalog finds its recorded seal missing.
+/// The oldest writable volume is chosen, because most copies of the record list it. Volumes that have only their first seal come
+/// last: a first seal is never deleted, so a copy would notice nothing.
 fn always_renewed(recorded: &ClusterRecord, listing: &Listing) -> Option<u32> {
     let is_writable = |volume: &u32, known: &VolumeRecord| {
         let Some(found) = listing.volumes.get(volume) else { return false };

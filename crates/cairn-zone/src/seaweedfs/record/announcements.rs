@@ -1,5 +1,8 @@
 //! What this process knows about announced volumes (L13). No I/O.
 //!
+//! An announcement starts two periods. During its *permit*, a gateway may write to the volume. During its *watch*, a gateway
+//! assumes that the volume can change, and so does not treat it as idle.
+//!
 //! Gateways never compare clocks. A permit counts from a time before the announcement was committed, and a watch from a time
 //! after it. Every watch therefore outlasts every permit.
 
@@ -8,7 +11,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A watch covers the permit, the longest write under it, and the probe that seals that write.
+/// A watch lasts as long as this many permits. That covers the permit, the longest write under it, and the probe that seals that
+/// write.
 const WATCH_FACTOR: u32 = 3;
 
 pub struct Announcements {
@@ -27,7 +31,7 @@ impl Announcements {
         Self { age_max, watched: BTreeMap::new() }
     }
 
-    /// Records an announcement that was committed after `earliest`, or at an unknown time.
+    /// Records an announcement that was committed after `earliest`. If that time is unknown, this process gets no permit.
     pub fn add(&mut self, volume: u32, earliest: Option<Instant>) {
         let until = Instant::now() + self.age_max * WATCH_FACTOR;
         self.watched.insert(volume, Watch { permit: earliest.map(|earliest| earliest + self.age_max), until });
@@ -53,7 +57,7 @@ impl Announcements {
         self.watched.iter().filter(|(_, watch)| due.is_none_or(|due| watch.until <= due)).map(|(volume, _)| *volume).collect()
     }
 
-    /// Ends a watch that was due at `checked`, after which the volume was found sealed.
+    /// Ends the volume's watch if it had expired by `checked`. A probe that began at `checked` must have found the volume sealed.
     pub fn end(&mut self, volume: u32, checked: Instant) {
         if self.watched.get(&volume).is_some_and(|watch| watch.until <= checked) {
             self.watched.remove(&volume);

@@ -35,8 +35,8 @@ pub struct VersionedRecord {
 }
 
 impl VersionedRecord {
-    /// The number for a new seal. Announcements do not count, so a copy of the catalog cannot overtake the original's numbers by
-    /// writing (P8).
+    /// The number for a new seal. Revisions that only announce volumes do not count, so a copy of the catalog cannot overtake
+    /// the original's seal numbers just by writing chunks (P8).
     #[must_use]
     pub fn next_seal_number(&self) -> u64 {
         self.revision.saturating_sub(self.record.announcing_revisions) + 1
@@ -71,8 +71,8 @@ pub struct RecordCache {
     store: Arc<dyn ClusterRecordStore>,
     blank: ClusterRecord,
     timeout: Duration,
-    /// A zone with more volumes announces them. That is half of what a probe checks, so a writer whose record is a minute old
-    /// announces before any gateway starts to skip volumes.
+    /// In a zone with more volumes than this, writers must announce volumes. The limit is half the number that one probe checks,
+    /// so even a writer whose record is a minute old announces before any gateway starts to skip volumes.
     unannounced_max: usize,
     /// Locking it serializes loads and updates, so that the cached revision never decreases.
     loaded: tokio::sync::Mutex<Loaded>,
@@ -122,7 +122,11 @@ impl RecordCache {
     /// # Errors
     /// As for [`RecordCache::load`].
     pub async fn announce(&self, volume: u32, others: &[u32]) -> Result<(), ZoneError> {
-        if self.is_announced(volume) { Ok(()) } else { self.update_and_announce(&[others, &[volume]].concat(), |_| ()).await }
+        if self.is_announced(volume) {
+            return Ok(());
+        }
+        let no_other_change = |_: &mut ClusterRecord| ();
+        self.update_and_announce(&[others, &[volume]].concat(), no_other_change).await
     }
 
     /// The announced volumes that are still watched; with `due`, only those whose watch can end by then.
@@ -312,7 +316,7 @@ impl RecordCache {
         Err(ZoneError::Offline("cannot update the cluster record: too many concurrent updates".to_owned()))
     }
 
-    /// Returns the volumes that it has announced.
+    /// Announces in `record` those of the `volumes` whose permits need renewal, and returns them.
     fn announce_in(&self, record: &mut ClusterRecord, volumes: &[u32], revision: u64) -> Vec<u32> {
         let is_large = self.is_large();
         let is_due = |volume: &u32| {
@@ -344,7 +348,9 @@ impl RecordCache {
         for volume in changed.iter().copied() {
             let value = Bytes::from(serde_json::to_vec(&Entry::of(record, volume)).map_err(refused)?);
             stored.push((volume, Stored::new(revision + 1, volume, &value)));
-            changes.extend(loaded.entries.get(&volume).map(|replaced| (entries::key(replaced.revision, volume), None)));
+            if let Some(replaced) = loaded.entries.get(&volume) {
+                changes.push((entries::key(replaced.revision, volume), None));
+            }
             changes.push((entries::key(revision + 1, volume), Some(value)));
         }
         record.entries_hash = loaded.hash_with(record.entries_hash, stored.iter().copied());
