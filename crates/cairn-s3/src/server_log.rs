@@ -1,7 +1,7 @@
 //! Server access logs: the view of the request records that is written to a bucket, in AWS's format (ADR 72).
 //!
-//! A request adds its lines to the gateway's memory, and a job writes them as objects. It writes through the store and makes no
-//! request, so a log object causes no line (H1).
+//! A request adds its lines to the gateway's memory, and a job writes them as objects. The job calls the store directly and
+//! makes no S3 request, so writing a log object causes no log line (H1).
 
 mod delivery;
 pub(crate) mod line;
@@ -24,23 +24,23 @@ pub use self::warnings::Warning;
 /// What has become of the lines since startup.
 #[derive(Debug, Default)]
 pub struct LineCounts {
-    /// They are in a log object.
+    /// Lines that are in a log object.
     pub delivered: Counter,
-    /// They were left out, because a bucket had too many denied requests.
+    /// Lines that were left out, because a bucket had too many denied requests.
     pub capped: Counter,
-    /// They are lost, because the target is missing or has refused them.
+    /// Lines that are lost, because the target is missing or has refused them.
     pub refused: Counter,
-    /// They are lost, because too many were waiting.
+    /// Lines that are lost, because too many were waiting.
     pub overflowed: Counter,
 }
 
-/// The lines that wait.
+/// The lines that wait to be written.
 struct Backlog {
     queues: Mutex<Queues>,
     counts: LineCounts,
 }
 
-/// An unreadable configuration has no target to write to.
+/// Returns the bucket's logging configuration. An unreadable one counts as absent, because it names no target to write to.
 fn logging_of(bucket: &Bucket) -> Option<&LoggingRecord> {
     bucket.config.get().ok().flatten()
 }
@@ -60,7 +60,7 @@ impl Backlog {
 
 impl View for Backlog {
     fn wants(&self, request: &Outline<'_>) -> bool {
-        // The source of a copy may have logs.
+        // A copy is always recorded, because its source bucket may have logging enabled.
         request.bucket.and_then(logging_of).is_some() || matches!(request.operation, "CopyObject" | "UploadPartCopy")
     }
 

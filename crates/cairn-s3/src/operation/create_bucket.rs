@@ -45,27 +45,28 @@ pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Resu
     if let Some(location) = location {
         check_location(call, location)?;
     }
-    // An invalid value has already been rejected.
+    // `unsupported::reject` has already rejected an invalid value of this header.
     let ownership = call.header("x-amz-object-ownership").and_then(|name| ownership_named(std::str::from_utf8(name).ok()?));
     let is_locked = call.header("x-amz-bucket-object-lock-enabled").is_some_and(|value| value.eq_ignore_ascii_case(b"true"));
     let lock = is_locked.then(LockConfiguration::default);
-    let wanted = ownership.unwrap_or(call.shared.config.default_object_ownership);
-    let acl = initial_acl(call, owner, wanted).await?;
+    let effective_ownership = ownership.unwrap_or(call.shared.config.default_object_ownership);
+    let acl = initial_acl(call, owner, effective_ownership).await?;
     let has_settings = !tags.is_empty() || ownership.is_some() || lock.is_some() || acl.is_some();
     // "If you re-create an existing bucket that you already own in us-east-1, Amazon S3 returns 200 OK" (AWS, "CreateBucket").
     // If the request has tags or settings, 200 would falsely claim that they were applied.
     let may_repeat = is_legacy && !has_settings;
     let mut config: Vec<_> = acl.iter().map(BucketConfigChange::put).collect();
-    if wanted != ObjectOwnership::BucketOwnerEnforced {
+    if effective_ownership != ObjectOwnership::BucketOwnerEnforced {
         if ownership.is_some() {
             call.require(Action::PutBucketOwnershipControls, None, None)?;
         }
-        config.push(BucketConfigChange::put(&OwnershipRecord { ownership: wanted }));
+        config.push(BucketConfigChange::put(&OwnershipRecord { ownership: effective_ownership }));
     }
     let object_ownership = ownership.unwrap_or_default();
     let request = CreateBucket { tenant: call.tenant(), name, owner, tags, config, object_ownership, lock };
     let created = match call.store().create_bucket(call.author(), request.clone()).await {
-        // Until the upgrade is finalized, the ownership is stored as store format 1 has it, and ACLs stay disabled.
+        // Store format 1 has no `OwnershipRecord`. Until the upgrade is finalized, the bucket is therefore created without that
+        // record. Only `object_ownership` stores the setting then, and ACLs stay disabled.
         Err(StoreError::UpgradeRequired(_)) if acl.is_none() => {
             call.store().create_bucket(call.author(), CreateBucket { config: Vec::new(), ..request }).await
         }
@@ -97,9 +98,10 @@ fn parse_name(text: &str) -> S3Result<BucketName> {
     Ok(name)
 }
 
-/// Whether the store, the location constraint and the signature name no other region than [`LEGACY_REGION`].
+/// Whether the store's region is [`LEGACY_REGION`], and so are the location constraint and the signature's region, if present.
 ///
-/// Terraform relies on the response of the region that it asks for, whatever the store's region is.
+/// The request's regions matter because Terraform expects the behaviour of the region that it asks for, whatever the store's
+/// region is.
 fn is_in_legacy_region(call: &S3Call<'_>, location: Option<&str>) -> bool {
     call.shared.config.region == LEGACY_REGION
         && location.is_none_or(|name| name == "US" || name == LEGACY_REGION)
@@ -142,19 +144,20 @@ fn signed_region<'a>(call: &S3Call<'a>) -> Option<&'a str> {
 /// Fails unless the client may create the bucket now.
 pub(super) async fn admit(call: &S3Call<'_>) -> S3Result<()> {
     authorize(call).await?;
-    call.shared.check_suspension(call.tenant(), true).await
+    let is_change = true;
+    call.shared.check_suspension(call.tenant(), is_change).await
 }
 
 /// Fails if the client may not create the bucket.
 ///
-/// Many tools create a bucket before they write to it. A client that may write to this bucket learns that it exists, and others
-/// learn nothing.
+/// Many tools create a bucket before they write to it. If the bucket exists and the client may write to it, the error is
+/// therefore `BucketAlreadyOwnedByYou`. Other clients get the denial, which does not reveal whether the bucket exists.
 async fn authorize(call: &S3Call<'_>) -> S3Result<()> {
     let Err(denial) = call.require(Action::CreateBucket, None, None) else { return Ok(()) };
     let Some(key) = call.access_key() else { return Err(denial) };
     let found = call.find_bucket(call.bucket_name).await?;
     let may_write = found.is_some_and(|found| match authorizer::key_facts(key, Some(&found)).authority {
-        Authority::Grants(level) => level >= Some(Action::PutObject.access()),
+        Authority::Grants(level) => level.is_some_and(|level| level >= Action::PutObject.access()),
         Authority::Account => key.account == found.owner,
         Authority::User => call.require(Action::PutObject, Some(&found), Some("")).is_ok(),
     });

@@ -27,6 +27,7 @@ pub(super) async fn target(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<Delet
 
 pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, deletions: &mut Vec<Deletion>) -> S3Result<S3Response> {
     let target = target(call, bucket).await?;
+    // The request's record lists the key before the store is called. The outcome is filled in when that call returns.
     deletions.push(Deletion { key: target.key.to_string(), version_id: target.version_id, outcome: DeletionOutcome::Unknown });
     let deleted =
         call.store().delete_object(call.author(), DeleteVersion { bucket: bucket.id, target }).await.map_err(S3Error::from);
@@ -39,7 +40,7 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, deletions: &mut Vec<
     Ok(response)
 }
 
-/// What the request's record says about one key.
+/// Converts the result of one key's deletion to the outcome that is stored in the request's record.
 pub(super) fn outcome_of(result: &S3Result<Deleted>) -> DeletionOutcome {
     match result {
         Ok(deleted) => DeletionOutcome::Done(deleted.clone()),

@@ -29,10 +29,11 @@ pub struct DeleteRequest {
     pub targets: Vec<DeleteEntry>,
 }
 
-/// The name of an entry, which the response repeats, and why the entry was not passed to the store.
+/// An entry after validation and authorization. The response repeats its key and version ID.
 struct CheckedEntry {
     key: String,
     version_id: Option<String>,
+    /// The reason why the entry is not passed to the store. `None` if the entry is allowed.
     refused: Option<S3Error>,
 }
 
@@ -60,7 +61,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket, deletions: &mut 
     let document = call.document(call.limits().xml_bytes_max).await?;
     let DeleteRequest { is_quiet, targets } = parse_delete(&document)?;
     let mut allowed = Vec::with_capacity(targets.len());
-    let mut names = Vec::with_capacity(targets.len());
+    let mut checked = Vec::with_capacity(targets.len());
     let mut slice = TimeSlice::new(call.permit);
     for entry in targets {
         slice.yield_if_ended().await;
@@ -69,22 +70,22 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket, deletions: &mut 
             Ok(target) => authorize_entry(call, bucket, target, entry.version_id.clone()).await,
             Err(error) => Err(error),
         };
-        names.push(CheckedEntry { key: entry.key, version_id: entry.version_id, refused: outcome.as_ref().err().cloned() });
+        checked.push(CheckedEntry { key: entry.key, version_id: entry.version_id, refused: outcome.as_ref().err().cloned() });
         if let Ok(target) = outcome {
             allowed.push(target);
         }
     }
     // The request's record lists the entries before the store is called, so it has them even if that call fails.
-    deletions.extend(names.iter().map(|CheckedEntry { key, version_id, refused }| Deletion {
+    deletions.extend(checked.iter().map(|CheckedEntry { key, version_id, refused }| Deletion {
         key: key.chars().take(ObjectKey::LENGTH_MAX).collect(),
         version_id: version_id.as_deref().and_then(VersionId::parse_any),
         outcome: refused.as_ref().map_or(DeletionOutcome::Unknown, |error| DeletionOutcome::Failed(error.code().name)),
     }));
     // The store returns one outcome for each allowed entry, in their order.
     let mut outcomes = call.store().delete_objects(call.author(), bucket.id, allowed).await?.into_iter();
-    let mut writer = XmlWriter::new(256 + names.len() * 96);
+    let mut writer = XmlWriter::new(256 + checked.len() * 96);
     writer.open_root("DeleteResult");
-    for (CheckedEntry { key, version_id, refused }, deletion) in names.iter().zip(deletions) {
+    for (CheckedEntry { key, version_id, refused }, deletion) in checked.iter().zip(deletions) {
         let outcome = match refused {
             Some(error) => Err(error.clone()),
             None => match outcomes.next() {
@@ -101,13 +102,13 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket, deletions: &mut 
     }
     writer.close("DeleteResult");
     let mut response = response::xml(writer);
-    if let Some(denial) = names.into_iter().filter_map(|entry| entry.refused).find(|error| error.reason().is_some()) {
+    if let Some(denial) = checked.into_iter().filter_map(|entry| entry.refused).find(|error| error.reason().is_some()) {
         response.extensions_mut().insert(DeniedEntry(denial));
     }
     Ok(response)
 }
 
-/// `version_id` is the entry's version as sent.
+/// Authorizes one entry and its precondition. `version_id` is the entry's version ID as sent.
 async fn authorize_entry(
     call: &S3Call<'_>,
     bucket: &Bucket,
@@ -158,8 +159,9 @@ pub fn parse_delete(document: &[u8]) -> S3Result<DeleteRequest> {
         Some(text) if text.eq_ignore_ascii_case("false") || text.is_empty() => false,
         Some(_) => return Err(reader::malformed()),
     };
-    // A literal control character is not valid XML. botocore sends one, but cannot parse a response that repeats its key. It
-    // would report a failure for objects that were deleted. A quiet response repeats no deleted key.
+    // A literal control character is not valid XML. botocore sends a key with such a character, but cannot parse a response that
+    // repeats the key. It would report a failure for objects that were deleted, so the request is rejected. A quiet request is
+    // accepted, because its response repeats no deleted key.
     let is_invalid_in_xml = |byte: &u8| *byte < b' ' && !b"\t\n\r".contains(byte);
     if !is_quiet && document.iter().any(is_invalid_in_xml) {
         return Err(reader::malformed());

@@ -63,7 +63,7 @@ const CONTEXT_LENGTH_MAX: usize = 2048;
 const MANAGED_KEY: &str = "alias/aws/s3";
 /// The entry of [`UploadHeadersRecord`] with the ARN by which a write named its key.
 const KEY_ARN_ENTRY: &str = "kms-key-arn";
-/// The length of the longest ARN that is kept. For a longer one, responses have the key's name.
+/// The maximum length of an ARN that is stored. If the ARN is longer, responses contain the key's name instead.
 const KEY_ARN_LENGTH_MAX: usize = 512;
 
 /// Whether this is one of the headers that this module reads.
@@ -96,7 +96,10 @@ fn customer_keys_must(requirement: &str) -> S3Error {
     invalid(format!("Requests specifying Server Side Encryption with Customer provided keys must {requirement}"))
 }
 
-/// A key may cross only TLS, or loopback. A proxy on loopback may have received it in the clear, and usually adds a header.
+/// Whether the connection may carry a customer's key. By default, only TLS and loopback connections may.
+///
+/// A proxy on loopback may have received the key in the clear. A proxy usually adds a forwarding header, so a loopback request
+/// with such a header does not count as private.
 fn is_private_channel(call: &S3Call<'_>) -> bool {
     let is_forwarding = |name: &HeaderName| {
         name.as_str().starts_with("x-forwarded-") || matches!(name.as_str(), "forwarded" | "via" | "x-real-ip")
@@ -217,13 +220,14 @@ fn check_key_access(call: &S3Call<'_>, mode: Option<&EncryptionMode>) -> S3Resul
     }
 }
 
-/// Whether a copy onto itself changes the encryption, which makes it legal. As on AWS, naming any counts as a change.
+/// Whether the request or the bucket's default names an encryption. As on AWS, that counts as a change of the encryption, which
+/// makes it legal to copy an object onto itself.
 pub(super) fn is_named(call: &S3Call<'_>, bucket: &Bucket) -> bool {
     [ALGORITHM, CUSTOMER.algorithm, SOURCE_CUSTOMER.algorithm].iter().any(|name| call.headers.has(name))
         || matches!(bucket.config.get(), Ok(Some(EncryptionRecord { default: Some(_), .. })))
 }
 
-/// The encryption of a write that names none.
+/// Returns the encryption mode for a write that does not request one.
 pub(super) async fn default_mode(store: &dyn ObjectStore, bucket: &Bucket) -> StoreResult<Option<EncryptionMode>> {
     mode_of(store, bucket, bucket.config.get::<EncryptionRecord>()?.and_then(|config| config.default.as_ref())).await
 }
@@ -384,8 +388,8 @@ impl Encryption {
         }
     }
 
-    /// Opens a version's key and decrypts the checksums of `head`. Unless `needs_key`, a managed key is not used, so a HEAD
-    /// request works while the key is disabled. A customer's key is always verified.
+    /// Unwraps a version's data key and decrypts the checksums of `head`. A managed key is used only if `needs_key` is set, so a
+    /// HEAD request works while that key is disabled. A customer's key is always verified.
     pub(super) async fn unlock(&self, call: &S3Call<'_>, head: &mut ObjectHead, needs_key: bool) -> StoreResult<Option<DataKey>> {
         let key = if needs_key || self.customer.is_some() { self.open(call.store(), &head.metadata).await? } else { None };
         reveal(key.as_ref(), &mut head.checksum)?;
@@ -426,7 +430,8 @@ impl Encryption {
         Ok(())
     }
 
-    /// Wraps a source's data key for a copy, if the copy may share the data: both must be under the same version of the same key.
+    /// Wraps the source's data key for a copy, so that the copy can share the source's encrypted data. Returns `None` unless the
+    /// same version of the same key wraps the data keys of the source and the copy.
     pub(super) async fn rewrap(
         &self,
         store: &dyn ObjectStore,
@@ -463,7 +468,7 @@ impl Encryption {
         Ok(Written { checksum: body.checksum(), ..written })
     }
 
-    /// Opens the key of an upload that gets a part.
+    /// Unwraps the data key of an upload that gets a part. There are no part checksums to decrypt.
     pub(super) async fn part_key(&self, call: &S3Call<'_>, upload: &FoundUpload) -> S3Result<Option<DataKey>> {
         self.unlock_parts(call, upload, &mut []).await
     }

@@ -80,7 +80,7 @@ pub struct Explanation {
 }
 
 impl Shared {
-    /// Explains a request. It fails only for an invalid key or header, or if the store does.
+    /// Explains a request. It fails only if the object key or a header is invalid, or if the store fails.
     pub async fn explain(&self, question: Question<'_>) -> S3Result<Explanation> {
         let (method, operation) = operation_of(&question)?;
         let raw_query = query_of(&question);
@@ -94,13 +94,14 @@ impl Shared {
         };
         let payload = match headers.get("x-amz-content-sha256") {
             Some(value) => PayloadMode::parse(value.as_bytes())?,
+            // A signed request is assumed to sign its payload. No body is read, so the digest is a placeholder.
             None if access_key.is_some() => PayloadMode::Sha256([0; 32]),
             None => PayloadMode::Unsigned,
         };
         let (mut parts, ()) = http::Request::new(()).into_parts();
         parts.method = method;
         parts.headers = headers;
-        // A permit of its own lets an administrator ask while the gateway is overloaded.
+        // The permit comes from a separate `Admission`, so an administrator can get an explanation during an overload.
         let admission =
             Admission::new(AdmissionLimits { running_max: 1, bytes_max: 0, waiting_max: 1, wait_max: Duration::from_secs(1) });
         let permit = admission.admit(SourceAddress::others().into(), 0).await.map_err(|_| S3Error::new(&code::SLOW_DOWN))?;
@@ -144,6 +145,7 @@ fn operation_of(question: &Question<'_>) -> S3Result<(Method, Operation)> {
         // An operation can need another action if the request names a version.
         routes.find(|route| route.operation.action(false) == action || route.operation.action(true) == action)
     };
+    // An action that no route needs falls back to the generic action for reading or writing a bucket's configuration.
     let general = if action.access() == Access::Read { Action::GetBucketConfiguration } else { Action::PutBucketConfiguration };
     let route = route_of(action).or_else(|| route_of(general)).ok_or_else(|| S3Error::new(&code::METHOD_NOT_ALLOWED))?;
     Ok((route.method.clone(), route.operation))
@@ -228,6 +230,7 @@ async fn check_write(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<()> {
         }
     }
     Encryption::of_write(call, bucket).await?;
+    // The object's size is unknown, so the quota check assumes one byte of data.
     let smallest = Addition { data: Some(1), metadata: row_bytes(&request.key, &request.metadata, &request.tags) };
     if let Some(metering) = call.shared.metering.get()
         && !metering.has_room(bucket, smallest).await?
@@ -245,7 +248,7 @@ async fn check_write(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<()> {
     Ok(())
 }
 
-/// Makes the checks of a deletion, and predicts that of Object Lock in its commit (K3), by the wall clock alone.
+/// Makes the checks of a deletion, and predicts the Object Lock check of its commit (K3), using only the wall clock.
 async fn check_delete(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<()> {
     let target = delete_object::target(call, bucket).await?;
     if target.version_id.is_some()
@@ -322,8 +325,10 @@ fn of_error(
     (false, other_denial.unwrap_or_else(|| refusal(error)))
 }
 
-/// The permission to list a key is enough to learn that it is missing. The action itself is allowed only if it would be on an
-/// object without tags or an ACL.
+/// Returns whether the action of a request for a missing object or bucket is allowed, and why.
+///
+/// The permission to list a key is enough to learn that the key is missing, so a 404 does not show that the action is allowed.
+/// The action counts as allowed only if it would be allowed on an existing object without tags or an ACL.
 fn of_missing(
     call: &S3Call<'_>,
     trace: &Trace,

@@ -12,7 +12,8 @@ pub fn stored_headers(response: &HeaderMap) -> S3Result<(ObjectMetadata, Storage
     Ok((super::metadata::parse(response, usize::MAX)?, super::unsupported::storage_class(response)))
 }
 
-/// Generates the data key of a version that is encrypted as its bucket asks. One that `was_encrypted` gets at least SSE-S3.
+/// Generates the data key of an imported version under the bucket's default encryption. If the default is plaintext and the
+/// version `was_encrypted` at its source, it gets SSE-S3. Returns `None` if the version stays plaintext.
 pub async fn default_key(store: &dyn ObjectStore, bucket: &Bucket, was_encrypted: bool) -> StoreResult<Option<NewKey>> {
     let mut mode = super::encryption::default_mode(store, bucket).await?;
     if mode.is_none() && was_encrypted {

@@ -45,7 +45,8 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, wants: Wants) -> S3R
         return Err(S3Error::invalid_request("Cannot specify both Range header and partNumber query parameter"));
     }
     let has_overrides = OVERRIDES.iter().any(|(name, _)| call.query.get_non_empty(name).is_some());
-    // A key of another tenant counts as anonymous. It could otherwise serve a public upload as HTML in this bucket's origin.
+    // An access key of another tenant counts as anonymous. Its holder could otherwise override the content type, and have a
+    // public object served as HTML in this bucket's origin.
     if has_overrides && call.key_in(bucket).is_none() {
         return Err(S3Error::invalid_request("Request specific response headers cannot be used for anonymous GET requests."));
     }
@@ -211,8 +212,8 @@ fn set_checksum(call: &S3Call<'_>, headers: &mut HeaderMap, head: &ObjectHead, i
     }
 }
 
-/// Reads the first piece before the status is sent, so that data without a valid copy gets an error and not a truncated 200. The
-/// store reads up to 1 MiB as one piece.
+/// Builds the response body. It reads the first piece of data before the status is sent. If that data has no valid copy, the
+/// client therefore gets an error and not a truncated 200. The store reads up to 1 MiB as one piece.
 async fn body(content: ObjectContent, range: Range<u64>, length: u64) -> S3Result<ResponseBody> {
     Ok(match content {
         _ if length == 0 => ResponseBody::empty(),
@@ -228,7 +229,7 @@ async fn body(content: ObjectContent, range: Range<u64>, length: u64) -> S3Resul
         content => {
             let mut rest = content.stream(range);
             let first = rest.next().await.transpose().map_err(|error| match error {
-                // The key may have a newer version, so this is no 404.
+                // The version was deleted during the request. The key may have a newer version, so a 404 would be wrong.
                 StoreError::NoSuchVersion => StoreError::Unavailable("the object was changed during the request".to_owned()),
                 other => other,
             })?;

@@ -72,7 +72,8 @@ fn with_minimum_size(mut response: S3Response, record: &LifecycleRecord) -> S3Re
     response
 }
 
-/// Rules that cannot be decoded delete nothing, so there is nothing to announce, and the request need not fail.
+/// Returns the bucket's rules, and ignores a record that cannot be decoded. Such a record deletes nothing, so there is nothing to
+/// announce, and the request need not fail.
 fn rules(bucket: &Bucket) -> Option<&LifecycleRecord> {
     bucket.config.get().ok().flatten()
 }
@@ -116,6 +117,7 @@ pub(super) async fn with_expiration(
             set_expiration(response.headers_mut(), bucket, key, &head);
         }
     } else {
+        // No expiration rule for this key depends on the size or the tags, so placeholders are passed for both.
         set_expiry(response.headers_mut(), rules.expiry(key.as_bytes(), 0, &[], written.last_modified));
     }
     response

@@ -21,7 +21,8 @@ const PAGE: u32 = 1000;
 pub(super) async fn admit<'c>(call: &'c S3Call<'_>) -> S3Result<&'c AccessKey> {
     call.require(Operation::ListBuckets.action(false), None, None)?;
     let Some(key) = call.access_key() else { return Err(S3Error::new(&code::ACCESS_DENIED)) };
-    call.shared.check_suspension(key.tenant, false).await?;
+    let is_change = false;
+    call.shared.check_suspension(key.tenant, is_change).await?;
     Ok(key)
 }
 
@@ -42,7 +43,8 @@ pub(super) async fn run(call: &S3Call<'_>, info: &mut RequestInfo) -> S3Result<S
     let is_wanted_region = call.query.get_non_empty("bucket-region").is_none_or(|region| region == call.shared.config.region);
     let (shown, is_truncated) =
         if is_wanted_region { visible_buckets(call, key, prefix, after, limit).await? } else { (Vec::new(), false) };
-    // "If the request contains at least one valid parameter, it is included in the response" (AWS, "Bucket").
+    // AWS says of `BucketRegion`: "If the request contains at least one valid parameter, it is included in the response" (AWS,
+    // "Bucket").
     let reports_region = ["bucket-region", "continuation-token", "max-buckets", "prefix"].iter().any(|name| call.query.has(name));
     let mut writer = XmlWriter::new(256 + shown.len() * 128);
     writer.open_root("ListAllMyBucketsResult");

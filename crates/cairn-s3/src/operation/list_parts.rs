@@ -45,8 +45,8 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
     names.write(&mut writer, "Owner", owner);
     writer.text("StorageClass", upload.attributes.storage_class.name());
     writer.value("PartNumberMarker", after);
-    // No last page suits every client. The JavaScript SDK paginates while this element has a value, and minio-java 8 cannot
-    // parse a page without one.
+    // Clients disagree on whether the last page has a `NextPartNumberMarker`. The JavaScript SDK paginates while that element has
+    // a value, and minio-java 8 cannot parse a page without one.
     let is_minio_java = call.header("user-agent").is_some_and(|agent| String::from_utf8_lossy(agent).contains("minio-java/"));
     if page.is_truncated || is_minio_java {
         writer.value("NextPartNumberMarker", page.entries.last().map_or(after, |last| last.part_number));

@@ -117,7 +117,8 @@ pub(super) fn items<T>(page: &Page<ListEntry<T>>) -> impl DoubleEndedIterator<It
     page.entries.iter().filter_map(|entry| if let ListEntry::Item(item) = entry { Some(item) } else { None })
 }
 
-/// Writes a version's date. An imported bucket keeps the milliseconds that its source listed, or sync tools would copy it again.
+/// Writes a version's date, normally in whole seconds. An imported bucket keeps the milliseconds that its source listed, because
+/// sync tools would otherwise copy its objects again.
 pub(super) fn write_last_modified(writer: &mut XmlWriter, bucket: &Bucket, time: WallTime) {
     let format = if bucket.is_imported() { date::iso8601 } else { date::iso8601_whole_seconds };
     writer.bytes("LastModified", &format(time.0));

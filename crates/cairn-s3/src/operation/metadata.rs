@@ -13,8 +13,8 @@ use crate::text::encoded_word;
 pub(super) const STANDARD_HEADERS: &[&str] =
     &["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "content-md5", "expires"];
 
-/// The limit on the headers that a version or an upload stores. Quotas do not count them. AWS applies it to all headers of a
-/// write.
+/// The size limit of the headers that a version or an upload stores. Quotas do not count those headers. AWS applies the same
+/// limit to all headers of a write.
 const STORED_BYTES_MAX: usize = 8 << 10;
 
 /// Returns the size of the headers that can be stored, apart from user metadata and tags, which have their own limits.

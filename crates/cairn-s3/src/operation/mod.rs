@@ -217,7 +217,8 @@ impl<'a> S3Call<'a> {
         &*self.shared.store
     }
 
-    /// The author of the request's changes. Call it only once the request is allowed, when its key and its party are known.
+    /// The author of the request's changes. Call it only once the request is allowed, because its access key and its party
+    /// (M8) are known by then.
     fn author(&self) -> &'a Author {
         self.permit.author_or_init(|party| {
             let is_rewind = self.parts.extensions.get::<Rewinding>().is_some();
@@ -244,7 +245,7 @@ impl<'a> S3Call<'a> {
         self.authenticated.key.as_deref()
     }
 
-    /// Returns the access key, unless it belongs to another tenant than the bucket. There the client is anonymous (A2).
+    /// Returns the access key if it belongs to the bucket's tenant. In a bucket of another tenant, the client is anonymous (A2).
     fn key_in(&self, bucket: &Bucket) -> Option<&AccessKey> {
         self.access_key().filter(|key| key.tenant == bucket.tenant)
     }
@@ -319,7 +320,8 @@ impl<'a> S3Call<'a> {
         let is_declared = self.has_declared_length();
         let (length, length_min) = match self.body_length()? {
             Some(length) if is_declared => (length, None),
-            // The last chunk marks the end, so a broken connection cannot pass for a whole body.
+            // With chunked transfer encoding, the body may have any length from 0 to `size_max`. The last HTTP chunk marks the
+            // end, so a broken connection cannot pass for a whole body.
             None if !is_declared && self.headers.get_all(TRANSFER_ENCODING).iter().all(is_chunked) => (size_max, Some(0)),
             // AWS requires `Content-Length` even for an empty object.
             _ => return Err(S3Error::new(&code::MISSING_CONTENT_LENGTH)),
@@ -332,9 +334,11 @@ impl<'a> S3Call<'a> {
         if declared.trailer.is_some() && !is_trailing {
             return Err(S3Error::new(&code::MALFORMED_TRAILER));
         }
-        Ok(self.body(length, length_min, declared, true, default_checksum))
+        let wants_etag = true;
+        Ok(self.body(length, length_min, declared, wants_etag, default_checksum))
     }
 
+    /// Returns the verified request body. `length` is its exact length, or its maximum length if `length_min` is set.
     fn body(
         &mut self,
         length: u64,
@@ -423,7 +427,7 @@ fn too_large(length: u64, length_max: u64) -> S3Error {
         .field("MaxSizeAllowed", length_max.to_string())
 }
 
-/// Without a bucket, an ID that only an imported bucket can have is accepted too.
+/// Parses a version ID that `bucket` can have. If `bucket` is `None`, it also accepts the IDs that only imported buckets have.
 fn parse_version_id(text: &str, bucket: Option<&Bucket>) -> S3Result<VersionId> {
     if text.is_empty() {
         return Err(S3Error::invalid_argument("versionId", text, "Version id cannot be the empty string"));

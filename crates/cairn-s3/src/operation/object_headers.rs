@@ -55,7 +55,7 @@ pub(super) fn set_validators(headers: &mut HeaderMap, head: &ObjectHead) {
     set_version(headers, head.version_id, head.versioning);
     set_optional(headers, CACHE_CONTROL, head.metadata.cache_control.as_ref());
     set_optional(headers, EXPIRES, head.metadata.expires.as_ref());
-    // Adding a redirect to a page keeps its ETag, so the website endpoint must see it in a 304 too.
+    // Adding a redirect to a page keeps its ETag, so the website endpoint must see the redirect in a 304 too.
     let redirect = const { HeaderName::from_static("x-amz-website-redirect-location") };
     set_optional(headers, redirect, head.metadata.website_redirect_location.as_ref());
 }

@@ -113,7 +113,7 @@ impl Form {
         Ok(empty_headers::remove(Cow::Owned(headers)).into_owned())
     }
 
-    /// Returns how the form is signed, if authentication has found that it is.
+    /// Returns the form's signature version. The result is meaningful only if authentication has found a signature.
     fn signature(&self) -> FormSignature {
         let signed_at = self.value("x-amz-signature").and(self.value("x-amz-date"));
         signed_at.and_then(|text| date::parse_compact(text.as_bytes())).map_or(FormSignature::V2, FormSignature::V4)
@@ -175,7 +175,8 @@ async fn upload(
     let now = shared.clock.wall().as_secs();
     let access_key = shared.authenticator().authenticate_form(&*shared.store, &form, now).await?;
     info.key.clone_from(&access_key);
-    // Only the form's fields count, so the object would be stored without the encryption that the client asked for.
+    // Only the form's fields select the encryption. If the headers were ignored, the object would be stored without the
+    // encryption that the client asked for.
     if call.parts.headers.keys().any(|name| name.as_str().starts_with("x-amz-server-side-encryption")) {
         return Err(S3Error::invalid_request("A POST upload must specify its encryption in form fields, not in HTTP headers."));
     }
@@ -201,7 +202,7 @@ async fn upload(
         inbound: file,
         permit: call.permit,
     };
-    // The page can read a denial only if it has CORS headers.
+    // The CORS bucket is set before authorization, because the web page can read a denial only if the response has CORS headers.
     if let Some(bucket) = call.find_bucket(call.bucket_name).await? {
         cors_bucket.get_or_init(|| bucket);
     }

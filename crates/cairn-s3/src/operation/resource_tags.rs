@@ -48,7 +48,7 @@ pub(super) async fn untag(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Resp
 /// Checks the account that the request names, and that no policy denies the S3 action with the same effect.
 fn check(call: &S3Call<'_>, bucket: &Bucket, equivalent: Action) -> S3Result<()> {
     let claimed = String::from_utf8_lossy(call.header(ACCOUNT_HEADER).unwrap_or_default());
-    // Tools send the caller's account, and a key's grants can cover the buckets of another.
+    // Tools send the caller's account, and a key's grants can cover the buckets of another account.
     if !call.access_key().is_some_and(|key| key.account.is_named_by(&claimed) || bucket.owner.is_named_by(&claimed)) {
         return Err(denied(format!(
             "the request is anonymous, or {ACCOUNT_HEADER} names neither the caller nor the bucket's owner"

@@ -20,7 +20,8 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
         if request.child("SelectParameters").or(request.child("OutputLocation")).is_some() {
             return Err(S3Error::not_implemented("A restore with a query", &feature::SELECT));
         }
-        if request.child_text("Days").is_some_and(|days| !days.trim().parse::<u32>().is_ok_and(|days| days > 0)) {
+        let is_positive_integer = |text: &str| text.trim().parse::<u32>().is_ok_and(|number| number > 0);
+        if request.child_text("Days").is_some_and(|days| !is_positive_integer(days)) {
             return Err(reader::malformed());
         }
     }

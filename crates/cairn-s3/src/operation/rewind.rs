@@ -10,7 +10,8 @@ use super::{S3Call, acl};
 use crate::error::{S3Error, S3Result};
 use crate::http::response::{self, S3Response};
 
-/// An extension of such a request, so no client can set it. It holds [`cairn_store::RewindStep::newest`].
+/// Marks a request as a write of a rewind. It is a request extension and not a header, so no client can set it. It holds
+/// [`cairn_store::RewindStep::newest`], the sequence number that the key's newest version or delete marker must still have.
 #[derive(Debug, Clone, Copy)]
 pub struct Rewinding(pub u64);
 
@@ -19,7 +20,7 @@ pub(super) fn condition(call: &S3Call<'_>) -> Option<WriteCondition> {
     call.parts.extensions.get().map(|Rewinding(newest)| WriteCondition::Newest(*newest))
 }
 
-/// Makes the source of the copy current again. It is never decrypted, so this needs no key.
+/// Makes the source of the copy current again. The source is never decrypted, so this needs no encryption key.
 pub(super) async fn restore(call: &S3Call<'_>, bucket: &Bucket, condition: WriteCondition) -> S3Result<S3Response> {
     let source = SourceObject::find(call, bucket, &mut None).await?;
     let key = call.key()?;

@@ -28,8 +28,9 @@ const SIGNATURE: &[&str] = &[
 /// Returns the request's headers plus those in a presigned URL's query. It copies the map only to change it.
 pub(super) fn effective<'a>(sent: &'a HeaderMap, query: &Query<'_>) -> S3Result<Cow<'a, HeaderMap>> {
     let mut headers = Cow::Borrowed(sent);
-    let is_plain = sent.len() == sent.keys_len() && sent.values().all(|value| value.as_bytes().trim_ascii().len() == value.len());
-    if !is_plain {
+    let has_repeated_name = sent.len() != sent.keys_len();
+    let has_padded_value = sent.values().any(|value| value.as_bytes().trim_ascii().len() != value.len());
+    if has_repeated_name || has_padded_value {
         for name in sent.keys() {
             if let Some(value) = joined(sent, name) {
                 headers.to_mut().insert(name, value);
@@ -52,14 +53,15 @@ fn joined(headers: &HeaderMap, name: &HeaderName) -> Option<HeaderValue> {
     }
     let lines = || headers.get_all(name).iter().map(|line| line.as_bytes().trim_ascii());
     let first = headers.get(name)?.as_bytes();
-    // Some clients and proxies repeat a line.
+    // Some clients and proxies repeat a line. Identical lines count as one, and are not joined.
     if lines().all(|line| line == first) {
         return None;
     }
     HeaderValue::from_bytes(&lines().collect::<Vec<_>>().join(&b',')).ok()
 }
 
-/// SDKs move `x-amz-*` headers into the query when they presign, and AWS reads them there.
+/// Adds the query parameters that stand for headers. SDKs move `x-amz-*` headers into the query when they presign, and AWS reads
+/// them there.
 ///
 /// Like AWS, this ignores digests in a Version 4 query. A URL is signed before the body exists, and by default the JavaScript SDK
 /// adds the CRC32 of an empty body (aws-sdk-js-v3, issue 6994). To enforce a digest, a client signs it as a header.
@@ -84,7 +86,8 @@ fn add_query(headers: &mut Cow<'_, HeaderMap>, query: &Query<'_>) -> S3Result<()
             || S3Error::invalid_argument("query", name, "The query parameter is not a valid HTTP header name and value.");
         let name = HeaderName::from_bytes(lower.as_bytes()).map_err(|_| invalid())?;
         let value = header_value(&lower, if is_v2 { value.trim() } else { value }).ok_or_else(invalid)?;
-        // The other headers are always signed. A precondition header may not be, and must not replace the signed one.
+        // A precondition in the query is signed, and a precondition header may be unsigned, so the query takes precedence. The
+        // other headers are always signed, so they take precedence over the query.
         if is_condition || !headers.contains_key(&name) {
             headers.to_mut().insert(name, value);
         }

@@ -80,7 +80,8 @@ macro_rules! operations {
                 $call.charge($info, &bucket).await?;
                 let $bucket_call = $call;
                 let $bucket = &*bucket;
-                // Unboxed, the future of every request would have the size of the largest handler, and it is moved twice.
+                // The handlers are boxed. Otherwise the future of every request, which is moved twice, would have the size of the
+                // largest handler.
                 let result = match self {
                     $(Self::$name => Box::pin(async { $handler }).await,)*
                     Self::Unconfigured(what) => Box::pin(unconfigured::run($bucket_call, $bucket, what)).await,

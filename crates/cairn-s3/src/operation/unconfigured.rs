@@ -27,7 +27,7 @@ pub enum Unconfigured {
     Abac,
     /// `GetBucketRequestPayment`: the owner pays.
     RequestPayment,
-    /// `GetBucketAccelerateConfiguration`: suspended if a client has said so, and otherwise empty.
+    /// `GetBucketAccelerateConfiguration`: suspended if a client has set that status, and otherwise empty.
     Acceleration,
     /// A read of configurations with IDs returns an empty list with this root element.
     EmptyList(&'static str),

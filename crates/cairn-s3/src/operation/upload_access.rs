@@ -34,15 +34,16 @@ pub(super) const HEADERS: &[&str] = &[
     TAGGING,
 ];
 
-/// Whether the operation continues an upload and takes this setting from there, whatever its own header says.
+/// Whether the operation continues an upload and takes this header's setting from the upload, whatever the request says.
 pub(super) fn ignores_header(operation: Operation, name: &str) -> bool {
     let is_part = matches!(operation, Operation::UploadPart | Operation::UploadPartCopy);
-    // These are compared with the upload's encryption.
+    // These encryption headers are not ignored, because the handler compares them with the upload's encryption.
     let is_verified = name.ends_with("-customer-algorithm") || (is_part && name == "x-amz-server-side-encryption");
     (is_part || operation == Operation::CompleteMultipartUpload) && HEADERS.contains(&name) && !is_verified
 }
 
-/// Whether any policy applies to this client in this bucket. Policies need store format 2, as the record does.
+/// Whether any policy applies to this client in this bucket. Policies need store format 2, so if one applies, the store can
+/// also hold an [`UploadHeadersRecord`].
 fn has_policy(call: &S3Call<'_>, bucket: &Bucket) -> bool {
     let of_key = call.access_key().is_some_and(|key| key.scope.policy.is_some() || key.user.is_some() || key.session.is_some());
     of_key || !matches!(call.bucket_facts(bucket).policy(), Ok(None))
@@ -53,7 +54,8 @@ pub(super) fn keep_headers(call: &S3Call<'_>, bucket: &Bucket, mut metadata: Obj
     let context = RequestContext::new(call, &call.access_request(Action::PutObject, Some(bucket), None), None);
     let value = |name: &str| {
         let value = context.header(name)?;
-        // Tags have their own limits, which empty pairs do not count towards.
+        // Empty pairs are dropped from the tagging header. They do not count towards the limits on tags, so those limits would
+        // not bound the stored value.
         let pairs = || value.split('&').filter(|pair| !pair.is_empty()).collect::<Vec<_>>().join("&");
         Some(if name == TAGGING { pairs() } else { value.into_owned() })
     };

@@ -85,6 +85,8 @@ fn resolve(requested: Option<RangeInclusive<u64>>, length: u64) -> S3Result<Rang
     }
 }
 
+/// Returns the ETag and the checksum of the range. If the range is a whole single-part object with a checksum of this algorithm,
+/// its stored digests are reused. Otherwise the range is read.
 async fn digests(
     call: &S3Call<'_>,
     source: &SourceObject,

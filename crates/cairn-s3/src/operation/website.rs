@@ -30,7 +30,8 @@ use crate::text::percent;
 
 const REDIRECT_LOCATION: &str = "x-amz-website-redirect-location";
 
-/// What is encoded in a rule's replacement. The rest is URL syntax: rules add `#!/` or `?key=` on purpose.
+/// The characters that are percent-encoded in a routing rule's replacement key. Other characters keep their meaning in a URL,
+/// because rules add `#!/` or `?key=` on purpose.
 const NOT_IN_URL: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'\\');
 
 /// A request to a website endpoint.
@@ -68,7 +69,8 @@ impl Visit<'_> {
         let Some(bucket) = bucket else { return Err(denied("the bucket does not exist")) };
         let configuration = bucket_website::configuration(&bucket)?;
         if let Err(error) = self.shared.check_suspension(bucket.tenant, false).await {
-            // Redirects stop too. Only a client that may read here learns the reason.
+            // A suspension also stops redirects. Only a client that may read the page learns of the suspension, so the page is
+            // fetched first, and any other client gets that fetch's denial.
             let suffix = match configuration {
                 Some(WebsiteRecord::RedirectAll { .. }) => return Err(error),
                 Some(WebsiteRecord::Site(site)) => site.index_suffix.as_str(),
@@ -132,14 +134,16 @@ impl Visit<'_> {
         Ok(response)
     }
 
-    /// Returns the object or index document, the redirect that it stores, or the redirect to the directory of this name.
+    /// Returns the object or index document that `key` names, or the redirect that this object stores. If there is no such object
+    /// but `key/` has an index document, returns a redirect to `key/`.
     async fn page(&mut self, site: &Site, key: &str) -> S3Result<S3Response> {
         let page = page_key(key, &site.index_suffix);
         let error = match self.fetch(&page, Read::AsRequested).await {
             Ok(response) => return Ok(stored_redirect(&response).unwrap_or(response)),
             Err(error) => error,
         };
-        if is_absent(&error) && page == key {
+        let lacks_trailing_slash = page == key;
+        if is_absent(&error) && lacks_trailing_slash {
             match self.fetch(&format!("{key}/{}", site.index_suffix), Read::Head).await {
                 Ok(_) => {
                     let to_directory = Redirect { status: Some(StatusCode::FOUND.as_u16().into()), ..Redirect::default() };
@@ -223,6 +227,7 @@ impl Visit<'_> {
             info: self.info,
         })
         .await;
+        // `super::run` has replaced the label with that of the inner request.
         self.info.operation = Some(OperationLabel::Website);
         outcome.map_err(|error| {
             // As on AWS, a website needs no permission to list: a client that could read the key may learn that it is missing.

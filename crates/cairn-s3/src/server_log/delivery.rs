@@ -1,4 +1,7 @@
 //! The job that writes the waiting lines as objects (H1).
+//!
+//! A *batch* holds the lines of one log object, and is *sealed* when it gets no more lines. The *target* is the bucket that
+//! receives the object. A *gap* records that lines were lost, or that the target refuses them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Weak};
@@ -36,7 +39,8 @@ const CONCURRENCY: usize = 16;
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 /// The age up to which a batch waits for a target that refuses it. The bucket's later lines wait behind it.
 const REFUSED_AGE_MAX: Duration = Duration::from_mins(4);
-/// The retention of a terminated tenant's log objects. It only has to last until their commit.
+/// The retention of a terminated tenant's log objects. It replaces the target's default retention, and only has to last until
+/// the object is committed.
 const TERMINATED_RETENTION: Duration = Duration::from_secs(10);
 /// How often a long delivery saves the gaps.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -49,7 +53,7 @@ pub struct DeliveryConfig {
     pub objects: Arc<dyn ObjectStore>,
     /// The tenants' limits and usage.
     pub metering: Arc<Metering>,
-    /// For the keys of log objects.
+    /// The clock, and the randomness in the keys of log objects.
     pub environment: Environment,
     /// The region in partitioned keys.
     pub region: String,
@@ -61,6 +65,7 @@ pub struct DeliveryConfig {
 pub struct ServerLogs {
     backlog: Arc<Backlog>,
     pub(super) config: DeliveryConfig,
+    /// The gateway's first store, which runs the job and holds the gaps.
     first: Arc<Store>,
     /// The gaps that are being saved. They stay here if the save fails or is cancelled.
     saving: tokio::sync::Mutex<Gaps>,
@@ -123,7 +128,7 @@ impl ServerLogs {
         Ok(())
     }
 
-    /// The gaps of all gateways, with the latest of this one.
+    /// Returns the gaps of all gateways. It saves this gateway's gaps first, so the result includes them.
     pub(super) async fn gaps(&self) -> StoreResult<Gaps> {
         self.save_gaps().await?;
         Gaps::load(&self.first, self.now()).await
@@ -134,7 +139,7 @@ impl ServerLogs {
         self.gaps().await?.save(target, self.now()).await
     }
 
-    /// Writes the lines so far before their interval ends. Those that fail keep waiting.
+    /// Writes the waiting lines now, before their interval ends. Lines that cannot be written within `at_most` keep waiting.
     pub async fn write_waiting(&self, at_most: Duration) {
         self.backlog.queues.lock().seal(Duration::ZERO, |batch| self.key_of(batch));
         let _ = tokio::time::timeout(at_most, self.deliver(self.config.interval, None)).await;
@@ -188,7 +193,7 @@ impl ServerLogs {
         }
     }
 
-    /// Writes batches until none is due. A slow target delays no other.
+    /// Writes batches until none is due. A batch is due when it is full or at least `age` old. A slow target delays no other.
     async fn deliver(&self, age: Duration, context: Option<&Context>) {
         let _writing = self.writing.lock().await;
         let mut waiting = VecDeque::new();
@@ -275,7 +280,8 @@ impl ServerLogs {
         self.backlog.queues.lock().postpone(bucket, self.config.interval.min(RETRY_DELAY_MAX));
     }
 
-    /// Writes the object as a client's PUT would: encrypted, locked, limited and billed. Returns `false` if it is not wanted.
+    /// Writes the object as a client's PUT would: encrypted, locked, limited and billed. Returns `false`, and writes nothing, if
+    /// the tenant's deletion has begun or the source bucket has no logging configuration.
     async fn write(
         &self,
         objects: &dyn ObjectStore,
@@ -290,7 +296,8 @@ impl ServerLogs {
         let Some(logging) = logging_of(&batch.source) else { return Ok(false) };
         let is_own = |target: &Arc<Bucket>| target.tenant == batch.source.tenant;
         let target = objects.bucket_by_id(logging.target_id).await?.filter(is_own).ok_or(StoreError::NoSuchBucket)?;
-        // With the default retention, any client's denied request would postpone that deletion.
+        // During a termination, the object gets only a short retention. With the target's default retention, any client could
+        // postpone the tenant's deletion, because even a denied request causes a log object.
         let default_retention = if termination.is_some() { target.lock.and_then(|lock| lock.default_retention) } else { None };
         let retention =
             default_retention.map(|default| Retention { mode: default.mode, until: self.now().after(TERMINATED_RETENTION) });
@@ -305,9 +312,9 @@ impl ServerLogs {
             storage_class: StorageClass::default(),
         };
         let gaps = self.backlog.queues.lock().unmarked(batch.source.id);
-        let marks = Bytes::from(line::of_gaps(&gaps, &batch.source));
-        let length = (marks.len() + batch.text.len()) as u64;
-        let mut inbound = Inbound::from_memory(std::iter::once(marks).chain(batch.text.blocks()));
+        let gap_lines = Bytes::from(line::of_gaps(&gaps, &batch.source));
+        let length = (gap_lines.len() + batch.text.len()) as u64;
+        let mut inbound = Inbound::from_memory(std::iter::once(gap_lines).chain(batch.text.blocks()));
         let expectations = Expectations {
             payload: PayloadMode::Unsigned,
             chunk_signer: None,
@@ -333,7 +340,7 @@ impl ServerLogs {
         Ok(true)
     }
 
-    /// AWS, "Log object key format".
+    /// Generates the key of a batch's log object (AWS, "Log object key format").
     fn key_of(&self, Batch { source, day, .. }: &Batch) -> String {
         let DeliveryConfig { environment, region, .. } = &self.config;
         let (prefix, format) = logging_of(source).map_or(("", None), |logging| (&logging.prefix, logging.key_format));
@@ -354,7 +361,7 @@ impl ServerLogs {
     }
 }
 
-/// The cause, if it is the target's state and not a fault of the store that will pass.
+/// Returns the cause if the target's state made it refuse the object. Returns `None` for a transient fault of the store.
 fn refusal(error: &StoreError) -> Option<Cause> {
     match error {
         StoreError::NoSuchBucket => Some(Cause::NoSuchBucket),
@@ -365,7 +372,7 @@ fn refusal(error: &StoreError) -> Option<Cause> {
     }
 }
 
-/// It is cancellable, because a batch stays in its queue until it is written.
+/// The delivery job. It is cancellable, because a batch stays in its queue until it is written.
 struct Delivery {
     logs: Weak<ServerLogs>,
     context: Arc<Context>,
@@ -375,7 +382,7 @@ impl Job for Delivery {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
             if let Some(logs) = self.logs.upgrade() {
-                // Under a steady load, the delivery does not return.
+                // Under a steady load, `deliver` does not return, so the gaps are saved periodically while it runs.
                 let mut delivery = std::pin::pin!(logs.deliver(logs.config.interval, Some(&self.context)).fuse());
                 while !delivery.is_terminated() {
                     let (saved, _) = tokio::join!(logs.save_gaps(), tokio::time::timeout(SAVE_INTERVAL, &mut delivery));

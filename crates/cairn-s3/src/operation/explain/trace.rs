@@ -123,7 +123,8 @@ impl Trace {
     }
 }
 
-/// Notes the values that a policy reads and the question lacks, because the real request may have them.
+/// A policy context that adds a note whenever a policy reads a value that the explained request lacks. The real request may have
+/// that value.
 struct NotingContext<'a> {
     values: &'a dyn Context,
     trace: &'a Trace,

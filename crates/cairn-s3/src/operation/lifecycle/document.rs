@@ -19,7 +19,7 @@ use crate::xml::writer::XmlWriter;
 const RULES_MAX: usize = 1000;
 /// AWS's limit on the length of a rule ID.
 const ID_CHARACTERS_MAX: usize = 255;
-/// No key is longer.
+/// The limit on a prefix, which is the maximum length of an object key.
 const PREFIX_BYTES_MAX: usize = 1024;
 /// AWS's limit on `NewerNoncurrentVersions`.
 const NEWER_VERSIONS_MAX: u32 = 100;
