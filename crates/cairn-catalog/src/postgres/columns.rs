@@ -39,9 +39,9 @@ pub(super) const USAGE: [&str; 9] = [
 const ATTRIBUTES_FORMAT: u8 = 1;
 
 /// The values of the `body` column.
-const BODY_EMPTY: i16 = 0;
-const BODY_INLINE: i16 = 1;
-const BODY_EXTENTS: i16 = 2;
+pub(super) const BODY_EMPTY: i16 = 0;
+pub(super) const BODY_INLINE: i16 = 1;
+pub(super) const BODY_EXTENTS: i16 = 2;
 const BODY_MANIFEST: i16 = 3;
 
 /// Reinterprets a number as a PostgreSQL `bigint`.

@@ -13,7 +13,9 @@ use tokio::time::Instant;
 use tokio_postgres::Row;
 
 use super::allow_list;
-use super::columns::{attributes, blob_columns, encode, enum_number, part_content, signed, unsigned};
+use super::columns::{
+    BODY_EMPTY, BODY_EXTENTS, BODY_INLINE, attributes, blob_columns, encode, enum_number, part_content, signed, unsigned,
+};
 use super::failover::holds::CommitKind;
 use super::failure::{Failure, WARNED};
 use super::locks::Locks;
@@ -45,10 +47,7 @@ const HAS_REPLACED: &str = "has_replaced";
 /// The `status` of a statement that has committed, and of one that found nothing to delete.
 const COMMITTED: i16 = 0;
 const UNCHANGED: i16 = 1;
-/// The values of the column `body`, and the `kind` with which `put_version` takes the body of a copy's source.
-const BODY_EMPTY: i16 = 0;
-const BODY_INLINE: i16 = 1;
-const BODY_EXTENTS: i16 = 2;
+/// The `kind` with which `put_version` takes the body of a copy's source. Its other kinds are values of the column `body`.
 const BODY_OF_SOURCE: i16 = 3;
 
 /// The parts of the backend that the fast path uses.
