@@ -288,7 +288,7 @@ async fn grants(database: &Database, allow: Vec<RemoteGrant>, is_s3: bool) -> Ap
         return Err(too_many_grants());
     }
     let is_pattern = |text: &str| match text.strip_suffix('*') {
-        // The start of a name is valid if some ending makes it a valid name.
+        // The start of a name is checked by giving it an ending that is valid in any name.
         Some(start) => BucketName::is_valid(&format!("{start}any")),
         None => BucketName::is_valid(text),
     };

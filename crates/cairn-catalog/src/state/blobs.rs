@@ -451,7 +451,7 @@ fn without_locators(
         let is_cleared = after.content.slot_mut(*ordinal, clearance.zone)?.take_if(|held| held == copy).is_some();
         if is_cleared && holds(Rule::B11) {
             let (_, chunk) = Layout::of_stored(*ordinal);
-            // A chunk with too few locators has no margin, which rejects the whole request.
+            // A chunk with too few locators has no margin, so none of this blob's locators is cleared.
             after.content.margin(chunk, incarnations)?;
         }
     }
