@@ -14,8 +14,8 @@ pub struct PlainRequest<'a> {
 }
 
 impl PlainRequest<'_> {
-    /// Whether the browser runs on this machine. The host name matters, because any domain can resolve to loopback. It is never
-    /// enough, because the client chooses it.
+    /// Whether the browser runs on this machine. Both the host name and the client's address must be local. The address is not
+    /// enough, because any domain can resolve to loopback. The host name is not enough, because the client chooses it.
     pub fn is_local(&self, is_published_on_localhost: bool) -> bool {
         let is_local_host = |authority: Authority| {
             let host = authority.host().trim_matches(['[', ']']);

@@ -177,11 +177,11 @@ fn advice_around(text: &str, at: usize) -> Option<std::ops::Range<usize>> {
     if before.contains("`cairn ") {
         return None;
     }
-    // The option is part of the cause, so its name stays as a word.
+    // The option is part of the cause, so only its `--` is removed and its name stays as a word.
     Some(at..at + 2)
 }
 
-/// Text in double quotes is the user's own.
+/// The offset of the first command-line option in a text. Text in double quotes is skipped, because it is the user's own.
 fn first_option(text: &str) -> Option<usize> {
     text.match_indices("--").map(|(at, _)| at).find(|&at| {
         let before = &text[..at];

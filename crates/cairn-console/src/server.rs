@@ -22,11 +22,11 @@ use crate::values::{Values, values};
 use crate::visit::{Fields, Visit};
 use crate::{Console, Settings, admin, bucket, templates, trust, user};
 
-/// A request whose session was verified earlier than this has waited, so it is verified again.
+/// If a request has waited this long since its session was verified, the session is verified again.
 const VERIFY_AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// Excess connections wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 256;
-/// Excess connections are closed, unless they come from a trusted proxy.
+/// The limit for one source address. Excess connections are closed, unless they come from a trusted proxy.
 const CONNECTIONS_PER_SOURCE_MAX: usize = 64;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const SIGN_IN_BYTES_MAX: usize = 16 << 10;
@@ -205,7 +205,7 @@ async fn route(visit: &mut Visit, body: Incoming, session: &mut Session, turn: &
 
 /// A person has another name in each tenant, so a tab acts only on the tenant that it shows.
 fn check_shown_identity(visit: &Visit, identity: &Identity) -> Outcome<()> {
-    // A download cannot set a header.
+    // A download cannot set a header, so it sends the identity in a field.
     let shown = visit.header("x-cairn-identity").or_else(|| visit.fields.typed("page_identity"));
     if shown.is_some_and(|shown| shown != identity.owner.name()) {
         let message =
@@ -215,7 +215,8 @@ fn check_shown_identity(visit: &Visit, identity: &Identity) -> Outcome<()> {
     Ok(())
 }
 
-/// S3 admits the requests about objects, which can take long. Taking access away waits behind no page (M2).
+/// Whether a request must wait for its turn behind the tenant's other pages. Requests about objects do not, because they can take
+/// long and pass S3's admission instead. Requests that take access away do not either (M2).
 fn needs_turn(visit: &Visit, segments: &[&str], address: Option<&bucket::Address<'_>>) -> bool {
     let is_urgent =
         !visit.is_get() && matches!(segments, ["keys", "revoke" | "disable"] | ["people", "remove"] | ["buckets", "private"]);

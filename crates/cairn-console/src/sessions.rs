@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 use crate::reply::{Outcome, Problem};
 use crate::sso::person::Person;
 
-/// An unreadable note has no records, so its users sign in again. `cairn_store::console_sessions` reads some of their fields too.
+/// An unreadable note counts as empty, so its users sign in again.
+/// `cairn_store::console_sessions` also reads some fields of the records.
 const NOTE: Note<Vec<Record>> = CONSOLE_SESSIONS.json();
 pub const SESSION_SECONDS: u64 = 8 * 3600;
 pub const LINK_SECONDS: u64 = 5 * 60;
@@ -32,7 +33,8 @@ const LOCAL_SHARD: u8 = 65;
 /// Much shorter than a failover, so that the overview stays usable during one.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Anonymous requests cause reads, which must not take the catalog's connections from S3.
+/// Limits the concurrent reads of the notes. Anonymous requests cause such reads, which must not take the catalog's connections
+/// from S3.
 static READS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(4);
 
 /// Whose session or link a record is.
@@ -49,7 +51,8 @@ pub enum Owner {
 }
 
 impl Owner {
-    /// The holder of a link that a store administrator has requested for a tenant. Like a token's name, `@TENANT` confines them.
+    /// The holder of a link that a store administrator has requested for a tenant. The name ends with `@TENANT`, which confines
+    /// the holder to that tenant, as it does in a token's name.
     pub fn of_tenant_link(issuer: &Self, tenant: &str) -> Self {
         let kind = if matches!(issuer, Self::Token(_)) { "token " } else { "" };
         Self::Caller(format!("{TENANT_LINK}{kind}{}@{tenant}", issuer.name()))
@@ -92,10 +95,10 @@ pub struct Record {
     pub basis: Basis,
 }
 
-/// What else ends a session. Release 0.6.0 ignores these fields, and drops them when it rewrites a note.
+/// What a session depends on besides its credential. Release 0.6.0 ignores these fields, and drops them when it rewrites a note.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Basis {
-    /// What a gateway must accept. See `trust.rs`.
+    /// Names the token, CA or identity provider that a gateway must still accept. See `trust.rs`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub anchor: Option<String>,
     /// When the client certificate expires, in Unix seconds.
@@ -155,6 +158,7 @@ impl Record {
         if self.is_link() { LINK_SECONDS } else { self.owner.session_seconds() }
     }
 
+    /// Whether the record is unexpired. An expiry that is further ahead than the lifetime and the clock skew allow is invalid.
     fn is_current(&self, now: u64) -> bool {
         now < self.expires && self.expires <= now + self.lifetime() + CLOCK_SKEW_SECONDS
     }
@@ -198,7 +202,8 @@ impl Sessions {
         Ok(ticket)
     }
 
-    /// Returns a ticket's unexpired record. With `allows_stale`, an administrator's is also found without the catalog.
+    /// Returns a ticket's unexpired record. With `allows_stale`, a store administrator's record is also found while the catalog
+    /// is unavailable, in the note as this gateway last read it.
     pub async fn find(&self, database: &Database, ticket: &str, now: u64, allows_stale: bool) -> Outcome<Option<Record>> {
         let records = match shard_of(ticket) {
             None => return Ok(None),

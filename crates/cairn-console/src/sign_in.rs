@@ -26,10 +26,12 @@ use crate::trust;
 use crate::values::{Values, values};
 use crate::visit::Visit;
 
-/// Carries the session's second secret, which no other port of the host can read or set.
+/// Carries the *proof*, which is the session's second secret. The browser keeps it in local storage. Unlike a cookie, it
+/// therefore cannot be read or set from another port of the host.
 const PROOF_HEADER: &str = "x-cairn-proof";
-/// The same for the browser's session in the other realm, and the name that the page has shown for it.
+/// Carries the proof of the browser's session in the other realm.
 const OTHER_PROOF_HEADER: &str = "x-cairn-other-proof";
+/// Carries the name that the page has shown for the session in the other realm.
 const OTHER_IDENTITY_HEADER: &str = "x-cairn-other-identity";
 
 /// One of the console's two sets of pages. Each has its own cookie.
@@ -129,7 +131,7 @@ impl Identity {
         let name = self.owner.name().to_owned();
         let person = if let Owner::Person(person) = self.owner { Some(person) } else { None };
         let tenant = authority.as_ref().and_then(Authority::tenant).map(str::to_owned);
-        // The holder of such a key is usually a customer, who cannot run commands on the server.
+        // The holder of a key outside the default tenant is usually a customer, who cannot run commands on the server.
         let is_customer = self.key.as_ref().is_some_and(|key| key.tenant != TenantId::DEFAULT);
         values! { name, role, tenant, person, is_customer, has_key: self.key.is_some() }
     }
@@ -193,14 +195,16 @@ pub async fn sign_out(visit: &Visit, realm: Realm) -> Outcome {
 /// How long a page that works without the catalog waits for a person's record.
 const STALE_AFTER: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// Returns whose session of this realm the request is in. With `allows_stale`, an administrator's is found without the catalog.
+/// Returns whose session of this realm the request is in. With `allows_stale`, an administrator's session is also found while the
+/// catalog is unavailable.
 pub async fn identify(visit: &Visit, realm: Realm, allows_stale: bool) -> Outcome<Option<Identity>> {
     verify(visit, realm, PROOF_HEADER, allows_stale).await
 }
 
 /// Returns the browser's session in the other realm, unless `own` already opens both.
 ///
-/// A change uses it only with its own second secret, and only if the page has shown it (K5). Its failure fails no request.
+/// A change uses that session only if the request carries the session's own proof, and the page has shown the session (K5). A
+/// failed lookup returns `None`, so it fails no request.
 pub async fn identify_other(visit: &Visit, realm: Realm, own: &Identity, allows_stale: bool) -> Option<Identity> {
     if own.realms().contains(&realm.other()) {
         return None;
@@ -279,7 +283,7 @@ pub fn ticket(visit: &Visit, realm: Realm) -> Outcome<Option<&str>> {
     }
 }
 
-/// With 0 seconds, it deletes the cookies.
+/// Builds a JSON response that sets the ticket in the cookie of each realm. With 0 seconds, it deletes the cookies.
 fn with_cookies(visit: &Visit, realms: &[Realm], ticket: &str, seconds: u64, body: &Value) -> Outcome {
     let secure = if visit.client.is_secure { "; Secure" } else { "" };
     let mut response = connections::json(StatusCode::OK, body);
@@ -392,7 +396,8 @@ impl Console {
                 let Some(tenant) = self.settings.admin.database()?.directory.tenant_by_name(&name).await? else {
                     return Ok(None);
                 };
-                // It tells the tenant from a later one of the same name. Earlier releases expect no credential, and refuse it.
+                // The credential distinguishes the tenant from a later one of the same name. Earlier releases expect no
+                // credential, and therefore refuse the session.
                 let credential = format!("tenant {} {}", tenant.id.0, tenant.created_ms).into_bytes();
                 let basis = Basis { tenant: Some(name), ..Basis::default() };
                 Ok(Some(Identity { credential, basis, ..Identity::without_key(owner) }))

@@ -1,6 +1,7 @@
 //! The templates and assets, which are compiled into the binary. Every value in a template is escaped for HTML (K5).
 //!
-//! A value's hidden characters become visible escapes too. One that the browser sends back needs the filter `exact` or `url`.
+//! A value's hidden characters become visible escapes too. A value that the browser sends back must stay unchanged, so it needs
+//! the filter `exact` or `url`.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -54,7 +55,8 @@ fn environment() -> Result<Environment<'static>, minijinja::Error> {
     environment.add_filter("document", |text: Option<&str>| verbatim(&escape::document(text.unwrap_or_default())));
     environment
         .add_filter("content", |text: &str| verbatim(&escape::except(text.trim_start_matches('\u{feff}'), &['\n', '\r', '\t'])));
-    // The admin API and S3 leave out what is not set, so a render cannot tell that from an unknown field. The tests reject those.
+    // The admin API and S3 leave out fields that are not set, so a render cannot tell an unset field from an unknown one. It
+    // accepts both, and the tests reject unknown fields.
     environment.set_undefined_behavior(UndefinedBehavior::Chainable);
     environment.add_filter("bytes", cairn_admin_client::bytes);
     environment.add_filter("number", cairn_admin_client::number);
@@ -84,7 +86,8 @@ fn environment() -> Result<Environment<'static>, minijinja::Error> {
 fn verbatim(text: &str) -> Value {
     let mut html = String::new();
     for character in HtmlEscape(text).to_string().chars() {
-        // HTML reads the reference to a C1 control character as a character of Windows-1252.
+        // Control characters are written as they are, because HTML reads the reference to a C1 control character as a character
+        // of Windows-1252.
         if escape::is_hidden(character) && !character.is_control() {
             let _ = write!(html, "&#x{:x};", u32::from(character));
         } else {
@@ -115,7 +118,7 @@ pub fn asset(name: &str) -> Outcome {
         _ => "image/svg+xml",
     };
     let mut response = reply::with_type(content_type, *text);
-    // Short, because during a rolling upgrade an older gateway can respond to the new URL.
+    // The lifetime is short, because during a rolling upgrade an older gateway can respond to the new URL.
     reply::set(&mut response, CACHE_CONTROL, "max-age=600");
     Ok(Reply::Raw(response))
 }

@@ -15,9 +15,10 @@ use crate::reply::{Outcome, Problem};
 use crate::sessions::{Owner, Record, TENANT_LINK};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The anchors of records from release 0.6.0, which stores none. Its sessions of certificates cannot be verified, and neither
-/// can a tenant's link that has lost its anchor.
+/// Stands in for the anchor of a person's record from release 0.6.0, which stores no anchors.
 const ANY_PROVIDER: &str = "provider";
+/// Stands in for a missing anchor that cannot be inferred, and is never accepted. This applies to a certificate's session from
+/// release 0.6.0, and to a tenant's link that has lost its anchor.
 const UNKNOWN: &str = "unknown";
 
 type Anchors = BTreeSet<String>;
@@ -31,6 +32,7 @@ pub fn token_anchor(name: &str, hash: &[u8]) -> String {
     anchor("token", &[name.as_bytes(), hash].concat())
 }
 
+/// Stands in for the anchor of a token's record from release 0.6.0. It matches any token with this name.
 fn any_token_anchor(name: &str) -> String {
     anchor("name", name.as_bytes())
 }
@@ -43,7 +45,7 @@ pub fn provider_anchor(issuer: &str, client_id: &str) -> String {
     anchor("provider", format!("{issuer} {client_id}").as_bytes())
 }
 
-/// `None` for the session of a key, and for one from the admin socket.
+/// The record's stored anchor, or else a stand-in. `None` for the session of a key, and for a session from the admin socket.
 fn anchor_of(record: &Record) -> Option<String> {
     record.basis.anchor.clone().or_else(|| match &record.owner {
         Owner::Token(name) => Some(any_token_anchor(name)),
@@ -57,7 +59,8 @@ fn anchor_of(record: &Record) -> Option<String> {
 #[derive(Clone, Default, PartialEq, Eq)]
 struct Withdrawn {
     anchors: Anchors,
-    /// What the gateway accepted when it started. It cannot know what it accepted before, so all other anchors are withdrawn.
+    /// What the gateway accepted when it started. It cannot know what it accepted before the start, so all other anchors are
+    /// withdrawn.
     all_but: Option<Anchors>,
 }
 
@@ -95,7 +98,10 @@ impl Console {
         Ok(is_accepted && !is_withdrawn)
     }
 
-    /// Must precede a new record, which would otherwise be removed with the earlier ones of its anchor, or miss its withdrawal.
+    /// Must be called before a record with this anchor is stored. It does two things:
+    ///
+    /// - It reads the files. Otherwise the gateway could miss the anchor, and would not notice its later withdrawal.
+    /// - It tries to finish a pending withdrawal of the anchor, which would otherwise remove the new record too.
     pub(crate) async fn prepare_anchor(&self, anchor: Option<&str>) -> Outcome<()> {
         if let Some(anchor) = anchor {
             if !self.accepted().await?.contains(anchor) {
@@ -115,7 +121,8 @@ impl Console {
         is_withdrawn
     }
 
-    /// Reads the files, and notes what they no longer have.
+    /// Reads the files, and returns the anchors that the gateway accepts now. It marks those that have disappeared as withdrawn,
+    /// and removes their records from this gateway's memory.
     async fn accepted(&self) -> Outcome<Anchors> {
         let mut known = self.trust.accepted.lock().await;
         let tokens = self.settings.tokens.clone();

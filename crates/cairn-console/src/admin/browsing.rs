@@ -14,11 +14,12 @@ use crate::sign_in;
 
 const KEY_LIFETIME: Duration = Duration::from_mins(15);
 const DESCRIPTION: &str = "Temporary key of an administrator who opened the bucket in the console";
-/// A key that no session has is useless, so a response does not wait long for its revocation.
+/// How long a response waits for a key's revocation. The wait is short, because a key that no session holds is useless.
 const REVOCATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl ManagedBucket<'_> {
-    /// Creates the key, and gives it to the session in place of an earlier one. The admin API decides whether the viewer may.
+    /// Creates a temporary key for the bucket, and gives it to the session in place of any earlier key. The admin API decides
+    /// whether the viewer may create the key.
     pub async fn open(&self) -> Outcome {
         let administrator = self.administrator;
         let (access, message) = match administrator.visit.fields.typed("access") {
@@ -81,7 +82,8 @@ impl Administrator<'_> {
         }
     }
 
-    /// Revokes a key if it still exists then. The audit log records a failure.
+    /// Starts a task that revokes a key after `delay`, if the key still exists. The task ignores the admin API's response,
+    /// because the audit log records a failure.
     fn revoke_after(&self, delay: Duration, id: String) -> tokio::task::JoinHandle<()> {
         let admin = Arc::downgrade(&self.visit.console.settings.admin);
         let from = self.address();

@@ -16,7 +16,7 @@ pub struct ManagedBucket<'a> {
     pub tenant: &'a str,
     pub name: &'a str,
     pub found: Bucket,
-    /// The same bucket, from which a page derives its warnings and addresses as it does for a key.
+    /// The same bucket as the store holds it. A page derives its warnings and addresses from it, as in a key's session.
     pub stored: Arc<stored::Bucket>,
     pub inherited_block: PublicAccessBlock,
     /// The result of [`ManagedBucket::resource`], if the page has listed the tenant's keys.

@@ -73,7 +73,8 @@ impl Administrator<'_> {
         if fields.has("revision") {
             revision::check(fields, &limits::quota_values(&current))?;
         }
-        // An unedited value is not sent, so it undoes no other change. Only the size can need a newer store format.
+        // Each quota is sent only if it differs from the current value, so an unedited field undoes no other change. Only the
+        // size quota can need a newer store format.
         if bytes != current.bytes_max {
             self.call(api::SetTenantSizeQuota(id.clone(), SizeQuota { bytes })).await?;
         }
@@ -83,7 +84,8 @@ impl Administrator<'_> {
         Ok(Reply::done("Quota saved."))
     }
 
-    /// A form that shows the values of a setting has their revision, and is refused if they have changed.
+    /// Sends a form's request. A form that shows a setting's values carries their revision in the field `revision`. Such a form
+    /// is refused if the values have changed since the page was loaded.
     pub(super) async fn submit(&self, request: impl Endpoint, confirmation: &str) -> Outcome {
         let outcome = match self.visit.fields.typed("revision") {
             Some(text) => self.call_if(&Revision::parse(text).ok_or_else(Problem::outdated_form)?, request).await,

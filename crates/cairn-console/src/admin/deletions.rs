@@ -9,7 +9,7 @@ use crate::values::{Values, values};
 
 /// Each bucket has its own history, so the page of a tenant merges those of this many buckets.
 const MERGED_MAX: usize = 20;
-/// The entries that it shows.
+/// The most entries that the page of a tenant shows.
 const LATEST_MAX: u32 = 50;
 
 /// The history of the bucket in the field `bucket`, or else the latest entries of the tenant's buckets.
@@ -58,6 +58,7 @@ impl Entries {
         self.next = next;
         self.items.extend(items.into_iter().map(|item| Entry { bucket: bucket.to_owned(), item }));
         let Some(coverage) = coverage else { return };
+        // The merged history is complete only from the latest of the buckets' start times. `None` is less than any time.
         self.since = self.since.take().max(Some(coverage.since));
         for gap in coverage.gaps {
             if !self.gaps.contains(&gap.message) {

@@ -17,7 +17,7 @@ impl Administrator<'_> {
         self.visit.fields.typed("kind").unwrap_or("users").to_owned()
     }
 
-    /// A form always names its tenant, so that it never acts on another than the one that its page shows.
+    /// A form always names its tenant, so that it acts only on the tenant that its page shows.
     fn tenant_of_form(&self) -> Outcome<Option<String>> {
         self.visit.fields.required("tenant").map(|tenant| Some(tenant.to_owned()))
     }
@@ -50,29 +50,29 @@ impl Administrator<'_> {
         let kind = self.kind();
         let tenant = self.tenant_of_form()?;
         let name = fields.required("name")?.to_owned();
-        let none = EntityChange::default();
+        let unchanged = EntityChange::default();
         let other = || fields.required("other").map(str::to_owned);
         // The text is not trimmed, so that an error names the line that the editor shows.
         let document = if fields.has("document") { Some(fields.exact("document").to_owned()) } else { None };
         let required = || document.clone().ok_or_else(|| Problem::invalid("Enter the policy."));
         let change = match action {
             "create" => {
-                let change = EntityChange { name: Some(name), document, ..none };
+                let change = EntityChange { name: Some(name), document, ..unchanged };
                 return self.submit(endpoints::CreateEntity(kind, InTenant { tenant }, change), "Created.").await;
             }
             "delete" => {
                 let removal = EntityRemoval { tenant, with_keys: Some("true".to_owned()) };
                 return self.submit(endpoints::DeleteEntity(kind, name, removal), "Deleted.").await;
             }
-            "enable" | "disable" => EntityChange { enabled: Some(action == "enable"), ..none },
-            "join" => EntityChange { join: vec![other()?], ..none },
-            "leave" => EntityChange { leave: vec![other()?], ..none },
-            "attach" => EntityChange { attach: vec![other()?], ..none },
-            "detach" => EntityChange { detach: vec![other()?], ..none },
-            "put-inline" => EntityChange { inline: [(other()?, Some(required()?))].into(), ..none },
-            "delete-inline" => EntityChange { inline: [(other()?, None)].into(), ..none },
-            "update" => EntityChange { document: Some(required()?), ..none },
-            "set-default" => EntityChange { default_version: Some(other()?), ..none },
+            "enable" | "disable" => EntityChange { enabled: Some(action == "enable"), ..unchanged },
+            "join" => EntityChange { join: vec![other()?], ..unchanged },
+            "leave" => EntityChange { leave: vec![other()?], ..unchanged },
+            "attach" => EntityChange { attach: vec![other()?], ..unchanged },
+            "detach" => EntityChange { detach: vec![other()?], ..unchanged },
+            "put-inline" => EntityChange { inline: [(other()?, Some(required()?))].into(), ..unchanged },
+            "delete-inline" => EntityChange { inline: [(other()?, None)].into(), ..unchanged },
+            "update" => EntityChange { document: Some(required()?), ..unchanged },
+            "set-default" => EntityChange { default_version: Some(other()?), ..unchanged },
             _ => return Err(Problem::no_page()),
         };
         let request = endpoints::ChangeEntity(kind, name, InTenant { tenant }, change);

@@ -31,7 +31,7 @@ const RANGES: [Range; 3] = [
 /// One bar of each plot.
 struct Period {
     used: UsagePeriod,
-    /// Its hours that have begun. The stored size is an average over them.
+    /// How many of the period's hours have begun. The stored size is an average over those hours.
     hours: u64,
 }
 
@@ -39,7 +39,7 @@ struct Plot {
     title: &'static str,
     value: fn(&Period) -> u64,
     format: fn(u64) -> String,
-    /// Whether the headline is the sum of the bars. Otherwise it is the last one.
+    /// Whether the headline is the sum of the bars. Otherwise the headline is the last bar.
     is_summed: bool,
 }
 
@@ -59,7 +59,8 @@ fn average_size(used: &UsagePeriod, hours: u64) -> u64 {
 }
 
 impl Range {
-    /// The empty periods up to the one that contains the hour `now`, by their start.
+    /// Returns the range's periods with zero usage, keyed by their start time. The last period contains `now`, which is in hours
+    /// since the Unix epoch.
     fn periods(&self, now: u64) -> BTreeMap<String, Period> {
         let last = now - now % self.hours_per_period;
         let starts = (0..self.periods).filter_map(|age| last.checked_sub(age * self.hours_per_period));

@@ -16,7 +16,7 @@ const CHOICES_MAX: u32 = 1000;
 /// The most keys that a bucket's page shows.
 const OF_BUCKET_MAX: usize = 20;
 
-/// The `NAMESPACE/NAME` of the Bucket resource that a key belongs to. The operator stores it in the description.
+/// The `NAMESPACE/NAME` of the Bucket resource that a key belongs to. The operator stores it in the key's description.
 pub fn resource(key: &Key) -> Option<&str> {
     let (resource, _) = key.description.strip_prefix("Kubernetes ")?.split_once(" (")?;
     if resource.contains('/') { Some(resource) } else { None }
@@ -34,7 +34,7 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     administrator.with_tenants(values! { rows: keys.into_iter().map(row).collect::<Vec<_>>(), bucket_names, ..pager }).await
 }
 
-/// The keys whose grants cover a bucket. Those that name it come before those of the whole tenant.
+/// The keys whose grants cover a bucket. Keys that name the bucket come before keys for the whole tenant.
 pub async fn of_bucket(bucket: &ManagedBucket<'_>) -> Outcome<impl Values + use<>> {
     let mut keys = bucket.keys_of_tenant().await?;
     let names_it = |key: &Key| key.grants.iter().any(|grant| grant.bucket.as_deref() == Some(bucket.name));
@@ -44,7 +44,8 @@ pub async fn of_bucket(bucket: &ManagedBucket<'_>) -> Outcome<impl Values + use<
     Ok(values! { rows: keys.into_iter().take(OF_BUCKET_MAX).map(row).collect::<Vec<_>>(), omitted })
 }
 
-/// It never fails, because keys must be revocable while the buckets cannot be listed.
+/// The bucket names that a form offers. A failure gives an empty list, because an administrator must be able to revoke keys while
+/// the buckets cannot be listed.
 pub async fn bucket_names(administrator: &Administrator<'_>) -> Vec<String> {
     if let Authority::Member { .. } = administrator.authority {
         // The admin API would refuse the request, and log it.
@@ -63,7 +64,8 @@ fn row(key: Key) -> impl Values {
         is_root: key.grants.iter().any(|grant| grant.scope == Scope::Store),
         // The values of the form that narrows the key.
         buckets: names.collect::<Vec<_>>().join(", "),
-        // The form has one level for all buckets. For a key with several, it would remove access that the user means to keep.
+        // The form has one access level for all buckets. A key with several levels gets `None`, because any one level would
+        // remove access that the user means to keep.
         access: level.filter(|level| key.grants.iter().all(|grant| grant.access == *level)),
         ..key
     }
@@ -94,7 +96,8 @@ pub async fn narrow(administrator: &Administrator<'_>) -> Outcome {
     Ok(Reply::done(format!("Access of {}: {}.", key.access_key_id, cairn_admin_client::key_permissions(&key))))
 }
 
-/// A key in its creator's own account follows their role, and is revoked when they are removed.
+/// The name of the signed-in person's own account, if it is in `tenant`. A key in that account follows the person's role, and is
+/// revoked when the person is removed.
 async fn own_account(administrator: &Administrator<'_>, tenant: &str) -> Outcome<Option<String>> {
     let Some(key) = &administrator.key else { return Ok(None) };
     let own = administrator.visit.database()?.directory.tenant(key.tenant).await?;

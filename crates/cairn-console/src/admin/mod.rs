@@ -38,7 +38,7 @@ use crate::values::{Values, values};
 use crate::visit::Visit;
 
 const PAGE_SIZE: u32 = 100;
-/// The pages that a search without an index reads, until it has a page of matches.
+/// How many items each step of a search without an index reads. The search stops once it has a page of matches.
 const SEARCH_STEPS: [u32; 6] = [PAGE_SIZE, 900, 1000, 1000, 1000, 1000];
 
 /// An endpoint that returns a list in pages.
@@ -50,7 +50,7 @@ impl<T, E: Endpoint<Response = List<T>>> Listing<T> for E {}
 pub struct Administrator<'a> {
     visit: &'a Visit,
     viewer: Viewer,
-    /// It chooses what a page requests. The API decides what is allowed.
+    /// The console uses this only to choose what a page requests. The admin API decides what is allowed.
     authority: Authority,
     /// A person's session key.
     key: Option<Arc<AccessKey>>,

@@ -8,11 +8,11 @@ use crate::values::{Values, values};
 
 /// The rows of the table, and therefore of one step.
 const ROWS_MAX: usize = 200;
-/// A smaller part of a request's duration does not explain it.
+/// The share of a request's duration that a part must exceed to be listed as a cause.
 const SHARE_MIN: f64 = 0.05;
 
 pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
-    // This refuses a member. A store administrator gets the page without it.
+    // The call only checks access: the admin API refuses it to a tenant's member. A store administrator needs no check.
     if let Some(tenant) = administrator.authority.tenant() {
         administrator.call(endpoints::GetTenantLimits(tenant.to_owned())).await?;
     }
@@ -32,6 +32,7 @@ pub fn table() -> impl Values {
 pub async fn step(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let fields = &administrator.visit.fields;
     let text = |name| fields.typed(name).map(str::to_owned);
+    // The field `show` is either `errors` or a minimum duration in milliseconds.
     let show = fields.exact("show");
     let path = fields.typed("bucket").map(split_path);
     let query = TraceQuery {

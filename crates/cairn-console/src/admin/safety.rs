@@ -46,7 +46,7 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
     let (weak_points, placement) = weak_points.map(|found| (found.reasons, found.placement)).unzip();
     let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).cloned().collect();
     let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
-    // What all zones report appears once.
+    // The page shows a notice only once if all zones report it.
     let mut shared_notices = status.zones.first().map_or_default(|zone| zone.notices.clone());
     shared_notices.retain(|notice| status.zones.iter().all(|zone| zone.notices.contains(notice)));
     let describe = |zone: &Zone| {
@@ -72,7 +72,7 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
     })
 }
 
-/// The page does without what the catalog cannot provide now.
+/// Returns `None` if the call fails or times out. The page then omits what the catalog cannot provide now.
 async fn if_in_time<T>(call: impl Future<Output = Outcome<T>>) -> Option<T> {
     tokio::time::timeout(CATALOG_TIMEOUT, call).await.ok()?.ok()
 }
@@ -82,7 +82,8 @@ fn is_in_service(zone: &Zone) -> bool {
     Zone { rebuild: None, ..zone.clone() }.is_healthy()
 }
 
-/// The page calls data at risk readable, and partial figures do not show that (B16).
+/// The data state to show. The page says that data at risk is still readable, which partial figures do not prove (B16). Without
+/// the full figures, `AtRisk` therefore becomes `Unknown`.
 fn proven_state(verdict: cairn_admin_api::Verdict) -> DataState {
     if verdict.state == DataState::AtRisk && verdict.figures.is_none() { DataState::Unknown } else { verdict.state }
 }
@@ -120,7 +121,8 @@ fn verdict(status: &StoreStatus, databases: &[CatalogStatus]) -> Verdict {
 #[derive(Debug, Clone, Copy)]
 struct Backlog {
     amount: u64,
-    /// Whether the amount is the bytes by which the zones trail the fullest one, because the blobs are too many to count.
+    /// Whether `amount` is in bytes instead of blobs. When the blobs are too many to count, it is the number of bytes by which
+    /// the zones trail the fullest zone.
     is_bytes: bool,
 }
 
@@ -154,6 +156,8 @@ struct ObservedRepair {
 pub struct RepairTracker(Mutex<Option<ObservedRepair>>);
 
 impl RepairTracker {
+    /// Records the backlog at a view of the page. It estimates the time left from how fast the backlog has shrunk since its peak.
+    /// A backlog of `None` resets the tracker.
     fn observe(&self, backlog: Option<Backlog>, now: u64) -> Option<RepairProgress> {
         let mut state = self.0.lock();
         let earlier = state.take();

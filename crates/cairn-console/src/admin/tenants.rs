@@ -29,7 +29,8 @@ fn months(now: u64) -> [String; 2] {
     [previous.unwrap_or_else(|| current.clone()), current]
 }
 
-/// What a line of the export belongs to. Two tenants that had the same name are two customers.
+/// What a line of the export belongs to. It includes the tenant's ID, because two tenants that had the same name are two
+/// customers.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Subject {
     tenant: String,

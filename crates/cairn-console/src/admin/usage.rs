@@ -9,7 +9,7 @@ use super::{Administrator, keys};
 use crate::reply::{self, Outcome, Problem, Reply};
 use crate::values::{Values, values};
 
-/// The admin API lists buckets by name, so each page of this many is sorted by itself.
+/// The buckets on one page of the list by size. The admin API lists buckets by name, so each page is sorted separately.
 const SORTED_MAX: u32 = 1000;
 const HEADER: &str = "tenant,bucket,owner,public,objects,object_bytes,noncurrent_versions,noncurrent_bytes,uploads,\
                       upload_bytes,total_bytes,quota_objects,quota_bytes\r\n";

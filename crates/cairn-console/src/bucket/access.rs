@@ -24,7 +24,7 @@ pub async fn page(page: &BucketPage<'_>) -> Outcome<impl Values> {
     let found = page.known(POLICY.read);
     let facts = found.map(|found| bucket_facts(found, page.inherited_block()));
     let administered = facts.and_then(|facts| facts.public_prefixes().ok()).unwrap_or_default().to_vec();
-    // They reveal which users exist, so only a session that may change the policy gets them.
+    // The warnings reveal which users exist, so only a session that may change the policy gets them.
     let warnings = match page.known(POLICY.write) {
         Some(found) => database.policy_warnings(found).await?,
         None => Vec::new(),
@@ -73,7 +73,8 @@ pub async fn change(page: &BucketPage<'_>, action: &str) -> Outcome {
     }
 }
 
-/// The field `in` says where a published prefix is. Without it, the session that edits the policy decides.
+/// Publishes or unpublishes a prefix, either as a statement in the policy or in the admin API's list. The field `in` says which.
+/// Without that field, a statement is used if the key's session is the one that edits the policy.
 async fn set_public(page: &BucketPage<'_>, prefix: String, is_public: bool) -> Outcome<()> {
     let is_statement = match page.visit.fields.typed("in") {
         Some(place) => place == "policy",
@@ -95,7 +96,8 @@ fn parse(text: &str) -> Outcome<(serde_json::Map<String, Value>, Vec<Value>)> {
     let mut policy: serde_json::Map<_, _> = serde_json::from_str(text).map_err(invalid)?;
     let statements = match policy.remove("Statement") {
         Some(Value::Array(all)) => all,
-        one => one.into_iter().collect(),
+        Some(single) => vec![single],
+        None => Vec::new(),
     };
     Ok((policy, statements))
 }

@@ -17,7 +17,7 @@ use crate::sign_in::Realm;
 use crate::user::{InBucket, s3, xml};
 use crate::values::{Values, values};
 
-/// The part of a lifecycle configuration that is not in its document.
+/// The header with the minimum size of transitions. That size is part of a lifecycle configuration, but not of its document.
 const MINIMUM_SIZE: &str = "x-amz-transition-default-minimum-object-size";
 pub const BLOCK_SWITCHES: [&str; 4] = ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"];
 
@@ -31,7 +31,7 @@ enum Route {
     Block,
 }
 
-/// Which administrators the admin API lets change a setting. It only chooses what a page offers.
+/// Which administrators the admin API lets change a setting. The console uses this only to choose what a page offers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Administrators {
     OfStore,
@@ -95,7 +95,8 @@ pub enum Change {
         text: String,
     },
     Policy(String),
-    /// A policy whose principals the user has not named again, so that they must keep their meaning (A7).
+    /// A policy that the console has derived from the stored one. The user has not named its principals again, so each name must
+    /// keep meaning the same user (A7).
     DerivedPolicy(String),
 }
 
@@ -116,25 +117,26 @@ pub struct Stored<'a> {
 }
 
 impl BucketPage<'_> {
-    fn admin_changes(&self, setting: &Setting) -> bool {
+    fn admin_may_change(&self, setting: &Setting) -> bool {
         self.admin.as_ref().is_some_and(|admin| admin.administers_store() || setting.changed_by == Administrators::OfTenant)
     }
 
     /// The action that the session lacks to change a setting.
     pub(super) fn lacks(&self, setting: &Setting) -> Option<&'static str> {
-        if self.admin_changes(setting) {
+        if self.admin_may_change(setting) {
             return None;
         }
         self.key_lacks(setting.write).or_else(|| self.key_lacks(setting.read))
     }
 
-    /// Whether the key reads and writes a setting. The URL's own session comes first, and the other one does what that cannot.
+    /// Whether a setting is read and written with the key, instead of through the admin API. The session that the URL requires is
+    /// preferred. The browser's other session is used for a setting that the preferred one may not change.
     pub(super) fn uses_key_for(&self, setting: &Setting) -> bool {
         if self.admin.is_none() {
             return true;
         }
-        let key_changes = self.key_lacks(setting.write).is_none() && self.key_lacks(setting.read).is_none();
-        key_changes && (self.realm == Realm::Key || !self.admin_changes(setting))
+        let key_may_change = self.key_lacks(setting.write).is_none() && self.key_lacks(setting.read).is_none();
+        key_may_change && (self.realm == Realm::Key || !self.admin_may_change(setting))
     }
 
     /// A setting that has not been read, for a change that does not depend on its value.
@@ -167,7 +169,8 @@ impl BucketPage<'_> {
         Ok(stored)
     }
 
-    /// Refuses a form that was filled from another value than the current one.
+    /// Reads a setting, and refuses the form if the setting has changed since the form was filled. If the form has no field
+    /// `revision`, the setting is neither read nor checked.
     pub(super) async fn unchanged(&self, setting: &'static Setting) -> Outcome<Stored<'_>> {
         if !self.visit.fields.has("revision") {
             return self.unread(setting).await;
@@ -232,7 +235,7 @@ impl Stored<'_> {
             (Route::Document(kind), Change::Delete) => {
                 admin.change(revision, endpoints::DeleteBucketConfig(name, kind.to_owned(), tenant)).await
             }
-            // This kind keeps the minimum size of transitions.
+            // The kind `lifecycle-rules` replaces only the rules, and keeps the stored minimum size of transitions.
             (Route::Document("lifecycle"), Change::Document(rules)) => set_document("lifecycle-rules", rules.to_indented()).await,
             (Route::Document(kind), Change::Document(document)) => set_document(kind, document.to_indented()).await,
             (Route::Document(kind), Change::Export { text, .. } | Change::Policy(text)) => set_document(kind, text).await,
@@ -282,7 +285,8 @@ async fn read_as_administrator(admin: &ManagedBucket<'_>, setting: &Setting) -> 
             Read { text: status.and_then(|status| text(vec![leaf("Status", status)])), revision: None }
         }
         Route::ObjectLock => {
-            // A repeated attempt needs the revision that has made the previous one fail.
+            // The bucket is read again instead of taken from `admin.found`, because a retry after a conflict needs the new
+            // revision.
             let found = admin.administrator.call(endpoints::GetBucket(name, admin.in_tenant())).await?;
             let document = found.object_lock.map(|lock| lock_document(lock.default_retention));
             Read { text: document.map(|document| document.to_indented()), revision: Some(found.revision()) }

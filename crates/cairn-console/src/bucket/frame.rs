@@ -11,7 +11,8 @@ use crate::admin::bucket::ManagedBucket;
 use crate::reply::Outcome;
 use crate::values::{Values, values};
 
-/// What the holder of a key lacks for an administrator's tab or control. Any other lack is the name of an S3 action.
+/// What the holder of a key lacks for an administrator's tab or control. Every other missing permission is reported as the name
+/// of an S3 action.
 const ADMINISTRATOR: &str = "administrator";
 
 /// What a section shows, which decides who may open it.
@@ -31,7 +32,7 @@ struct Section {
 
 struct Tab {
     label: &'static str,
-    /// The tab leads to the first one.
+    /// The tab's link leads to the first section.
     sections: &'static [Section],
 }
 
@@ -81,7 +82,7 @@ struct Managers {
     has_manifest: bool,
     /// The operator's Bucket resource, which only an administrator can learn.
     resource: Option<String>,
-    /// Whether the operator may have such a resource.
+    /// Whether the tenant has an external identity, as a namespace's tenant does, so that the operator may have such a resource.
     is_namespace: bool,
 }
 
@@ -115,6 +116,7 @@ impl BucketPage<'_> {
         if is_offered { None } else { Some(action.name()) }
     }
 
+    /// The permission that the session lacks to open a section, or `None` if it may open the section.
     fn lacks_for(&self, content: &Content) -> Option<&'static str> {
         // An administrator can open the bucket.
         if self.admin.is_some() {
@@ -152,7 +154,7 @@ impl BucketPage<'_> {
         })
     }
 
-    /// A key learns the managers only beside a setting that it may read.
+    /// Finds what manages the bucket. A key's session learns that only on the page of a setting that the key may read.
     async fn managers(&self, content: &Content) -> Outcome<Managers> {
         let known = match content {
             Content::Setting(setting) => self.known(setting.read),
@@ -161,7 +163,8 @@ impl BucketPage<'_> {
         let Some(bucket) = known else { return Ok(Managers::default()) };
         let directory = &self.visit.database()?.directory;
         let Some(tenant) = directory.tenant(bucket.tenant).await? else { return Ok(Managers::default()) };
-        // Release 0.6.0 has recorded only the applied fields, and a manifest without a configuration has none.
+        // Either record shows that a manifest declares the bucket, and neither is always present. Release 0.6.0 recorded only the
+        // applied fields, and a manifest without a configuration has no applied fields.
         let has_manifest = matches!(bucket.config.get::<AppliedFieldsRecord>(), Ok(Some(_)))
             || directory.declared_bucket(&tenant.name, &bucket.name).await?.users.is_some();
         Ok(match &self.admin {
@@ -193,7 +196,8 @@ impl BucketPage<'_> {
             administers_store: self.admin.as_ref().is_some_and(ManagedBucket::administers_store),
             open_until: expires.map(|time| crate::iso8601(time.0 / 1000)), is_open_for_writing: self.is_open_for_writing(),
         };
-        // `User::bucket` compares it with what the key can see.
+        // The browser sends `assumed_versioning` back, and `User::bucket` compares it with what the request's key can see. It
+        // must therefore come from the key that changes objects.
         let writer = self.writer().await.ok();
         let assumed_versioning = writer.as_ref().and_then(|key| key.allowed(Action::GetBucketVersioning)).map(versioning);
         Ok(values! {

@@ -106,9 +106,11 @@ pub async fn route(
         page.temporary = key.map(|key| User { visit, key, base, is_temporary: true });
     }
     if let Some(user) = &user {
-        // What the page has assumed about versioning is checked with the key that changes objects.
+        // `bucket` also checks what the page has assumed about versioning, and `find_bucket` does not. The check belongs to the
+        // key
+        // that changes objects. In a bucket that is open for writing, that is the temporary key instead of this one.
         let found = if page.is_open_for_writing() { user.find_bucket(name).await } else { user.bucket(name).await };
-        page.key = joined(found, realm == Realm::Key)?;
+        page.key = ignore_unless_required(found, realm == Realm::Key)?;
     }
     if let Some(data) = data {
         return upload::data(&page.writer().await?, data).await;
@@ -121,14 +123,14 @@ pub async fn route(
         _ => {}
     }
     if let Some(administrator) = &administrator {
-        page.admin = joined(ManagedBucket::find(administrator, tenant, name).await, realm == Realm::Admin)?;
+        page.admin = ignore_unless_required(ManagedBucket::find(administrator, tenant, name).await, realm == Realm::Admin)?;
     }
     if visit.is_get() { Box::pin(page.show(segments)).await } else { Box::pin(page.change(segments)).await }
 }
 
 /// Ignores the failure of a session that the URL does not require, so that the other one keeps working. A conflict is never
 /// ignored, because it means that the page is outdated.
-fn joined<T>(outcome: Outcome<T>, is_required: bool) -> Outcome<Option<T>> {
+fn ignore_unless_required<T>(outcome: Outcome<T>, is_required: bool) -> Outcome<Option<T>> {
     match outcome {
         Err(problem) if !is_required && problem.status != StatusCode::CONFLICT => Ok(None),
         outcome => outcome.map(Some),
@@ -182,7 +184,7 @@ impl<'a> BucketPage<'a> {
         }
     }
 
-    /// Renders a tab. One that the session may not use keeps the heading and the other tabs, and says why.
+    /// Renders a tab. If the session may not use the tab, the page still shows the heading and the other tabs, and says why.
     async fn show(&self, segments: &[&str]) -> Outcome {
         match Box::pin(self.tab(segments)).await {
             Ok(Reply::Page(template, values)) => Ok(Reply::Page(template, self.framed(segments, values).await?)),
@@ -207,6 +209,7 @@ impl<'a> BucketPage<'a> {
             ["settings"] => Reply::page("bucket/settings.html", &settings::page(self).await?),
             ["history"] => Reply::page("bucket/history.html", &deletions::of_bucket(self.administered()?).await?),
             ["requests"] => {
+                // Only an administrator may open this section.
                 self.administered()?;
                 Reply::page("bucket/requests.html", &requests::table())
             }
@@ -251,7 +254,7 @@ impl<'a> BucketPage<'a> {
         self.temporary.as_ref().is_some_and(User::writes)
     }
 
-    /// The key that changes objects. A temporary key that only reads never does, even if a policy would allow it (ADR 110).
+    /// The key that changes objects. A read-only temporary key is never used for that, even if a policy would allow it (ADR 110).
     async fn writer(&self) -> Outcome<InBucket<'_>> {
         if let Some(temporary) = &self.temporary
             && temporary.writes()

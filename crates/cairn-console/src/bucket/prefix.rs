@@ -15,7 +15,7 @@ const COUNTED_MAX: usize = 10_000;
 const ADVICE: &str =
     "A prefix is the literal start of a name, such as img/. It has no wildcards, and * alone means the whole bucket.";
 
-/// The prefix that a form applies to. That of an edited rule stays unless it is changed.
+/// The prefix that a form applies to. An edited rule's saved prefix is not corrected unless the user has changed it.
 pub async fn chosen(page: &BucketPage<'_>) -> Outcome<String> {
     let fields = &page.visit.fields;
     let typed = fields.exact("prefix");
@@ -26,12 +26,14 @@ pub async fn chosen(page: &BucketPage<'_>) -> Outcome<String> {
     }
 }
 
-/// The key that compares a prefix with the bucket's names. An administrator's temporary key only serves the object browser.
+/// The access key that lists the bucket, to compare a prefix with the names in it. An administrator's temporary key only serves
+/// the object browser.
 fn lister<'p>(page: &'p BucketPage<'_>) -> Option<&'p InBucket<'p>> {
     page.key.as_ref().filter(|key| page.admin.is_none() || key.offers(Action::ListBucket, ""))
 }
 
-/// A prefix that needs no correction. The whole bucket must be chosen with `*`, so that a forgotten field cannot select it.
+/// Returns the form's prefix if it needs no correction, and otherwise `None`. The whole bucket must be chosen with `*`, so that a
+/// forgotten field cannot select it.
 fn settled(fields: &Fields) -> Outcome<Option<String>> {
     let typed = fields.exact("prefix");
     if typed.is_empty() {
@@ -61,7 +63,8 @@ pub async fn meant(page: &BucketPage<'_>, typed: &str) -> Outcome<String> {
     plain.map(str::to_owned).ok_or_else(|| Problem::invalid(format!("{cause} “{typed:.64}”. {ADVICE}")))
 }
 
-/// Returns `None` if no prefix is left, or if it would still be a pattern.
+/// Strips the syntax of a URL, an ARN, a path or a pattern from a prefix. Returns `None` if no prefix is left, or if it would
+/// still be a pattern.
 fn plain<'a>(bucket: &str, typed: &'a str) -> Option<&'a str> {
     let text = typed.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
     let in_bucket = |start| text.strip_prefix(start)?.strip_prefix(bucket)?.strip_prefix('/');
@@ -70,7 +73,7 @@ fn plain<'a>(bucket: &str, typed: &'a str) -> Option<&'a str> {
     if text.is_empty() || text.contains('*') || text.contains("://") { None } else { Some(text) }
 }
 
-/// Returns `None` if the key may not list the prefix.
+/// Lists the first `limit` objects under a prefix. Returns `None` if the key may not list the prefix.
 async fn first(bucket: &InBucket<'_>, prefix: &str, limit: usize) -> Outcome<Option<Listing>> {
     let query = Query { kind: Kind::Objects, prefix, has_folders: false };
     match query.first(bucket, limit).await {

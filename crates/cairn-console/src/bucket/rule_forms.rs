@@ -131,7 +131,8 @@ pub fn lifecycle(form: &Form<'_>, document: &mut Element) -> Outcome<()> {
 fn set_days(rule: &mut Element, action: &str, field: &str, days: Option<u64>) {
     // A number of days replaces an expiration's date.
     let replaces_expiration = days.is_some() && action == "Expiration";
-    // The whole action goes with its days. One that had only a number of versions to keep would delete the others at once.
+    // Removing the days removes the whole action. If it were left with only a number of versions to keep, it would delete all
+    // other versions at once.
     let had_days = rule.child(action).is_some_and(|action| action.child(field).is_some());
     let loses_days = had_days && days.is_none();
     if replaces_expiration || loses_days {
@@ -144,6 +145,7 @@ pub fn notification(form: &Form<'_>, document: &mut Element) -> Outcome<()> {
     let fields = form.fields;
     let rule = form.rule(document, "QueueConfiguration");
     xml::set(rule, &["Id"], Some(fields.required("name")?));
+    // The element with the ARN is named after the rule's element: `Queue` in a `QueueConfiguration`, for example.
     let destination = rule.name.trim_end_matches("Configuration").to_owned();
     xml::set(rule, &[&destination], Some(arn("arn:aws:sqs:::", fields.required("destination")?)));
     xml::set_all(rule, "Event", form.words("Event")?);

@@ -102,7 +102,7 @@ impl Rules {
                 rules.push(row);
             }
         }
-        // No row has taken the remaining overrides.
+        // `shown` has moved each rule's overrides to its row. The rest belong to no row, and become general warnings.
         warnings.extend(overrides.into_iter().map(|found| found.message));
         // The field `edit` opens the form of the rule with that index.
         let index = page.visit.fields.count("edit")?.map(|index| index as usize);
@@ -137,7 +137,7 @@ impl Rules {
     pub async fn change(&self, page: &BucketPage<'_>, action: &str) -> Outcome {
         let stored = page.stored(self.setting).await?;
         let Edited { document, minimum_size } = self.edit(page, &stored, action).await?;
-        // The role of a replication configuration goes with its last rule.
+        // Removing the last rule of a replication configuration leaves only its role, so the whole configuration is deleted.
         let has_lost_last_rule = action == "remove" && document.children.iter().all(|child| child.name == "Role");
         let change = if document.children.is_empty() || has_lost_last_rule {
             Change::Delete
@@ -184,7 +184,7 @@ struct Edited {
     minimum_size: Option<String>,
 }
 
-/// What a configuration's text suggests, but does not do.
+/// Where a configuration does not do what its text suggests.
 #[derive(Default)]
 struct Findings {
     /// Each is shown in the row of its lifecycle rule.
@@ -249,7 +249,7 @@ pub async fn preview_lifecycle(page: &BucketPage<'_>, action: &str) -> Outcome<i
     let _permit = PREVIEWS.try_acquire().map_err(|_| Problem::unavailable("Other previews are running. Try again in 10 s."))?;
     cairn_s3::operation::parse_lifecycle(document.as_bytes())?;
     let database = page.visit.database()?;
-    // The admin API's errors can name servers.
+    // The admin API's errors can name servers, so `Problem::internal` logs them instead of showing them to a key's holder.
     let tenant =
         TenantNames::default().name(&database.store, page.own_key()?.user.key.tenant).await.map_err(Problem::internal)?;
     let step = |request| {

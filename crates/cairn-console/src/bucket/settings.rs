@@ -14,7 +14,7 @@ use crate::user::xml;
 use crate::values::{Values, values};
 
 pub async fn page(page: &BucketPage<'_>) -> Outcome<impl Values> {
-    // It refuses a key that may not read settings, and reports a missing bucket.
+    // Only the errors of this read matter: it refuses a key that may not read settings, and reports a missing bucket.
     page.stored(&VERSIONING).await?;
     let warnings = match page.known(LOGGING.read) {
         Some(found) => page.visit.database()?.server_logs.warnings_of(found).await,
@@ -56,7 +56,7 @@ pub async fn change(page: &BucketPage<'_>, action: &str) -> Outcome {
     }
 }
 
-/// The format of the logs' names stays as it is.
+/// Sets the target of the access logs, or turns them off. The format of the logs' names stays as it is.
 async fn set_logging(page: &BucketPage<'_>) -> Outcome<()> {
     let fields = &page.visit.fields;
     let stored = page.unchanged(&LOGGING).await?;
@@ -86,7 +86,8 @@ async fn set_encryption(page: &BucketPage<'_>) -> Outcome<()> {
     stored.replace(Change::Document(node(ENCRYPTION.root, [node("Rule", rule.into_iter().flatten())]))).await
 }
 
-/// Tries the key as an upload would. Like AWS, S3 accepts a default key that is missing or disabled, and then fails every upload.
+/// Checks a KMS key by generating a data key with it, as an upload would. Like AWS, Cairn's S3 service accepts a default key that
+/// is missing or disabled, and then fails every upload.
 async fn check_kms_key(page: &BucketPage<'_>, id: &str) -> Outcome<()> {
     let Some(tenant) = page.known(ENCRYPTION.write).map(|found| found.tenant) else { return Ok(()) };
     if page.admin.is_none() && page.key.as_ref().is_none_or(|key| key.user.key.tenant != tenant) {

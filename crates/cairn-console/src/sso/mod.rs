@@ -32,7 +32,7 @@ use crate::visit::Visit;
 pub const SESSION_MAX: Duration = Duration::from_secs(sessions::SESSION_SECONDS);
 /// The path of the redirect URI.
 const CALLBACK: &str = "/sso/callback";
-/// A session's record lists the person's tenants.
+/// The most tenants that one person gets. There is a limit because a session's record lists them.
 const TENANTS_MAX: usize = 50;
 const GROUPS_OMITTED: &str = "Microsoft Entra ID has left your groups out of the token, because you are in too many. Ask an \
     administrator to send only the groups that are assigned to this application, or to use app roles.";
@@ -122,7 +122,7 @@ impl SingleSignOn {
     /// Returns the provider's page, and the secret that the browser must present afterwards.
     pub(crate) async fn start(&self, visit: &Visit) -> Outcome {
         let url = &visit.console.settings.url;
-        // The provider returns to that origin, whose pages could not read what this one stores.
+        // The provider redirects the browser to `url`. A page there could not read a secret that another origin has stored.
         if visit.header("origin") != Some(url) {
             return Err(Problem::invalid(format!(
                 "Single sign-on works only at {url}. Open that address, or set --console-url."
@@ -151,9 +151,9 @@ impl SingleSignOn {
         let from = visit.address().to_string();
         let membership = choose(&tenants, visit.fields.typed("tenant"));
         let id_in = |tenant: &str| person::id(&name, self.verifier.name(), subject, tenant);
-        let role = |(tenant, access): &(String, Access)| (tenant.clone(), stored_access(*access));
-        let roles = tenants.iter().map(role).collect::<Vec<_>>();
-        let chosen = membership.as_ref().map(role);
+        let stored_role = |(tenant, access): &(String, Access)| (tenant.clone(), stored_access(*access));
+        let roles = tenants.iter().map(stored_role).collect::<Vec<_>>();
+        let chosen = membership.as_ref().map(stored_role);
         let sign_on = SignOn { id_in: &id_in, is_store_administrator, roles: &roles, membership: chosen.as_ref() };
         let (id, removed) = visit.database()?.directory.record_sign_on(&Author::job("SignOn", "single sign-on"), sign_on).await?;
         if membership.is_none() && !is_store_administrator {
@@ -182,7 +182,8 @@ impl SingleSignOn {
     async fn authenticate(&self, visit: &Visit) -> Outcome<Claims> {
         let fields = &visit.fields;
         let attempt = Attempt(fields.exact("attempt").to_owned());
-        // An attempt that anyone can guess would let another site sign this browser in to an account of its own.
+        // The attempt must have the 64 digits of a real secret. With a guessable attempt, such as an empty one, another site
+        // could sign this browser in to that site's own account.
         if attempt.0.len() != 64 || fields.exact("state") != attempt.state() {
             return Err(sign_in::refuse(
                 visit,
@@ -194,7 +195,8 @@ impl SingleSignOn {
             return Err(Problem::forbidden(format!("The identity provider refused the sign-in: {cause:.300}")));
         }
         let code = fields.required("code")?;
-        // RFC 6749, appendix A.11. A provider could answer other text with an error that looks like its own fault.
+        // A code is printable ASCII (RFC 6749, appendix A.11). A provider could respond to other text with an error that looks
+        // like the provider's own fault.
         if !code.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
             return Err(sign_in::refuse(visit, "The provider's response is invalid. Sign in again."));
         }
@@ -235,7 +237,7 @@ fn unconfirmed(visit: &Visit, error: &str) -> Problem {
     sign_in::refuse(visit, "The identity provider did not confirm the sign-in. Try again. The gateway's log has the cause.")
 }
 
-/// The same for a failure of the provider or the settings, which gets the status 503 instead of 403.
+/// Like [`unconfirmed`], for a failure of the provider or the settings, which gets the status 503 instead of 403.
 fn misconfigured(visit: &Visit, error: &str) -> Problem {
     match unconfirmed(visit, error) {
         Problem { status: StatusCode::FORBIDDEN, message, .. } => Problem::unavailable(message),

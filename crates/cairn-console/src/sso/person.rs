@@ -6,7 +6,7 @@ use cairn_admin_server::Authority;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// With the hash, an ID stays within the limit of an access key ID.
+/// Short enough that an [`id`], which adds a hash to the name, stays within the length limit of an access key ID.
 const NAME_LENGTH_MAX: usize = 96;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -53,7 +53,8 @@ pub fn shown_name(name: &str) -> String {
     name.chars().filter(|character| !character.is_control()).take(NAME_LENGTH_MAX).collect()
 }
 
-/// Returns `NAME~HASH`. Providers let people change and reuse names, so the hash covers the subject, which they never reuse.
+/// Returns `NAME~HASH`. Providers let people change and reuse names, so the hash covers the token's subject, which a provider
+/// never reuses.
 pub fn id(name: &str, issuer: &str, subject: &str, tenant: &str) -> String {
     let is_kept = |character: char| character.is_ascii_alphanumeric() || "@._-".contains(character);
     let name: String = shown_name(name).chars().map(|character| if is_kept(character) { character } else { '_' }).collect();

@@ -27,7 +27,7 @@ use super::{Attempt, Config};
 
 const LIMITS: Limits = Limits::new(Duration::from_secs(10), 256 << 10);
 const DISCOVERY_AGE_MAX: Duration = Duration::from_mins(5);
-/// Anonymous clients start sign-ins, so a failure is remembered too.
+/// How long a failed discovery is cached. Without that, every sign-in that an anonymous client starts would repeat it.
 const FAILURE_AGE_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

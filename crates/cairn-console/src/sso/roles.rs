@@ -40,7 +40,7 @@ pub struct Granted {
 }
 
 impl Roles {
-    /// Blocks on the disk.
+    /// Reads and parses the file, with blocking I/O.
     pub fn load(path: &Path) -> Result<Self, String> {
         let text = file::read_text(path, FILE_BYTES_MAX).map_err(|error| error.to_string())?;
         Self::parse(&text).map_err(|why| format!("{}, {why}", path.display()))
@@ -60,7 +60,7 @@ impl Roles {
 
     /// `has` reports whether the token has a claim with a value.
     pub fn granted(&self, has: impl Fn(&str, &str) -> bool) -> Granted {
-        // Many providers let their users enter any address.
+        // An email address counts only if it is verified, because many providers let their users enter any address.
         let is_trusted = |claim: &str| !matches!(claim, "email" | "/email") || has("email_verified", "true");
         let mut granted = Granted::default();
         for line in self.0.iter().filter(|line| has(&line.claim, &line.value) && is_trusted(&line.claim)) {

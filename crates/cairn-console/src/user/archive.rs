@@ -81,6 +81,7 @@ pub fn link(bucket: &InBucket<'_>, selection: &Selection, entries: u64) -> Outco
     if link.len() > LINK_BYTES_MAX {
         return Err(Problem::invalid("The selected names are too long for one download. Select fewer, or their folder."));
     }
+    // This only checks that a download could start now. The slot is released at once.
     Slot::take(bucket.user.key.tenant).map(|_| link)
 }
 
@@ -96,7 +97,8 @@ pub async fn download(bucket: &InBucket<'_>) -> Outcome {
     let key = bucket.user.key.clone();
     let name = bucket.name.to_owned();
     let visit = bucket.user.visit;
-    // An administrator's temporary key outlives their session, so S3 alone would not stop the download (K4).
+    // An administrator's temporary key outlives their session, so S3 alone would not stop the download when the session ends
+    // (K4). A download with such a key therefore keeps checking the session.
     let own_key = sign_in::identify(visit, Realm::Key, false).await?.and_then(|identity| identity.key);
     let uses_own_key = own_key.is_some_and(|own| own.access_key_id == key.access_key_id);
     let session_checked = if uses_own_key { None } else { Some(Instant::now()) };
@@ -274,7 +276,7 @@ impl ArchiveNames {
         path
     }
 
-    /// Returns `None` if the archive needs no entry for it.
+    /// The path for a folder's own entry. Returns `None` if an earlier path already includes the folder, so it needs no entry.
     fn directory(&mut self, prefix: &str) -> Option<String> {
         let known = self.used.len();
         let path = self.folder(prefix);

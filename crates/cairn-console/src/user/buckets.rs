@@ -38,7 +38,7 @@ pub async fn listed(user: &User<'_>, listing: Option<&Element>, search: Option<S
     let rows: Vec<_> = entries.iter().map(|entry| row(user, entry)).collect();
     let buckets = futures::future::join_all(rows).await;
     let may_create_any = InBucket { found: None, ..user.bucket("any-name").await? }.offers(Action::CreateBucket, "");
-    // A policy may allow only certain names.
+    // A policy may allow only certain names, which the check with the placeholder name above would miss.
     let may_create_some = user.key.user.is_some() || (user.key.scope.policy.is_some() && user.key.own_buckets);
     let may_create = listing.is_some() && (may_create_any || may_create_some);
     let next = listing.and_then(|listing| listing.child_text("ContinuationToken"));

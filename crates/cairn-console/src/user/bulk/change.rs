@@ -17,7 +17,7 @@ use crate::user::listing::Entry;
 use crate::user::s3::{self, S3Request};
 
 pub const REQUESTS_AT_ONCE: usize = 16;
-/// What a copy would otherwise take from the bucket's defaults.
+/// The headers that a copy repeats from its source. Without them, it would take these values from the bucket's defaults.
 pub const COPIED_HEADERS: [&str; 4] = [
     "x-amz-server-side-encryption",
     "x-amz-server-side-encryption-aws-kms-key-id",
@@ -34,7 +34,8 @@ pub enum Change {
     Refused(StatusCode, &'static str),
     /// Deletes this version of the entry's key, or else the object.
     DeleteVersion(Option<String>),
-    /// Makes the entry's version current again, or without one adds a delete marker. The key's newest row must still be this one.
+    /// Makes the entry's version current again, or adds a delete marker if the entry has no version. The key's newest row must
+    /// still have this sequence number.
     Rewind(u64),
     /// Aborts the upload that the entry is.
     Abort,
@@ -67,8 +68,8 @@ impl Change {
     }
 }
 
-/// The version that a deletion names, if the task is one that can be part of a `DeleteObjects` request. XML cannot hold every
-/// character.
+/// Returns `Some` if the task can be part of a `DeleteObjects` request, with the version that the deletion names, if any. A key
+/// with a character that XML cannot hold needs its own request.
 #[expect(clippy::option_option, reason = "a deletion need not name a version")]
 fn batched(task: &Task) -> Option<Option<&str>> {
     let Change::DeleteVersion(version) = &task.change else { return None };
@@ -93,7 +94,8 @@ pub async fn apply(bucket: &InBucket<'_>, destination: &InBucket<'_>, tasks: &[T
     Ok(outcomes)
 }
 
-/// Repeats the moves that a quota has refused, one at a time, because each needs its room only until its original is deleted.
+/// Repeats the moves that a quota has refused, one at a time. They may fit that way, because a move needs extra space only until
+/// its original is deleted.
 async fn repeat_refused_moves(bucket: &InBucket<'_>, destination: &InBucket<'_>, tasks: &[Task], outcomes: &mut [Outcome<()>]) {
     // The smallest size that the quota has refused again. Moves of that size or more are not repeated.
     let mut too_large = u64::MAX;
@@ -107,7 +109,7 @@ async fn repeat_refused_moves(bucket: &InBucket<'_>, destination: &InBucket<'_>,
         }
         *outcome = apply_one(bucket, destination, task).await;
         if exceeds_quota(outcome) && !was_last_refused {
-            // The gateway does not know yet that the last original is gone.
+            // The gateway's cached usage may still count the original that the previous move has deleted.
             tokio::time::sleep(REFUSAL_AGE_MAX).await;
             *outcome = apply_one(bucket, destination, task).await;
         }
@@ -122,6 +124,7 @@ fn exceeds_quota(outcome: &Outcome<()>) -> bool {
     outcome.as_ref().is_err_and(|problem| problem.reason == Some(ProblemReason::QuotaExceeded))
 }
 
+/// The key and the version that an error in a `DeleteResult` is about.
 fn subject(error: &Element) -> (&str, Option<&str>) {
     (error.child("Key").map_or("", |key| key.text.as_str()), error.child_text("VersionId"))
 }
@@ -161,7 +164,7 @@ async fn apply_one(bucket: &InBucket<'_>, destination: &InBucket<'_>, task: &Tas
             let etag = copy(CopySource { bucket, key: &entry.key, version: None }, destination, key, &Existing::None).await?;
             delete_original(bucket, &entry.key, &etag).await
         }
-        // The plan may be minutes old.
+        // The plan may be minutes old, so the two objects are compared again.
         Change::Finish(key) => match Box::pin(occupants::compare(bucket, &entry.key, destination, key)).await {
             Occupant::Copy(etag) => delete_original(bucket, &entry.key, &etag).await,
             _ => Err(written_meanwhile()),
@@ -220,7 +223,8 @@ fn copy_request<'a>(
 async fn rewind(bucket: &InBucket<'_>, Entry { key, version, .. }: &Entry, newest: u64) -> Outcome<()> {
     let request = match version.as_deref() {
         None => bucket.object(Method::DELETE, key)?,
-        // A policy can have conditions on the headers. An object under SSE-C shows none without its key.
+        // The copy repeats the version's headers, because a policy can have conditions on them. A failed HEAD is ignored, because
+        // an object under SSE-C shows no headers without its key.
         version => {
             let headers = bucket.head(key, version).await.unwrap_or_default();
             copy_request(CopySource { bucket, key, version }, bucket, key, &headers)?

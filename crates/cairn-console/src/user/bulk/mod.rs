@@ -26,7 +26,7 @@ use super::{InBucket, archive};
 use crate::reply::{Outcome, Problem};
 use crate::values::{Values, values};
 
-/// The entries of a step that changes them. Their escaped keys must fit the size limit of `DeleteObjects`.
+/// How many entries a step lists when it applies changes. Their escaped keys must fit the size limit of `DeleteObjects`.
 const CHANGES_PER_STEP: usize = 250;
 /// A preview ends once it has found this many changes.
 const PREVIEW_MAX: u64 = 100_000;
@@ -201,7 +201,7 @@ impl Step<'_> {
         }
     }
 
-    /// Plans a step of emptying a bucket. A key's newest delete marker goes in a second scan, and only if it hides nothing.
+    /// Plans a step of emptying a bucket. A key's newest delete marker is removed in a second scan, if it hides nothing.
     /// Otherwise a lock or an interruption would bring a deleted object back.
     async fn empty(&mut self) -> Outcome<Vec<Task>> {
         if self.progress.is_second_scan {
@@ -257,7 +257,7 @@ pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome<impl Values
 }
 
 fn select(bucket: &InBucket<'_>, operation: Operation) -> Outcome<Selection> {
-    // Without versions, deleting needs neither of the permissions for versions.
+    // An unversioned bucket is emptied by object, so that the key needs no permission to list or delete versions.
     let is_unversioned =
         || bucket.allowed(Action::GetBucketVersioning).is_some_and(|stored| stored.versioning == Versioning::Unversioned);
     let kind = match operation {
