@@ -107,8 +107,7 @@ pub async fn route(
     }
     if let Some(user) = &user {
         // `bucket` also checks what the page has assumed about versioning, and `find_bucket` does not. The check belongs to the
-        // key
-        // that changes objects. In a bucket that is open for writing, that is the temporary key instead of this one.
+        // key that changes objects. In a bucket that is open for writing, that is the temporary key instead of this one.
         let found = if page.is_open_for_writing() { user.find_bucket(name).await } else { user.bucket(name).await };
         page.key = ignore_unless_required(found, realm == Realm::Key)?;
     }
