@@ -93,7 +93,7 @@ impl Replicator {
         Ok((losses, next))
     }
 
-    /// The known losses. Beyond [`IN_MEMORY_MAX`], the rest is left out.
+    /// The known losses. Stops reading once it has [`IN_MEMORY_MAX`] of them.
     pub async fn losses(&self) -> PortResult<Losses> {
         let mut all = Losses::new();
         let mut next = Some(FIRST);
@@ -138,7 +138,7 @@ impl Replicator {
         stored.map(drop)
     }
 
-    /// Returns `false` if the store's format has no entries.
+    /// Writes the changes to the catalog. Returns `false` if the store's format does not support note entries.
     async fn store_losses(&self, changes: &[(ChunkId, Option<KnownLoss>)]) -> PortResult<bool> {
         let is_supported = LOSSES.entries(self.catalog.notes(), &[], &[], 0).await?.is_supported && holds(Rule::B15);
         if !is_supported {
@@ -157,11 +157,12 @@ impl Replicator {
         self.change_losses(local).await
     }
 
-    /// Removes a chunk from the known losses if it is readable or unreferenced. Returns whether it is.
+    /// Removes a chunk from the known losses if it is readable or unreferenced. Returns whether it is in such a state.
     pub(crate) async fn forget_if_settled(self: &Arc<Self>, id: ChunkId) -> PortResult<bool> {
         let is_settled = self.check_chunk(id).await? == ChunkCheck::Settled;
         if is_settled && self.loss(id).await?.is_some() {
-            // The loss stands for its corrupt and missing copies, and a read stops as soon as it has enough good ones.
+            // The known loss is the only record of the chunk's corrupt and missing copies, so report them to repair before
+            // removing it. The read above may have missed some, because a read stops as soon as it has enough good copies.
             if let Some(blob) = self.catalog.blob(id.blob).await?.filter(|blob| !blob.pending_deletion) {
                 self.check_copies(&blob, id.ordinal, ZoneSet::ALL).await?;
             }

@@ -1,4 +1,4 @@
-//! The scans of blobs that an administrator's command needs before it accepts or declares a loss (ADR 96).
+//! Previews: the scans of blobs that an administrator's command needs before it accepts or declares a loss (ADR 96).
 //!
 //! The caller reads the first pages itself. The job `previews` of the same gateway reads the rest, because gateways can disagree
 //! on the faults. A caller may stop waiting at any time. The next call, on any gateway, continues from the saved position.
@@ -26,7 +26,7 @@ pub const BLOBS_PREVIEWED: Counter = Counter("blobs_previewed");
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay between pages, which leaves catalog capacity for clients.
 const PAGE_PAUSE: Duration = Duration::from_millis(2);
-/// One more scan replaces the oldest.
+/// The most scans that a gateway keeps. One more scan replaces the oldest.
 const SCANS_MAX: usize = 8;
 /// The known losses that an acceptance reads concurrently.
 const READS_AT_ONCE: usize = 8;
@@ -34,7 +34,7 @@ const READS_AT_ONCE: usize = 8;
 /// The long scans of one gateway.
 #[derive(Default)]
 pub(crate) struct Previews {
-    /// It is locked for one page of each.
+    /// The job holds this lock while it reads one page of each scan.
     scans: tokio::sync::Mutex<Vec<PreviewScan>>,
     job: OnceLock<Arc<Context>>,
 }
@@ -88,7 +88,7 @@ impl Replicator {
         self.previews.job.get().is_some_and(|job| job.should_stop())
     }
 
-    /// A scan that is finished or paused does not look at the faults itself.
+    /// Tells every scan which faults have ended. A finished or paused scan reads no pages, so it would not notice that itself.
     fn forget_ended_faults(&self, scans: &mut [PreviewScan]) {
         let ended = std::mem::take(&mut self.fault_watch.lock().ended_for_previews);
         for scan in scans {
@@ -105,6 +105,8 @@ impl Replicator {
         }
     }
 
+    /// Returns the result of a preview, or `None` if it is not finished. Uses this gateway's scan if there is one, otherwise
+    /// resumes a scan that the catalog has saved, and otherwise starts a new scan and reads its first pages.
     async fn poll_preview(&self, question: &Question) -> PortResult<Option<Finished>> {
         let mut scans = self.previews.scans.lock().await;
         let (View { epoch, faults }, now) = futures::try_join!(question.view(self), self.catalog.time())?;
@@ -140,7 +142,7 @@ impl Replicator {
             }
             scans[index].step(self, false).await?;
         }
-        // A short scan is repeated for each call.
+        // The scan was short enough to finish in this call. Its result is not kept, so the next call scans again.
         let PreviewScan { plan, found, .. } = scans.remove(index);
         Ok(is_valid(&plan).then_some(Finished { figures: plan.figures, lost: LostBlobs(found) }))
     }
@@ -181,13 +183,14 @@ impl Replicator {
         let mut scans = self.previews.scans.lock().await;
         let used = scans.iter().position(|scan| scan.plan.question == Question::Lost && scan.plan.is_finished());
         if !is_dry_run && let Some(index) = used {
-            // The losses are accepted either way, and a result that stays expires.
+            // Ignore an error: the losses are already accepted, and a saved result that is not deleted expires.
             let _ = scans.remove(index).delete(self).await;
         }
         Ok(figures.accepted)
     }
 
-    /// Only a read can tell whether a known loss with enough reachable copies has ended. A dry run reads no chunks.
+    /// Whether the chunk is still lost. Only a read can tell whether a known loss with enough reachable copies has ended. A dry
+    /// run reads no chunks.
     async fn is_lost(self: &Arc<Self>, blob: &Blob, chunk: u32, losses: &Losses, is_dry_run: bool) -> PortResult<bool> {
         if self.condition(blob, chunk, losses) != Condition::Lost {
             return Ok(false);

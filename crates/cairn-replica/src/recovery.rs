@@ -61,7 +61,7 @@ impl Selection {
             };
             all = all.iter().flat_map(|earlier| choices.iter().map(|choice| with(earlier, choice))).collect();
         }
-        // The last selection takes nothing.
+        // Drop the last selection, which takes no candidate from any zone.
         all.pop();
         all.truncate(SELECTIONS_MAX);
         all
@@ -109,7 +109,8 @@ impl Replicator {
         self.read_chunk(blob, chunk, &mut Vec::new()).await.ok()
     }
 
-    /// What the selected candidates give for a chunk, with its intact recorded shards. The data is not proved.
+    /// Reads a chunk from the selected candidates and its intact recorded shards. The caller must still prove that the data is
+    /// right.
     pub async fn read_candidates(
         self: &Arc<Self>,
         blob: &Blob,

@@ -32,7 +32,8 @@ use crate::replicator::Replicator;
 /// The health of the data in one catalog database.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// `None` while they are unknown: an opening, a survey or a check of the rows has not finished since the last fault.
+    /// `None` while the figures are unknown, because the opening of a zone, a survey or a check of the catalog's rows has not
+    /// finished since the last fault.
     pub figures: Option<Figures>,
     /// What has been found under the current faults, for the time while the figures are unknown. More data may be affected.
     pub found: Figures,
@@ -152,9 +153,10 @@ impl Replicator {
         state == CopyState::Present || (state == CopyState::Retired && self.zones.is_read_only(zone))
     }
 
-    /// The reported copies that their zones take for intact. `None` if they are too many to classify now.
+    /// The chunks with copies that were reported as corrupt, but that their zones consider intact. `None` if there are too many
+    /// reports to classify now.
     async fn reported_chunks(&self) -> PortResult<Option<CorruptChunks>> {
-        // A report leaves memory only after the catalog has it.
+        // A report leaves memory only after the catalog has it, so reading memory first misses none.
         let unsaved = self.corruption.lock().unsaved();
         let (saved, more) = self.saved_reports(&[]).await?;
         let reports = unsaved.into_iter().chain(saved);
@@ -191,9 +193,11 @@ impl Replicator {
         verdict.found = evidence.current.iter().chain(&evidence.refresh).map(Survey::figures).fold(verdict.found, Figures::max);
         let Some(survey) = evidence.current.as_ref().filter(|survey| survey.is_finished()) else { return Ok(()) };
         let figures = survey.figures();
-        // A survey without a finding does not explain why one page no longer suffices, and an older one misses the newest losses.
+        // A survey that found nothing unreadable may have missed losses that were recorded after it began.
         let has_all_losses = figures.unreadable.chunks > 0 || (survey.losses_revision == revision && verdict.known_lost == 0);
-        if has_all_losses && (verdict.has_losses || !figures.is_healthy()) && verdict.found.worst() <= figures.worst() {
+        // One page of blobs did not suffice for this verdict. A survey without any finding does not explain why.
+        let has_finding = verdict.has_losses || !figures.is_healthy();
+        if has_all_losses && has_finding && verdict.found.worst() <= figures.worst() {
             verdict.figures = Some(figures);
             verdict.age = now.since(CatalogTime(survey.began));
         }
@@ -201,7 +205,8 @@ impl Replicator {
     }
 
     async fn compute_verdict(&self) -> PortResult<Verdict> {
-        // A report ends when its blob is incomplete or lost, so the reports are read before both.
+        // A report is removed once its blob is recorded as incomplete or lost. Reading the reports first therefore misses no
+        // corrupt copy.
         let reported = self.reported_chunks().await?;
         let suspicions = self.suspicions.lock().clone();
         let (mut evidence, loss_page, rows) =
@@ -210,7 +215,7 @@ impl Replicator {
         let known_lost = losses.values().filter(|loss| !loss.is_settled()).count() as u64;
         let mut verdict = Verdict { known_lost, has_losses: !losses.is_empty(), ..Verdict::default() };
 
-        // A page of blobs can be judged only against all losses.
+        // Classifying blobs requires all known losses, so skip the first page of blobs if the losses exceed one page.
         let mut sample = Vec::new();
         if next_loss.is_none() {
             sample = self.add_first_page(&mut verdict, &evidence, &losses).await?;

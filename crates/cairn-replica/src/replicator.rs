@@ -188,7 +188,7 @@ pub struct Replicator {
     pub(crate) tasks: TaskGroup,
     pub(crate) counters: Counters,
     pub(crate) clients: Arc<ClientLatency>,
-    /// Lets [`crate::repair::pace`] read its counters and set its rate.
+    /// Lets [`crate::repair::pace`] read the repair job's counters and set its rate.
     pub(crate) repair_job: Mutex<Weak<Context>>,
     session: Arc<Mutex<Option<Arc<WriterSession>>>>,
     incarnations: Mutex<Incarnations>,
@@ -225,7 +225,7 @@ pub(crate) struct Queues {
     pub(crate) deletes: Vec<mpsc::Receiver<(Replica, ChunkId)>>,
 }
 
-/// The cost of a hedged read, in the unit of which each read earns `per_hundred`.
+/// The credit that one hedged read costs. Each ordinary read earns [`HedgeConfig::per_hundred`] credit.
 const HEDGE_COST: i64 = 100;
 /// The maximum burst of hedged reads.
 const HEDGES_SAVED: i64 = 16;

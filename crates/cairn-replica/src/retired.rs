@@ -12,8 +12,8 @@ use crate::redundancy::KnownLoss;
 use crate::replicator::Replicator;
 
 impl Replicator {
-    /// Whether the chunks of these stored copies or shards are unreferenced, or pass a read of all their current ones. It reports
-    /// corruption to repair, and reads at the rate of the caller's job.
+    /// Whether the chunk of each of these stored copies or shards is intact. A chunk counts as intact if it is unreferenced, or
+    /// if all its current copies pass a read. Reports corruption to repair, and reads at the rate of the caller's job.
     pub async fn are_intact(&self, stored: &[ChunkId], context: &Context) -> PortResult<bool> {
         let chunks: BTreeSet<ChunkId> =
             stored.iter().map(|id| ChunkId { ordinal: Layout::of_stored(id.ordinal).1, ..*id }).collect();
@@ -28,7 +28,7 @@ impl Replicator {
         Ok(are_intact)
     }
 
-    /// The same for every chunk of the store, for retired contents that cannot be listed.
+    /// Like [`Replicator::are_intact`], for every chunk of the store. Use it when the retired contents cannot be listed.
     pub async fn is_everything_intact(&self, context: &Context) -> PortResult<bool> {
         let mut after = None;
         let mut are_intact = true;

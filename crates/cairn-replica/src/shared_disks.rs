@@ -1,4 +1,4 @@
-//! What drains and repairs do to the separation of a chunk's shards (ADR 42).
+//! Tracks when a drain or a repair may have put two shards of a chunk on one disk (ADR 42).
 //!
 //! The scan that reports shared disks can be hours old. A gateway therefore records in a note when it places a shard outside a
 //! conversion's guarantees, and the figures of an earlier scan then count as unknown.
@@ -55,17 +55,18 @@ impl Replicator {
         self.change_shared_disks(change).await.map(drop)
     }
 
-    /// Call it before a shard is written to any disk. An embedded zone has only one, which every scan reports.
+    /// Call it before writing a shard without choosing its disk, because the shard may then share a disk with another. It does
+    /// nothing in embedded mode, where a zone has only one disk and every scan reports that.
     pub(crate) async fn note_shared_disk(&self) {
         let now = self.zones.now();
         let is_recent = self.shared_disk_noted.lock().is_some_and(|noted| now < noted + REGISTRATION / 2);
-        // After a failure, the next shard or the next regular scan reports it.
+        // If the note cannot be saved, the next shard tries again, or the next regular scan reports the shared disk.
         if self.catalog.volume_finder.is_some() && !is_recent && self.note_moved_shards().await.is_ok() {
             *self.shared_disk_noted.lock() = Some(now);
         }
     }
 
-    /// Call it before shards move to other disks.
+    /// Marks the figures of earlier scans as unknown. Call it before shards move to other disks.
     pub(crate) async fn note_moved_shards(&self) -> PortResult<SharedDisks> {
         let registered = self.catalog.time().await?.after(REGISTRATION);
         let renew = |note: &mut SharedDisks| {

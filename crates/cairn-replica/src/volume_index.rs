@@ -49,6 +49,7 @@ impl IndexProgress {
         let mut spans = self.coverage().0;
         spans.push(span);
         spans.sort_by_key(|span| span.after);
+        // Merge each span into the one before it if the two touch or overlap.
         spans.dedup_by(|later, earlier| {
             let is_joined = later.after <= Some(earlier.last);
             if is_joined {
@@ -62,7 +63,8 @@ impl IndexProgress {
     }
 }
 
-/// A range of blob IDs.
+/// A range of blob IDs that excludes `after` and includes `last`. If `after` is `None`, it starts at the lowest ID, so
+/// comparisons rely on `None` sorting before every `Some`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Span {
     pub after: Option<BlobId>,
@@ -131,8 +133,9 @@ pub(crate) fn decode_key(mut key: &[u8]) -> Option<(ZoneIndex, Incarnation, Blob
 /// The blobs that can have a copy in some volumes.
 #[derive(Debug, Default)]
 pub(crate) struct Candidates {
+    /// The first ID of each group that the index lists for those volumes.
     groups: BTreeSet<BlobId>,
-    /// Every other blob is a candidate.
+    /// The blobs that the index covers. Every blob outside it is a candidate too.
     indexed: Coverage,
 }
 
@@ -153,7 +156,7 @@ impl Candidates {
         blobs.0.iter().all(|span| self.indexed.skip(span.after) >= Some(span.last))
     }
 
-    /// Each of `all` must cover `indexed`.
+    /// Merges several sets of candidates. Each of `all` must cover `indexed`.
     pub fn union(all: Vec<Self>, indexed: Coverage) -> Self {
         Self { groups: all.into_iter().flat_map(|candidates| candidates.groups).collect(), indexed }
     }
@@ -180,9 +183,9 @@ impl BlobCatalog {
         Some(key(blob, zone, replica.incarnation, self.volume_of(replica)?))
     }
 
-    /// Covers every copy in these volumes that was registered before the call.
+    /// Reads the candidates for these volumes. They include every blob whose copy there was registered before the call.
     pub(crate) async fn candidates(&self, zone: ZoneIndex, incarnation: Incarnation, volumes: &[u32]) -> PortResult<Candidates> {
-        // The position is read first, so the entries that are read afterwards cover at least the blobs up to it.
+        // Read the coverage first, so that the entries that are read afterwards include every blob in it.
         let indexed = self.indexed().await?;
         let mut groups = BTreeSet::new();
         if !indexed.is_empty() {

@@ -11,7 +11,7 @@ use cairn_types::{BlobId, SessionId};
 #[derive(Debug)]
 pub struct WriterSession {
     id: SessionId,
-    /// The counter before that of the first blob.
+    /// The session's first blob ID has the counter `start + 1`.
     start: u64,
     blobs: AtomicU64,
     open: AtomicBool,

@@ -77,8 +77,11 @@ struct OperationStats {
     breaker: CircuitBreaker,
     latencies: [Latency; SIZE_CLASSES.len() + 1],
     throughput: Throughput,
+    /// When each pending operation was sent, by its sequence number.
     pending: BTreeMap<u64, Duration>,
+    /// The sequence number of the next operation.
     next: u64,
+    /// The bytes of the pending operations.
     bytes: usize,
     /// The durations of successful operations.
     times: Histogram,
@@ -273,8 +276,9 @@ impl Drop for RunningOperation<'_> {
             operations.abandoned += 1;
             let waited = now.saturating_sub(self.sent);
             operations.breaker.abandoned(now, operations.throughput.silence(now, Some(self.sent)));
-            // It would have taken at least this long, so omitting the sample would make a slow zone appear fast. But so would the
-            // sample of a hedged read that was cancelled just after it was sent.
+            // The operation would have taken at least this long, so omitting the sample would make a slow zone appear fast.
+            // However, a hedged read that was cancelled just after it was sent would also make the zone appear fast. A read
+            // therefore counts only if it waited longer than is typical.
             let latency = operations.latency_mut(self.bytes);
             if self.kind == OperationKind::Write || latency.typical().is_some_and(|typical| waited > typical) {
                 latency.record(waited);
@@ -512,7 +516,8 @@ impl Zones {
         result
     }
 
-    /// Like [`Zones::write`], to one disk. A failure says nothing about the zone's other disks, so clients keep writing there.
+    /// Like [`Zones::write`], to one disk. A failure says nothing about the zone's other disks, so it does not count towards the
+    /// circuit breaker, and clients keep writing to the zone.
     pub(crate) async fn write_on(
         &self,
         zone: ZoneIndex,
@@ -616,9 +621,10 @@ impl Zones {
         {
             return Ok(vec![deadline(self.config.read_deadline, retired.read(&replica.locator, offset, length)).await?]);
         }
-        // A disk that is known to be slow must not trip its zone's breaker. The probe of a tripped one always needs a result.
-        let counts = !self.is_on_slow_disk(zone, replica) || !self.serves_reads(zone);
-        let running = counts.then(|| self.begin(zone, OperationKind::Read, length));
+        // A read from a disk that is known to be slow is not recorded, so that it cannot trip the zone's breaker. If the breaker
+        // has already tripped, the read may be its probe, which always needs a result.
+        let is_recorded = !self.is_on_slow_disk(zone, replica) || !self.serves_reads(zone);
+        let running = is_recorded.then(|| self.begin(zone, OperationKind::Read, length));
         let read = self.member(zone).zone.read_pieces(&replica.locator, id, offset, length);
         let result = deadline(self.config.read_deadline, read).await;
         if let Some(running) = running {

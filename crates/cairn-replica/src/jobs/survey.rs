@@ -1,7 +1,8 @@
 //! Computes the figures of the verdict where one page of blobs does not suffice, and reports missing copies to repair (B16).
 //!
-//! It reads no chunks, so it also finds a missing segment file soon after startup. It saves its positions and results
-//! in a note, so that any gateway can continue it.
+//! The survey reads no chunks, so it also finds a missing segment file soon after startup. It saves its positions and results in
+//! a catalog note, so that any gateway can continue it. `crate::redundancy::evidence` describes that note and the survey's
+//! passes.
 
 mod reader;
 
@@ -34,12 +35,13 @@ const PAGE_PAUSE: Duration = Duration::from_millis(10);
 const PAUSE_FACTOR: u64 = 4;
 /// The shortest such pause.
 const PAUSE_MIN_MS: u64 = 5_000;
-/// The most pages that a restart or a pause repeats.
+/// The job saves its progress after this many pages, so a restart or a pause repeats no more than that.
 const PAGES_PER_SAVE: u32 = 16;
-/// Slow pages are saved after this long.
+/// If pages are slow, the job saves its progress after this long instead.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The survey job. Release 0.5.0 has another note, so it needs its own lease during an upgrade.
+/// The survey job. Release 0.5.0 saves its survey in another note. This job therefore uses another lease, so that both releases
+/// survey during an upgrade.
 pub fn job(replicator: &Arc<Replicator>) -> Registration {
     let replicator = Arc::clone(replicator);
     let create = move |context| Surveyor { context, replicator: Arc::clone(&replicator), running: None };
@@ -64,7 +66,8 @@ impl Job for Watcher {
             }
             self.0.observe_faults();
             self.0.report_changes().await?;
-            // B15: the job `losses` saves them too, but it can be paused.
+            // B15: a suspicion is the error of a read that met a corrupt catalog row. The job `losses` also saves suspicions, but
+            // that job can be paused.
             if !self.0.suspicions.lock().is_empty() {
                 self.0.save_suspicions().await?;
             }
@@ -84,11 +87,13 @@ struct RunningSurvey {
     checkpoint: Checkpoint<Evidence>,
     evidence: Evidence,
     survey: Survey,
+    /// Whether `survey` will replace a finished survey, whose figures stay in use until then.
     is_refresh: bool,
     losses: Losses,
     readers: BTreeMap<PassId, PassReader>,
-    /// The passes take turns, so that a long one does not delay the findings of a new fault.
+    /// The pass that read the last page. The passes take turns, so that a long one does not delay the findings of a new fault.
     last_pass: Option<PassId>,
+    /// When the last page was finished.
     last_page: Duration,
     unsaved_pages: u32,
 }
@@ -127,7 +132,7 @@ impl Surveyor {
             self.context.advance(BLOBS_SURVEYED, read as u64);
         }
         if !is_unchanged || replicator.faults().await? != scan.evidence.faults || replicator.has_unreported_changes() {
-            // This page may mix two states. The earlier ones do not.
+            // The faults have changed, so this page may mix two states of the zones. Save only the earlier pages.
             scan.save(replicator).await?;
             return Ok(true);
         }
@@ -138,12 +143,13 @@ impl Surveyor {
         scan.last_page = now;
         scan.unsaved_pages += 1;
         if scan.survey.is_finished() {
-            // If the note has changed meanwhile, the next round continues from that.
+            // The save fails if the note has changed meanwhile. The next round then continues from the changed note.
             let is_saved = scan.save(replicator).await?;
             return Ok(!is_saved);
         }
-        let has_news = scan.survey.figures().worst() > worst;
-        let is_due = has_news || scan.unsaved_pages >= PAGES_PER_SAVE || scan.checkpoint.is_due();
+        let has_worsened = scan.survey.figures().worst() > worst;
+        let is_due = has_worsened || scan.unsaved_pages >= PAGES_PER_SAVE || scan.checkpoint.is_due();
+        // After a save that lost a conflict, the scan is dropped, and the next round reloads the note.
         if !is_due || scan.save(replicator).await? {
             self.running = Some(scan);
         }
@@ -180,12 +186,12 @@ impl Surveyor {
         let unfinished = if is_refresh { evidence.refresh.take() } else { evidence.current.take() };
         let survey = match unfinished {
             Some(survey) if !survey.is_void => survey,
-            void => {
+            void_or_none => {
                 evidence.refresh = None;
                 evidence.is_large = catalog.blobs(None, page).await?.next.is_some();
                 let (now, losses, indexed) = futures::try_join!(catalog.time(), replicator.losses_revision(), catalog.indexed())?;
                 let faults = if evidence.has_faults() { faults.observed } else { FaultSet::new() };
-                void.unwrap_or_default().successor(now, losses, indexed, &faults)
+                void_or_none.unwrap_or_default().successor(now, losses, indexed, &faults)
             }
         };
         let losses = replicator.losses().await?;
@@ -222,13 +228,13 @@ impl Surveyor {
 }
 
 impl RunningSurvey {
-    /// The first unfinished pass after the last one, or else the first of all.
+    /// The next unfinished pass in round-robin order.
     fn next_pass(&self) -> Option<PassId> {
         let unfinished = || self.survey.passes().filter(|(_, pass)| pass.next.is_some()).map(|(id, _)| id);
         unfinished().find(|id| Some(*id) > self.last_pass).or_else(|| unfinished().next())
     }
 
-    /// Returns `false` if the note has changed since it was loaded.
+    /// Saves the survey as part of the evidence. Returns `false` if the note has changed since it was loaded.
     async fn save(&mut self, replicator: &Replicator) -> PortResult<bool> {
         let evidence = &mut self.evidence;
         evidence.saved = replicator.catalog.time().await?.0;
@@ -237,7 +243,8 @@ impl RunningSurvey {
             let spent: u64 = survey.passes().map(|(_, pass)| pass.spent_ms).sum();
             survey.refresh_at.get_or_insert(evidence.saved + (spent * PAUSE_FACTOR).max(PAUSE_MIN_MS));
             let is_harmless = survey.passes().all(|(_, pass)| !pass.has_unusable_copy);
-            // A survey under cleared faults has read only the incomplete blobs, so it cannot stand once they are in doubt again.
+            // Faults are *cleared* once a survey has shown that they affect no referenced copy. Later surveys then read only the
+            // incomplete blobs. If such a survey finds an unusable copy, it has read too few blobs, and its figures are void.
             survey.is_void = evidence.is_cleared && !is_harmless;
             evidence.is_cleared = is_harmless && !evidence.faults.is_empty() && !evidence.faults.has_absent_zone();
             if self.is_refresh || evidence.is_cleared {

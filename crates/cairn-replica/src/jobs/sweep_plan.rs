@@ -50,7 +50,7 @@ impl ViewHistory {
     }
 }
 
-/// The sessions that were closed in a view.
+/// The sessions that were closed in a view: all sessions up to `newest`, except those in `open`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct ClosedSessions {
     newest: SessionId,
@@ -71,8 +71,9 @@ impl ClosedSessions {
 /// The sessions that a zone has been swept for, and the start of its last full sweep. It is part of a stored format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SweepHistory {
-    /// They have been swept, or are left to the first full sweep. `None` until that has started.
+    /// The sessions that have been swept, or are left to the first full sweep. `None` until that sweep has started.
     settled: Option<ClosedSessions>,
+    /// When the last finished full sweep began.
     whole: Option<Duration>,
 }
 
@@ -88,8 +89,8 @@ pub struct Scope {
 }
 
 impl SweepHistory {
-    /// Whether the caller must start a full sweep, because none that finished began in the last `whole_after`. It needs a view
-    /// that is not empty.
+    /// Whether the caller must start a full sweep, because no finished one began within the last `whole_after`. No sweep starts
+    /// while `aged` is empty, which is also the case while the catalog awaits a review.
     pub fn starts_full(&mut self, aged: &SessionView, now: Duration, whole_after: Duration) -> bool {
         if aged.awaits_review() {
             return false;

@@ -1,7 +1,8 @@
 //! Copies blobs from one store's zones to another's, one chunk at a time and with the same IDs.
 //!
 //! As in repair, each chunk is read and verified in full just before it is copied (B1). It is written under the session that will
-//! register it (S2, B4). A blob stays erasure-coded unless its shards would have to share disks only in the target.
+//! register it (S2, B4). An erasure-coded blob keeps its layout, with one exception: it becomes replicated if its shards have
+//! separate disks in the source, but would have to share disks in the target.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +54,8 @@ pub async fn transfer(
     session: &WriterSession,
     blob: &Blob,
 ) -> Result<BlobContent, TransferError> {
-    // A write would wait for its zone, but only after the layout and the disks were chosen.
+    // The choice of the layout and the disks depends on the target's disk counts, so wait until those are known. A write also
+    // waits for its zone, but only after that choice.
     while blob.content.layout == Layout::ErasureCoded && to.disk_counts().contains(&0) && to.zones.now() < STARTUP {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -103,7 +105,7 @@ pub async fn read_current(from: &Arc<Replicator>, id: ChunkId) -> Result<Vec<Byt
     read(from, &blob, id.ordinal).await
 }
 
-/// Like a client's read, it reports corrupt copies to repair and records a loss (B15).
+/// Reads and verifies a chunk. Like a client's read, it reports corrupt copies to repair and records a loss (B15).
 async fn read(from: &Arc<Replicator>, blob: &Blob, chunk: u32) -> Result<Vec<Bytes>, TransferError> {
     let id = blob.chunk_id(chunk);
     let mut faults = Vec::new();
@@ -118,6 +120,7 @@ async fn read(from: &Arc<Replicator>, blob: &Blob, chunk: u32) -> Result<Vec<Byt
     };
     // The copies may belong to incarnations that this gateway does not know yet.
     let _ = from.refresh_incarnations().await;
+    // The read has failed either way, so an error in recording the loss is ignored.
     let _ = from.record_if_lost(id).await;
     match from.loss(id).await {
         Ok(Some(loss)) if loss.is_settled() || matches!(error, ReadError::Lost(_)) => Err(TransferError::Lost(id, loss)),

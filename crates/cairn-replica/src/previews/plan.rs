@@ -1,7 +1,7 @@
 //! Decides which blobs a preview reads, and when its result covers the current faults. No I/O.
 //!
-//! A change of the faults never restarts a pass. A fault that did not last for the whole pass gets a further one instead, which
-//! reads only the blobs that it touches.
+//! A change of the faults never restarts a pass. A fault that did not last for the whole pass gets a further pass instead, which
+//! reads only the blobs that the fault touches.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ pub(super) enum Question {
     Without { zone: ZoneIndex, volumes: Option<Vec<u32>> },
 }
 
-/// Some blobs.
+/// A set of blobs that a pass reads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum BlobSource {
     All,
@@ -41,7 +41,7 @@ pub(super) struct PreviewPlan {
     pub pass: u32,
     /// What that pass reads. A blob counts in the first source that has it.
     pub sources: Vec<BlobSource>,
-    /// An index of `sources`.
+    /// The index of the current source in `sources`.
     pub stage: usize,
     /// Where that source continues.
     #[serde(with = "crate::redundancy::cursor::in_preview")]
@@ -49,7 +49,7 @@ pub(super) struct PreviewPlan {
     /// The faults that have lasted since the pass began.
     #[serde(with = "crate::redundancy::faults::in_preview")]
     pub lasting: FaultSet,
-    /// All faults since then.
+    /// All faults that have existed at any time since the pass began.
     #[serde(with = "crate::redundancy::faults::in_preview")]
     pub seen: FaultSet,
     /// Whether jobs may have removed copies from records that the pass has read.
@@ -74,8 +74,8 @@ impl Question {
         }
     }
 
-    /// The blobs that can be unreadable because of these faults or their own records. Repair moves blobs from each source to the
-    /// following ones.
+    /// The blobs that can be unreadable because of these faults or their own records. The order of the sources matters, because
+    /// repair moves blobs from each source to the following ones.
     fn sources(&self, faults: &FaultSet) -> Vec<BlobSource> {
         if faults.iter().any(|fault| fault.volume.is_none()) {
             return vec![self.scope()];
@@ -116,7 +116,8 @@ impl PreviewPlan {
         self.stage >= self.sources.len()
     }
 
-    /// A loss that is missed stays unaccepted, and unreadable data makes the command refuse.
+    /// Whether an outdated result could let the command lose data. Only the result "nothing becomes unreadable" can. A loss that
+    /// [`Question::Lost`] misses just stays unaccepted, and a result with unreadable data makes the command refuse.
     fn can_permit_loss(&self) -> bool {
         self.question != Question::Lost && self.figures.unreadable.chunks == 0
     }
@@ -137,7 +138,8 @@ impl PreviewPlan {
         }
     }
 
-    /// Moves past a page that was classified under these faults. The records may have changed behind a pass that `is_long`.
+    /// Moves past a page that was classified under these faults. `is_long` means that the job runs the scan, which takes long
+    /// enough for records to change after the pass has read them.
     pub fn advance(&mut self, next: Option<BlobCursor>, faults: &FaultSet, is_long: bool) {
         self.lasting.retain(|fault| faults.contains(fault));
         self.seen.extend(faults);

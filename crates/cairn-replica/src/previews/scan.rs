@@ -24,9 +24,9 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 /// A result is valid for this multiple of the time that it took, within the limits below.
 const VALIDITY_FACTOR: u32 = 30;
 const VALIDITY_MIN: Duration = Duration::from_secs(2);
-/// For the figures, which nothing checks again.
+/// The limit for figures. It is short, because nothing checks them again.
 const FIGURES_VALIDITY_MAX: Duration = Duration::from_mins(10);
-/// For the lost blobs, and for the position of an unfinished scan.
+/// The limit for the lost blobs, and for the position of an unfinished scan.
 const VALIDITY_MAX: Duration = Duration::from_hours(24);
 
 /// What this gateway knows of the zones.
@@ -45,7 +45,8 @@ impl Question {
 
     /// The zones whose faults can change the result.
     fn zones(&self) -> ZoneSet {
-        ZoneIndex::ALL.into_iter().filter(|zone| *self != Self::Without { zone: *zone, volumes: None }).collect()
+        let is_wholly_excluded = |zone: ZoneIndex| *self == Self::Without { zone, volumes: None };
+        ZoneIndex::ALL.into_iter().filter(|zone| !is_wholly_excluded(*zone)).collect()
     }
 
     /// Those of the verdict's faults that can change the result.
@@ -66,7 +67,7 @@ pub(super) struct PreviewScan {
     pub found: BTreeSet<BlobId>,
     unsaved: Vec<BlobId>,
     pub checkpoint: Checkpoint<Option<PreviewPlan>>,
-    /// It is read when a source begins.
+    /// Read from the catalog with the first page of each source, and reused for its other pages.
     lookup: Option<Arc<Lookup>>,
 }
 
@@ -81,7 +82,8 @@ impl PreviewScan {
         Self { plan, found: BTreeSet::new(), unsaved: Vec::new(), checkpoint, lookup: None }
     }
 
-    /// Continues a saved scan. The entries are read after its position, so they cover it.
+    /// Continues a saved scan. The note's entries are the findings. They are read after the plan, so they include every finding
+    /// up to the plan's position.
     pub async fn resume(replicator: &Replicator, plan: PreviewPlan) -> PortResult<Self> {
         let mut scan = Self::new(plan);
         let mut next = Some(Bytes::new());
@@ -124,7 +126,8 @@ impl PreviewScan {
         Ok(())
     }
 
-    /// Classifies one page, and returns its length. It changes the plan only after its last query, so it can be cancelled.
+    /// Classifies one page, and returns its length. It changes the plan only after its last query, so it can be cancelled. See
+    /// [`PreviewPlan::advance`] for `is_long`.
     pub async fn step(&mut self, replicator: &Replicator, is_long: bool) -> PortResult<u64> {
         let Some(source) = self.plan.sources.get(self.plan.stage) else { return Ok(0) };
         let lookup = if let Some(lookup) = &self.lookup {
@@ -140,7 +143,7 @@ impl PreviewScan {
         let BlobPage { blobs, next } = self.page(replicator, source, &lookup).await?;
         let (View { epoch, faults }, now) = futures::try_join!(self.plan.question.view(replicator), replicator.catalog.time())?;
         if epoch != self.plan.epoch {
-            // A repeated command starts a new scan.
+            // The findings are void. Mark the plan as finished and expired, so that the next call starts a new scan.
             self.plan.stage = self.plan.sources.len();
             self.plan.expires = 0;
             return Ok(0);
@@ -192,7 +195,7 @@ impl PreviewScan {
                 .filter_map(|(_, _, copy)| replicator.catalog.volume_of(copy))
                 .any(|volume| source_volumes.contains(&volume)),
         };
-        // Until a chunk is unreadable, none can count twice.
+        // Skip a blob that an earlier source has counted. The check is needed only once a chunk has counted as unreadable.
         let is_counted = figures.unreadable.chunks > 0 && sources[..*stage].iter().any(has_blob);
         if is_counted || !has_blob(&sources[*stage]) {
             return;

@@ -13,11 +13,11 @@ use crate::replicator::Replicator;
 /// Where a scan continues. The survey's note stores the names of the variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum BlobCursor {
-    /// It reads blobs in ID order, after this one.
+    /// The scan reads blobs in ID order, after this one.
     All(Option<BlobId>),
-    /// It reads the index of incomplete blobs from here.
+    /// The scan reads the index of incomplete blobs from here.
     Incomplete(Option<IncompletePosition>),
-    /// It reads the blobs with known losses from here.
+    /// The scan reads the blobs with known losses from here.
     Lost(BlobId),
 }
 

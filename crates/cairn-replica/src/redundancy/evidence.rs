@@ -1,6 +1,9 @@
 //! The stored surveys, and which of their results survive a change of the faults (B16, ADR 95).
 //!
 //! A survey consists of passes. Each has its own position and figures, so a change repeats only the passes that depend on it.
+//!
+//! The passes over the indexed blobs form a stack. The *base* pass at the bottom ignores all outages, and each *layer* above it
+//! adds the effect of some outages. The *recent* pass reads the blobs that the index by volume did not cover.
 
 use std::time::Duration;
 
@@ -33,8 +36,9 @@ pub(crate) struct Pass {
     /// A restarted pass continues after this blob and wraps around, so that it reaches every blob under constant change.
     pub origin: Option<BlobId>,
     pub has_wrapped: bool,
+    /// The figures of the chunks that this pass has counted.
     pub added: Figures,
-    /// What the passes below it count for the chunks in `added`.
+    /// What the passes below this one count for the chunks in `added`.
     pub replaced: Figures,
     /// Whether a record references a copy that is not present.
     pub has_unusable_copy: bool,
@@ -80,7 +84,7 @@ pub(crate) struct Survey {
     pub layers: Vec<Layer>,
     /// All other blobs, which include every write since the survey began (B8).
     pub recent: Pass,
-    /// Whether only its positions are still of use.
+    /// Whether the survey's figures are invalid. Its successor still starts at its positions.
     pub is_void: bool,
     /// When the next survey begins, in catalog time. It is set when this one first finishes.
     pub refresh_at: Option<u64>,
@@ -137,7 +141,8 @@ impl Survey {
         let kept = || self.layers.iter().map(|layer| &layer.pass).chain([&self.base]);
         let is_cheap = kept().all(|pass| pass.next.is_none()) && kept().map(|pass| pass.spent_ms).sum::<u64>() < WORTH_KEEPING_MS;
         self.is_void |= is_cheap;
-        // The pass of a zone is the longest, so it moves below the volumes that could restart it again.
+        // Sort the layers of whole zones first. Their passes are the longest, and the end of a volume's outage would restart them
+        // again if they stayed above that volume's layer.
         above.sort_by_key(|layer| layer.outages.iter().all(|fault| fault.volume.is_some()));
         let rest = above.into_iter().map(|layer| Layer { outages: &layer.outages - ended, pass: layer.pass.restarted() });
         self.layers.extend(rest.filter(|layer| !layer.outages.is_empty()));
@@ -156,7 +161,7 @@ pub(crate) struct Evidence {
     pub is_large: bool,
     /// The source of the verdict's figures.
     pub current: Option<Survey>,
-    /// It replaces `current` when it finishes.
+    /// A newer survey, which replaces `current` when it finishes.
     pub refresh: Option<Survey>,
     /// When the job last saved it, in catalog time.
     pub saved: u64,
@@ -196,7 +201,7 @@ impl Evidence {
     }
 
     fn change(&mut self, ended: &FaultSet, begun: &FaultSet, voids_all: bool) {
-        // A survey under cleared faults has no passes for them.
+        // A survey that ran while the faults were cleared has no passes for them, so any change voids it.
         let was_cleared = std::mem::take(&mut self.is_cleared);
         for survey in self.current.iter_mut().chain(&mut self.refresh) {
             survey.is_void |= voids_all || was_cleared;
@@ -207,7 +212,8 @@ impl Evidence {
 
     fn apply(&mut self, seen: &Unreported, now: CatalogTime) {
         let is_unattended = seen.has_started && now.since(CatalogTime(self.saved)) > UNATTENDED_MAX;
-        // A start does not interrupt a running pass: the other gateways were watching, or no record has changed.
+        // A gateway's start alone does not interrupt a running pass. Either other gateways were watching the faults, or no
+        // gateway was running and no record has changed.
         let is_running = self.current.as_ref().is_some_and(|survey| survey.recent.next.is_some());
         if is_unattended || !is_running || !seen.ended.is_empty() {
             self.change(&seen.ended, &FaultSet::new(), is_unattended);

@@ -15,8 +15,8 @@ const OPENING_GRACE: Duration = Duration::from_secs(10);
 /// An opening without progress for this long counts as a failure of its zone.
 const OPENING_STALL: Duration = Duration::from_secs(60);
 
-/// The signature of a preview's fault while the index of incomplete blobs lacks some. It differs from that of an outage, so an
-/// outage that begins during a rebuild is a new fault.
+/// While the index of incomplete blobs lacks some blobs, a preview treats that gap as a fault with this signature. An outage has
+/// no signature, so an outage that begins during a rebuild is a new fault.
 const INDEX_GAP_SIGNATURE: u64 = 0;
 
 /// A fault of one zone or volume.
@@ -102,7 +102,7 @@ pub(crate) struct Epoch {
 pub(crate) struct RecordedZones {
     #[serde(flatten)]
     pub epoch: Epoch,
-    /// Whether a rebuild cursor exists, so that the index of incomplete blobs lacks some.
+    /// Whether a rebuild cursor exists, in which case the index of incomplete blobs lacks some blobs.
     pub is_rebuilding: bool,
 }
 
@@ -163,6 +163,7 @@ pub(crate) struct FaultWatch {
 struct Opening {
     began: Duration,
     progress: OpeningProgress,
+    /// When `progress` last changed.
     advanced: Duration,
 }
 

@@ -124,6 +124,7 @@ impl Figures {
     /// Counts some chunks as `new` instead of `old`. Partial figures may not contain `old` yet.
     pub(crate) fn replace(self, old: Self, new: Self) -> Self {
         let sum = self.combine(old, u64::saturating_sub).combine(new, u64::saturating_add);
+        // `at_risk` is a part of `degraded`, so `degraded` must not be smaller.
         sum.max(Self { degraded: sum.at_risk, ..sum })
     }
 

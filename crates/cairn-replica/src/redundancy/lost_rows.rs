@@ -54,6 +54,7 @@ impl LostRows {
             }
         }
         let is_unchecked = self.suspicions > 0 || errors.iter().any(|error| !self.explains(error));
+        // Corruption that has not been checked makes the figures unknown, unless the verdict already reports unreadable data.
         if is_unchecked && verdict.unreadable_chunks() == 0 && !self.has_others {
             verdict.figures = None;
         }

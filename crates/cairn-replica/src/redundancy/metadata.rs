@@ -39,7 +39,8 @@ impl MetadataCopies {
         if holds(Rule::B16Catalog) { Condition::of(&copies, 1, None).min(Condition::AtRisk) } else { Condition::Healthy }
     }
 
-    /// A running gateway has the keys in memory, so they are never unreadable. An offline zone still has its share.
+    /// The condition of the master keys. A running gateway has the keys in memory, so they are never unreadable. An offline zone
+    /// still has its share.
     pub(super) fn master_key(self) -> Condition {
         let present = self.key_shares.iter().filter(|state| **state == CopyState::Present).count();
         if present == ZONE_COUNT || !holds(Rule::B16Shares) {

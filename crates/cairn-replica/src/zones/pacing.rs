@@ -4,15 +4,17 @@ use std::time::Duration;
 
 use crate::catalog_port::PerZone;
 
-/// The work that a disk's queue holds before uploads wait.
+/// Uploads wait once a disk needs this long to write its queue.
 const QUEUE_DELAY: Duration = Duration::from_millis(250);
-/// The work that a lagging disk's queue holds before uploads skip it. Repair waits longer, so it repeats none of those writes.
+/// Uploads skip a lagging disk once it needs this long to write its queue. Repair waits longer than this, so it repeats none of
+/// the queued writes.
 const LAGGING_QUEUE_DELAY: Duration = Duration::from_secs(4);
 /// A disk lags below this share of the speed of the next faster one.
 const LAGGING_BELOW: f64 = 0.6;
 /// The busy time over which a disk's speed is averaged.
 const SPEED_HORIZON: Duration = Duration::from_secs(2);
-/// A busy disk that completes nothing for this long is stalled, however slow the others are. The catalog's log uses it too.
+/// A busy disk that completes nothing for this long is stalled, however slow the others are. The catalog's log uses the same
+/// limit.
 const STALL_AFTER_MAX: Duration = Duration::from_secs(10);
 
 /// Measures how fast a zone completes operations while it has any. Unlike latency, this does not grow with the queue.
@@ -32,7 +34,7 @@ impl Throughput {
         oldest.map_or(Duration::ZERO, |sent| now.saturating_sub(sent.max(self.last_completion)))
     }
 
-    /// Records an operation that succeeded. `oldest` includes it.
+    /// Records an operation that succeeded. `oldest` is when the oldest pending operation was sent, counting this one.
     pub fn completed(&mut self, now: Duration, oldest: Option<Duration>, bytes: usize) {
         let busy = self.silence(now, oldest);
         let weight = (-busy.div_duration_f64(SPEED_HORIZON)).exp();
@@ -71,8 +73,8 @@ fn others(disks: &PerZone<DiskLoad>, index: usize) -> [DiskLoad; 2] {
     [1, 2].map(|step| disks[(index + step) % disks.len()])
 }
 
-/// The silence after which a disk is stalled. It exceeds `least` if the disks are known to be slow, or if no quorum is possible
-/// without this one.
+/// How long a disk may complete nothing before it counts as stalled. The result exceeds `least` if the disks are known to be
+/// slow, or if no quorum is possible without this disk.
 pub(super) fn stall_after(disks: &PerZone<DiskLoad>, index: usize, least: Duration) -> Duration {
     let longest_wait = |other: DiskLoad| if other.is_healthy { other.gap.max(other.silence) } else { STALL_AFTER_MAX };
     let [first, second] = others(disks, index).map(longest_wait);

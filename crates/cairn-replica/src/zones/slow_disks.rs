@@ -38,7 +38,8 @@ impl Zones {
         self.disk_of(zone, replica).is_some_and(|disk| health.claim_trial_read(&disk))
     }
 
-    /// Like [`Zones::overtaken`], but counts each disk once until all have been overtaken. One disk cannot trip the breaker.
+    /// Like [`Zones::overtaken`], but counts each disk only once until all the zone's disks have been overtaken. One slow disk
+    /// among several therefore cannot trip the breaker.
     pub(crate) fn copy_overtaken(&self, zone: ZoneIndex, replica: &Replica) {
         if self.disk_health(zone).is_some()
             && let Some(disk) = self.disk_of(zone, replica)

@@ -13,7 +13,8 @@ use super::circuit_breaker::Admission;
 use super::pacing::{self, Decision, DiskLoad, Queues};
 use crate::catalog_port::PerZone;
 
-/// Below the size to which the chunks of large uploads shrink when memory is short.
+/// The largest chunk that uses the lane for small chunks. The chunks of large uploads shrink when memory is short, but stay above
+/// this size.
 const SMALL_BYTES_MAX: usize = 192 << 10;
 /// A hung disk causes no event, so the first chunk of a lane also checks at this interval.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -51,7 +52,7 @@ impl Drop for QueueEntry<'_> {
 /// Where a chunk may be sent now.
 pub(crate) struct Admitted<'a> {
     pub admissions: PerZone<Admission>,
-    /// The caller keeps each until its write has ended.
+    /// The caller keeps each zone's entry until the write to that zone has ended.
     pub entries: PerZone<Option<QueueEntry<'a>>>,
 }
 

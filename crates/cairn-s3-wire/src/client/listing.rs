@@ -128,7 +128,8 @@ pub struct ListingPage {
     pub entries: Vec<Entry>,
     /// Whether more entries follow.
     pub is_truncated: bool,
-    /// Where the server says that they start: a continuation token for [`ListingKind::Objects`], and otherwise a key.
+    /// Where the next page starts, according to the server: a continuation token for [`ListingKind::Objects`], and otherwise a
+    /// key.
     pub next_marker: Option<String>,
     /// The ID of a version or an upload of that key.
     pub next_id: Option<String>,

@@ -67,6 +67,8 @@ impl Variant {
             all.extend(all.clone().into_iter().map(|base| Self { absent_expect: "100-continue", ..base }));
         }
         let host = request.headers.get(HOST).map_or_default(HeaderValue::as_bytes);
+        // If `Host` has a default port, the client may have signed it without one. If it has no port (an IPv6 address then ends
+        // in `]`), the client may have signed it with either default port.
         let ports: &[&str] = if without_default_port(host) != host {
             &[""]
         } else if host.ends_with(b"]") || !host.contains(&b':') {

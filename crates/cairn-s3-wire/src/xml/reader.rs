@@ -140,6 +140,7 @@ pub fn parse_any(document: &[u8]) -> Option<Element> {
     }
 }
 
+/// Creates the element for a start tag. Returns `None` if an attribute is invalid, or if there are too many.
 fn begin(start: &BytesStart<'_>) -> Option<Element> {
     let mut plain = None;
     for (count, attribute) in start.attributes().enumerate() {
@@ -165,6 +166,7 @@ fn end(mut element: Element, open: &mut [Element], root: &mut Option<Element>) {
     }
 }
 
+/// Appends text to the innermost open element. Returns `None` for text outside the root element, unless it is white space.
 fn add_text(text: &str, open: &mut [Element]) -> Option<()> {
     match open.last_mut() {
         Some(element) => element.text.push_str(text),

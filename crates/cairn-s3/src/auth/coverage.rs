@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::error::{S3Error, S3Result, code};
 
-/// Headers, each with the one that it can switch off (RFC 9110, section 13.2.2).
+/// Pairs of headers in which the first can make the server ignore the second (RFC 9110, section 13.2.2).
 const OVERRIDES: [(&str, &str); 3] =
     [("if-range", "range"), ("if-match", "if-unmodified-since"), ("if-none-match", "if-modified-since")];
 

@@ -11,7 +11,8 @@ use crate::redundancy::{CopyState, Losses};
 use crate::replicator::Replicator;
 use crate::volume_index::{Candidates, Coverage};
 
-/// How many groups of the index are read at once. The groups of a volume are scattered, so each takes a query.
+/// How many groups of blobs from the index by volume are read at once. The groups of a volume are scattered, so each takes a
+/// query.
 const GROUPS_AT_ONCE: usize = 4;
 
 /// The blobs that a pass reads in ID order.
@@ -27,7 +28,7 @@ pub(super) struct PassReader {
     scope: Scope,
     /// The faults that the pass accounts for.
     own: FaultSet,
-    /// The outages of the layers above it, whose copies it takes for present.
+    /// The outages of the layers above this pass. The pass treats the copies that they affect as present.
     above: FaultSet,
 }
 
@@ -53,7 +54,7 @@ impl PassReader {
                 replicator.catalog.candidates(zone, faults.recorded.epoch.incarnations[zone.get()], &volumes).await
             };
             let all = try_join_all(ZoneIndex::ALL.map(of_zone)).await?;
-            // A migration resets the index.
+            // A migration resets the index, which then no longer covers the survey's blobs. The pass must read them all instead.
             if all.iter().all(|candidates| candidates.covers(&survey.indexed)) {
                 Scope::Volumes(Candidates::union(all, survey.indexed.clone()))
             } else {
@@ -91,7 +92,8 @@ impl PassReader {
     /// Whether this pass classifies the blob in its current stage: the scan in ID order, or else that of the incomplete blobs.
     fn counts_now(&self, replicator: &Replicator, blob: &Blob, is_in_order: bool) -> bool {
         if matches!(self.scope, Scope::Volumes(_)) {
-            // A blob that loses its locator in a volume meanwhile becomes incomplete, and those are read later.
+            // The scan in ID order counts the affected blobs, and the scan of the incomplete blobs counts the others. A blob that
+            // loses its locator in a faulty volume meanwhile becomes incomplete, so the second scan finds it.
             let is_affected = blob.content.replicas().any(|(_, zone, copy)| replicator.is_affected(&self.own, zone, copy));
             if is_affected != is_in_order {
                 return false;
@@ -131,7 +133,8 @@ impl PassReader {
         replicator.scan_page(start, losses).await
     }
 
-    /// The recent pass skips the indexed blobs, and the others skip the rest. `None` if no indexed blob is left for them.
+    /// Advances the position past the blobs of other passes. The recent pass reads only unindexed blobs, and every other pass
+    /// only indexed ones. Returns `None` if such a pass has no indexed blob left.
     fn skip_to_own_blobs(&self, after: Option<BlobId>) -> Option<BlobCursor> {
         if self.id == PassId::Recent {
             return Some(BlobCursor::All(self.indexed.skip(after)));
@@ -158,7 +161,8 @@ impl PassReader {
         }
     }
 
-    /// Reports the missing copies that the record counts. Returns whether all copies that it counts are present.
+    /// Reports the blob's missing copies to repair, and returns whether all its copies are present. Ignores copies of known
+    /// losses, copies of retired incarnations, and copies that the outages in `above` affect.
     async fn check_copies(&self, replicator: &Replicator, blob: &Blob, losses: &Losses) -> bool {
         let mut are_present = true;
         let mut missing = Vec::new();
@@ -169,7 +173,7 @@ impl PassReader {
             }
             let state = replicator.copy_state(zone, replica);
             are_present &= state == CopyState::Present;
-            // The quarantine job empties the volumes that were declared lost.
+            // Zones with volumes need no report, because the quarantine job empties the volumes that were declared lost.
             if state == CopyState::Missing && !replicator.has_volumes() {
                 let report = blob.report(ordinal, zone, replica);
                 if replicator.corruption.lock().would_queue(&report) {
@@ -195,5 +199,6 @@ async fn read_groups(
     let groups: Vec<_> = candidates.groups_after(after).take(GROUPS_AT_ONCE).collect();
     let reads: Vec<_> = groups.iter().map(|group| replicator.catalog.blobs_of_group(*group)).collect();
     let blobs = try_join_all(reads).await?.concat();
+    // Another page can follow only if this one is full.
     Ok(BlobPage { blobs, next: groups.get(GROUPS_AT_ONCE - 1).map(|group| BlobCursor::after(group.last)) })
 }
