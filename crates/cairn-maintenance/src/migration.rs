@@ -50,8 +50,8 @@ pub(crate) const COMMIT_BYTES_MAX: usize = 1024 * 1024;
 const PASS_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay before a retry.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// The maximum number of passes under the write freeze. One copies the rest and the next finds nothing, so reaching this is a
-/// bug.
+/// The maximum number of passes under the write freeze. The first copies the remaining changes and the second finds no
+/// difference, so reaching this limit is a bug.
 const LAST_PASSES_MAX: u32 = 4;
 /// The maximum duration of the write freeze, after which the cutover is abandoned. Waiting requests fail earlier, at their own
 /// deadlines.
@@ -148,7 +148,8 @@ pub struct StoreMigration {
     report: Mutex<MigrationReport>,
     /// Whether the cutover has been requested.
     ending: watch::Sender<bool>,
-    /// The revision of the target's mark that this run has saved. A later run saves another.
+    /// This run's claim on the target: the revision of the target's migration mark that `begin` saved. A later run takes the
+    /// target over by saving a new revision.
     claim: AtomicU64,
     verified: Mutex<Verified>,
 }
@@ -181,7 +182,7 @@ impl StoreMigration {
 
     /// Requests the cutover: the rest is copied under a write freeze, and the source then accepts no more writes.
     pub fn end(&self) {
-        // Otherwise the caller could not tell a second failure from the first, and would wait forever.
+        // Clear the last error. Otherwise the caller could not tell a second failure from the first, and would wait forever.
         self.report.lock().problem = None;
         self.ending.send_replace(true);
     }
@@ -214,7 +215,8 @@ impl StoreMigration {
             ));
         }
         self.claim.store(revision + 1, Ordering::Relaxed);
-        // An earlier run can then commit nothing: it checks its claim before it uses another session (S2).
+        // Open this run's session, and close all others. An earlier run can then commit nothing, because it checks its claim
+        // before it uses a new session (S2).
         self.session().await?;
         let own = self.to.own_sessions();
         for (session, _) in catalog.sessions().await.map_err(target_error)?.open {
@@ -227,8 +229,9 @@ impl StoreMigration {
         Ok(())
     }
 
-    /// A PostgreSQL catalog that awaits a review may lack data that only its own zones have (B12), so it cannot be migrated. An
-    /// embedded one is copied with its zones, and passes the review on to the target.
+    /// Returns the source's generations, or an error if the source is a PostgreSQL catalog that awaits a review. Such a catalog
+    /// may have lost the records of data that only its own zones have (B12). An embedded catalog is copied with its zones, and
+    /// passes the review on to the target.
     async fn source_generations(&self) -> Result<Generations, MigrationError> {
         let catalog = self.from.storage().catalog();
         let generations = catalog.generations().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
@@ -303,7 +306,7 @@ impl StoreMigration {
         let catalog = self.to.storage().catalog();
         let claim = self.claim.load(Ordering::Relaxed);
         loop {
-            // The note shows the outcome, also if an earlier response was lost.
+            // An earlier attempt may have succeeded although its response was lost, so read the mark back to learn the outcome.
             let saved = MIGRATION.save(catalog, claim, &MigrationMark::Clear).await;
             match saved.and(MIGRATION.load(catalog).await) {
                 Ok((revision, mark)) => return revision == claim + 1 && mark == Some(MigrationMark::Clear),
@@ -371,7 +374,7 @@ impl StoreMigration {
         // From here on no gateway can open a session, and every gateway needs one.
         let session = self.from.storage().replicator().session().map_or(SessionId(0), |session| session.id());
         let converge = async {
-            // The note may be stored even if the response is lost, so the error path below clears it.
+            // The mark may be stored even if the response is lost, so the error path below clears it.
             MIGRATION.update(catalog, |_| Some(MigrationMark::Cutover(session))).await.map_err(source_error)?;
             self.converge().await
         };
@@ -392,7 +395,8 @@ impl StoreMigration {
     async fn converge(&self) -> Result<(), MigrationError> {
         for _ in 0..LAST_PASSES_MAX {
             self.check_sole_writer().await?;
-            // Waits for the target's timed-out commits, which could otherwise land after the comparison.
+            // Freeze the target for a moment, only to wait for its timed-out commits. They could otherwise take effect after the
+            // comparison.
             let settled = self.to.storage().catalog().freeze_writes().await;
             drop(settled.map_err(|error| MigrationError::Catalog(Side::Target, error))?);
             self.pass().await?;
@@ -408,7 +412,7 @@ impl StoreMigration {
         ))
     }
 
-    /// The target of a store that may be a copy deletes nothing either (P5).
+    /// If the source awaits a review because it may be a copy, makes the target await one too, so that it deletes nothing (P5).
     async fn pass_on_review(&self) -> Result<(), MigrationError> {
         if !self.source_generations().await?.has_unreviewed_loss() {
             return Ok(());
@@ -430,7 +434,8 @@ impl StoreMigration {
         }
     }
 
-    /// Catalog time must never go back (T1), and the target's does not advance between two runs.
+    /// Advances the target's catalog time to the source's. Catalog time must never go back (T1), and the target's time does not
+    /// advance between two runs.
     async fn advance_time(&self) -> Result<(), MigrationError> {
         let source = self.from.storage().catalog().time().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
         self.to.storage().catalog().advance_time(source).await.map_err(|error| MigrationError::Catalog(Side::Target, error))
@@ -447,8 +452,8 @@ impl StoreMigration {
             // Without the current incarnations, no copy would count as present.
             store.storage().replicator().refresh_incarnations().await.map_err(unavailable(side))?;
         }
-        // In every pass, because the upgrade may be finalized during the migration. The write freeze excludes that in the last
-        // ones.
+        // Every pass propagates the store format, because an upgrade may be finalized during the migration. During the last
+        // passes, the write freeze prevents that.
         self.from.propagate_format(std::slice::from_ref(&self.to)).await.map_err(MigrationError::Format)?;
         let mut changed = self.raise_numbers().await?;
         let mut losses = self.from.storage().replicator().losses().await.map_err(unavailable(Side::Source))?;
@@ -464,7 +469,7 @@ impl StoreMigration {
         Ok(())
     }
 
-    /// The target lacks the data whose loss is accepted or unneeded too, and must know why (B15).
+    /// Copies the records of accepted and unneeded losses. The target lacks that data too, and must know why (B15).
     async fn copy_losses(&self, losses: Losses) -> Result<(), MigrationError> {
         let source = self.from.storage().replicator();
         let target = self.to.storage().replicator();
@@ -477,6 +482,7 @@ impl StoreMigration {
         if bodies.is_empty() { Ok(()) } else { target.record_lost_bodies(bodies).await.map_err(unavailable(Side::Target)) }
     }
 
+    /// Raises the target's counters if one is below the source's. Returns the number of differences, which is 0 or 1.
     async fn raise_numbers(&self) -> Result<u64, MigrationError> {
         let source = self
             .from
@@ -509,6 +515,7 @@ impl StoreMigration {
         imported.map_err(|error| MigrationError::Catalog(Side::Target, error))
     }
 
+    /// Returns a session of the target, after checking that this run still has its claim.
     async fn session(&self) -> Result<Arc<WriterSession>, MigrationError> {
         let session = self.to.storage().session().await.map_err(MigrationError::NotReady)?;
         self.check_claim().await?;

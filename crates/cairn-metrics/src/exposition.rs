@@ -112,16 +112,17 @@ impl Samples<'_> {
         self.text.push_str(self.family.name);
         self.text.push_str(suffix);
         let labels = self.family.labels.iter().copied().zip(values.iter().copied()).chain(bound.map(|bound| ("le", bound)));
-        let mut before = '{';
+        let mut separator = '{';
         for (name, value) in labels {
-            self.text.push(before);
+            self.text.push(separator);
             self.text.push_str(name);
             self.text.push_str("=\"");
             escape(self.text, value, true);
             self.text.push('"');
-            before = ',';
+            separator = ',';
         }
-        if before == ',' {
+        let has_labels = separator == ',';
+        if has_labels {
             self.text.push('}');
         }
         let _ = writeln!(self.text, " {value}");

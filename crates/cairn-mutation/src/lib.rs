@@ -90,9 +90,9 @@ pub enum Rule {
     S8,
     /// A migration compares the bytes of the blobs that it finds in its target.
     S9,
-    /// A catalog that is opened in another place awaits a review.
+    /// A catalog that is opened in another location may be a copy, so it awaits a review.
     P5Origin,
-    /// The commit that applies a lifecycle action decides again.
+    /// The commit that applies a lifecycle action checks again that the action is due.
     E1,
     /// A commit removes no version that Object Lock retains.
     K3,
@@ -114,9 +114,9 @@ pub enum Rule {
     M7Locks,
     /// The deletion of a tenant leaves what other tenants have in the trash.
     M7Trash,
-    /// A termination is deleted after everything else of its tenant.
+    /// The record of a tenant's termination is deleted after everything else that belongs to the tenant.
     M7Last,
-    /// A download returns the version of its lookup, and not that of its hint.
+    /// A download returns the version that its catalog lookup found, and not the version in its cached hint.
     R1Hints,
     /// Appended batches are synced before they count.
     Sync,
@@ -131,13 +131,13 @@ mod switch {
     use super::Rule;
 
     thread_local! {
-        static OUT: RefCell<Vec<Rule>> = const { RefCell::new(Vec::new()) };
+        static DISABLED: RefCell<Vec<Rule>> = const { RefCell::new(Vec::new()) };
     }
 
     /// Whether the rule is enabled on this thread.
     #[must_use]
     pub fn holds(rule: Rule) -> bool {
-        OUT.with_borrow(|out| !out.contains(&rule))
+        DISABLED.with_borrow(|disabled| !disabled.contains(&rule))
     }
 
     /// Disables a rule for this thread (a simulation is single-threaded). `None` enables all rules.
@@ -147,7 +147,7 @@ mod switch {
 
     /// Disables these rules for this thread, and enables all others.
     pub fn disable_rules(rules: &[Rule]) {
-        OUT.set(rules.to_vec());
+        DISABLED.set(rules.to_vec());
     }
 }
 

@@ -211,7 +211,7 @@ pub struct BucketSpec {
     pub logging: Option<Logging>,
 }
 
-/// Cozystack's API server adds `storagePool: ""` to every Bucket that names no pool.
+/// Reads an empty string as `None`. Cozystack's API server adds `storagePool: ""` to every Bucket that names no pool.
 fn unless_empty<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     Ok(Option::<String>::deserialize(deserializer)?.filter(|text| !text.is_empty()))
 }
@@ -351,7 +351,7 @@ pub fn definition(group: &ApiGroup) -> CustomResourceDefinition {
         schema.required.iter_mut().for_each(|required| required.retain(|name| name != "spec"));
         schema.required.take_if(|required| required.is_empty());
         if let Some(spec) = schema.properties.as_mut().and_then(|properties| properties.get_mut("spec")) {
-            // The API server then drops `quota: null`, which templates often produce.
+            // Make no field nullable, so that the API server drops values such as `quota: null`, which templates often produce.
             let fields = spec.properties.iter_mut().flat_map(|fields| fields.values_mut());
             fields.for_each(|field| field.nullable = None);
             spec.default = Some(k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSON(serde_json::json!({})));

@@ -41,8 +41,8 @@ pub fn watch_config() -> watcher::Config {
     watcher::Config::default().timeout(WATCH_SECONDS)
 }
 
-/// The controller's pause after a failed watch. It suspends all of the controller's watches, and one restart of the API server
-/// fails each of them several times, so kube's exponential backoff would stall the operator for minutes.
+/// A constant backoff after a failed watch. A backoff suspends all of the controller's watches, and one restart of the API server
+/// fails each watch several times. kube's exponential backoff would therefore stall the operator for minutes.
 pub struct WatchPause;
 
 impl Iterator for WatchPause {

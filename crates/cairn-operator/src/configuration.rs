@@ -1,9 +1,12 @@
 //! Applies the fields of a spec that are bucket configurations ([`Field`]), and removes them again.
 //!
-//! A [`Record`] lists the configurations that a resource or a manifest has set. An entry is written before the configuration and
-//! removed after it, so a crash never leaves one behind. A configuration without an entry is not touched unless the spec names
-//! it. An entry has the form `PARTS/STATE`, where the [`Parts`] are what goes when the field is removed (ADR 109). It is only a
-//! state if a release before 0.7.0 wrote it.
+//! A [`Record`] has an entry for each configuration that a resource or a manifest has set. The entry is written before the
+//! configuration and removed after it, so a crash never leaves such a configuration without an entry. A configuration without an
+//! entry is not touched unless the spec names it.
+//!
+//! An entry has the form `PARTS/STATE`. The [`Parts`] identify what is removed from the configuration when the field is removed
+//! from the spec (ADR 109). The state is a digest that shows whether the configuration is up to date. An entry that a release
+//! before 0.7.0 wrote consists of the state alone.
 
 pub mod document;
 mod ineffective;
@@ -66,7 +69,7 @@ pub fn state_of(entry: &str) -> &str {
 /// The start of the state of a configuration that may not have been written.
 pub const PENDING: &str = "pending-";
 
-/// The state before the first write. It identifies what the gateway had, which is not the operator's to remove.
+/// The state before the first write. It identifies the document that the gateway already had, which the operator must not remove.
 fn pending(before: Option<&str>) -> String {
     format!("{PENDING}{}", digest(&[before]))
 }
@@ -79,7 +82,8 @@ fn entry_before_write(field: Field, entry: Option<String>, wanted: &str, stored:
     format!("{parts}/{state}")
 }
 
-/// The state after a write. The gateway normalizes documents, so the state covers both forms and changes with either.
+/// The state after a write. The gateway normalizes documents, so the state is a digest of both the wanted and the stored
+/// document. It changes if either of them changes.
 pub fn confirmed(wanted: &str, stored: Option<&str>) -> String {
     digest(&[Some(wanted), stored])
 }
@@ -117,10 +121,11 @@ impl Target<'_> {
                 continue;
             };
             let failure = self.set(field, &wanted, spec, found, record).await.err();
-            // The previous value may expose or delete more than the spec now allows.
-            let must_go = matches!((field, &failure), (Field::Public | Field::Lifecycle, Some(Failure::Stalled { .. })));
+            // If the new value cannot be applied, remove the previous one, which may expose or delete more than the spec now
+            // allows.
+            let must_unset = matches!((field, &failure), (Field::Public | Field::Lifecycle, Some(Failure::Stalled { .. })));
             failures.extend(failure);
-            if must_go {
+            if must_unset {
                 failures.extend(self.unset(field, false, record).await.err());
             }
         }
@@ -142,13 +147,14 @@ impl Target<'_> {
         let is_current = entry.as_deref().is_some_and(|entry| state_of(entry) == R::state(wanted, stored.as_deref()));
         if field == Field::Public {
             let mut blocks = gateway.blocks(Some(tenant), Some(name)).await?;
+            // Every block prevents a write, but only some blocks affect public prefixes that are already stored.
             blocks.retain(|block| block.restricts_existing || !is_current);
             if !blocks.is_empty() {
                 return Err(Failure::Stalled { reason: "PublicAccessBlocked", message: blocked(&blocks, tenant, name) });
             }
         }
         if is_current {
-            // The entry of an earlier release gets its parts.
+            // Write the entry anyway, to add the parts if an earlier release wrote it without them.
             return record.write(field.name(), Some(R::entry(field, wanted, stored.as_deref()))).await;
         }
         if matches!(field, Field::Lifecycle | Field::Replication)

@@ -52,7 +52,7 @@ pub struct Settings {
     pub issuer: Option<String>,
     /// How long the old key stays valid after a rotation.
     pub overlap: Duration,
-    /// The CloudNativePG Cluster in the operator's namespace whose lost primary it replaces early.
+    /// The name of the CloudNativePG Cluster, in the operator's namespace, for which the operator performs early failover.
     pub catalog: Option<String>,
     /// The name of the Lease for leader election.
     pub lease: String,
@@ -160,7 +160,7 @@ async fn watch_all(operator: Arc<Operator>, namespaces: Vec<String>) {
         return watch(operator, None).await;
     }
     let mut all: FuturesUnordered<_> = namespaces.iter().map(|name| watch(Arc::clone(&operator), Some(name))).collect();
-    // A watch never ends, so the first one that does is an error.
+    // A watch should never end. Return as soon as one does, so that the caller reports an error.
     all.next().await;
 }
 
@@ -186,7 +186,8 @@ async fn watch(operator: Arc<Operator>, namespace: Option<&str>) {
     // A restarted watch lists every Secret again. The filter drops those that did not change.
     let secrets =
         watcher(secrets, selector).touched_objects().predicate_filter(predicates::resource_version, PredicateConfig::default());
-    // A role names its service account's UID. Without an issuer, the operator has no permission to read service accounts.
+    // Service accounts are watched because a role names its service account's UID. Without an issuer, the operator has no
+    // permission to read them, so the stream is empty.
     let accounts = operator.issuer.is_some().then(|| watcher(accounts, watch_config()).default_backoff());
     let accounts = futures::stream::iter(accounts)
         .flatten()

@@ -1,7 +1,8 @@
 //! Turns the gateways' votes into a fence, and deletes the pod of the fenced CloudNativePG primary (P9, ADR 39).
 //!
-//! Every replica runs this, because the leader may be lost together with the primary. Each write requires the version that was
-//! read, and each deletion the pod's UID, so replicas can race or crash at any step.
+//! The votes and the fence are stored in a ConfigMap, called the *record*. Every replica of the operator runs this module,
+//! because the leader may be lost together with the primary. Each write is conditional on the resource version that was read, and
+//! each deletion on the pod's UID, so replicas can race or crash at any step.
 
 mod checks;
 mod parked;
@@ -95,15 +96,17 @@ impl Failover {
         let (cluster, pods) = futures::try_join!(self.clusters.get(&self.cluster), self.instances())?;
         if let Some(uid) = record.fence() {
             match pods.iter().find(|pod| pod.metadata.uid.as_deref() == Some(uid)) {
-                // The round that recorded the fence has not deleted the pod.
+                // The fence was recorded, but the pod has not been deleted yet.
                 Some(pod) if pod.metadata.deletion_timestamp.is_none() => self.delete(pod, false).await?,
                 Some(pod) if cluster.data["status"]["currentPrimary"] == pod.name_any() => self.release_lease(uid).await?,
+                // The fenced pod is gone, and a primary is ready.
                 None if checks::has_primary(&cluster, &pods) => self.lift_fence(stored, &record, &cluster).await?,
                 _ => {}
             }
             return Ok(None);
         }
-        // Declined votes must not count when the obstacle is gone, because the primary may have returned by then.
+        // Declined votes are cleared. They must not count once the obstacle is gone, because the primary may have returned by
+        // then.
         match checks::pod_to_fence(&record, &cluster, &pods) {
             Ok(pod) => self.fence(stored, record, pod).await.map(|()| None),
             Err(reason) => self.store(stored, FailoverRecord::default()).await.map(|()| Some(reason)),
@@ -125,7 +128,8 @@ impl Failover {
         self.release_lease(&uid).await
     }
 
-    /// Keeps what the fence proves, because a diverged standby may not have been rewound yet (P13).
+    /// Clears the record, but saves what the fence proves to the new primary (the handover) in annotations. That proof is still
+    /// needed if a diverged standby has not been rewound yet (P13).
     async fn lift_fence(
         &self,
         mut stored: ConfigMap,
@@ -149,8 +153,9 @@ impl Failover {
     async fn release_lease(&self, fenced: &str) -> Result<(), kube::Error> {
         let lease = match self.leases.get_opt(&self.cluster).await {
             Ok(Some(lease)) => lease,
-            // CloudNativePG has no Lease before 1.30. With the permissions of an older chart, the successor waits for it.
+            // CloudNativePG has no Lease before 1.30.
             Ok(None) => return Ok(()),
+            // An older chart grants no access to the Lease. The successor then waits for it to expire.
             Err(kube::Error::Api(status)) if status.code == 403 => return Ok(()),
             Err(error) => return Err(error),
         };
@@ -161,7 +166,8 @@ impl Failover {
         Ok(())
     }
 
-    /// The Cluster owns the record but does not control it, or each vote would make CloudNativePG poll the lost primary.
+    /// Makes the Cluster the record's owner, but not its controller. Otherwise each vote would make CloudNativePG poll the lost
+    /// primary.
     async fn create_record(&self) -> Result<(), kube::Error> {
         let owner = self.clusters.get(&self.cluster).await?.owner_ref(&self.resource);
         let name = Some(config_map_name(&self.cluster));

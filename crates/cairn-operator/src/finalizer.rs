@@ -160,7 +160,8 @@ impl Operator {
         Ok(())
     }
 
-    /// Whether the namespace exists and is not terminating. In that case the operator did not write the record.
+    /// Whether the namespace exists and is not terminating. The operator writes cleanup records only for terminating namespaces,
+    /// so it cannot have written a record for an active one.
     async fn namespace_is_active(&self, cleanup: &Cleanup) -> Result<bool, kube::Error> {
         let found = Api::<Namespace>::all(self.client.clone()).get_opt(&cleanup.owner.namespace).await?;
         Ok(found.is_some_and(|found| {
@@ -176,7 +177,8 @@ impl Operator {
             Err(kube::Error::Api(status)) if status.is_already_exists() => {}
             outcome => return Ok(outcome.map(drop)?),
         }
-        // Either an operator crashed before it removed the finalizer, or an unrelated ConfigMap would suppress the cleanup.
+        // The ConfigMap already exists. Either an operator wrote it and crashed before it removed the finalizer, or it is an
+        // unrelated ConfigMap, which would suppress the cleanup.
         let name = record.name_any();
         if Cleanup::from_record(&self.records().get(&name).await?, &self.lease).as_ref() == Some(cleanup) {
             return Ok(());

@@ -191,6 +191,7 @@ impl BucketState {
         self.reaches(9)
     }
 
+    /// Whether the number of objects or their size has reached this many tenths of its quota.
     fn reaches(&self, tenths: u128) -> bool {
         let reaches = |held: u64, most: Option<u64>| most.is_some_and(|most| u128::from(held) * 10 >= u128::from(most) * tenths);
         reaches(self.objects, self.quota.objects) || reaches(self.bytes, self.quota.bytes)
@@ -225,7 +226,8 @@ pub struct Role {
     pub issuer: String,
     /// The accepted subjects.
     pub subjects: Vec<String>,
-    /// The service account UID that a token must have. A recreated namespace, or another cluster, has the same subjects.
+    /// The service account UID that a token must have. The subjects are not enough, because a recreated namespace or another
+    /// cluster has the same subjects.
     pub account_uid: Option<String>,
     /// As in [`Key::grant`].
     pub grant: Option<(String, Permissions)>,

@@ -52,7 +52,7 @@ impl Election {
         let mut renewed = Instant::now();
         while renewed.elapsed() < RENEW_DEADLINE {
             tokio::time::sleep(INTERVAL).await;
-            // Standbys count from when they observe the renewal, which is later than this.
+            // The leader counts from before its request. Standbys count from when they observe the renewal, which is later.
             let requested = Instant::now();
             match tokio::time::timeout(INTERVAL, self.attempt()).await {
                 Ok(Ok(true)) => renewed = requested,

@@ -46,7 +46,8 @@ pub struct Manifest {
     pub tenant: String,
     /// The bucket's name.
     pub name: BucketName,
-    /// The option whose [`BucketList`] has the bucket. Such a manifest has no file that a message could refer to.
+    /// The name of the option whose [`BucketList`] declares the bucket, if there is one. Such a manifest has no file that a
+    /// message could refer to.
     pub list: Option<String>,
     spec: BucketSpec,
     skips_default_key: bool,
@@ -56,7 +57,8 @@ pub struct Manifest {
     refused: Refused,
 }
 
-/// What a start skips, because 0.6.0 accepted it and a command now refuses the file.
+/// The parts of a manifest that a gateway skips when it applies the file at startup. Release 0.6.0 accepted them, so they must
+/// not prevent the start, although a command now refuses the whole file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Refused {
     bucket: bool,

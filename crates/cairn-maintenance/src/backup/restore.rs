@@ -32,7 +32,7 @@ const BLOB_CONCURRENCY: usize = 16;
 /// How far the restored store's counters skip ahead. Clients may hold version IDs that were assigned after the backup.
 const MARGINS: AssignedNumbers = AssignedNumbers { sequence: 1 << 32, session: 1 << 20 };
 
-/// What a backup cannot give.
+/// The problems that a verification or a restore has found in a backup.
 #[derive(Debug, Default)]
 pub struct Findings {
     /// The files that are missing, corrupt or unreadable.
@@ -45,6 +45,7 @@ pub struct Findings {
 struct ReadRow {
     row: ImportedRow,
     damage: Option<BackupError>,
+    /// The chunks that the backup left out when it was made.
     gaps: Vec<ChunkId>,
 }
 
@@ -93,7 +94,7 @@ impl Backup {
     /// Reads every file and verifies its checksums. `progress` gets the bytes of the blobs that are done.
     pub async fn verify(&self, mut progress: impl FnMut(u64)) -> BackupResult<Findings> {
         let mut findings = self.read(None, true, &mut progress).await?;
-        // A restore does not need this file, but the next backup does.
+        // A restore does not need the owner file, but the next backup does.
         let owner = self.directory.owner().await.and_then(|owner| owner.ok_or_else(|| self.directory.lost_owner()));
         findings.damage.extend(owner.err());
         Ok(findings)
@@ -127,7 +128,8 @@ impl Backup {
         Ok(findings)
     }
 
-    /// Saves the original gateway's options as settings. A gateway without those options would convert the data to three copies.
+    /// Saves the storage classes that the original gateway's options made erasure-coded as store settings. Otherwise a gateway
+    /// without those options would convert the data to three copies.
     async fn restore_classes(&self, store: &Store) -> BackupResult<()> {
         for class in self.manifest.erasure_coded_classes.iter().flatten() {
             let record = StorageClassRecord { layout: Layout::ErasureCoded, accepts_shared_disks: class.accepts_shared_disks };
@@ -142,17 +144,19 @@ impl Backup {
 
     async fn read(&self, store: Option<&Store>, skips_damage: bool, progress: &mut impl FnMut(u64)) -> BackupResult<Findings> {
         let result = self.read_pages(store, skips_damage, progress).await;
-        // Readers take no lock, because the backup may be read-only. A run that completed meanwhile has removed files.
+        // Readers take no lock, because the backup may be read-only. A newer backup may therefore have completed meanwhile, and
+        // removed files that this one needs.
         let is_intact = result.as_ref().is_ok_and(|findings| findings.damage.is_empty());
         if !is_intact
-            && let Ok(Some(now)) = self.directory.read_document::<Manifest>(MANIFEST).await
-            && now != self.manifest
+            && let Ok(Some(latest)) = self.directory.read_document::<Manifest>(MANIFEST).await
+            && latest != self.manifest
         {
             return Err(BackupError::Refused("a newer backup replaced this one while it was read. Try again".to_owned()));
         }
         result
     }
 
+    /// Reads and verifies the catalog file and each blob's file. If `store` is given, also imports them into that store.
     async fn read_pages(
         &self,
         store: Option<&Store>,
@@ -245,7 +249,8 @@ fn plain_row(table: Table, key: Bytes, value: Bytes) -> BackupResult<ReadRow> {
     Ok(ReadRow { row: ImportedRow::Plain { table, key, value: Some(value) }, damage: None, gaps: Vec::new() })
 }
 
-/// The rows of the inline bodies that were in corrupt pages, and that the ETags of this page's versions prove.
+/// Recovers inline bodies that were in corrupt pages, and returns their rows. A body is proved intact if its MD5 equals the ETag
+/// of a version in `page`.
 fn proved_bodies(bodies: &mut Bodies, page: &Page) -> Vec<ImportedRow> {
     let proved = bodies.take_proved(page).into_iter();
     proved
@@ -287,7 +292,8 @@ async fn import(Target { store, session }: Target<'_>, rows: Vec<ImportedRow>) -
     Ok(())
 }
 
-/// The new catalog counts its generations from 0. A queue of its generation would not be compared with its destination (P5).
+/// Resets the generation in a queue's row to 0, from which the new catalog counts. A replication queue is compared with its
+/// destination only if its generation differs from the catalog's, and the old number could match by chance (P5).
 fn in_first_generation(row: &Bytes) -> BackupResult<Bytes> {
     let mut queue = QueueRecord::decode(row)?;
     queue.state.generation = 0;

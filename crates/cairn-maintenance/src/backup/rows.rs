@@ -1,7 +1,7 @@
 //! Writes the catalog file of a backup, from one snapshot (S5).
 //!
-//! A snapshot belongs to one zone. If that fails, the caller starts again with another. Inline bodies never change, so each of
-//! them may also come from another zone, or from the previous backup.
+//! A snapshot belongs to one zone. If that zone fails, the caller starts again with a snapshot of another zone. Inline bodies
+//! never change, so each of them may also come from another zone, or from the previous backup.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -43,11 +43,11 @@ pub(super) struct WrittenRows {
 pub(super) struct RowWriter<'a> {
     run: &'a BackupRun,
     store: &'a Store,
-    /// `None` once it is released, or a read of it has hung.
+    /// `None` after the snapshot has been released, or after a read of it has hung.
     snapshot: Option<Box<dyn Snapshot>>,
     file: Records,
     bodies: Bodies,
-    /// Only the first body that stays unavailable is waited for.
+    /// Becomes false when one unavailable body has used up its retry budget. The writer then waits for no further bodies.
     may_retry: bool,
     written: WrittenRows,
 }
@@ -101,7 +101,8 @@ impl<'a> RowWriter<'a> {
             let rows = match self.read(move |snapshot| page_after(snapshot, table, from.as_deref())).await {
                 Ok(Ok(rows)) => rows,
                 Ok(Err(error)) | Err(error) => {
-                    // If the catalog fails at these rows too, it moves its reads to another zone.
+                    // This query runs only for its side effect: if the catalog cannot read these rows either, it moves its reads
+                    // to another zone.
                     let storage = self.store.storage();
                     let request = ListRows { table, after, limit: COMMIT_ROWS_MAX as u32 };
                     let _ = storage.query(|catalog| catalog.rows(request.clone())).await;
@@ -184,7 +185,8 @@ impl<'a> RowWriter<'a> {
                 Ok(InlineBody::Intact(body)) => return Ok(Ok(body)),
                 // A corrupt zone is briefly offline while Cairn tries to replace its catalog (L11).
                 Ok(InlineBody::Unreachable) => self.run.check_stop()?,
-                // A new snapshot does not need it.
+                // The body was deleted after the snapshot. This error makes the caller take a new snapshot, which does not need
+                // the body.
                 Ok(InlineBody::Absent) => {
                     return Err(CatalogError::Unavailable("an unreadable body was deleted".to_owned()).into());
                 }

@@ -23,8 +23,9 @@ const BLOB_CONCURRENCY: usize = 4;
 pub(super) struct Verified {
     /// The generations of both stores. After either has lost commits, an old ID can name other data.
     generations: [i64; 2],
+    /// Whether all blobs of the target are verified.
     is_complete: bool,
-    /// Until then, the key of the last one.
+    /// While `is_complete` is false, the key of the last verified blob. Blobs are verified in key order.
     through: Option<Bytes>,
 }
 
@@ -33,13 +34,14 @@ impl Verified {
         Self { generations, is_complete: is_target_empty, through: None }
     }
 
+    /// Forgets what has been verified if the generation of either store has changed.
     pub(super) fn keep_if_in(&mut self, generations: [i64; 2]) {
         if generations != self.generations {
             *self = Self::new(generations, false);
         }
     }
 
-    /// `None` stands for the end of the table.
+    /// Marks the blobs up to and including `key` as verified. `None` stands for the end of the table.
     pub(super) fn extend_through(&mut self, key: Option<Bytes>) {
         self.is_complete |= key.is_none();
         self.through = self.through.take().max(key);
@@ -87,8 +89,8 @@ impl StoreMigration {
         let incarnations = self.to.storage().replicator().incarnations();
         let is_copied = |BlobRecord { content, pending_deletion, .. }: &BlobRecord| {
             let is_lost = |ordinal| losses.contains_key(&ChunkId { blob: id, ordinal });
-            pending_deletion.is_none()
-                && content.ordinals().all(|chunk| content.margin(chunk, &incarnations) > Some(0) || is_lost(chunk))
+            let has_redundancy = |ordinal| content.margin(ordinal, &incarnations).is_some_and(|margin| margin > 0);
+            pending_deletion.is_none() && content.ordinals().all(|chunk| has_redundancy(chunk) || is_lost(chunk))
         };
         let is_verified = self.verified.lock().covers(key);
         Ok(match target_row.filter(is_copied) {

@@ -1,4 +1,4 @@
-//! Whether a store's part in a migration or a restore lets a gateway serve it.
+//! Decides whether a gateway may serve a store that is involved in a migration or a restore.
 
 use std::time::Duration;
 
@@ -44,6 +44,6 @@ pub async fn moved(catalog: &Catalog) -> Result<MigrationState, CatalogError> {
 
 /// Clears a store's migration state.
 pub async fn clear_migration_state(catalog: &Catalog) -> Result<(), CatalogError> {
-    // This runs at every start, which rarely has anything to clear.
+    // This runs at every start, and there is rarely anything to clear. The closure then returns `None`, which skips the write.
     MIGRATION.update(catalog, |mark| (mark? != MigrationMark::Clear).then_some(MigrationMark::Clear)).await.map(drop)
 }

@@ -26,7 +26,7 @@ pub fn wanted(field: Field, spec: &BucketSpec) -> Option<String> {
         Field::Replication => replication(spec.replication.as_ref()?),
         Field::Logging => logging(spec.logging.as_ref()?),
     };
-    // `status.applied` holds a digest of this text, in which released operators escape apostrophes.
+    // Released operators escape apostrophes. The text must stay the same, because `status.applied` holds a digest of it.
     (!root.children.is_empty()).then(|| root.to_compact().replace('\'', "&apos;"))
 }
 
@@ -67,7 +67,8 @@ fn lifecycle_rule(index: usize, rule: &LifecycleRule) -> Element {
     let filter = node("Filter", [leaf("Prefix", &rule.prefix.0)]);
     let children = [leaf("ID", format!("spec.lifecycle.{index}")), filter, leaf("Status", "Enabled")];
     let expiration = match (rule.expire_days, rule.noncurrent_expire_days) {
-        // Otherwise the delete marker of each deleted object would remain after its versions. `Days` removes it too.
+        // Without this, the delete marker of each deleted object would remain after its versions have expired. A rule with `Days`
+        // removes such markers anyway.
         (None, Some(_)) => Some(leaf("ExpiredObjectDeleteMarker", true)),
         (days, _) => number("Days", days),
     };

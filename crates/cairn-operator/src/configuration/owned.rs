@@ -41,7 +41,8 @@ impl Parts {
         Self(text.as_bytes().chunks(DIGEST_LENGTH).map(|digest| String::from_utf8_lossy(digest).into_owned()).collect())
     }
 
-    /// The parts that are ours whether or not a write of `wanted` succeeds. An administrator's part is not among them.
+    /// The parts that the spec owns whether or not a write of `wanted` succeeds: the parts of `self` that are still stored, and
+    /// the parts that the write adds. A stored part that an administrator has set is not among them.
     pub fn before_write(&self, wanted: &Self, stored: &Self) -> Self {
         Self(self.0.intersection(&stored.0).chain(wanted.0.difference(&stored.0)).cloned().collect())
     }
@@ -95,7 +96,7 @@ fn retain_rules(field: Field, document: &str, keep: &mut dyn FnMut(&str) -> bool
     };
     let mut root = parse_any(document.as_bytes())?;
     if field == Field::Lifecycle {
-        // `cairn admin lifecycle set` replaces one action of a rule, and keeps the others.
+        // Each action is its own part, because `cairn admin lifecycle set` replaces one action of a rule and keeps the others.
         for rule in &mut root.children {
             let filter: String = rule.children.iter().filter(|child| is_filter(child)).map(Element::to_compact).collect();
             rule.children.retain(|child| !is_action(child) || keep_part(&filter, child));

@@ -17,11 +17,12 @@ use crate::status::{CONFIGURED, ConditionUpdate};
 /// lost, so its successor takes these over.
 const INHERITED: [Field; 4] = [Field::Public, Field::Lifecycle, Field::ObjectOwnership, Field::Website];
 
-/// The entry of `status.applied` with the generation whose empty lists remove configurations.
+/// The key in `status.applied` that holds the generation of the spec for which empty lists are accepted. An accepted empty list
+/// removes its configuration.
 const EMPTY_LISTS: &str = "emptyLists";
 
-/// `status.applied` has only the state under a field's name, and the whole entry under this suffix. After a rollback, an operator
-/// of 0.6.0 thus finds its configurations current, and changes none.
+/// `status.applied` stores each entry under two keys: the state alone under the field's name, and the whole entry under that name
+/// plus this suffix. After a rollback to 0.6.0, the operator thus finds its configurations up to date, and changes none.
 const WITH_PARTS: &str = ".parts";
 
 fn stored_form(applied: &Applied) -> Applied {
@@ -35,7 +36,8 @@ fn stored_form(applied: &Applied) -> Applied {
     stored
 }
 
-/// The inverse of [`stored_form`]. It drops the parts of a state that an earlier operator has replaced.
+/// The inverse of [`stored_form`]. If an operator of an earlier release has since replaced a field's state, the stored parts are
+/// outdated and are dropped.
 fn from_stored_form(stored: &Applied) -> Applied {
     let entry = |(field, state): (&String, &String)| {
         let with_parts = stored.get(&format!("{field}{WITH_PARTS}")).filter(|entry| state_of(entry) == state);
@@ -98,7 +100,7 @@ impl Target<'_> {
         let role_arns = roles::reconcile(operator, self.tenant, bucket, &mut failures).await;
         let warnings = self.warnings(bucket, found, &mut failures).await;
         let is_stalled = |failure: &Failure| matches!(failure, Failure::Stalled { .. });
-        // Those that need a person come first, because the first failure gives the condition its reason.
+        // Stalled failures come first, because the first failure gives the condition its reason.
         failures.sort_by_key(|failure| !is_stalled(failure));
         let lacks_website_url = bucket.spec.website.is_some() && website_url.is_none();
         let condition = self.configured_condition(&failures, warnings, lacks_website_url);
@@ -177,7 +179,7 @@ struct StatusRecord<'a> {
     buckets: Api<Bucket>,
     bucket: &'a Bucket,
     applied: Applied,
-    /// The generation that an operator has last configured the bucket for.
+    /// The generation of the spec for which an operator last configured the bucket.
     configured: Option<i64>,
 }
 
@@ -196,8 +198,11 @@ impl<'a> StatusRecord<'a> {
         Ok(Self { operator, buckets, bucket, applied, configured: condition.and_then(|condition| condition.observed_generation) })
     }
 
-    /// Returns false if a release that ignored empty lists has configured this generation, because an upgrade must change no
-    /// bucket. The entry is written before the condition, so that a later reconcile can tell the two cases apart.
+    /// Returns whether the spec's empty lists remove configurations. They do not if a release that ignored empty lists has
+    /// already configured this generation, because an upgrade must change no bucket.
+    ///
+    /// The [`EMPTY_LISTS`] entry is written before the `Configured` condition. If the condition covers this generation and the
+    /// entry does not, an earlier release must have written the condition.
     async fn accept_empty_lists(&mut self) -> Result<bool, Failure> {
         let generation = self.bucket.metadata.generation;
         let has_empty_list = Field::ALL.into_iter().any(|field| document::is_empty_list(field, &self.bucket.spec));
@@ -216,8 +221,8 @@ impl Record for StatusRecord<'_> {
         &self.applied
     }
 
-    /// The record is not part of the server-side apply of the other status fields, which could overwrite it with an older
-    /// version.
+    /// Uses a separate JSON patch. The server-side apply of the other status fields leaves the record out, because it could
+    /// overwrite the record with an older version.
     async fn write(&mut self, field: &'static str, entry: Option<String>) -> Result<(), Failure> {
         let mut applied = self.applied.clone();
         applied.remove(field);

@@ -22,7 +22,7 @@ pub fn field_value(field: Field, stored: &str) -> Option<Value> {
     is_same(field, &document::wanted(field, &spec)?, stored).then_some(value)
 }
 
-/// A document as messages show it: in the form of the field if that can express it.
+/// Formats a document for messages: as a value of the spec's field if the field can express it, and otherwise as it is stored.
 pub fn shown(field: Field, stored: &str) -> Value {
     field_value(field, stored).unwrap_or_else(|| stored.into())
 }
@@ -37,7 +37,7 @@ pub(super) fn canonical(field: Field, document: &str) -> Option<String> {
     if field == Field::Public {
         return Some(json!(serde_json::from_str::<BTreeSet<String>>(document).ok()?).to_string());
     }
-    // The gateway appends a comment to a configuration that must be set again.
+    // The gateway appends a comment to a configuration that must be set again, so such a document equals no other.
     if document.contains("<!--") {
         return None;
     }
@@ -63,7 +63,8 @@ fn normalize(element: &mut Element) {
     }
 }
 
-/// The name of a bucket or a remote. MinIO's form has it before the type of the destination.
+/// The name of a bucket or a remote, which is the last component of an ARN. MinIO's ARNs end with the type of the destination, so
+/// there the name is the component before it.
 fn name_in_arn(arn: &str) -> &str {
     let mut from_end = arn.rsplit([':', '/']);
     if arn.starts_with("arn:minio:") {

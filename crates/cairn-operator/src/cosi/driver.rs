@@ -110,7 +110,7 @@ impl Driver {
         Ok(wire::CreateResponse { bucket_id: id.to_string(), bucket_info: Some(wire::Protocol { s3: Some(s3) }) })
     }
 
-    /// Returns the namespace that owns a Bucket, or that is about to.
+    /// Returns the namespace that owns a Bucket. If the Bucket has no ID yet, that is the namespace of its claim.
     async fn first_owner(&self, name: &BucketName) -> Result<String, Status> {
         let bucket = self.bucket_resource(name).await?;
         if !bucket.id.is_empty() {
@@ -158,7 +158,7 @@ impl Driver {
                 id.name
             )));
         }
-        // Deleting any claim that names a Bucket deletes that Bucket.
+        // COSI deletes a Bucket when any claim that names it is deleted, so another claim may still use the bucket.
         if let Some(claim) = self.resources.live_claim(&id.owner, id.name.as_str()).await? {
             return Err(Code::FailedPrecondition.because(format!(
                 "the BucketClaim {claim} still uses the bucket {id}. Delete that claim too, or remove the Bucket's finalizers to keep the data"
@@ -179,7 +179,7 @@ impl Driver {
     /// Never fails with [`Code::AlreadyExists`], on which the sidecar of v0.2.2 dereferences a nil response.
     async fn grant(&self, request: wire::GrantRequest) -> Result<wire::GrantResponse, Status> {
         let id: BucketId = request.bucket_id.parse()?;
-        // The sidecar sends "unknown" for the `KEY` of Cozystack's classes.
+        // Reject only IAM instead of requiring `Key`, because the sidecar sends "unknown" for the `KEY` of Cozystack's classes.
         if request.authentication_type == wire::IAM {
             return Err(Code::InvalidArgument.because("authenticationType IAM is not supported; use a class with Key"));
         }
@@ -193,14 +193,15 @@ impl Driver {
             return Err(denied());
         }
         let tenant = self.tenant(&id).await?;
-        // The sidecar gives clients the resource's name as the bucket's.
+        // Check that a Bucket resource has the bucket's name, because the sidecar gives clients the resource's name as the name
+        // of the bucket.
         self.bucket_resource(&id.name).await?;
         if self.gateway.bucket(&tenant, &id.name).await?.is_none() {
             return Err(Code::NotFound.because(format!("the tenant {tenant} has no bucket {}", id.name)));
         }
         let grant = Grant::new(tenant, &id, &request.name);
         let credentials = self.provide_key(&grant, &id.name, &permissions).await?;
-        // The cleanup of an access that was deleted meanwhile may have run before the key existed.
+        // Check again. If the BucketAccess was deleted meanwhile, its cleanup may have run before the key existed.
         if !live().await?.contains(&request.name) {
             self.revoke_key(&grant).await?;
             return Err(denied());
@@ -221,11 +222,12 @@ impl Driver {
     }
 
     async fn revoke(&self, request: wire::RevokeRequest) -> Result<(), Status> {
-        // The sidecar did not record a grant. If there was one, the watch of BucketAccesses revokes its key.
+        // An empty ID means that the sidecar recorded no grant. If a key exists anyway, the watch of BucketAccesses revokes it.
         if request.account_id.is_empty() {
             return Ok(());
         }
-        // The sidecar also sends the accesses of other drivers. Success would release them before their own driver has seen them.
+        // The sidecar also sends the BucketAccesses of other drivers. A foreign bucket ID must fail here, because success would
+        // release the BucketAccess before its own driver has seen it.
         let id: BucketId = request.bucket_id.parse()?;
         self.revoke_key(&Grant::new(self.tenant(&id).await?, &id, &request.account_id)).await
     }

@@ -23,16 +23,17 @@ use crate::gateway::{Credentials, GatewayError, Key, Permissions};
 /// The labels of a Secret.
 const DRIVER: &str = "cosi.cairn/driver";
 const ACCOUNT: &str = "cosi.cairn/account";
-/// Its annotations.
+/// The annotations of a Secret.
 const TENANT: &str = "cosi.cairn/tenant";
 const DESCRIPTION: &str = "cosi.cairn/description";
-/// Its data.
+/// The keys of a Secret's data.
 const ACCESS_KEY_ID: &str = "accessKeyID";
 const SECRET_ACCESS_KEY: &str = "accessSecretKey";
 
 /// How often the driver looks for keys whose deletion the watch missed or failed to carry out.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
-/// The time limit of a grant. It is shorter, so no grant can still import a key when a sweep deletes its Secret.
+/// The time limit of a grant. It is shorter than [`SWEEP_INTERVAL`], so no grant can still import a key when a sweep deletes the
+/// key's Secret.
 pub const GRANT_TIMEOUT: Duration = Duration::from_secs(40);
 /// How many deletions the watch handles at once.
 const CONCURRENCY: usize = 16;
@@ -157,13 +158,15 @@ impl Driver {
         let mut selector = format!("{DRIVER}={}", self.settings.name);
         selector.extend(account.map(|account| format!(",{ACCOUNT}={account}")));
         let secrets = self.resources.secrets().list_metadata(&ListParams::default().labels(&selector)).await?;
-        // A Secret that was restored from another cluster's backup holds a key that is still in use there.
+        // Ignore the tenants of other clusters. A Secret that was restored from another cluster's backup holds a key that is
+        // still in use there.
         let suffix = format!(".{}", self.tenants.cluster);
         let grants = secrets.iter().filter_map(|secret| Grant::of_secret(&secret.metadata));
         Ok(grants.filter(|grant| grant.tenant.ends_with(&suffix)).collect())
     }
 
-    /// Revokes the key of each BucketAccess as soon as it is deleted. The sidecar does not if the claim is deleted with it.
+    /// Revokes the key of each BucketAccess as soon as it is deleted. The sidecar requests no revocation if the
+    /// BucketClaim is deleted together with the BucketAccess.
     pub async fn watch_accesses(&self) {
         let events = watcher(self.resources.accesses(None), watch_config()).default_backoff();
         events.for_each_concurrent(CONCURRENCY, |event| self.handle(event)).await;
@@ -197,7 +200,7 @@ impl Driver {
     /// Revokes every key whose BucketAccess is gone or is being deleted.
     async fn sweep(&self) -> HashSet<Grant> {
         let orphans = async {
-            // A Secret is created after its BucketAccess, so this order never takes a new key for an orphan.
+            // List the Secrets first. A Secret is created after its BucketAccess, so a new key is never mistaken for an orphan.
             let mut grants = self.grants(None).await?;
             let live = self.resources.live_accounts(None).await?;
             grants.retain(|grant| !live.contains(&grant.account));

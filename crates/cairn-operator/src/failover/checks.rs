@@ -13,9 +13,9 @@ use serde_json::Value;
 use super::parked::{CONTAINER, is_parked};
 
 const HEALTHY: &str = "Cluster in healthy state";
-/// How long a gateway's proof counts, in seconds.
+/// How long a gateway's repair request stays valid, in seconds.
 const REQUEST_AGE_MAX_S: u64 = 60;
-/// A clone that does not help must not keep the primary busy with copies.
+/// The minimum time between two clones of a standby. If cloning does not help, repeated clones must not keep the primary busy.
 const CLONE_INTERVAL_S: i64 = 6 * 3600;
 
 /// Fails with the reason of the first obstacle that applies.
@@ -38,7 +38,8 @@ fn address(pod: &Pod) -> Option<IpAddr> {
     pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()
 }
 
-/// A container that waits for its image or its configuration would also wait with new volumes.
+/// Whether the PostgreSQL container has started, even if it then crashed. A container that waits for its image or its
+/// configuration would also wait with new volumes, so a repair would not help.
 fn has_run(pod: &Pod) -> bool {
     let mut containers = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
     let state = containers.find(|container| container.name == CONTAINER).and_then(|container| container.state.as_ref());
@@ -56,7 +57,7 @@ fn primary<'a>(cluster: &DynamicObject, pods: &'a [Pod]) -> Option<&'a Pod> {
     pods.iter().find(|pod| status["currentPrimary"] == pod.name_any() && status["targetPrimary"] == pod.name_any())
 }
 
-/// Whether no election can still be running.
+/// Whether the Cluster has a ready primary, so that no election can still be running.
 pub(super) fn has_primary(cluster: &DynamicObject, pods: &[Pod]) -> bool {
     primary(cluster, pods).is_some_and(is_ready)
 }

@@ -7,16 +7,19 @@ use serde_json::{Value, json};
 
 /// The name of the instance's container.
 pub(super) const CONTAINER: &str = "postgres";
-/// Process 1 is the instance manager. A directory with a backup label has just been rewound at a gateway's request.
+/// Removes `standby.signal`, so that the instance manager runs `pg_rewind` at its next start, and then stops the instance
+/// manager, which is process 1. A directory with a backup label keeps the file, because it has just been rewound at a gateway's
+/// request.
 const SCRIPT: &str = "cd /var/lib/postgresql/data/pgdata; test -e backup_label || rm -f standby.signal; kill 1";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// A patch of the pod's ephemeral containers. It makes the instance manager restart, and run `pg_rewind`.
     Restart(Value),
-    /// Without that restart, a released instance would start as a primary.
+    /// The restart has not happened yet. If the instance were released now, it would start as a primary.
     Wait,
-    /// A patch of the Cluster's status. CloudNativePG releases an instance whose claim is not the one that it parked.
+    /// A patch of the Cluster's status that changes the recorded UID of the instance's volume claim. CloudNativePG releases an
+    /// instance whose claim is not the one that it parked.
     Release(Value),
 }
 
@@ -24,7 +27,8 @@ pub(super) fn is_parked(cluster: &DynamicObject, pod: &str) -> bool {
     cluster.data["status"]["divergedInstances"][pod]["parked"] == true
 }
 
-/// Returns `None` unless the pod is parked. The name of the ephemeral container records the progress.
+/// Returns `None` unless the pod is parked. The name of the ephemeral container records the progress: it ends with the instance's
+/// restart count at the time when the container was added.
 pub(super) fn next_step(cluster: &DynamicObject, pod: &Pod) -> Option<Step> {
     let name = pod.name_any();
     if !is_parked(cluster, &name) {
@@ -36,10 +40,10 @@ pub(super) fn next_step(cluster: &DynamicObject, pod: &Pod) -> Option<Step> {
     let statuses = pod.status.as_ref()?.container_statuses.as_ref()?;
     let restarts = statuses.iter().find(|status| status.name == CONTAINER)?.restart_count;
     let mut added = spec.ephemeral_containers.iter().flatten();
-    if let Some(before) = added.find_map(|container| container.name.strip_prefix(&prefix)?.parse::<i32>().ok()) {
+    if let Some(restarts_before) = added.find_map(|container| container.name.strip_prefix(&prefix)?.parse::<i32>().ok()) {
         let status = json!({ "divergedInstances": { name: { "pvcUID": "rewound" } } });
         let patch = json!({ "metadata": { "resourceVersion": cluster.resource_version() }, "status": status });
-        return Some(if restarts > before { Step::Release(patch) } else { Step::Wait });
+        return Some(if restarts > restarts_before { Step::Release(patch) } else { Step::Wait });
     }
     let instance = spec.containers.iter().find(|container| container.name == CONTAINER)?;
     let container = json!({

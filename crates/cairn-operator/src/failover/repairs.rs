@@ -22,7 +22,7 @@ impl Failover {
     pub(super) async fn repair_on_request(&self) {
         loop {
             sleep(INTERVAL).await;
-            // The loop that handles the votes reports an API server that does not respond.
+            // A timeout is not logged here, because the loop that handles the votes reports an API server that does not respond.
             match timeout(ROUND_TIMEOUT, self.handle_request()).await {
                 Ok(Err(kube::Error::Api(status))) if status.is_conflict() => {}
                 Ok(Err(error)) => tracing::warn!(%error, "cannot repair a PostgreSQL standby"),
@@ -31,7 +31,8 @@ impl Failover {
         }
     }
 
-    /// Removes a declined request too. The gateways repeat it for as long as their proof holds.
+    /// Carries out the repair request in the record, if there is one, and then removes it. A declined request is removed too,
+    /// because the gateways repeat it for as long as their proof holds.
     async fn handle_request(&self) -> Result<(), kube::Error> {
         let name = config_map_name(&self.cluster);
         let Ok(mut stored) = self.records.get(&name).await else { return Ok(()) };
@@ -46,7 +47,7 @@ impl Failover {
                 }
             }
             Ok(pod) => {
-                // The version excludes a later pod with this name, and a second replica.
+                // The resource version makes the patch fail if a later pod has this name, or if another replica was first.
                 let annotations = json!({ "alpha.cnpg.io/unrecoverable": "true" });
                 let patch = json!({ "metadata": { "resourceVersion": pod.resource_version(), "annotations": annotations } });
                 self.pods.patch(&request.pod, &PatchParams::default(), &Patch::Merge(patch)).await?;

@@ -15,7 +15,7 @@ use super::Failover;
 const INTERVAL: Duration = Duration::from_secs(30);
 /// CloudNativePG's manifest and its Helm chart both give the Service this name. Its endpoints have the zones of the replicas.
 const WEBHOOK_SERVICE: &str = "kubernetes.io/service-name=cnpg-webhook-service";
-/// How the phases start in which a plugin is missing or fails.
+/// The prefix of the Cluster's phase while a plugin is missing or fails.
 const BLOCKED: &str = "Cluster cannot proceed to reconciliation";
 
 impl Failover {
@@ -55,7 +55,8 @@ impl Failover {
     }
 }
 
-/// A node without a zone label counts as a zone. With several installations, it is unknown which one manages the Cluster.
+/// Counts the zones that have a ready replica of CloudNativePG. A node without a zone label counts as a zone. Returns `None`
+/// unless there is exactly one installation, because with several it is unknown which one manages the Cluster.
 fn zones(slices: &[EndpointSlice]) -> Option<usize> {
     let namespaces: BTreeSet<_> = slices.iter().map(|slice| &slice.metadata.namespace).collect();
     let endpoints = slices.iter().flat_map(|slice| &slice.endpoints);

@@ -362,7 +362,8 @@ impl Gateway {
             let Some(document) = rest else {
                 return self.change_if(revision, endpoints::DeleteBucketConfig(name, kind.to_owned(), tenant)).await;
             };
-            // That kind keeps the minimum size of transitions, which is not in the document.
+            // Unlike `lifecycle`, the kind `lifecycle-rules` keeps the minimum object size for transitions, which is not in the
+            // document.
             let kind = if field == Field::Lifecycle { "lifecycle-rules" } else { kind };
             let request = endpoints::SetBucketConfig(name, kind.to_owned(), tenant, api::SetBucketConfig { document });
             return self.change_if(revision, request).await;

@@ -10,11 +10,11 @@ use crate::configuration::Applied;
 /// How given credentials relate to the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Presence {
-    /// No key has their ID, and no manifest has declared it.
+    /// No key has this access key ID, and no manifest has declared the ID.
     New,
-    /// A manifest has declared their ID, and the key is gone.
+    /// A manifest has declared the ID, and the key has since been deleted.
     Deleted,
-    /// The key with their ID has another secret or tenant.
+    /// The key with this ID has another secret or tenant.
     Foreign,
     /// The tenant has this key. Its description is empty unless a manifest has issued it.
     Present { key: Key, was_declared: bool },
@@ -35,7 +35,7 @@ impl Gateway {
         Ok(self.admin.call(endpoints::GetAppliedFields(name.to_string(), in_tenant(tenant))).await?.entries)
     }
 
-    /// Sets or removes one of those.
+    /// Sets or removes one entry of [`Self::applied_fields`].
     pub(crate) async fn set_applied_field(&self, tenant: &str, name: &BucketName, field: api::AppliedField) -> GatewayResult<()> {
         self.change(endpoints::SetAppliedField(name.to_string(), in_tenant(tenant), field)).await
     }
@@ -86,7 +86,8 @@ impl Gateway {
         })
     }
 
-    /// Whether a manifest has created the key, and so has written its description. Tenants can choose a description, but no ID.
+    /// Whether a manifest has created the key, and so has written its description. The description alone proves nothing,
+    /// because a tenant can choose a key's description. A tenant cannot choose its ID.
     pub(crate) async fn is_issued(&self, id: &str) -> GatewayResult<bool> {
         let credentials = Credentials { access_key_id: id.to_owned(), secret_access_key: "not-compared".to_owned() };
         let found = self.admin.call(endpoints::CheckDeclaredKey((&credentials).into())).await?;

@@ -44,7 +44,7 @@ struct UserPolicy {
 /// The descriptions of the keys that a user, a group or a managed policy applies to, by its name.
 type Members = BTreeMap<String, BTreeSet<String>>;
 
-/// The entities that those read so far refer to.
+/// The groups and managed policies that are referenced by the entities read so far.
 #[derive(Default)]
 struct Links {
     groups: Members,
@@ -70,7 +70,7 @@ fn add_members(members: &mut Members, names: &[String], keys: &BTreeSet<String>)
 }
 
 impl Clients {
-    /// Reads those of each tenant that the manifests name.
+    /// Reads the clients of each tenant that the manifests name.
     pub async fn of_manifests<'a>(gateway: &Gateway, manifests: &'a [Manifest]) -> BTreeMap<&'a str, GatewayResult<Self>> {
         let names: BTreeSet<&str> = manifests.iter().map(|one| one.tenant.as_str()).collect();
         let reads: Vec<_> = names.iter().map(|name| Self::read(gateway, name)).collect();
@@ -85,7 +85,7 @@ impl Clients {
         let replaced = gateway.admin.call(endpoints::GetRootKeys()).await?.replaced;
         for key in gateway.working_keys(tenant).await? {
             let id = &key.access_key_id;
-            // Every store has the root keys of the gateways' configuration.
+            // The root keys of the gateways' current configuration are not reported, because every store has them.
             let has_store_grant = key.grants.iter().any(|grant| grant.scope == Scope::Store);
             let is_root_key = has_store_grant && key.created_by.is_none() && !replaced.contains(id);
             if let Some(user) = &key.user {
@@ -138,7 +138,7 @@ impl Clients {
         self.read_entities(gateway, tenant, &MANAGED_POLICIES, &managed_policies, &mut links).await
     }
 
-    /// Adds the policies of the named entities, and notes in `links` which others apply to their keys.
+    /// Adds the policies of the named entities, and records in `links` the groups and managed policies that they refer to.
     async fn read_entities(
         &mut self,
         gateway: &Gateway,
@@ -170,7 +170,8 @@ impl Clients {
         }
     }
 
-    /// Describes those that reach this bucket but not all buckets, except the keys with the `declared` IDs.
+    /// Describes the clients that can access this bucket, except through a grant on all buckets. Omits the keys with the
+    /// `declared` IDs.
     pub fn of_bucket(&self, bucket: &str, owner: &str, declared: &BTreeSet<&str>) -> Vec<String> {
         let holders = self.of_buckets.get(bucket).into_iter().flatten().filter(|(id, _)| !declared.contains(id.as_str()));
         let owners = self.of_accounts.get(owner).into_iter().flatten();
