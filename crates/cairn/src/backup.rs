@@ -103,7 +103,8 @@ struct RestoreOptions {
 }
 
 impl RestoreOptions {
-    /// Whether `--if-empty` applies. It also skips an interrupted restore, which no gateway serves (S6).
+    /// Whether `--if-empty` skips the restore, because a zone's directory is not empty. That includes the leftovers of an
+    /// interrupted restore, which no gateway serves (S6).
     fn is_skipped(&self, data: &Path, file_zones: &[ZoneSettings]) -> bool {
         let is_used = |zone: &ZoneLocation| {
             let mut entries = std::fs::read_dir(&zone.path).into_iter().flatten().flatten();
@@ -128,7 +129,7 @@ struct BackupReport {
 }
 
 impl BackupReport {
-    /// Returns the exit status for a command that succeeds.
+    /// Prints the report. Returns the exit status to use if the command otherwise succeeds.
     fn print(
         output: Output,
         backup: &Backup,
@@ -266,7 +267,8 @@ async fn restore(
     let backup = open(&options.directory).await?;
     let (keys, file) = select_keys(&backup, &options.master_key_file, vault).await?;
     let data = std::path::absolute(data).map_err(failed)?;
-    // The store could still be rolled back to a binary that needs shares (U1).
+    // A store of an older format needs a plain master key, because it could still be rolled back to a binary that needs the key's
+    // shares (U1).
     if file.has_wrapped() && backup.manifest.store_format < WRAPPED_SINCE.0 {
         let message = "The backup is from before the upgrade was finalized, so its store needs a plain key. Make one with \
                        `cairn master-key-file unwrap`. Nothing was changed.";
@@ -296,9 +298,9 @@ async fn restore(
         ))
     })?;
     let lost = describe_losses(&findings);
-    let with = if file.has_wrapped() { " with the same master key file and Vault options" } else { "" };
+    let with_vault = if file.has_wrapped() { " with the same master key file and Vault options" } else { "" };
     let summary = format!(
-        "Restored the store to {}{lost}. Start it{with}.\n{}\
+        "Restored the store to {}{lost}. Start it{with_vault}.\n{}\
          Access keys that were disabled or deleted after the backup work again; see `cairn admin key list`.\n\
          Cairn deletes nothing until you have checked the store's settings \
          (docs/operations/backup-and-restore.md#confirm-a-copy) and confirmed it:\n  cairn admin catalog reviewed {generation}",
@@ -366,8 +368,8 @@ fn check_empty(directories: &[&Path], data: &Path, backup: &Path) -> ClientResul
     Ok(())
 }
 
-/// A clock that starts at a backup's catalog time. A new catalog starts at wall time, and the jump would end retention periods
-/// and empty the trash (T1).
+/// A clock that starts at a backup's catalog time. With the system clock, the new catalog would start at the current wall time.
+/// That jump would end retention periods and empty the trash (T1).
 struct ResumedClock {
     system: SystemClock,
     start: Duration,

@@ -26,7 +26,7 @@ pub struct CheckOptions {
 pub fn run(options: &CheckOptions) -> ExitCode {
     let is_configuration = |path: &PathBuf| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"));
     let (mut configurations, manifests): (Vec<_>, Vec<_>) = options.paths.iter().cloned().partition(is_configuration);
-    // A directory can have the TOML files of other programs, so only this name counts.
+    // In a directory, only `cairn.toml` counts as a configuration file, because other TOML files may belong to other programs.
     configurations.extend(manifests.iter().map(|directory| directory.join("cairn.toml")).filter(|file| file.is_file()));
     let mut errors = Vec::new();
     let mut valid = Vec::new();

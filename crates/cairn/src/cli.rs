@@ -764,7 +764,8 @@ impl MonitoringOptions {
     }
 }
 
-/// Hosts are matched without their port. If a domain can never match, a virtual-hosted `PUT /key` would create a bucket `key`.
+/// Rejects a domain that no request can match, such as one with a port: hosts are matched without their port. With such a domain,
+/// a virtual-hosted `PUT /key` would be taken as path-style, and would create a bucket `key`.
 fn parse_domain(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
     if text.starts_with('.') || !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)) {
@@ -779,7 +780,8 @@ fn parse_history_retention(text: &str) -> Result<Duration, InvalidValue> {
     duration_in(Duration::from_secs(1)..=days(3650))(text)
 }
 
-/// A budget from 16 MiB up to the supported minimum only causes a warning.
+/// Accepts 16 MiB or more, although the errors name the supported minimum of 256 MiB. A budget between the two only causes a
+/// warning.
 fn parse_memory(text: &str) -> Result<u64, String> {
     match size(text).map_err(|error| error.to_string())? {
         bytes if bytes >= 16 * MIB => Ok(bytes),

@@ -73,7 +73,8 @@ impl CloudNativePgOptions {
     }
 }
 
-/// The driver for a Cluster in the operator's namespace. `None` outside a pod, because it must reach the instances' addresses.
+/// The promotion gate's driver for a Cluster in the operator's namespace. `None` outside a pod, because the driver must reach the
+/// addresses of the PostgreSQL instances.
 pub fn gate_driver(name: &str) -> Result<Option<GateDriver>, ServeError> {
     let credentials = PathBuf::from(SERVICE_ACCOUNT);
     // With a kubeconfig, the operator manages another cluster than that of its pod.
@@ -87,7 +88,8 @@ pub fn gate_driver(name: &str) -> Result<Option<GateDriver>, ServeError> {
     driver.map(Some).map_err(|reason| ServeError(format!("cannot start the promotion gate: {reason}")))
 }
 
-/// Uses the kubelet's variables, because the cluster's DNS may have failed together with the primary.
+/// The URL of the Kubernetes API server, or `None` outside a pod. It comes from the kubelet's variables instead of a DNS name,
+/// because the cluster's DNS may have failed together with the primary.
 pub fn api_server_of_pod() -> Option<String> {
     let host = std::env::var("KUBERNETES_SERVICE_HOST").ok()?;
     let port = std::env::var("KUBERNETES_SERVICE_PORT").ok()?.parse().ok()?;

@@ -94,8 +94,8 @@ impl Core {
     /// Checks for a seal on `servers`, which must be all of the volume's replicas.
     pub async fn sealed(&self, volume: u32, servers: &[Server], seal: &Seal) -> Sealed {
         let checks = futures::future::join_all(servers.iter().map(|server| self.check_seal(volume, server, seal))).await;
-        let there = checks.iter().filter(|check| **check == Checked::There).count();
-        if there == servers.len() && there > 0 {
+        let holders = checks.iter().filter(|check| **check == Checked::There).count();
+        if holders == servers.len() && holders > 0 {
             return Sealed::Everywhere;
         }
         let unknown = checks.iter().find_map(|check| match check {
@@ -104,15 +104,15 @@ impl Core {
         });
         let unreadable = checks.into_iter().find_map(|check| if let Checked::Unreadable(why) = check { Some(why) } else { None });
         if let Some(why) = unknown {
-            return Sealed::Partly(there, why);
+            return Sealed::Partly(holders, why);
         }
         if let Some(why) = unreadable {
-            return if there == 0 { Sealed::Unreadable(why) } else { Sealed::Partly(there, why) };
+            return if holders == 0 { Sealed::Unreadable(why) } else { Sealed::Partly(holders, why) };
         }
-        if there == 0 && !servers.is_empty() {
+        if holders == 0 && !servers.is_empty() {
             return Sealed::Nowhere;
         }
-        Sealed::Partly(there, format!("{there} of {} replicas of volume {volume} are up to date", servers.len()))
+        Sealed::Partly(holders, format!("{holders} of {} replicas of volume {volume} are up to date", servers.len()))
     }
 
     /// Whether a listed volume is the recorded one: some replica holds its first seal. It may still be erasure-coded or have lost
@@ -125,7 +125,7 @@ impl Core {
         }
         match self.sealed(volume, &servers, &known.first_seal).await {
             Sealed::Everywhere => true,
-            Sealed::Partly(there, _) => there > 0,
+            Sealed::Partly(holders, _) => holders > 0,
             Sealed::Nowhere | Sealed::Unreadable(_) => false,
         }
     }
@@ -154,7 +154,7 @@ impl Core {
         if matches!(first, Checked::There | Checked::Unknown(_)) {
             return first;
         }
-        // A server also fails for a volume that is missing or not loaded.
+        // The read also fails if the whole volume is missing or not loaded. Rule that out, and then read again.
         if let Err(error) = self.mark(volume, server).await {
             return Checked::Unknown(error.to_string());
         }
@@ -199,6 +199,7 @@ impl Core {
         match self.check_seal(volume, server, &known.first_seal).await {
             Checked::There => Ok(()),
             Checked::Gone => Err(format!("{}: volume {volume} is not the recorded volume", server.http)),
+            // If the first seal is unreadable, the latest seal identifies the volume just as well.
             Checked::Unreadable(_) if self.check_seal(volume, server, &known.seal).await == Checked::There => Ok(()),
             Checked::Unreadable(why) | Checked::Unknown(why) => Err(why),
         }
@@ -217,10 +218,11 @@ impl Core {
 
     /// All seals in a volume, found through its index.
     pub async fn seals_in(&self, volume: u32) -> Result<Vec<Seal>, ZoneError> {
-        let below = first_key(SessionId(0));
+        // The keys of seals start at 1, and are below the keys of all chunks.
+        let lowest_chunk_key = first_key(SessionId(0));
         let window = self.window(volume, 1).await?;
         let mut seals = Vec::new();
-        for needle in window.needles.iter().take_while(|needle| needle.key < below) {
+        for needle in window.needles.iter().take_while(|needle| needle.key < lowest_chunk_key) {
             let Ok(Some((needle_header, data))) = self.read_start(&window, *needle).await else { continue };
             let Some(header) = data.get(..HEADER_BYTES).and_then(SealHeader::decode) else { continue };
             let is_own = (header.store, header.zone, header.incarnation) == (self.store, self.zone, self.incarnation);

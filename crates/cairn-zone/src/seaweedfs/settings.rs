@@ -31,7 +31,7 @@ pub struct Cluster {
     pub grpc_tls: Option<Tls>,
     /// TLS for the volume servers' HTTP (`[https.volume]`).
     pub http_tls: Option<Tls>,
-    /// What the zones that were opened with clones of this configuration have found out about the cluster.
+    /// The unsupported kinds of volume server on which the zone already has data. Clones of this configuration share the value.
     pub kinds_in_use: KindsInUse,
 }
 
@@ -106,10 +106,11 @@ pub struct Settings {
     pub chunk_bytes_wanted: usize,
     /// When volume indexes are synced. Default: before a write is acknowledged.
     pub index_sync: IndexSync,
-    /// Volumes that take turns where the master chooses them, as in a zone with one server. Default 3. Each volume syncs one
-    /// batch at a time, so large writes need several. With 1, writes are not spread over the servers either.
+    /// How many volumes take turns to receive writes when the master chooses the volumes, as in a zone with one server.
+    /// Default 3. Each volume syncs one batch at a time, so large writes need several volumes. The value 1 also stops the gateway
+    /// from spreading writes over the servers.
     pub volumes_in_use: usize,
-    /// No faster write makes its server count as slow. Default [`SLOW_AFTER`].
+    /// A write that takes less time than this never makes its server count as slow. Default [`SLOW_AFTER`].
     pub slow_after: Duration,
     /// Maximum writes per assignment. Default 256, which keeps the master off the path of small writes.
     pub assign_count: u64,
@@ -123,7 +124,7 @@ pub struct Settings {
     /// How long a volume's location is cached. Default 10 min. A failure invalidates it earlier.
     pub location_age_max: Duration,
     /// How long a verified volume takes writes before it is verified again. Default 5 s, like an assignment. A closed connection
-    /// or a missing response ends it at once.
+    /// or a missing response invalidates the verification at once.
     pub trust_age_max: Duration,
     /// How long writes continue after the last successful probe. Default 60 s, or six probes. Without probes, data loss in the
     /// cluster would go unnoticed.

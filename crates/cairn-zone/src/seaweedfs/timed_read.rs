@@ -15,12 +15,13 @@ use super::http_client::{HttpError, HttpRequest, HttpResponse};
 use super::masters::Server;
 use crate::disk_health::Operation;
 
-/// Cancelled reads that continue, at most one on each server. No memory is reserved for their responses.
+/// How many cancelled reads may continue at once. Each server has at most one. No memory is reserved for their responses.
 const CONTINUED_MAX: usize = 4;
 
 /// The servers on which a cancelled read continues.
 pub type ContinuedReads = Arc<Mutex<BTreeSet<String>>>;
 
+/// A read in progress. If it is dropped before its response arrives, it may continue the request in the background.
 struct PendingRead<'a> {
     core: &'a Core,
     server: &'a str,
@@ -43,6 +44,7 @@ impl Drop for PendingRead<'_> {
         if may_continue {
             let limit = self.core.health.overdue_after(&server, Operation::Read, self.bytes);
             cairn_jobs::spawn_bounded(async move {
+                // Only the time matters, and the request's own timer records it.
                 let _ = tokio::time::timeout(limit, response).await;
                 continued.lock().remove(&server);
             });
@@ -61,6 +63,7 @@ impl Core {
             response
         };
         let mut pending = PendingRead { core: self, server: &server.http, bytes, response: None };
+        // `pending` owns the request during the wait, so that its `Drop` gets the request if the caller cancels.
         let response = pending.response.insert(timed.boxed()).await;
         pending.response = None;
         response.inspect(|_| self.record_response(server)).inspect_err(|_| self.record_failure(server))

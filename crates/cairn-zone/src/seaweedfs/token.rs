@@ -1,5 +1,5 @@
-//! Signs JSON Web Tokens for volume servers (RFC 7519, HS256). A master's tokens expire 10 s after the assignment and cover only
-//! the file IDs that it generated.
+//! Signs JSON Web Tokens for volume servers (RFC 7519, HS256). The gateway cannot use a master's tokens, because they expire 10 s
+//! after the assignment and cover only the file IDs that the master generated.
 
 use std::time::Duration;
 

@@ -26,11 +26,12 @@ pub struct ListedServer {
 /// [`ZoneError::Offline`] if no master responds.
 pub async fn volume_servers(cluster: &Cluster) -> Result<Vec<ListedServer>, ZoneError> {
     let settings = Settings::default();
-    // No collection has only the prefix as its name, so a master that filters by collection lists no volumes.
+    // Only the servers are needed, so the request names a collection that does not exist: the bare prefix. A master that filters
+    // by collection then lists no volumes.
     let request = VolumeListRequest { collection: cluster.collection_prefix.clone() };
     let grpc = Arc::new(GrpcClient::new(cluster, &settings, Arc::default()));
     let response = Masters::new(cluster, &settings, &request.collection, grpc).call(&request, settings.master_timeout).await?;
-    // The default type has two names.
+    // SeaweedFS calls the default disk type either "hdd" or "".
     let is_type = |name: &String| name.trim_start_matches("hdd") == cluster.disk_type.trim_start_matches("hdd");
     let has_type = |node: &&DataNodeInfo| node.disk_infos.is_empty() || node.disk_infos.keys().any(is_type);
     let centers = response.topology_info.iter().flat_map(|topology| &topology.data_center_infos);

@@ -40,6 +40,7 @@ struct Trusted {
 pub struct Trust {
     pub verdict: Mutex<Verdict>,
     volumes: Mutex<HashMap<u32, Trusted>>,
+    /// For each volume, the last chunks that this process has written to it and that no seal covers yet.
     fresh: Mutex<HashMap<u32, VecDeque<Fid>>>,
     /// Volumes whose latest seal the last probe did not find.
     pub missed: Mutex<HashSet<u32>>,

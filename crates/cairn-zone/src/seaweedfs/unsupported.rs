@@ -43,8 +43,8 @@ pub struct Finding {
     pub is_recorded: bool,
 }
 
-/// The unsupported kinds of server on which a zone has data. Each catalog database opens the zone under its own store ID, and
-/// clones share this state, so a database that is added later may use the servers that the others use.
+/// The unsupported kinds of server on which a zone has data, by store ID. Each catalog database opens the zone under its own
+/// store ID. Clones share this state, so a database that is added later may use the servers that the other databases use.
 #[derive(Debug, Clone, Default)]
 pub struct KindsInUse(pub(super) Arc<Mutex<BTreeMap<u128, Vec<Kind>>>>);
 
@@ -76,6 +76,7 @@ impl UnsupportedServers {
 
     pub(super) fn record(&self, zone: u8, server: &Server, finding: Finding) {
         let before = self.0.lock().insert(server.clone(), finding);
+        // Only a new or changed finding is logged.
         if before.is_some_and(|before| (before.kind, before.is_recorded) == (finding.kind, finding.is_recorded)) {
             return;
         }

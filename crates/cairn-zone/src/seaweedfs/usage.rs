@@ -17,9 +17,9 @@ use super::masters::{Listing, Server};
 use super::record::VolumeRecord;
 use crate::{Usage, ZoneError};
 
-/// A zone with more volumes counts its usage in the background, and reports the last count.
+/// A zone with more volumes than this counts its usage in the background, and reports the last count.
 const COUNTED_AT_ONCE_MAX: usize = 1_000;
-/// Such a zone counts this many volumes per second on average, whatever its size.
+/// The interval between background counts grows with the zone, so that this many volumes are counted per second on average.
 const COUNTED_PER_SECOND: u32 = 200;
 /// The longest status of a volume server, which has about 400 bytes for each volume.
 const STATUS_BYTES_MAX: usize = 64 << 20;
@@ -80,7 +80,7 @@ impl Core {
             None => true,
         };
         if is_due && let Ok(counting) = cache.counting.clone().try_lock_owned() {
-            // In its own task, because the count outlasts the deadlines of most callers.
+            // The count runs in its own task, because it outlasts the deadlines of most callers.
             let core = self.clone();
             cairn_jobs::spawn_bounded(async move {
                 let usage = core.count_usage().await;
@@ -96,7 +96,7 @@ impl Core {
         last.map_or_else(|| Err(ZoneError::Offline("the zone's usage has not been counted yet".to_owned())), |(_, usage)| usage)
     }
 
-    /// Counts live chunks and their bytes, each replica set once, and the free capacity.
+    /// Counts the live chunks, their bytes and the free capacity. A volume with several replicas counts once.
     async fn count_usage(&self) -> Result<Usage, ZoneError> {
         let recorded = self.record_cache.seen();
         let listing = self.volumes.list(&recorded).await?;

@@ -41,7 +41,8 @@ impl VacuumReserve {
         let free_bytes = sum(disks.iter().map(|disk| disk.free));
         let growth_bytes = sum(slots.volume_sizes.iter().map(|size| slot_bytes.saturating_sub(*size)));
         let left_bytes = free_bytes.saturating_sub(growth_bytes).saturating_sub(slots.free.saturating_mul(slot_bytes));
-        // Bytes beyond a slot's size are not available to other slots.
+        // The space that existing volumes take counts towards `slots_max`, but only up to one slot's size for each volume. A
+        // larger volume's excess is not available to other slots.
         let held_bytes = sum(slots.volume_sizes.iter().map(|size| slot_bytes.min(*size)));
         Self {
             server,

@@ -67,6 +67,7 @@ impl Core {
         }
         let verifying = self.trust.verifying.lock().entry(assigned.volume).or_default().clone();
         let _guard = verifying.lock().await;
+        // Another task may have verified the volume while this one waited for the lock.
         if let Some(failures) = self.trusted(assigned, age_max) {
             return Ok(failures);
         }
@@ -89,9 +90,9 @@ impl Core {
         if found.is_ok() {
             return found;
         }
-        // Another gateway may have sealed it since.
+        // Another gateway may have replaced the seal since the record was cached. If so, verify the volume with the new seal.
         match self.record_cache.load().await?.record.volumes.get(&volume) {
-            Some(now) if now.seal != known.seal => self.verify_volume(volume, &assigned.servers, now).await,
+            Some(current) if current.seal != known.seal => self.verify_volume(volume, &assigned.servers, current).await,
             _ => found,
         }
     }
@@ -115,7 +116,8 @@ impl Core {
 
     /// The failure counts of a volume's servers, if it may be written to without another verification.
     pub fn trusted(&self, assigned: &Assigned, age_max: Duration) -> Option<FailureCounts> {
-        // A verification that was running when the volume was quarantined or declared lost may have succeeded afterwards.
+        // The record is checked too, because a verification that was running when the volume was quarantined or declared lost may
+        // have succeeded afterwards.
         let recorded = self.record_cache.seen();
         let known = recorded.record.volumes.get(&assigned.volume)?;
         if known.quarantine.is_some()
@@ -217,7 +219,7 @@ impl Core {
         Err(ZoneError::Offline(format!("volume {volume} is in a cluster that cannot be verified as this zone's")))
     }
 
-    /// A new volume and some recorded ones, from one response of a master. They are therefore in one cluster.
+    /// Locates a new volume and some recorded ones in a single response of a master, which proves that they are in one cluster.
     async fn list_for_adoption(&self, volume: u32) -> Result<BTreeMap<u32, Volume>, ZoneError> {
         if !self.record_cache.is_large() {
             return Ok(self.volumes.list_cluster().await?.volumes);
@@ -227,8 +229,10 @@ impl Core {
         Ok(located.into_iter().map(|(volume, servers)| (volume, Volume { servers, ..Volume::default() })).collect())
     }
 
-    /// Writes a volume's first seal and records it. With `begins`, only if the incarnation has no recorded volume yet.
+    /// Writes a volume's first seal and records the volume. `begins` means that the caller is starting the incarnation, so the
+    /// volume is recorded only if the incarnation has no recorded volume yet.
     pub async fn write_first_seal(&self, volume: u32, servers: &[Server], begins: bool) -> Result<VolumeRecord, ZoneError> {
+        // This fails unless each server has loaded the volume in this zone's collection.
         self.marks(volume, servers).await?;
         let seal = self.put_seal(volume, servers).await?;
         match self.sealed(volume, servers, &seal).await {
@@ -239,7 +243,7 @@ impl Core {
         let marks = self.marks(volume, servers).await?;
         let mark = marks.into_iter().min().ok_or_else(|| ZoneError::Offline(format!("volume {volume} has no server")))?;
         let new_volume = VolumeRecord::new_volume(seal, mark, names(servers));
-        // A failed update may still have been saved, so the seal stays.
+        // If the update fails, the seal is not deleted, because the update may still have been saved.
         let known = self
             .record_cache
             .update(|record| {
@@ -253,7 +257,7 @@ impl Core {
             })
             .await?;
         if known.as_ref().is_none_or(|known| known.first_seal != seal) {
-            // Another gateway was first.
+            // The record does not use this seal, for example because another gateway adopted the volume first.
             let _ = self.remove(&[seal.fid(volume)]).await;
         }
         known.ok_or_else(|| {
@@ -264,8 +268,11 @@ impl Core {
 
 /// Marks a volume as quarantined in the record, unless it has been sealed since `known` was read.
 pub fn mark_quarantined(record: &mut ClusterRecord, volume: u32, known: &VolumeRecord, why: &str) {
-    if let Some(now) = record.volumes.edit(volume).filter(|now| now.seal == known.seal && now.quarantine.is_none()) {
-        now.quarantine = Some(why.to_owned());
+    if let Some(current) = record.volumes.edit(volume)
+        && current.seal == known.seal
+        && current.quarantine.is_none()
+    {
+        current.quarantine = Some(why.to_owned());
     }
 }
 

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 /// The first version number under which a build was seen to sync its index. Release 4.48 does not.
 const PLAUSIBLE_SINCE: (u32, u32) = (4, 53);
 
-/// For each server's HTTP address, whether its last response reported such a version. Empty without the option.
+/// For each server's HTTP address, whether its last response reported [`PLAUSIBLE_SINCE`] or later. Empty without the option.
 pub struct Versions {
     is_enabled: bool,
     servers: Mutex<HashMap<String, bool>>,
@@ -19,7 +19,8 @@ impl Versions {
         Self { is_enabled: skip_index_sync, servers: Mutex::default() }
     }
 
-    /// Predicts the next response. Only that response counts, because the server may have been downgraded since.
+    /// Whether the server's last response reported a recent version. A writer must also check the response to its own write,
+    /// because the server may have been downgraded since.
     pub fn syncs_index(&self, address: &str) -> bool {
         self.servers.lock().get(address) == Some(&true)
     }

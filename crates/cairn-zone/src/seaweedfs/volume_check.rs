@@ -18,9 +18,9 @@ use crate::ZoneError;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Renewal {
     Nothing,
-    /// Those of the volumes that have changed.
+    /// The seals of the volumes that have changed.
     Changed,
-    /// Also that of one unchanged volume.
+    /// Like `Changed`, and also the seal of one volume even if it has not changed.
     AtLeastOne,
 }
 
@@ -35,6 +35,7 @@ pub enum VolumeResult {
     Unknown(String, bool),
     /// It has lost data. Carries the reason and whether the evidence is conclusive.
     Behind(String, bool),
+    /// It has seals that are newer than the cluster record (P8).
     Ahead,
 }
 
@@ -56,7 +57,9 @@ pub struct Verified {
     pub failures: FailureCounts,
     /// The write position to record. Growth is recorded only with a new seal, or if the volume is read-only.
     mark: Option<Mark>,
+    /// The new seal, if the probe has written one.
     pub seal: Option<Seal>,
+    /// This process's recent chunks that the new `seal` covers.
     pub covered: Vec<Fid>,
     /// Whether the volume has changes that neither the record nor `mark` covers.
     pub is_unsealed: bool,
@@ -106,9 +109,9 @@ impl Core {
             return VolumeResult::Unknown(quarantine_reason(volume), true);
         }
         if marks.iter().all(|mark| mark.is_behind(known.mark)) {
-            let now = marks.iter().max().map_or(0, |mark| mark.bytes);
-            let then = known.mark.bytes;
-            return VolumeResult::Behind(format!("it ends at byte {now}, but byte {then} was durable"), true);
+            let length = marks.iter().max().map_or(0, |mark| mark.bytes);
+            let recorded_length = known.mark.bytes;
+            return VolumeResult::Behind(format!("it ends at byte {length}, but byte {recorded_length} was durable"), true);
         }
         match self.check_recent_writes(volume, servers, &failures).await {
             Fresh::There => {}
@@ -116,7 +119,8 @@ impl Core {
             Fresh::Unknown(why) => return VolumeResult::Unknown(why, true),
         }
         let has_changed = marks.iter().any(|mark| *mark != known.mark);
-        // First seals are never deleted, so a record that has no others cannot be outdated by a missing seal (P8).
+        // A missing seal normally reveals an outdated record (P8). First seals are never deleted, so if the record has only first
+        // seals, the probe must look for newer seals instead.
         if has_changed && self.record_cache.seen().record.expected().all(|(_, known)| known.seal == known.first_seal) {
             match self.has_newer_seals(volume).await {
                 Ok(true) => return VolumeResult::Ahead,
@@ -169,7 +173,8 @@ impl Core {
         VolumeResult::Verified(verified)
     }
 
-    /// A seal takes five syncs. On a very slow server they would delay the probe until the whole zone stops taking writes.
+    /// Like [`Core::reseal`], with a timeout if one of the servers is slow. A seal takes five syncs. On a very slow server they
+    /// would delay the probe until the whole zone stops taking writes.
     async fn reseal_in_time(&self, volume: u32, verified: Box<Verified>) -> VolumeResult {
         let Some(slow) = verified.servers.iter().find(|server| self.health.is_avoided(&server.http)) else {
             return self.reseal(volume, verified).await;
@@ -187,6 +192,7 @@ impl Core {
         if let Some(previous) = known.previous {
             let _ = self.remove(&[previous.fid(volume)]).await;
         }
+        // The volume is still verified without a new seal. The caller notes that the volume has refused the seal.
         let Ok(seal) = self.put_seal(volume, &servers).await else {
             return VolumeResult::Verified(verified);
         };
@@ -207,8 +213,8 @@ impl Core {
 
     /// Classifies a volume whose latest seal is not in all replicas.
     async fn without_seal(&self, volume: u32, known: &VolumeRecord, servers: &[Server], sealed: Sealed) -> VolumeResult {
-        if let Sealed::Partly(there, why) = sealed {
-            return VolumeResult::Unknown(why, there > 0);
+        if let Sealed::Partly(holders, why) = sealed {
+            return VolumeResult::Unknown(why, holders > 0);
         }
         match self.sealed(volume, servers, &known.first_seal).await {
             // This is another volume with the same number, so the recorded one is missing.
@@ -217,7 +223,7 @@ impl Core {
             Sealed::Unreadable(_) => return VolumeResult::Unreadable,
             Sealed::Everywhere | Sealed::Partly(..) => {}
         }
-        // Another catalog deletes seals, but cannot make one unreadable (P8).
+        // An unreadable seal is conclusive evidence of data loss: another catalog deletes seals, but cannot corrupt one (P8).
         if let Sealed::Unreadable(why) = sealed {
             return match known.quarantine {
                 Some(_) => VolumeResult::Unknown(quarantine_reason(volume), true),

@@ -79,6 +79,7 @@ impl Volumes {
         let mut servers = self.masters.look_up(volume).await.map_err(failed)?;
         if servers.is_empty() {
             self.locations.lock().remove(&volume);
+            // A lookup omits erasure-coded volumes, so only a listing shows whether this is one.
             self.list_again().await?;
             if !self.is_erasure_coded(volume) {
                 return Ok(servers.into());
@@ -97,12 +98,13 @@ impl Volumes {
         self.locations.lock().insert(volume, (servers, Instant::now()));
     }
 
-    /// The required number of replicas, at least 1. A master that has lost a server lists the remaining replicas as if they were
-    /// all. A needle deleted only from those would reappear with the server.
+    /// The required number of replicas, at least 1. Callers compare it with a lookup, because a master that has lost a server
+    /// lists the remaining replicas as if there were no others. A needle that was deleted only from the remaining replicas would
+    /// reappear when the lost server returns.
     pub async fn copies(&self, volume: u32) -> Result<usize, ZoneError> {
         let recorded = self.record_cache.seen().record.volumes.get(&volume).map(|known| known.copies);
         let is_cached = self.properties.lock().copies.contains_key(&volume);
-        // A large zone is not listed for each new volume.
+        // In a large zone, the cluster record's number is used if there is one, so that each new volume does not cause a listing.
         if !is_cached && (recorded.is_none() || !self.record_cache.is_large()) {
             self.list_again().await?;
         }
@@ -115,6 +117,7 @@ impl Volumes {
         self.masters.look_up_all(volumes).await.map_err(|error| ZoneError::Offline(format!("cannot look up volumes: {error}")))
     }
 
+    /// Refreshes the cached properties, unless the last listing is recent.
     async fn list_again(&self) -> Result<(), ZoneError> {
         let _listing = self.listing_again.lock().await;
         let interval = LIST_EVERY + self.masters.listing_time() * LIST_PAUSE_FACTOR;
@@ -133,6 +136,7 @@ impl Volumes {
         self.cache_properties(self.masters_for_listing().list_cluster().await)
     }
 
+    /// Returns the masters' client after updating its volume count, on which the timeout of a listing depends.
     fn masters_for_listing(&self) -> &Masters {
         let count = self.record_cache.seen().record.volumes.size();
         self.masters.volume_count.store(u32::try_from(count).unwrap_or(u32::MAX), Ordering::Relaxed);

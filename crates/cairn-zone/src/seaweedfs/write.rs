@@ -42,7 +42,7 @@ struct Needle {
     data: Vec<Bytes>,
     bytes: usize,
     crc: u32,
-    /// No attempt outlasts it (S2).
+    /// No attempt to write the needle continues after this time (S2).
     deadline: Instant,
 }
 
@@ -111,7 +111,7 @@ impl Core {
         let deadline = Instant::now() + self.settings.write_timeout;
         let needle = Arc::new(Needle { session, bytes: data.iter().map(Bytes::len).sum(), data, crc, deadline });
         let mut tried = Vec::new();
-        let mut full = 0;
+        let mut full_in_a_row = 0;
         loop {
             let timeouts_before = self.failures.timeouts();
             let attempt = match server {
@@ -125,12 +125,13 @@ impl Core {
                 }
                 Ok(Err(Failed::Fatal(error))) => return Err(error),
                 Ok(Err(Failed::Retry { why, backoff, full: no_space })) => {
-                    full = if no_space { full + 1 } else { 0 };
-                    if full >= FULL_AFTER {
+                    full_in_a_row = if no_space { full_in_a_row + 1 } else { 0 };
+                    if full_in_a_row >= FULL_AFTER {
                         return Err(ZoneError::Full(why));
                     }
                     (why, backoff)
                 }
+                // The backoff exceeds any time that is left, so the write ends below.
                 Err(_) => (format!("the write timed out after {:?}", self.settings.write_timeout), Duration::MAX),
             };
             tracing::debug!(%why, "retrying a chunk write");
@@ -153,8 +154,10 @@ impl Core {
             let may_add = attempts.len() < HEDGED_MAX && tried.len() < SERVERS_TRIED_MAX;
             let target = if may_add { self.choose_target(needle.bytes as u64, tried) } else { None };
             let server = target.as_ref().map(|target| target.server.clone());
-            tried.extend(server.clone());
-            attempts.extend(target.map(|target| self.attempt_on(target, needle)));
+            if let Some(target) = target {
+                tried.push(target.server.clone());
+                attempts.push(self.attempt_on(target, needle));
+            }
             let result = tokio::select! {
                 biased;
                 result = attempts.next() => result,
@@ -180,13 +183,14 @@ impl Core {
     async fn avoid_when_overdue(&self, server: Option<String>, bytes: usize) {
         let Some(server) = server else { return std::future::pending().await };
         let began = Instant::now();
-        // Most writes end before this, and so never compare the servers.
+        // Most writes end during this first sleep, which saves them the comparison of the servers in `overdue_after`.
         tokio::time::sleep(self.settings.slow_after).await;
         tokio::time::sleep_until(began + self.health.overdue_after(&server, Operation::Write, bytes)).await;
         self.avoid_server(&server);
     }
 
-    /// Lets the overtaken attempts end, and deletes their needles. If they were cancelled, a deletion could precede its write.
+    /// Lets the attempts that lost the race finish, and then deletes their needles. If an attempt were cancelled instead, the
+    /// deletion could reach the server before the write.
     fn discard(self: &Arc<Self>, attempts: FuturesUnordered<Attempt>, deadline: Instant) {
         for attempt in attempts {
             let core = self.clone();
@@ -212,7 +216,7 @@ impl Core {
     }
 
     async fn attempt(self: &Arc<Self>, assignments: &Arc<Assignments>, needle: &Needle) -> Result<Fid, Failed> {
-        // Do not even request a volume from an unverified cluster, because it would create some.
+        // Do not even request a volume from an unverified cluster, because its master might create volumes for the request.
         if let Err(error) = self.may_write_anywhere() {
             return Err(if self.closed.load(Ordering::SeqCst) {
                 Failed::Fatal(offline(error))
@@ -226,7 +230,7 @@ impl Core {
         })?;
         let failures = match self.may_write(&assigned).await {
             Ok(failures) => failures,
-            // Another probe may clear this before the deadline.
+            // The whole cluster is refused, but another probe may verify it before the deadline.
             Err(ZoneError::Refused(why)) => return Err(retry(why, BACKOFF)),
             Err(error) => {
                 assignments.avoid_volume(assigned.volume);
@@ -252,7 +256,7 @@ impl Core {
         assigned: &Assigned,
         failures: &FailureCounts,
     ) -> Result<(), Failed> {
-        // Record it first, so that every later verification of this volume checks for it.
+        // Record the needle first, so that every later verification of this volume checks for it.
         self.trust.confirmed(fid);
         if self.failures(&assigned.servers) == *failures {
             return Ok(());

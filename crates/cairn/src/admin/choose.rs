@@ -146,7 +146,8 @@ pub async fn run(
     let in_use = keys_in_use(&candidates, &chosen, data).await;
     let missing = match MissingShares::find(&environment, &zones, &chosen.zones, &in_use.unwrap_or_default(), &file).await {
         Ok(missing) => Some(missing),
-        // Two zones start without new shares, if the gateway finds the key in a file or in retired contents.
+        // The error is ignored if the history has at least two zones and no key file supplies a key. Two zones can start without
+        // new shares of the master key, if the gateway finds the key in a file or in retired contents.
         Err(_) if chosen.zones.len() > 1 && file.keys().next().is_none() => None,
         Err(error) => return Err(Failure::invalid(error)),
     };
@@ -164,7 +165,7 @@ pub async fn run(
             let message = format!("{error}. The chosen history is intact. Correct the cause, and run the command again.");
             Failure::new(FailureCode::Internal, message)
         };
-        // The shares come first, because a choice that has ended cannot be repeated.
+        // The shares are issued before the choice is made, because the command cannot be repeated once the choice is complete.
         if let Some(missing) = missing
             && let Some(store) = candidates.store()
         {
@@ -187,7 +188,7 @@ async fn keys_in_use(candidates: &Candidates, history: &History, data: &Path) ->
     rows::master_keys(&catalog.snapshot())
 }
 
-/// `None` if none of the directories `kept` holds this history.
+/// The command that exports a history's abandoned versions. `None` if none of the directories in `kept` holds this history.
 fn export_command(history: &History, zones: &[ZoneLocation], kept: &[PathBuf], since_ms: u64) -> Option<String> {
     let is_own =
         |path: &&PathBuf| zones.iter().any(|zone| history.zones.contains(&zone.name) && path.parent() == Some(&*zone.path));

@@ -280,10 +280,11 @@ pub fn run_status(common: CommonOptions, options: StatusOptions) -> ExitCode {
 /// Runs a command.
 pub fn run(options: AdminOptions) -> ExitCode {
     let output = if options.common.json { Output::Json } else { options.common.output };
-    let is_history = matches!(&options.command, AdminCommand::Usage { history, .. } if history.from.is_some());
+    let is_usage_history = matches!(&options.command, AdminCommand::Usage { history, .. } if history.from.is_some());
     let invalid_format =
-        if output == Output::Csv && !is_history { Some("only `cairn admin usage --from DATE` writes CSV") } else { None };
+        if output == Output::Csv && !is_usage_history { Some("only `cairn admin usage --from DATE` writes CSV") } else { None };
     if let Some(problem) = options.invalid_value.as_deref().or(invalid_format) {
+        // This prints the error. Its exit code is replaced by 2, the code for a usage error.
         let _ = output.failure(&Failure::invalid(format!("{problem}. No request was sent.")));
         return ExitCode::from(2);
     }
@@ -384,6 +385,7 @@ async fn dispatch(options: AdminOptions, output: Output) -> ClientResult<ExitCod
         AdminCommand::Audit(options) => audit::run(&client, output, options).await,
         AdminCommand::Migrate(command) => migrate::run(&client, output, command).await,
         AdminCommand::Upgrade(command) => upgrade::run(&client, output, command).await,
+        // This command was handled above, because it needs no client.
         AdminCommand::Openapi => Ok(()),
     };
     outcome.map(|()| ExitCode::SUCCESS)

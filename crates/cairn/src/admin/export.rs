@@ -105,7 +105,7 @@ impl ExportedVersion {
         })
     }
 
-    /// The key is quoted, because it may have characters that control a terminal.
+    /// Names the version for a message. The key is quoted, because it may have characters that control a terminal.
     fn name(&self) -> String {
         let version = if self.current { String::new() } else { format!(" (noncurrent version {:?})", self.version_id) };
         let trash = if self.in_trash { " (in the trash)" } else { "" };
@@ -143,7 +143,8 @@ struct ExportReport {
 
 /// Lists or copies the versions. Fails if it has left one out.
 pub async fn run(options: ZoneExportOptions, output: Output) -> ClientResult<()> {
-    // The store would log that it has no writer session and queues repairs, neither of which applies.
+    // Logging is turned off. The store would log that it has no writer session and that it queues repairs, and neither message
+    // applies to an export.
     let _quiet = tracing::subscriber::set_default(tracing::subscriber::NoSubscriber::default());
     let since = match options.since.as_deref() {
         Some(text) => cairn_config::value::past_time(text, SystemClock::new().wall())
@@ -225,6 +226,7 @@ fn versions_since(rows: &Rows, since: Duration) -> impl Iterator<Item = rows::Re
 
 fn read_customer_key(path: &Path) -> ClientResult<CustomerKey> {
     let invalid = |reason: &dyn Display| Failure::invalid(format!("The SSE-C key {} cannot be used: {reason}.", path.display()));
+    // One extra byte is read, so that a file that is too long is rejected.
     let mut key = Zeroizing::new(Vec::with_capacity(KEY_LENGTH + 1));
     File::open(path).and_then(|file| file.take(KEY_LENGTH as u64 + 1).read_to_end(&mut key)).map_err(|error| invalid(&error))?;
     CustomerKey::new(&key).ok_or_else(|| invalid(&"it must have exactly 32 bytes, without an encoding or a newline"))
@@ -322,16 +324,16 @@ impl Reader<'_> {
         let object = self.store.get_object(request).await.map_err(|error| error.to_string())?;
         let ObjectContent::Encrypted(content) = object.content else { return Ok(object.content) };
         let record = record_of(&object.head.metadata).ok().flatten().ok_or("its encryption record cannot be read")?;
-        let with = match (&record.mode, &self.customer_key) {
+        let wrapping_key = match (&record.mode, &self.customer_key) {
             (EncryptionMode::Customer, Some(key)) => WrappingKey::Customer(key),
             (EncryptionMode::Customer, None) => return Err("it is encrypted with SSE-C. Add --sse-c-key-file".to_owned()),
             _ => WrappingKey::Managed(self.store),
         };
-        let key = DataKey::open(record, with).await.map_err(|error| match error {
+        let data_key = DataKey::open(record, wrapping_key).await.map_err(|error| match error {
             StoreError::Internal(reason) => format!("{reason}. Add --master-key-file with a file that has this key"),
             other => other.to_string(),
         })?;
-        content.decrypt(key).map_err(|error| error.to_string())
+        content.decrypt(data_key).map_err(|error| error.to_string())
     }
 }
 

@@ -130,9 +130,11 @@ fn is_same_version(object: &NamedObject, version: &DamagedVersion) -> bool {
 
 async fn audit(store: &Store, output: Output) -> ClientResult<AuditReport> {
     let audits = Audits::attach(store);
-    // The job waits until it is known not to be paused, and the original may have paused it.
+    // The audit job does not start until it is known not to be paused. The backup may also record a pause from the original
+    // store.
     store.jobs().set_paused(Author::SETUP, JOB_NAME, false).await.map_err(failed)?;
-    // No client competes for the disk, and no write is in progress.
+    // The audit needs no rate limit, because no client competes for the disk. It need not wait for writes to settle either,
+    // because none is in progress.
     let options = AuditOptions { bytes_per_second: 1 << 40, settle: Duration::ZERO, ..AuditOptions::default() };
     audits.start(options, WallTime(SystemClock::new().wall().as_millis() as u64)).await.map_err(failed)?;
     let mut progress = Progress::new(output);

@@ -62,7 +62,7 @@ fn parsed<T, E: std::fmt::Display>(
 }
 
 impl Backup {
-    /// Files are relative to `base`. Without it, none is read.
+    /// The paths of files in the table are relative to `base`. If `base` is `None`, no file is read.
     pub fn parse(table: &Value<'_>, layout: &ClusterFile, base: Option<&Path>) -> Result<Self, ParseError> {
         let offset = table.span().start;
         let Some(keys) = table.get_ref().as_table() else {
@@ -147,6 +147,7 @@ impl Bucket {
         }
         let ca = keys.get("ca_file").map(|value| {
             read_file("ca_file", value, &|path| {
+                // This only checks that the file holds usable CA certificates.
                 cairn_config::tls::client_config(Some(path), None).map_err(|error| error.to_string())?;
                 read_pem(path).map(|text| text.to_string()).map_err(|error| error.to_string())
             })

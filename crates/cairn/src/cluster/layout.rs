@@ -79,12 +79,13 @@ pub struct Host {
 #[derive(Debug, Serialize)]
 pub struct Disk {
     pub path: String,
-    /// From 1. It gives the volume server's unit and port, and stays when other disks are added or removed.
+    /// The disk's number on its host, starting at 1. It determines the volume server's systemd unit and port, and stays the same
+    /// when other disks are added or removed.
     pub number: usize,
 }
 
 impl ClusterFile {
-    /// The files that it names are relative to `base`. Without it, none is read.
+    /// The paths of files that `text` names are relative to `base`. If `base` is `None`, no file is read.
     pub fn parse(text: &str, base: Option<&Path>) -> Result<Self, ParseError> {
         let table = document(text)?;
         let mut layout = Self {
@@ -136,7 +137,7 @@ impl ClusterFile {
                     string(name, value)?.clone_into(&mut layout.gateway_settings);
                     layout.gateway_settings_lines = line_offsets(text, value);
                 }
-                // It is checked against the hosts.
+                // This table is parsed after the loop, because it is checked against the hosts.
                 "backup" => {}
                 _ => return error_at(offset, format!("unknown key {name}.{}", did_you_mean(nearest(name, KEYS)))),
             }
@@ -232,7 +233,7 @@ impl ClusterFile {
     }
 }
 
-/// Fails for a key of the file's top level, which TOML has put into the table above it.
+/// Fails if the key belongs at the file's top level. TOML puts such a key into a table if it is written below the table's header.
 pub fn misplaced_key(key: &Spanned<Cow<'_, str>>, table: &str) -> Result<(), ParseError> {
     if KEYS.contains(&&**key.get_ref()) {
         return error_at(key.span().start, format!("move {} above {table}", key.get_ref()));

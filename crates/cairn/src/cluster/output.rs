@@ -67,7 +67,8 @@ impl Output {
         fs::read(self.directory.join(path)).is_ok_and(|bytes| bytes == text.as_bytes())
     }
 
-    /// Writes the secrets first, so that no host's directory holds one that the next run would generate again.
+    /// Writes all output. The secrets come first, so that after an interrupted run, no host's directory holds a secret that the
+    /// next run would generate again.
     pub fn write(&self, secrets: &Secrets, state: &InstalledCluster, files: &Files) -> Result<(), String> {
         let write_all = || {
             for (name, text) in &secrets.files {
@@ -83,8 +84,9 @@ impl Output {
         write_all().map_err(|error: io::Error| format!("cannot write to {}: {error}", self.directory.display()))
     }
 
-    /// Removes the previous run's files below [`HOSTS`]. Release 0.6.0 wrote no list of them, so what it has left besides `files`
-    /// is moved away: a host must not install a file that is no longer generated.
+    /// Removes the previous run's files below [`HOSTS`], because a host must not install a file that is no longer generated.
+    /// Release 0.6.0 wrote no list of its files. Without that list, this removes the paths in `files`, and moves whatever remains
+    /// to `hosts.old`.
     fn remove_generated(&self, files: &Files) -> io::Result<()> {
         let hosts = self.directory.join(HOSTS);
         let list = read(&self.directory.join(GENERATED)).map_err(io::Error::other)?;

@@ -40,7 +40,7 @@ pub struct Cost {
     pub only_in_other_histories: Amount,
     /// The versions of the chosen history that have too few copies or shards in the three directories.
     pub unreadable: Amount,
-    /// Those of them that are erasure-coded.
+    /// The unreadable versions that are erasure-coded.
     pub unreadable_erasure_coded: Amount,
     /// The readable versions that lack a copy or a shard in the chosen zones.
     pub less_protected: Amount,
@@ -57,7 +57,7 @@ impl Cost {
     }
 }
 
-/// The state of a version's worst chunk.
+/// The state of a version's worst chunk. The variants go from best to worst, so `max` picks the worse of two states.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Protection {
     Complete,
@@ -65,7 +65,8 @@ enum Protection {
     Unreadable(Layout),
 }
 
-/// `data` is the data directory, for scratch files on a machine without a writable temporary directory.
+/// Counts the cost of keeping `chosen`. `data` is the data directory, which holds the scratch files if the machine has no
+/// writable temporary directory.
 pub async fn count(candidates: &Candidates, chosen: &History, zones: &[ZoneLocation; ZONE_COUNT], data: &Path) -> Cost {
     let mut cost = Cost::default();
     if let Err(error) = count_into(&mut cost, candidates, chosen, zones, data).await {
@@ -182,7 +183,7 @@ fn count_missing(cost: &mut Cost, rows: &Rows, shared: u64, known: &[&Rows]) -> 
 
 /// Whether one of the catalogs has this version, as a current or a noncurrent one.
 fn is_in_any(catalogs: &[&Rows], version: &Version) -> Result<bool> {
-    // Two histories assign the same sequence numbers.
+    // The sequence number alone does not identify a version, because two histories assign the same numbers.
     let identity = |version: &VersionSummary| (version.sequence, version.last_modified, version.length, version.etag);
     let summary = &version.record.summary;
     let row_keys = [
@@ -238,7 +239,7 @@ impl Disks {
             let mut others = Vec::new();
             for &(ordinal, zone) in &slots {
                 let Some(replica) = content.replica(ordinal, zone) else { continue };
-                // `Retired` reports each copy that it holds with that state, even in the current contents.
+                // The `Retired` reader reports every copy that it holds as `CopyState::Retired`, even in the current contents.
                 if self.zones[zone.get()].current.copy_state(&replica.locator) == CopyState::Retired {
                     current += 1;
                 } else {
@@ -261,7 +262,8 @@ impl Disks {
         state
     }
 
-    /// Another history may have deleted the copy. Its catalog usually shows that it has not, which saves a read.
+    /// Whether the contents that are set aside still hold this copy. Another history may have deleted it. Usually the catalogs of
+    /// all other histories still reference the copy, which saves a read.
     async fn is_kept_aside(&self, id: BlobId, ordinal: u32, zone: ZoneIndex, locator: &Locator) -> bool {
         let is_referenced = |rows: &Rows| {
             let Ok(Some(blob)) = record::<BlobRecord>(rows, BLOBS, &tables::blob_key(id)) else { return false };

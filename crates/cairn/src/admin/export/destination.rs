@@ -40,7 +40,8 @@ fn is_plain(path: &str) -> bool {
     path.split('/').all(|segment| !matches!(segment, "" | "." | "..") && !segment.contains(char::is_control))
 }
 
-/// Whether the file system rejects the name, or has it already. It may ignore letter case.
+/// Whether the error means that the file system rejects the name or already has it. Two keys can collide, because a file system
+/// may ignore letter case.
 fn is_about_the_name(error: &io::Error) -> bool {
     use io::ErrorKind::{AlreadyExists, InvalidFilename, InvalidInput, NotADirectory};
     matches!(error.kind(), AlreadyExists | InvalidFilename | InvalidInput | NotADirectory)
