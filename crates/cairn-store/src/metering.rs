@@ -37,7 +37,7 @@ use crate::databases::Databases;
 
 /// The meters and limiters of one gateway.
 pub struct Metering {
-    /// The first one has the history and the tenants' limits.
+    /// The first database has the usage history and the tenants' limits.
     databases: Databases,
     clock: Arc<dyn Clock>,
     /// Identifies this process in the catalog.
@@ -52,7 +52,8 @@ pub struct Metering {
 }
 
 impl Metering {
-    /// Starts the jobs on the first store. They end with that store, which the result must outlive to save the last counts.
+    /// Starts the jobs on the first store. They end with that store. Keep the result alive until then, so that the jobs can save
+    /// the last counts.
     #[must_use]
     pub fn start(databases: &Databases, clock: Arc<dyn Clock>) -> Arc<Self> {
         let mut writer = [0; 8];
@@ -78,7 +79,7 @@ impl Metering {
         Ok(self.databases.first().setting(&TenantLimitsRecord::name(tenant)).await?.unwrap_or_default())
     }
 
-    /// Only the first database has this setting.
+    /// Reads the Block Public Access settings that a tenant's buckets inherit. Only the first database has them.
     pub(crate) async fn inherited_block(&self, tenant: TenantId) -> StoreResult<PublicAccessBlock> {
         self.databases.first().inherited_block(tenant).await
     }

@@ -1,7 +1,8 @@
 //! Keeps the outage of an additional catalog database from reaching the other databases (ADR 16).
 //!
 //! A request that waits for a failover holds one of the gateway's permits, so only a limited number of requests may wait for one
-//! database. A report does not wait at all. None of this applies to the first database, without which no request is authorized.
+//! database. A report does not wait at all ([`Store::if_available`]). None of this applies to the first database, without which
+//! no request is authorized.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -63,7 +64,7 @@ impl Core {
         }
     }
 
-    /// Runs a request, unless it would have to wait for this database and may not.
+    /// Runs a request. During an outage of this database, it fails the request unless [`Self::may_continue`] lets it wait.
     pub(crate) async fn request<T, E: From<StoreError>>(
         &self,
         access: Access,

@@ -32,7 +32,8 @@ pub struct Outline<'a> {
     pub elapsed: Duration,
 }
 
-/// A consumer of records. Requests call it, so it must neither block nor do I/O. It must not own a store, which owns it.
+/// A consumer of records. Requests call it, so it must neither block nor do I/O. It must not own a store, because the store
+/// owns the view.
 pub trait View: Send + Sync {
     /// Whether the request needs a record. Every request calls this, so it should take no lock.
     fn wants(&self, request: &Outline<'_>) -> bool;

@@ -1,13 +1,16 @@
-//! The job `losses`, which finds out what the rows of the catalog need of the data that cannot be read (B15).
+//! The job `losses`, which finds out which unreadable data the catalog's rows still need (B15).
 //!
-//! It finds the inline bodies and other rows that are lost, and the lost chunks that no version or upload needs. It runs only
-//! while there is a loss, or after a read has met a corrupt row.
+//! One run of the job is a *census*. It finds the inline bodies and other rows that are lost, and the lost chunks that no version
+//! or upload needs. A census runs only while there is a loss, or after a read has met a corrupt row. Each such read counts as a
+//! *suspicion*, which a census settles by checking all rows.
 //!
-//! A scan is not a snapshot, and a row can move behind its cursor. A row that two scans both find existed for all the time
-//! between them. If such rows have as many extents of a blob as its reference count at that time, there were no others. A new
-//! extent is always a part of one that a version has, so a chunk that none of them needs is never needed again.
+//! A scan is not a snapshot, and misses a row that moves behind its cursor. A census therefore scans twice, and reads the blobs'
+//! reference counts in between. A row that both scans find existed at that time. If such rows have as many extents of a blob as
+//! its reference count, the blob had no other extents. A new extent always lies within an extent that a version already has, so a
+//! chunk that none of the found extents needs is never needed again.
 //!
-//! The job remembers a row that needs each loss. While these rows exist, it reads only them (ADR 96).
+//! For each loss, the job remembers one row that needs the lost data, its *owner*. While the owners exist, the job reads only
+//! them instead of scanning (ADR 96).
 
 mod progress;
 
@@ -36,11 +39,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const PAGE_PAUSE: Duration = Duration::from_millis(10);
 /// The pause after a census is this multiple of its duration.
 const PAUSE_FACTOR: u32 = 9;
-/// How often the known losses are read while none needs a census, and the shortest pause.
+/// The shortest pause after a census. It is also how often the job reads the known losses while no census is needed.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 /// How long a round scans before it saves its position.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
-/// Larger progress stays in memory.
+/// The size limit of the saved progress. Larger progress is kept only in memory.
 const SAVED_BYTES_MAX: usize = 2 << 20;
 
 pub(crate) fn job(core: &Arc<Core>) -> Registration {
@@ -64,7 +67,7 @@ struct Census {
     busy: Duration,
     /// The end of the pause after the last census.
     next: Instant,
-    /// The end of the pause after the last one that checked all rows.
+    /// The end of the pause after the last census that checked all rows.
     next_check: Instant,
 }
 
@@ -119,7 +122,7 @@ impl Census {
         Ok(())
     }
 
-    /// Delays the next census in proportion to the work of the one whose last round `began` then.
+    /// Delays the next census in proportion to the time that this one has worked. `began` is the start of its last round.
     fn pause(&mut self, began: Instant, has_checked_all: bool) {
         let busy = std::mem::take(&mut self.busy) + began.elapsed();
         self.next = Instant::now() + (busy * PAUSE_FACTOR).max(PAUSE_MIN);
@@ -131,7 +134,7 @@ impl Census {
     /// Returns the saved progress, and continues from it if another gateway has saved it.
     async fn load(&mut self) -> CatalogResult<CensusProgress> {
         let loaded = match self.checkpoint.load(self.reader.notes()).await {
-            // The census must still report the corruption.
+            // A corrupt note must not stop the census, which has to report the corruption.
             Err(CatalogError::Corrupt(_)) => return Ok(CensusProgress::default()),
             loaded => loaded?,
         };
@@ -143,7 +146,7 @@ impl Census {
     }
 
     /// Saves the progress, or empties the note if the progress is too large for it. Returns false only if a needed write has
-    /// failed. A note that is corrupt, and was therefore not loaded, needs none.
+    /// failed. A note that is corrupt, and was therefore not loaded, needs no write.
     async fn save(&mut self, stored: &CensusProgress) -> bool {
         let empty = CensusProgress::default();
         let fits = serde_json::to_vec(&self.progress).is_ok_and(|text| text.len() <= SAVED_BYTES_MAX);
@@ -159,7 +162,7 @@ impl Census {
     async fn work(&mut self, known: &KnownLosses, checks_all: bool) -> Result<bool, JobError> {
         let stored = self.load().await?;
         let generation = self.reader.generation().await?;
-        // A census cannot continue in a restored catalog, or with another scope.
+        // Discard the running census if the catalog was restored, or if `checks_all` has changed since the census began.
         self.progress.running.take_if(|running| running.generation != generation || running.suspicions.is_some() != checks_all);
         let running = if let Some(running) = &mut self.progress.running {
             running
@@ -176,6 +179,7 @@ impl Census {
             }
             Err(error @ CatalogError::Corrupt(_)) => {
                 self.reader.context.record_error(error);
+                // Before the last phase, the outcome is not confirmed yet.
                 if running.phase != Phase::Others {
                     running.outcome = CensusOutcome::default();
                 }
@@ -224,7 +228,8 @@ impl Census {
     }
 }
 
-/// Applies the outcome of a census. If the census has checked all rows, it settles this many `suspicions`.
+/// Applies the outcome of a census. `suspicions` is the number of suspicions that the census settles, or `None` if it has not
+/// checked all rows.
 fn update_lost_rows(rows: &mut LostRows, suspicions: Option<u64>, outcome: &CensusOutcome) {
     if let Some(settled) = suspicions {
         rows.suspicions = rows.suspicions.saturating_sub(settled);
@@ -303,13 +308,14 @@ impl CensusReader {
         }
     }
 
-    /// The outcome of a census, if the remembered rows still need every loss.
+    /// Reads the owners instead of scanning. Returns the outcome of the census if they still need every loss.
     async fn check_owners(
         &self,
         mut running: RunningCensus,
         progress: &CensusProgress,
         known: &KnownLosses,
     ) -> CatalogResult<Option<CensusOutcome>> {
+        // A part needs its data only if its upload or manifest is not abandoned, so the abandoned ones are read first.
         let has_parts = progress.owners.iter().any(|row| SCANNED.get(row.table) == Some(&PARTS));
         while has_parts && running.table() == Some(ABANDONED) {
             self.read_page(&mut running, ABANDONED).await?;
@@ -399,12 +405,12 @@ impl CensusReader {
         Ok(outcome)
     }
 
-    /// Those of the inline bodies that cannot be read.
+    /// Returns the IDs of the `bodies` that cannot be read.
     async fn unreadable(&self, bodies: &[InlineId]) -> CatalogResult<Vec<u64>> {
         let mut unreadable = Vec::new();
         for some in bodies.chunks(BATCH) {
             let mut results = Vec::new();
-            // The embedded catalog checks every zone's copy only for a single query.
+            // Only a shared catalog gets a batch. The embedded catalog checks every zone's copy only for a query outside a batch.
             if self.core.catalog.is_shared() {
                 let batch = self.core.catalog.batch(some.iter().copied().map(Query::InlineBody).collect());
                 results = self.query(batch).await.unwrap_or_default();
@@ -419,7 +425,7 @@ impl CensusReader {
         Ok(unreadable)
     }
 
-    /// The condition of an inline body that cannot be read.
+    /// Reads an inline body. Returns its condition if it is unreadable, and `None` if it is intact.
     async fn probe(&self, id: InlineId) -> CatalogResult<Option<Condition>> {
         match self.query(self.core.catalog.inline_body(id)).await {
             Ok(InlineBody::Intact(_)) => Ok(None),

@@ -16,7 +16,7 @@ use crate::encryption::{DataKey, Salt};
 pub enum Evidence {
     /// Every frame has passed authentication (C3).
     Authentication,
-    /// Their MD5 is the ETag.
+    /// The MD5 of the bytes is the ETag.
     ETag,
     /// Only the checksum matches. An imported version has the ETag of its source, which need not be an MD5.
     Checksum,
@@ -70,7 +70,7 @@ impl Proof {
             }
             ProofState::Ciphertext { key, index, pending } => {
                 pending.extend_from_slice(data);
-                // The last frame is authenticated differently, so one stays until more data follows.
+                // The last frame is authenticated differently, so a frame stays in `pending` until more data follows it.
                 let whole = pending.len().saturating_sub(1) / FRAME_DATA_LENGTH * FRAME_DATA_LENGTH;
                 for frame in pending[..whole].chunks(FRAME_DATA_LENGTH) {
                     if key.open(frame, *index, false).is_err() {

@@ -1,7 +1,8 @@
-//! The job that makes lost chunks readable again, from copies that it finds by ID and proves with their version (B13).
+//! The job that makes lost chunks readable again (B13). It looks for *candidates*, which are copies with a lost chunk's ID. It
+//! *adopts* a candidate as the chunk's data only after proving that the candidate has the right bytes.
 //!
-//! A unique ID proves a copy by itself (S8). A copy with an older ID needs the [`Proof`] of its object or part, and only the
-//! chunks that lie wholly within the proved body are adopted.
+//! A unique ID proves a copy by itself (S8). A copy with an older ID, which may not be unique, needs the [`Proof`] of its object
+//! or part. The job then adopts only the chunks that lie wholly within the proved body.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -60,7 +61,7 @@ struct LastPass {
     inputs: Inputs,
     /// When the pass is repeated although its inputs are the same.
     retry_at: Instant,
-    /// The pause before that.
+    /// The time from the start of the pass to `retry_at`.
     pause: Duration,
 }
 
@@ -145,9 +146,9 @@ impl Recovery {
         Ok(())
     }
 
-    /// Returns whether a pass is due, and if so sets the time of the next. One is due if there are candidates and unreadable
-    /// chunks, and either has changed or the pause has ended. For accepted losses, the repetitions end when the pause has
-    /// reached its limit.
+    /// Returns whether a pass is due, and if so sets the time of the next. A pass needs both candidates and unreadable chunks. It
+    /// is due when these [`Inputs`] have changed or the pause has ended. If all losses are accepted and the last pass had no
+    /// error, the repetitions end when the pause has reached [`RETRY_MAX`].
     async fn schedule_pass(&mut self, store: &Store) -> bool {
         let Some(candidates) = store.replicator().candidates_signature() else { return false };
         let verdict = store.replicator().verdict().await;
@@ -202,6 +203,7 @@ pub(crate) async fn recover_with_key(core: &Core, found: &FoundExtents, name: (u
     }
     let losses = core.replicator.losses().await.map_err(unavailable)?;
     let pieces = pieces(&found.extents, &by_id(found.blobs.clone()));
+    // The digests are placeholders. With a key, the proof authenticates the frames and ignores the digests.
     let body = StoredBody { digests: Digests { etag: ETag::of_bytes([0; 16]), checksum: None }, name, pieces };
     let (_, candidates) = adopt_unique(core, &body, &losses).await?;
     adopt_proved(core, &body, Some(key), &candidates).await.map(drop)
@@ -259,7 +261,7 @@ async fn adopt_proved(
 }
 
 /// Reads a body with the selected candidates. If that gives the version's data, returns the digest of each chunk that came from
-/// them and lies wholly within the body.
+/// a candidate and lies wholly within the body.
 async fn prove(
     core: &Core,
     body: &StoredBody,

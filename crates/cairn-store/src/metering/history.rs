@@ -11,8 +11,9 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use super::Metering;
 use crate::api::{Page, StoreResult};
 
-/// About the most records that one page reads, and the most periods that it returns.
+/// About the most records that one page reads.
 const RECORDS_MAX: u64 = 60_000;
+/// About the most periods that one page returns.
 const PERIODS_MAX: u64 = 12_000;
 const BUCKETS_MAX: u64 = 2000;
 const QUERIES_AT_ONCE: usize = 4;
@@ -51,7 +52,7 @@ impl HistoryQuery {
         if is_whole && self.step != Step::Hour { Resolution::Days } else { Resolution::Hours }
     }
 
-    /// The resolution that the query needs for a day on which it is no longer kept.
+    /// If the query needs records that are too old to be kept, returns their resolution.
     #[must_use]
     pub fn expired(&self, today: u64) -> Option<Resolution> {
         let mut needed = self.days().map(|day| (day, self.resolution(day)));
@@ -128,7 +129,7 @@ impl Metering {
             self.databases.first().core.query(|catalog| catalog.meters(request)).await.map(|page| (day, page))
         };
         let pages: Vec<_> = stream::iter(query.days()).map(read).buffered(QUERIES_AT_ONCE).try_collect().await?;
-        // Every day is complete up to this bucket.
+        // Each day's page may be truncated at another bucket. The result ends at the lowest of them, so that it has all days.
         let last = pages.iter().filter_map(|(_, page)| page.next_after()).map(|(key, _)| *key).min();
         let mut buckets: BTreeMap<MeterKey, BucketHistory> = BTreeMap::new();
         for (day, page) in pages {

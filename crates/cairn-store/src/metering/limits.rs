@@ -40,7 +40,7 @@ fn growth(change: &VersionChange, mut metadata: ObjectMetadata, mut tags: Tags) 
     Size::attributes(&metadata, &tags).saturating_sub(before)
 }
 
-/// The arguments of [`row_bytes`], which a write without limits never computes.
+/// The arguments of [`row_bytes`]. Callers pass them instead of the result, so that a write without limits never computes it.
 #[derive(Clone, Copy)]
 pub(crate) struct NewRow<'a> {
     pub key: &'a ObjectKey,
@@ -55,7 +55,7 @@ pub(crate) struct Limits {
     tenant: TenantLimitsRecord,
 }
 
-/// The room of one write under each quota. Hold it until the write has ended.
+/// The space that one write has reserved under each quota. Hold it until the write has ended.
 #[derive(Default)]
 pub(crate) struct Room(Vec<Reservation>);
 
@@ -127,7 +127,7 @@ impl Store {
         let is_capped = |limits: &Limits| limits.tenant.retention_days_max.is_some() && limits.bucket.lock.is_some();
         let Some(limits) = self.limits(author, upload.bucket).await?.filter(is_capped) else { return Ok(()) };
         match self.upload(upload.clone()).await {
-            // The commit reports that, or repeats the result of an earlier completion.
+            // The commit reports the missing upload, or repeats the result of an earlier completion.
             Err(StoreError::NoSuchUpload) => Ok(()),
             found => Ok(limits.check_lock(found?.attributes.lock)?),
         }
@@ -140,13 +140,14 @@ impl Store {
         limits.room(Addition { data: Some(data), metadata: Size::ROW_BYTES }).await
     }
 
-    /// Admits a change of a version. One that adds nothing passes even a full quota, because it may take access away.
+    /// Admits a change of a version. A change that adds no bytes passes even a full quota, because it may revoke access.
     pub(crate) async fn admit_change(&self, author: &Author, request: &ChangeVersion) -> StoreResult<Room> {
         let Some(limits) = self.limits(author, request.bucket).await? else { return Ok(Room::default()) };
         if let VersionChange::Retention { retention: Some(retention), .. } = request.change {
             limits.check_retention(retention)?;
         }
-        // A change adds the most to a version without attributes. Only if that does not fit is the version read.
+        // Try the worst case first, which is a version without attributes. If that does not fit, read the version to compute the
+        // real growth.
         let growth_max = growth(&request.change, ObjectMetadata::default(), Tags::new());
         match limits.room_for_metadata(growth_max).await {
             Err(StoreError::QuotaExceeded) => {
@@ -158,9 +159,11 @@ impl Store {
         }
     }
 
-    /// Admits the delete markers that these deletions may add. Without room, only an existing object gets one, which bounds
-    /// their number. Returns the positions of the deletions that had no condition before. For them, [`StoreError::NoSuchKey`]
-    /// is no error and only means that nothing changed.
+    /// Admits the delete markers that these deletions may add.
+    ///
+    /// If the markers exceed a quota, each deletion gets the condition that its object exists, which limits the number of
+    /// markers. The result then lists the positions of the deletions that had no condition before. For those deletions,
+    /// [`StoreError::NoSuchKey`] is not an error and only means that nothing changed.
     pub(crate) async fn admit_markers(
         &self,
         author: &Author,
@@ -227,7 +230,7 @@ impl Limits {
     }
 }
 
-/// A body whose room grows as it arrives, because its length may be unknown.
+/// A body that extends its [`Room`] as its data arrives, because its length may be unknown.
 pub(crate) struct LimitedBody<'a> {
     body: &'a mut dyn ObjectBody,
     room: Room,

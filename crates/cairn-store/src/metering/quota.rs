@@ -1,7 +1,7 @@
-//! The size quotas that a gateway checks: that of a tenant, and the part of a bucket's that bounds its metadata (M5).
+//! The size quotas that a gateway checks (M5): a tenant's quota, and a bucket's quota as far as it limits metadata.
 //!
-//! No commit can check a tenant's, because its buckets may be in several databases. A gateway adds its own writes to a size that
-//! it has read in the last seconds. Writes on several gateways at once can therefore exceed the quota.
+//! No commit can check a tenant's quota, because the tenant's buckets may be in several databases. Instead, a gateway adds its
+//! own writes to a size that it has read in the last seconds. Writes on several gateways at once can therefore exceed the quota.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +20,12 @@ use crate::error::store_error;
 
 /// The age at which a write reads the size again.
 const AGE_MAX: Duration = Duration::from_secs(2);
-/// The same for a write that does not fit, so that a deletion makes room almost at once.
+/// The age at which a write that does not fit reads the size again. It is short, so that a deletion makes room almost at once.
 pub const REFUSAL_AGE_MAX: Duration = Duration::from_millis(250);
 /// How long a write waits for an additional database whose outage is not known yet. It then uses the last known size.
 pub(super) const ADDITIONAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Metadata counts only beyond this part of the quota, or beyond the minimum. Large objects can then fill the whole quota.
+/// Metadata counts only beyond an allowance, so that large objects can fill the whole quota. The allowance is the quota divided
+/// by this number, and at least [`ALLOWANCE_MIN`].
 const ALLOWANCE_DIVISOR: u64 = 100;
 const ALLOWANCE_MIN: u64 = 4096;
 
@@ -32,7 +33,7 @@ const ALLOWANCE_MIN: u64 = 4096;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Scope {
     Tenant(TenantId),
-    /// The commit checks the data.
+    /// The gateway checks only the bucket's metadata, because the commit checks its data.
     Bucket(BucketId),
 }
 
@@ -47,7 +48,7 @@ pub struct SizeLimit {
 /// What a write adds.
 #[derive(Debug, Clone, Copy)]
 pub struct Addition {
-    /// `None` if it writes no object or part. Even an empty one needs some room.
+    /// `None` if it writes no object or part. Even an empty object or part needs one free byte of a tenant's quota.
     pub data: Option<u64>,
     /// See [`Size::metadata`].
     pub metadata: u64,
@@ -130,7 +131,7 @@ pub struct Reservation {
 }
 
 impl Reservation {
-    /// Adds to the write if that fits.
+    /// Extends the reservation by `added` if that fits the quota. Returns whether it fits.
     fn take(&mut self, added: Addition) -> bool {
         let mut state = self.known.state.lock();
         let used: Size = state.stored.iter().copied().chain([state.running, state.ended]).sum();
@@ -174,6 +175,7 @@ impl Metering {
     pub(super) async fn reserve(&self, limit: SizeLimit, added: Addition) -> StoreResult<Reservation> {
         let known = Arc::clone(self.known_sizes.lock().entry(limit.scope).or_default());
         let mut reservation = Reservation { known, limit, size: Size::default(), is_written: false };
+        // If the write does not fit, try a second time with a more recent size.
         for age_max in [AGE_MAX, REFUSAL_AGE_MAX] {
             if !reservation.known.is_newer_than(age_max) {
                 Box::pin(self.refresh(limit.scope, &reservation.known, age_max)).await?;
@@ -191,10 +193,11 @@ impl Metering {
     }
 
     async fn refresh(&self, scope: Scope, size: &KnownSize, age_max: Duration) -> StoreResult<()> {
-        // While one write reads the size, the others continue with the previous one.
+        let is_first_attempt = age_max == AGE_MAX;
+        // While one write reads the size, the first attempts of other writes use the previous size, unless it is too old.
         let _refreshing = match size.refreshing.try_lock() {
             Ok(guard) => guard,
-            Err(_) if age_max == AGE_MAX && size.is_newer_than(2 * AGE_MAX) => return Ok(()),
+            Err(_) if is_first_attempt && size.is_newer_than(2 * AGE_MAX) => return Ok(()),
             Err(_) => size.refreshing.lock().await,
         };
         if size.is_newer_than(age_max) {
@@ -214,8 +217,8 @@ impl Metering {
         Ok(())
     }
 
-    /// Returns the size in each database. An unavailable one has the size in `known` or that of its last sample, whichever is
-    /// larger, so that it affects only its own buckets.
+    /// Returns the tenant's size in each database. For an unavailable database, it uses the size in `known` or the last sampled
+    /// size, whichever is larger. An outage therefore affects only the buckets of that database.
     async fn read_tenant_size(&self, tenant: TenantId, known: &[Size]) -> StoreResult<Vec<Size>> {
         let buckets = self.buckets_of_tenant(tenant).await?;
         let mut sizes = Vec::new();
@@ -236,7 +239,7 @@ impl Metering {
     async fn buckets_of_tenant(&self, tenant: TenantId) -> StoreResult<Vec<BucketId>> {
         let prefix = tables::tenant_key(tenant);
         let mut ids = Vec::new();
-        // Most tenants have few buckets, and the rows after them belong to other tenants.
+        // The first page is small, because most tenants have few buckets, and the rows after them belong to other tenants.
         let mut request = ListRows { table: tables::BUCKET_NAMES, after: Some(prefix.clone()), limit: 64 };
         loop {
             let page = self.databases.first().core.query(|catalog| catalog.rows(request.clone())).await?;

@@ -1,8 +1,8 @@
 //! Divides each rate limit among the gateways, in proportion to their demand.
 //!
-//! A gateway with requests under a limit publishes its demand once per second, and reads that of the others in the same commit.
-//! While the catalog is unavailable, it keeps its shares, but takes at least an equal part: the clients of a failed
-//! gateway may have moved to it.
+//! A gateway whose requests are subject to a limit publishes its demand once per second, and reads the other gateways' demand in
+//! the same commit. This is called an *exchange*. While the catalog is unavailable, a gateway keeps its shares, but takes at
+//! least an equal part of each limit, because the clients of a failed gateway may have moved to it.
 //!
 //! A burst can reach all gateways before any has heard of the others' demand, so a new limiter starts with an equal part.
 
@@ -27,7 +27,7 @@ use super::throttle::{Demand, Limiter, SharedLimiter, Throttle};
 use crate::api::{Bucket, StoreResult};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A new limiter starts the next exchange after this delay, which gives it a demand to publish.
+/// A new limiter triggers an exchange after this delay, during which it measures a demand to publish.
 const FIRST_DELAY: Duration = Duration::from_millis(200);
 /// An exchange that takes longer counts as failed.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -142,7 +142,9 @@ impl Limiters {
     }
 }
 
-/// A gateway's part of a limit. Keys come first, and the rest follows the whole demand. The parts of all gateways add up to 1.
+/// A gateway's part of a limit, given its own demand and that of the other gateways. The demand of access keys is met first. The
+/// rest of the limit is divided in proportion to the whole demand, including anonymous clients. The parts of all gateways add up
+/// to 1.
 fn share([keys, anonymous]: Demand, [other_keys, other_anonymous]: Demand) -> f64 {
     let all_keys = keys + other_keys;
     let all = all_keys + anonymous + other_anonymous;
@@ -185,7 +187,7 @@ struct Exchange {
     counted: Option<Instant>,
 }
 
-/// Gateways without requests under a limit take part in no exchange, but each has a session.
+/// Counts the running gateways by their sessions. An exchange would miss the gateways that have no rate-limited requests.
 async fn count_gateways(catalog: &Catalog) -> Option<u32> {
     let open = with_timeout(EXCHANGE_TIMEOUT, catalog.sessions()).await.ok()?.open;
     let newest = open.iter().map(|(_, session)| session.heartbeat).max()?;

@@ -135,7 +135,7 @@ impl Store {
         Ok(sizes)
     }
 
-    /// The same, or `None` if this is an additional database that does not respond promptly.
+    /// Like [`Self::sizes`], but returns `None` if this is an additional database that does not respond promptly.
     pub(super) async fn sizes_if_available(&self, buckets: &[BucketId]) -> StoreResult<Option<Vec<Size>>> {
         if self.core.config.database == 0 || buckets.is_empty() {
             return self.sizes(buckets).await.map(Some);
@@ -155,7 +155,7 @@ type Saved = BTreeMap<BucketId, (MeteredBucket, SizeSample)>;
 struct Sampler {
     metering: Weak<Metering>,
     context: Arc<Context>,
-    /// What the catalog has. It is read again after an error, and after another gateway has held the lease.
+    /// The samples that the catalog has. They are read again after an error, and after another gateway has held the lease.
     saved: Option<Saved>,
 }
 
@@ -258,7 +258,7 @@ fn changes(saved: &mut Saved, sizes: &[BucketSize], offline: &[usize], now: Wall
 fn carry_into_hour(saved: &mut Saved, now: WallTime) -> Vec<(MeteredBucket, SizeSample)> {
     let mut samples = Vec::new();
     for (bucket, sample) in saved.values_mut().filter(|(_, sample)| Hour::of(sample.time) != Hour::of(now)) {
-        // If the clock has gone back, the start of the hour has its count already.
+        // If the clock has gone back, the start of this hour is already counted, so the sample counts only from now.
         sample.time = if sample.time > now { now } else { Hour::of(now).start() };
         samples.push((bucket.clone(), *sample));
     }

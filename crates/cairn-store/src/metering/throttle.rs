@@ -1,8 +1,8 @@
 //! The token buckets that apply a rate limit on one gateway.
 //!
-//! The buckets of all gateways together hold one second of the limit, and each refills at its gateway's share of it. Anonymous
-//! clients take tokens only from a bucket's upper half. They therefore get what the tenant's keys leave, and cannot use up what
-//! those need (M3).
+//! The token buckets of all gateways together hold one second of the limit. Each refills at its gateway's share of the limit.
+//! Anonymous clients take tokens only while a token bucket is more than half full. They therefore get what the tenant's access
+//! keys leave, and cannot use up the tokens that the keys need (M3).
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -62,7 +62,8 @@ impl Limiter {
         1.0 + reserved_for_keys - self.tokens
     }
 
-    /// Names this limit in the record of the running request. `level` is its index in a [`Throttle`].
+    /// Names this limit in the record of the running request. `level` is its index in a [`Throttle`]: 0 for the bucket's limit,
+    /// and 1 for the tenant's.
     #[allow(clippy::cast_sign_loss, reason = "a limit is positive")]
     fn note(&self, level: usize, is_on_bytes: bool) {
         waits::note_limit(Limit { is_of_bucket: level == 0, is_on_bytes, per_second: self.limit as u64 });
@@ -83,7 +84,7 @@ impl Throttle {
     /// Takes a token from each limit on requests. Returns `false`, and takes none, if one is exhausted.
     #[must_use]
     pub fn admit_request(&self) -> bool {
-        // Every request locks the bucket's limiter first.
+        // Every request locks the bucket's limiter before the tenant's, so requests cannot deadlock.
         let mut limiters = self.requests.each_ref().map(|limiter| limiter.as_ref().map(|limiter| limiter.lock()));
         for (level, limiter) in limiters.iter_mut().enumerate() {
             let Some(limiter) = limiter else { continue };
@@ -135,7 +136,7 @@ impl Pacer {
         }
     }
 
-    /// Waits until the limit has paid for a body that is then sent at once.
+    /// Waits for and takes the tokens of a whole body, which the caller then sends without pacing.
     pub async fn wait_for(&mut self, bytes: u64) -> Result<(), Starved> {
         /// Other bodies get their turn after each piece.
         const PIECE_BYTES: u64 = 64 << 10;

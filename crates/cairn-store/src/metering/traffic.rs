@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::Metering;
 use crate::api::Bucket;
 
-/// How often the counts are saved. A crash loses this much, and the time of the commit.
+/// How often the counts are saved. A crash loses the counts of this interval plus the duration of the commit.
 const INTERVAL: Duration = Duration::from_secs(4);
 /// The age of the oldest count that the catalog lacks.
 pub const UNSAVED_SECONDS: Counter = Counter("unsaved_seconds");
@@ -78,7 +78,8 @@ impl Metering {
     fn collect_traffic(&self) -> Vec<(MeteredBucket, Traffic)> {
         let mut collected = Vec::new();
         self.meters.lock().retain(|_, meter| {
-            // In this order, a request cannot count on a meter after its last collection.
+            // Check for holders before taking the counts. Otherwise a request could add to the meter and release it in between,
+            // and its counts would be removed with the meter.
             let is_held = Arc::strong_count(meter) > 1;
             let traffic = std::mem::take(&mut *meter.traffic.lock());
             if traffic != Traffic::default() {
@@ -103,6 +104,7 @@ struct Backlog {
     /// The batch that may have been committed. It is repeated unchanged until it is acknowledged.
     sent: Option<AddTraffic>,
     last_batch: u64,
+    /// When the oldest unsaved count was collected.
     since: Option<Instant>,
 }
 
@@ -140,6 +142,7 @@ impl Saver {
         self.backlog.lock().add(Hour::of(metering.now()), metering.collect_traffic());
         let Some(since) = self.backlog.lock().since else { return Ok(false) };
         self.context.set(UNSAVED_SECONDS, since.elapsed().as_secs());
+        // Drop the counts that the store's format cannot hold (U1).
         if !metering.is_supported().await? {
             self.backlog.lock().waiting.clear();
         } else if !metering.has_format(StoreFormat::V4).await? {

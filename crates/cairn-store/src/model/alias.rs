@@ -28,7 +28,7 @@ impl Bucket {
 }
 
 fn alias(name: &str, id: BucketId, created_ms: u64) -> String {
-    // A catalog that was restored from a backup assigns ids again, but not at the same time.
+    // The check digits cover the creation time, because a catalog that was restored from a backup can assign an id again.
     let hash = Sha256::new().chain_update(id.0.to_be_bytes()).chain_update(created_ms.to_be_bytes()).finalize();
     let check = hash.iter().take(8).fold(0, |check, byte| check << 8 | u64::from(*byte));
     let mut alias: String = name.chars().take(NAME_LENGTH_MAX).map(|letter| if letter == '.' { '-' } else { letter }).collect();

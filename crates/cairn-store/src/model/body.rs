@@ -29,7 +29,7 @@ pub trait ObjectBody: Send {
     /// The size in bytes. It is an upper bound unless [`ObjectBody::has_exact_length`].
     fn length(&self) -> u64;
 
-    /// The same before encryption.
+    /// The size in bytes before encryption.
     fn object_length(&self) -> u64 {
         self.length()
     }

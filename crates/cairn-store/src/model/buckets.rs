@@ -39,13 +39,13 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// Whether a version of this bucket can have this id. Only an import brings ids of another form.
+    /// Whether a version of this bucket can have this id. Only an imported bucket can have foreign ids.
     #[must_use]
     pub fn accepts(&self, id: VersionId) -> bool {
         !matches!(id, VersionId::Foreign(_)) || self.is_imported()
     }
 
-    /// Whether an import created the bucket.
+    /// Whether an import created the bucket. An import record that cannot be decoded counts too.
     #[must_use]
     pub fn is_imported(&self) -> bool {
         !matches!(self.config.get::<ImportRecord>(), Ok(None))

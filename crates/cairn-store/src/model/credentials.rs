@@ -150,7 +150,7 @@ pub enum TokenRefusal {
     Expired(Option<EndedKey>),
 }
 
-/// Credentials that exist and cannot sign. Their tenant may learn why, and the client may not.
+/// Credentials that exist but cannot sign requests. The cause may be shown to their tenant, but not to the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EndedKey {
     /// Their tenant.

@@ -22,7 +22,7 @@ use super::{Digests, KeyRefusal, ObjectBody, StoreError, StoreResult};
 /// The size of every key in bytes.
 pub const KEY_LENGTH: usize = 32;
 
-/// The part number of a body that is a whole object. Its salt is zeros, because its data key is used for nothing else (C2).
+/// The part number and salt of a body that is a whole object. The salt is zeros, because the data key encrypts nothing else (C2).
 pub(crate) const WHOLE_OBJECT: (u32, Salt) = (0, [0; 16]);
 
 /// The key of an SSE-C request. It is wiped from memory when dropped, and has no `Debug` output.
@@ -127,7 +127,7 @@ impl NewKey {
 }
 
 impl DataKey {
-    /// A keyed form of a hash that would confirm a guess of the plaintext (C1).
+    /// Returns a keyed form of a hash. The plain hash would confirm a guess of the plaintext (C1).
     #[must_use]
     pub fn seal_hash(&self, hash: u64) -> u64 {
         let mut sealed = [0; 8];

@@ -195,7 +195,7 @@ impl Decrypting {
         Ok(Some(plaintext.slice(wanted)))
     }
 
-    /// The next `length` bytes of ciphertext. They are copied only if they span pieces, which chunks rarely cause.
+    /// The next `length` bytes of ciphertext. They are copied only if they span pieces, which is rare.
     async fn take(&mut self, length: usize) -> StoreResult<Bytes> {
         let mut joined = BytesMut::new();
         while joined.len() < length {

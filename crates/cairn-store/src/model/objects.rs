@@ -7,7 +7,7 @@ use cairn_types::{BucketId, Checksum, ETag, ObjectKey, ObjectMetadata, VersionId
 /// See [`crate::api::ObjectStore::put_object`].
 #[derive(Debug, Clone)]
 pub struct PutObject {
-    /// How the version is announced.
+    /// The event type that notifications report for the new version.
     pub event: Event,
     /// The bucket.
     pub bucket: BucketId,

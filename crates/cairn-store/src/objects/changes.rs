@@ -53,7 +53,7 @@ impl Store {
         self.core.query(|catalog| catalog.generations()).await
     }
 
-    /// No change that has committed has a higher sequence number, and every change that starts later does.
+    /// Returns a sequence number that no committed change exceeds. Every change that starts later gets a higher one.
     pub async fn last_sequence(&self) -> StoreResult<u64> {
         Ok(self.core.query(|catalog| catalog.assigned_numbers()).await?.sequence)
     }
@@ -89,7 +89,7 @@ impl Store {
                 return Ok(Page { entries, is_truncated: false });
             }
             if entries.len() > 1 {
-                // The last key may continue on the next page.
+                // The last key may have more versions on the next page, so leave that key to the next call.
                 entries.pop();
                 return Ok(Page { entries, is_truncated: true });
             }

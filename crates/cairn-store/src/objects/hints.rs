@@ -126,7 +126,7 @@ impl Hint {
         }
     }
 
-    /// The same within a single-part object or a part, whose plaintext has this length.
+    /// Starts the first read of `range` within a single-part object or a part. `length` is the length of its plaintext.
     fn start_in_body(&self, core: &Core, extents: &FoundExtents, length: u64, range: Range<u64>) -> Option<HintedRead> {
         let stored = if self.is_encrypted { frames::ciphertext_range(length, &range) } else { range };
         start_hinted_read(core, extents, &stored)

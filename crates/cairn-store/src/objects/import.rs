@@ -62,7 +62,7 @@ impl Store {
         let request = |session| ImportKey { session, change: change.clone(), append: append.clone() };
         let version = append.as_ref().filter(|row| row.object.is_some());
         let mut removals = self.removals(&change, version.map(|version| version.id)).await?;
-        // Before the switch, a copied delete marker hides nothing from a client.
+        // An appended delete marker is recorded as a deletion, except before the switch, when it hides nothing from a client.
         if let Some(marker) = append.as_ref().filter(|row| row.object.is_none() && change.phase != ImportPhase::Copying) {
             let outcome = DeletionOutcome::Done(Deleted::new(Some(marker.id), true));
             removals.push(Deletion { key: change.key.to_string(), version_id: None, outcome });
@@ -73,7 +73,8 @@ impl Store {
         committed.map_err(store_error)
     }
 
-    /// What a change deletes if it commits, apart from the version that it overwrites. It fails if the key changes first (I2).
+    /// Lists what a change deletes if it commits, apart from the version that it overwrites. The list cannot become outdated,
+    /// because the commit fails if the key changes first (I2).
     async fn removals(&self, change: &KeyImport, overwritten: Option<VersionId>) -> StoreResult<Vec<Deletion>> {
         let mut removals = Vec::new();
         for &id in &change.remove {
@@ -120,6 +121,7 @@ impl Store {
 
     /// Reads the progress of one import. Errors: [`StoreError::NoSuchBucket`].
     pub async fn import_progress(&self, bucket: BucketId) -> StoreResult<ImportProgress> {
+        // List one import, starting just before this bucket's ID.
         let next = self.imports(bucket.0.checked_sub(1).map(BucketId), 1).await?.entries.pop();
         match next {
             Some((id, progress)) if id == bucket => Ok(progress),

@@ -31,7 +31,7 @@ use crate::store::Store;
 const BUCKETS_AT_ONCE: u32 = 500;
 /// The page size for the tenants' limits.
 const LIMITS_AT_ONCE: u32 = 1000;
-/// With due buckets of more tenants than this, a check reads the limits of all tenants in pages.
+/// If the due buckets belong to more tenants than this, a check reads all tenants' limits in pages instead of one by one.
 const SINGLE_LOOKUPS_MAX: usize = 8;
 /// Examining this many rows counts as one action against the rate limit.
 const ROWS_PER_ACTION: u64 = 20;
@@ -124,7 +124,8 @@ impl Lifecycle {
         }
         let (mut queue, pages) = self.due_buckets().await?;
         let next_check = began + self.config.check_interval * pages;
-        // One turn for every bucket can take hours. The longest wait comes first, so that restarts do not favour the low IDs.
+        // One turn for every bucket can take hours. The bucket that has waited longest comes first, so that restarts do not
+        // favour the low IDs.
         queue.make_contiguous().sort_by_key(|(_, progress)| match &progress.running {
             Some((pass, _)) => pass.updated.catalog,
             None => progress.due(self.config.day),
@@ -140,7 +141,8 @@ impl Lifecycle {
             first_turns = first_turns.saturating_sub(1);
             match self.turn(bucket, progress).await {
                 Ok(progress) if progress.running.is_some() => queue.push_back((bucket, progress)),
-                // After a change of the rules or by another gateway, the next round reads the new progress.
+                // The pass has finished, or cannot continue now, for example because the rules have changed or another gateway
+                // has advanced it. The next round reads the new progress.
                 Ok(_) | Err(CatalogError::PreconditionFailed | CatalogError::NoSuchBucket) => {}
                 Err(error) => {
                     self.context.add(counters::FAILURES, 1);
@@ -169,8 +171,8 @@ impl Lifecycle {
         }
     }
 
-    /// Every gateway runs this, so that the lag is reported even if no gateway holds the lease. It also returns the number of
-    /// pages that it read.
+    /// Returns the buckets whose pass is due and may run, and the number of pages that it read. Every gateway runs this, so that
+    /// the lag is reported even if no gateway holds the lease.
     async fn due_buckets(&self) -> CatalogResult<(VecDeque<(BucketId, LifecycleProgress)>, u32)> {
         let mut late_buckets = Vec::new();
         let mut after = None;
@@ -202,7 +204,7 @@ impl Lifecycle {
         Ok((due.map(|found| (found.bucket.id, found.bucket.progress)).collect(), pages))
     }
 
-    /// Returns at least those of these tenants that are suspended.
+    /// Returns the suspended tenants among `tenants`. The result may include other suspended tenants too.
     async fn suspended(&self, tenants: BTreeSet<TenantId>) -> CatalogResult<BTreeSet<TenantId>> {
         let mut suspended = BTreeSet::new();
         if tenants.len() <= SINGLE_LOOKUPS_MAX {
@@ -233,10 +235,10 @@ impl Lifecycle {
         with_timeout(self.deadline, first.list_store_settings(ListStoreSettings { kind, prefix, after, limit })).await
     }
 
-    /// A suspended tenant can neither change its rules nor replace what they expire (M4).
+    /// The job skips a suspended tenant, because that tenant can neither change its rules nor replace what they expire (M4).
     async fn is_suspended(&self, tenant: TenantId) -> CatalogResult<bool> {
         let name = TenantLimitsRecord::name(tenant);
-        // The name sorts before all others that start with it.
+        // One entry of a listing by prefix is enough, because the name sorts before all other names that start with it.
         let found = self.limits(name.clone(), None, 1).await?.entries.pop();
         match found {
             Some((found_name, value)) if found_name == name => Ok(TenantLimitsRecord::decode(&value)?.suspension.is_some()),
@@ -406,7 +408,8 @@ impl Store {
         let mut counts = LifecycleCounts::default();
         loop {
             let scan = self.core.query(|catalog| catalog.scan_lifecycle(request(from.clone(), actions_max))).await?;
-            // A commit that has room for only some of the actions returns this cursor.
+            // This progress is not stored, and only carries the cursor `from`. A commit that has room for only some of the
+            // actions returns that cursor.
             let running = Some((LifecyclePass { started: Now::default(), updated: Now::default(), counts }, from));
             let expected = LifecycleProgress { revision: 0, configured: CatalogTime::default(), running, finished: None };
             let batch = ApplyLifecycle { bucket: bucket.id, day, expected, once: Some(Arc::clone(&rules)), scan };

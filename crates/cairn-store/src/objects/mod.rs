@@ -54,7 +54,7 @@ fn get_version(request: &GetObject, with_content: bool) -> catalog::GetVersion {
     }
 }
 
-/// The result of a deletion that had nothing to hide, and no room for a delete marker.
+/// The result of a deletion that added no delete marker, because the object did not exist and a quota had no room for a marker.
 const NOT_MARKED: Deleted = Deleted { changed: false, ..Deleted::new(None, false) };
 
 impl Store {
@@ -106,7 +106,8 @@ impl Store {
 
     /// Like [`Store::get`], and reads during the lookup if there is a [hint](hints).
     async fn download(&self, request: GetObject, expected: ExpectedRange<'_>) -> StoreResult<OpenObject> {
-        // An embedded catalog needs no round trip, and only the catalog knows where a part begins.
+        // A hint is useless with an embedded catalog, which needs no round trip. It is also useless for a request by part number,
+        // because only the catalog knows where a part begins.
         if !self.core.catalog.is_shared() || request.part_number.is_some() {
             return self.get(request).await;
         }
@@ -115,7 +116,8 @@ impl Store {
         let hint = self.core.hints.get(&name);
         let mut hinted = hint.as_ref().and_then(|hint| hint.start_read(&self.core, expected)).unwrap_or_default();
         let found = self.find_with_content(&request).await;
-        if !self.core.hints.update(name, hint.as_deref(), found.as_ref().ok()) {
+        let is_hint_confirmed = self.core.hints.update(name, hint.as_deref(), found.as_ref().ok());
+        if !is_hint_confirmed {
             hinted = HintedRead::default();
         }
         let mut found = found?;
@@ -333,7 +335,7 @@ impl Store {
         let Body::Manifest { id: manifest, part_count } = body else {
             return Ok(FoundParts { head, part_count: 0, page: Page { entries: Vec::new(), is_truncated: false } });
         };
-        // Parts are counted from 1, and ordinals from 0.
+        // Part numbers start at 1 and ordinals at 0, so `after` is also the ordinal of the first part to list.
         let from = catalog::ManifestPosition::Ordinal(after);
         let query = catalog::ManifestParts { manifest, from, limit: limit.min(part_count), with_content: false };
         let page = self.core.query(|catalog| catalog.manifest_parts(query.clone())).await?;
@@ -357,7 +359,7 @@ impl Store {
         let versioning = if lock.is_some() { Versioning::Enabled } else { Versioning::Unversioned };
         let request = catalog::CreateBucket { tenant, name, owner, versioning, tags, config, object_ownership, lock, part };
         let _changing = self.settings.changing(Subject::Tenant(tenant));
-        // A bucket exists once it has its name.
+        // A bucket exists once it has its name, so the history does not record the commit that creates only its body.
         let recording = match part {
             BucketPart::Body(_) => Recording::default(),
             _ => self.core.record_change(author, HistoryName::new(tenant, request.name.clone()), Detail::None).await,
@@ -537,7 +539,8 @@ impl ObjectStore for Store {
     ) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
             let is_conditional = matches!(setting, BucketSetting::AtRevision { .. });
-            // The admission of a read-only tenant's change adds a precondition, of which the caller knows nothing.
+            // `admit_setting` adds a precondition to a read-only tenant's change. The caller knows nothing of it, so a conflict
+            // is retried unless the caller has set a precondition of its own.
             retry_on_conflict(|| async {
                 let outcome = self.configure(author, bucket, setting.clone()).await;
                 if is_conditional { outcome.map(Some) } else { unless_conflict(outcome) }

@@ -1,7 +1,7 @@
 //! Streams a version that was uploaded in parts, whether or not it is encrypted.
 //!
-//! Parts are fetched a page at a time, so memory does not grow with the object. While one part is read, the next one starts. Its
-//! pieces are large from the first if the client has kept up.
+//! Parts are fetched a page at a time, so memory does not grow with the object. While one part is read, the read of the next part
+//! starts. If the client has kept up so far, that read uses large pieces from its start.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -34,7 +34,7 @@ pub(super) const CHUNK_RECORD_BYTES: usize = 512;
 /// Names a manifest. A restored catalog can issue its ID again (P5), but not for an object of the same time and ETag.
 pub(super) type ManifestName = (ManifestId, WallTime, ETag);
 
-/// The parts of a version of this length.
+/// A multipart version's manifest, number of parts and total length.
 #[derive(Clone, Copy)]
 pub(super) struct Parts {
     pub name: ManifestName,
@@ -99,7 +99,7 @@ impl Parts {
         if let Some(part) = core.parts.get(self.name, range.start) {
             return Ok([part].into());
         }
-        // Clients use parts of one size, so the offsets tell which parts these probably are.
+        // Estimate the ordinals of the parts from the offsets. Clients usually upload parts of one size.
         let ordinal = |offset: u64| (u128::from(offset) * u128::from(self.count) / u128::from(self.length.max(1))) as u32;
         let first = ordinal(range.start);
         let last = ordinal(range.end);
@@ -144,7 +144,8 @@ impl Parts {
         let parts = stream::try_unfold(reader, |mut reader| async move {
             StoreResult::Ok(reader.next().await?.map(|pieces| (pieces, reader)))
         });
-        // Nothing follows an error, because the caller would take the next part for the rest of this one.
+        // This second `try_unfold` ends the stream at the first error. Otherwise the caller would mistake the next part for the
+        // rest of the failed one.
         stream::try_unfold(parts.try_flatten().boxed(), |mut pieces| async move {
             StoreResult::Ok(pieces.try_next().await?.map(|piece| (piece, pieces)))
         })
@@ -163,7 +164,8 @@ struct Reader<Open> {
     ahead: Option<OwnedTask<StoreResult<Pieces>>>,
     /// The offset at which the latest part was opened.
     last_opened: u64,
-    /// The current part and the two before it. Two of the smallest parts exceed what socket buffers hold.
+    /// The starts of the current part and of the two before it, which measure the client's speed. Even two of the smallest parts
+    /// exceed what socket buffers hold.
     starts: VecDeque<Start>,
 }
 
@@ -208,7 +210,7 @@ impl<Open: Fn(Arc<Part>, Range<u64>, Option<Delivered>) -> BoxFuture<'static, St
         Ok(())
     }
 
-    /// Records that the client has reached the latest part, and returns what it has received just before.
+    /// Records that the client has reached the latest part, and returns how much it received in the parts before, and how fast.
     fn begin_part(&mut self) -> Delivered {
         self.starts.push_front(Start { offset: self.last_opened, at: Instant::now() });
         self.starts.truncate(3);

@@ -29,9 +29,9 @@ pub const VERSIONS_PURGED: Counter = Counter("versions_purged");
 pub enum Purged {
     /// The next turn continues here.
     Until(VersionPosition),
-    /// It has left locked versions, the job is stopping, or the catalog awaits a review.
+    /// Something may remain, because the turn has left locked versions, the job is stopping, or the catalog awaits a review.
     Retained,
-    /// It has reached the end, and left nothing.
+    /// The turn has reached the end, and left nothing.
     All,
 }
 
@@ -70,7 +70,8 @@ impl Core {
         deleted
     }
 
-    /// P5: a catalog that awaits a review may hold orders to delete that had been undone. A purge checks this before each page.
+    /// Whether the catalog may have lost commits and awaits a review (P5). A lost commit may have cancelled the order to delete a
+    /// bucket, so a purge checks this before each page.
     pub(super) async fn awaits_review(&self) -> CatalogResult<bool> {
         let generations = with_timeout(self.config.catalog_deadline, self.catalog.generations()).await?;
         Ok(generations.has_unreviewed_loss() && holds(Rule::M7Review))
@@ -166,9 +167,11 @@ impl Purge<'_> {
         Ok(targets.into_iter().zip(outcomes?).filter_map(|(target, outcome)| Some((target, outcome.err()?))).collect())
     }
 
+    /// Removes the legal holds of the `locked` versions. Returns all of these versions, for another attempt to delete them.
     async fn lift_holds(&self, bucket: BucketId, locked: Vec<(DeleteTarget, CatalogError)>) -> CatalogResult<Vec<DeleteTarget>> {
         for (DeleteTarget { key, version_id, .. }, refusal) in &locked {
-            if *refusal == CatalogError::ObjectLock(LockRefusal::Locked { until: None }) {
+            let has_legal_hold = *refusal == CatalogError::ObjectLock(LockRefusal::Locked { until: None });
+            if has_legal_hold {
                 let change = VersionChange::LegalHold(false);
                 let request = ChangeVersion { bucket, key: key.clone(), version_id: *version_id, change, expected: None };
                 with_timeout(self.deadline, self.catalog.commits().change_version(request)).await?;

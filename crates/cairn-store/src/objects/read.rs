@@ -35,7 +35,7 @@ pub(super) struct Version {
     pub last_modified: WallTime,
     pub etag: ETag,
     pub began: Instant,
-    /// Set for a part that is read ahead.
+    /// What the client has received of the preceding parts. It is set only for a part that is read ahead.
     pub earlier: Option<Delivered>,
     pub hinted: HintedRead,
 }
@@ -107,7 +107,7 @@ impl ObjectReader for VersionReader {
     }
 }
 
-/// Checks that the version still exists (S4).
+/// Returns the callback with which a long read checks that the version still exists (S4).
 fn recheck(core: &Arc<Core>, version: SourceVersion) -> Recheck {
     let catalog = Arc::clone(&core.catalog);
     let deadline = core.config.catalog_deadline;

@@ -26,7 +26,7 @@ const KEYS_AT_ONCE: usize = 32;
 pub struct Rewind {
     /// The time to return to, in milliseconds since 1970.
     pub to: u64,
-    /// The start of the keys.
+    /// The prefix of the keys to rewind.
     pub prefix: String,
     /// When it started, in milliseconds since 1970.
     pub started: u64,
@@ -36,7 +36,7 @@ pub struct Rewind {
     pub position: Option<String>,
     /// Whether it has reached the end.
     pub is_finished: bool,
-    /// The keys that already were as at that time.
+    /// The keys that were already in their state of the time `to`.
     pub unchanged: u64,
     /// The keys that got their earlier version back.
     pub restored: u64,
@@ -58,16 +58,16 @@ pub struct Rewind {
 pub struct RewindScope<'a> {
     /// The time to return to.
     pub to: WallTime,
-    /// The start of the keys.
+    /// The prefix of the keys to rewind.
     pub prefix: &'a str,
 }
 
 /// What a rewind does with a key.
 #[derive(Debug, Clone)]
 pub enum RewindAction {
-    /// It already is as at that time.
+    /// The key is already in its state of the target time.
     Keep,
-    /// It was written after the start.
+    /// The key was written after the rewind started, and is left alone.
     Skip,
     /// It gets a delete marker.
     Hide,
@@ -90,9 +90,9 @@ pub struct RewindStep {
 #[derive(Default)]
 struct KeyHistory {
     newest: Option<VersionRow>,
-    /// The newest row that was written at or before the time.
+    /// The newest row that was written at or before the target time.
     wanted: Option<VersionRow>,
-    /// The ID and the date of the oldest row that was written after it.
+    /// The ID and the date of the oldest row that was written after the target time.
     successor: Option<(VersionId, WallTime)>,
 }
 
@@ -170,7 +170,7 @@ fn expiry_periods<'a>(bucket: &'a Bucket, prefix: &[u8], day: Duration) -> Store
     Ok(periods)
 }
 
-fn plan_key(key: ObjectKey, history: KeyHistory, started: u64) -> Option<RewindStep> {
+fn plan_key(key: ObjectKey, history: KeyHistory, start_sequence: u64) -> Option<RewindStep> {
     let newest = history.newest?;
     let wanted = if let Some(VersionRow::Version(version)) = history.wanted { Some(version) } else { None };
     let is_as_wanted = match &newest {
@@ -179,7 +179,7 @@ fn plan_key(key: ObjectKey, history: KeyHistory, started: u64) -> Option<RewindS
     };
     let action = if is_as_wanted {
         RewindAction::Keep
-    } else if newest.position() > started {
+    } else if newest.position() > start_sequence {
         RewindAction::Skip
     } else if let Some(version) = wanted {
         let found = FoundVersion { version, versioning: Versioning::Enabled, part: None, content: None };
@@ -207,9 +207,11 @@ impl Store {
         Ok((revision, stored.filter(|stored| !stored.is_finished && stored.to == to.0 && stored.prefix == prefix)))
     }
 
-    /// Handles one page of keys of the bucket's unfinished rewind. It starts a rewind if there is none, or with `restarts`.
-    /// Errors: [`StoreError::BucketState`], and [`StoreError::PreconditionFailed`] if another caller did the same, or
-    /// has replaced the rewind that this caller has taken to `position`.
+    /// Handles one page of keys of the bucket's unfinished rewind. If there is none, or with `restarts`, it starts a new rewind
+    /// instead. A caller that continues a rewind passes the `position` that it has reached.
+    ///
+    /// Errors: [`StoreError::BucketState`], and [`StoreError::PreconditionFailed`] if another caller has saved the rewind
+    /// concurrently, or has replaced the rewind that this caller continues.
     pub async fn rewind(
         &self,
         author: &Author,
@@ -254,24 +256,25 @@ impl Store {
     pub async fn plan_rewind(&self, bucket: &Bucket, rewind: &mut Rewind, now: WallTime) -> StoreResult<Vec<RewindStep>> {
         check_bucket(bucket)?;
         let to = WallTime(rewind.to);
-        let started = rewind.sequence;
+        let start_sequence = rewind.sequence;
         let fold = |history: &mut KeyHistory, _: &ObjectKey, row: VersionRow| history.add(row, to);
         let after = rewind.position.as_deref().and_then(|key| key.parse().ok());
         let page = self.fold_keys(bucket.id, &rewind.prefix, after, fold).await?;
 
-        // This is read after the page, so that it covers every version that the page lacks.
+        // The start of the complete history is read after the page, so that it accounts for every version that the page lacks.
         let start = self.core.query(|catalog| catalog.history_start(bucket.id)).await?;
         rewind.complete_since = start.map(|start| start.0.max(bucket.created_ms)).filter(|start| *start > to.0);
         rewind.may_be_incomplete |= start.is_none() || rewind.complete_since.is_some();
 
-        // A version of that time became noncurrent later, so it has expired only if a rule's period has passed since.
+        // A version that was current at `to` became noncurrent later. It can have expired only if a rule's period has passed
+        // since then.
         let day = self.core.config.lifecycle.day.length();
         let periods = expiry_periods(bucket, rewind.prefix.as_bytes(), day)?;
         rewind.may_be_incomplete |= periods.iter().any(|(_, period)| now.since(to) >= *period);
         for (key, history) in &page.entries {
             let has_expired =
                 |since| periods.iter().any(|(prefix, period)| key.as_bytes().starts_with(prefix) && now.since(since) >= *period);
-            // A `null` version has replaced its predecessor.
+            // The wanted version may also be gone if its successor is a `null` version, which replaces an earlier `null` version.
             if history.successor.is_some_and(|(id, since)| id == VersionId::Null || has_expired(since)) {
                 rewind.uncertain += 1;
             }
@@ -279,7 +282,7 @@ impl Store {
 
         rewind.position = page.entries.last().map(|(key, _)| key.to_string());
         rewind.is_finished = !page.is_truncated;
-        Ok(page.entries.into_iter().filter_map(|(key, history)| plan_key(key, history, started)).collect())
+        Ok(page.entries.into_iter().filter_map(|(key, history)| plan_key(key, history, start_sequence)).collect())
     }
 
     async fn rewind_page(

@@ -49,7 +49,7 @@ struct Trash {
     keep_for: Duration,
     deadline: Duration,
     start_delay: StartDelay,
-    /// Where each bucket continues whose turn ended in the last round.
+    /// The buckets whose purge the last round left unfinished, each with the position at which it continues.
     unfinished: BTreeMap<BucketId, VersionPosition>,
 }
 
@@ -64,7 +64,7 @@ impl Job for Trash {
             let outcome = self.purge_expired(now, delayed).await;
             let has_more = !self.unfinished.is_empty();
             match outcome {
-                // The backoff of a failed round would delay the other buckets.
+                // Only record the error, because the backoff after a failed round would delay the unfinished buckets.
                 Err(error) if has_more => self.context.record_error(error),
                 outcome => outcome?,
             }
@@ -113,7 +113,7 @@ impl Trash {
         }
     }
 
-    /// Fixes the deadline of a bucket that has none, if the store's format allows it.
+    /// Stores the period of a bucket that has none, so that its deadline no longer changes. The store's format must allow it.
     async fn store_period(&self, bucket: &FoundBucket, period: TrashPeriodRecord) -> CatalogResult<()> {
         let settings = vec![BucketSetting::Config(BucketConfigChange::put(&period))];
         let setting = BucketSetting::AtRevision { revision: bucket.record.revision, settings };
@@ -138,7 +138,8 @@ impl Trash {
             Err(CatalogError::NotFound(_) | CatalogError::NoSuchBucket) => return Ok(()),
             Err(error) => return Err(error),
         }
-        match self.core.purge(Author::TRASH, &self.context, bucket.id, after, false).await? {
+        let lifts_locks = false;
+        match self.core.purge(Author::TRASH, &self.context, bucket.id, after, lifts_locks).await? {
             Purged::Until(next) => {
                 self.unfinished.insert(bucket.id, next);
                 return Ok(());

@@ -21,7 +21,7 @@ use crate::encryption::BodyEncryption;
 use crate::error::write_error;
 use crate::requests::waits::{Wait, during};
 
-/// The commit queue rejects no body of this size. Storing it again would cost far more than its commit.
+/// The commit queue never rejects a body of at least this size, because storing it again would cost far more than its commit.
 const EXEMPT_BYTES: u64 = 4 << 20;
 
 /// The source of a body.
@@ -137,6 +137,7 @@ impl Core {
     async fn fill(&self, mut source: BodySource<'_>, length: u64, is_exact: bool) -> StoreResult<BlobWriter> {
         let mut retries = self.retry_budget();
         self.wait_for_quorum(&mut retries).await?;
+        // Only wait until there is a session. The writer gets its own reference to it.
         drop(self.session(&mut retries).await?);
         let mut writer = self.replicator.writer(Some(length)).map_err(write_error)?;
         let mut count = Count { expected: length, is_exact, seen: 0 };

@@ -25,7 +25,7 @@ pub struct RequestRecord {
     /// may see a record that has none.
     pub tenant: Option<TenantId>,
     /// The bucket that the request addresses, if it exists, even if the request was denied. It has the settings from before the
-    /// request. It is unknown if the gateway did not admit the request, or if an unknown access key leaves the tenant open.
+    /// request. It is `None` if the gateway did not admit the request, or if the access key, and hence the tenant, is unknown.
     pub bucket: Option<Arc<Bucket>>,
     /// The bucket's name or alias as the client sent it, even if it is invalid.
     pub bucket_name: Option<String>,
@@ -35,7 +35,7 @@ pub struct RequestRecord {
     pub version_id: Option<VersionId>,
     /// The size of the whole object or part that the request read or uploaded.
     pub object_size: Option<u64>,
-    /// What a copy reads, if that bucket exists. It may belong to another tenant, so only its own logs show it.
+    /// What a copy reads, if that bucket exists. It may belong to another tenant, so only the source bucket's logs show it.
     pub source: Option<CopySource>,
     /// Each key that the request tried to delete.
     pub deletions: Vec<Deletion>,
@@ -260,7 +260,7 @@ pub enum Ending {
     Answered,
     /// Its body is incomplete.
     BrokenOff,
-    /// The client disconnected before it started.
+    /// The client disconnected before the response started.
     Abandoned,
 }
 

@@ -15,12 +15,13 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::losses::{Losses, LostBody};
 
 pub(super) const NOTE: Note<CensusProgress> = CENSUS.json();
-/// The tables of a scan for references. The parts of an abandoned upload or manifest keep theirs until they are reaped.
+/// The tables that a scan reads to find references. The parts of an abandoned upload or manifest keep their references until they
+/// are reaped, but no client can read them. A scan reads `ABANDONED` first, so that it recognizes those parts.
 pub(super) const SCANNED: [Table; 4] = [ABANDONED, CURRENT, NONCURRENT, PARTS];
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CensusProgress {
-    /// For each loss, a row that needed it. They only prevent scans, and never end a loss.
+    /// For each loss, a row that needed the lost data. These rows only let a census skip its scans, and never end a loss.
     pub owners: BTreeSet<RowName>,
     pub running: Option<RunningCensus>,
 }
@@ -33,8 +34,8 @@ pub(super) struct RowName {
 }
 
 impl RowName {
-    /// The request whose page starts with this row, if it exists. Keys are UTF-8, or end in a number of a fixed length, so none
-    /// lies between the position and the row.
+    /// Returns a request that lists this row, if the row exists. A listing starts after a position, so the position is just below
+    /// the row's key. Keys are UTF-8, or end in a number of a fixed length, so no other key lies between the two.
     pub fn request(&self) -> Option<ListRows> {
         let mut after = self.key.clone();
         if let Some(lower) = after.pop()?.checked_sub(1) {
@@ -47,9 +48,10 @@ impl RowName {
 /// A census that has not finished.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RunningCensus {
-    /// The rows of a restored catalog may need anything again (P5).
+    /// The catalog's generation when the census began. A restore voids the census, because the restored rows may need any data
+    /// again (P5).
     pub generation: u64,
-    /// If it checks all rows, the number of suspicions that this settles.
+    /// The number of suspicions that the census settles. `None` unless it checks all rows.
     pub suspicions: Option<u64>,
     pub phase: Phase,
     /// An index of the phase's tables.
@@ -118,8 +120,9 @@ impl RunningCensus {
     /// Keeps the part of the outcome that the second scan has confirmed.
     pub fn confirm(&mut self) {
         let Self { first, second, outcome, bodies, .. } = self;
-        // A body is also absent if its version was deleted meanwhile, and unseen if its version has moved.
+        // A body also appears lost if its version was deleted after the first scan, so the second scan must find the version too.
         outcome.lost.retain(|id, _| second.bodies.contains_key(id));
+        // One scan can miss a version that moves, so a body's loss ends only if both scans find no row that needs it.
         outcome.ended.extend(bodies.iter().filter(|id| !first.bodies.contains_key(id) && !second.bodies.contains_key(id)));
         outcome.unneeded.retain(|unneeded| {
             let lasting = first.references_to(unneeded.blob).filter(|(name, _)| second.references.contains_key(name));
@@ -148,7 +151,7 @@ struct Reference {
 
 type References = BTreeMap<(BlobId, ExtentId), Reference>;
 
-/// The keys of a JSON object can only be strings.
+/// Serializes the map as a list of pairs, because the keys of a JSON object can only be strings.
 fn to_pairs<S: Serializer>(references: &References, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(references)
 }
@@ -193,7 +196,7 @@ pub(super) struct CensusOutcome {
     pub unneeded: Vec<Unneeded>,
     /// The inline bodies that cannot be read.
     pub lost: BTreeMap<u64, LostBody>,
-    /// The known ones that are readable again, or that nothing needs any more.
+    /// The inline bodies whose loss has ended, because they are readable again or no row needs them any more.
     pub ended: Vec<u64>,
     pub owners: BTreeSet<RowName>,
     /// Whether a row other than an inline body is unreadable.
@@ -218,7 +221,7 @@ impl CensusOutcome {
         }
     }
 
-    /// Whether it has no new lost body, and a row for every known loss. It then needs no confirmation.
+    /// Whether the outcome has no newly lost body, and an owner for every known loss. It then needs no second scan.
     pub fn is_conclusive(&self, found: &Found, known: &BTreeMap<u64, LostBody>) -> bool {
         self.unneeded.is_empty()
             && self.lost.keys().all(|id| known.contains_key(id))
