@@ -14,7 +14,7 @@ pub enum RemoteError {
     /// The remote or this store asks for a later attempt. That says nothing about the request.
     #[error("{0}")]
     Busy(String),
-    /// The remote refused a change. The cause can be that change, or something that affects all.
+    /// The remote refused a change. The cause can be that change, or something that affects all changes.
     #[error("{0}")]
     Refused(String),
     /// The request, the remote's definition or the source's response is wrong.

@@ -32,6 +32,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a leader waits for its replicas, in milliseconds.
 const REPLICA_TIMEOUT_MS: i32 = 15_000;
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// The value of `acks` that makes a leader wait for all in-sync replicas.
+const ACKS_ALL: i16 = -1;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 type Connection = Messenger<BufStream<Box<dyn Stream>>>;
@@ -52,9 +54,9 @@ pub struct Kafka {
     topic: String,
     tls: Option<Arc<ClientConfig>>,
     sasl: Option<SaslConfig>,
-    /// By `HOST:PORT`.
+    /// The state of each broker, by `HOST:PORT`.
     connections: parking_lot::Mutex<HashMap<String, Arc<Mutex<Broker>>>>,
-    /// The address of each partition's leader, if it has one. A failure discards them.
+    /// The address of each partition's leader, if it has one. A failed produce request clears this cache.
     leaders: Mutex<Option<Arc<[Option<String>]>>>,
 }
 
@@ -182,13 +184,14 @@ impl Kafka {
             ProduceRequestPartitionData { index: Int32(i32::try_from(partition).unwrap_or(-1)), records: Records(vec![batch]) };
         ProduceRequest {
             topic_data: vec![ProduceRequestTopicData { name: String_(self.topic.clone()), partition_data: vec![data] }],
-            acks: Int16(-1),
+            acks: Int16(ACKS_ALL),
             timeout_ms: Int32(REPLICA_TIMEOUT_MS),
             transactional_id: NullableString(None),
         }
     }
 
-    /// Sends one request after the broker's pause. `pause` reads the next one from the response, in milliseconds.
+    /// Waits for the broker's pause to end, and sends one request. `pause` reads the length of the next pause from the response,
+    /// in milliseconds.
     async fn request<R>(
         &self,
         address: &str,

@@ -24,7 +24,8 @@ pub struct Selection<'a> {
 pub enum Resolution {
     /// They return to their queue.
     Retry,
-    /// With a key, its oldest event is dropped and the later ones are sent. Otherwise all that are set aside are dropped.
+    /// If the selection names a key, the key's oldest event is dropped and its later events are sent. Otherwise all selected
+    /// events that are set aside are dropped.
     Discard,
 }
 
@@ -34,7 +35,7 @@ pub struct SetAsidePage {
     pub queue: QueueRecord,
     /// The changes.
     pub changes: Vec<SetAsideChange>,
-    /// The position of the next page, which can be empty.
+    /// The position of the next page: a queue ID, and the last change that was listed from that queue. That page can be empty.
     pub next: (u64, Option<ChangeId>),
 }
 
@@ -58,7 +59,7 @@ impl Remotes {
             crate::remotes::require(&unavailable)?;
         }
         for (id, queue) in known {
-            // A bucket that was restored under another name keeps the old one in its queues.
+            // Skip the queues of a bucket that was restored under another name. They still record its old name.
             if self.stored_bucket(queue.bucket).await?.is_none_or(|(bucket, _)| bucket.name.as_str() == name) {
                 queues.push((id, queue));
             }
@@ -113,6 +114,7 @@ impl Remotes {
         Ok(count)
     }
 
+    /// Drops a key's oldest event, and returns its later events to the queue. Returns the number of dropped events: 0 or 1.
     async fn discard_oldest(&self, queues: &[(u64, QueueRecord)], key: &ObjectKey) -> RemoteResult<u64> {
         let mut found = Vec::new();
         for (id, queue) in queues {
@@ -120,7 +122,7 @@ impl Remotes {
             let set_aside = store.set_aside(ListSetAside { queue: *id, after: Some((key.clone(), 0)), limit: 1 }).await?.entries;
             let candidate = |change, is_set_aside| Oldest { bucket: queue.bucket, queue: *id, change, is_set_aside };
             let mut candidates: Vec<Oldest> = set_aside.into_iter().map(|entry| candidate(entry.change, true)).collect();
-            // An event is not set aside while the remote accepts no other.
+            // An event is not set aside while the remote accepts nothing at all, so also search the failing queue itself.
             if queue.state.error.is_some() {
                 let waiting = store.changes(*id, 0, PAGE).await?.changes;
                 candidates.extend(waiting.into_iter().map(|change| candidate(change, false)));

@@ -11,10 +11,11 @@ use crate::RemoteResult;
 /// How many keys one search returns.
 const KEYS_MAX: usize = 16;
 
-/// The oldest event of some keys, from all over the window, and including the newest key.
+/// Picks up to `KEYS_MAX` keys, evenly spread over the queue's first `WINDOW_PAGES` pages, and returns the oldest event of each.
+/// The key that entered those pages last is always among them.
 ///
-/// The pages are separate snapshots, so one pass could miss an event that commits behind it. It commits before any later event of
-/// its key, so a second pass sees it (N2).
+/// The pages are separate snapshots, so one pass can miss an event that commits into a page that the pass has already read. Such
+/// an event commits before any later event of its key, so a second pass sees it (N2).
 pub async fn later_events(worker: &Worker, is_wanted: impl Fn(&ObjectKey) -> bool) -> RemoteResult<Vec<Change>> {
     let mut found: Vec<Change> = oldest_events(worker, is_wanted).await?.into_values().flatten().collect();
     found.sort_by_key(|change| std::cmp::Reverse(change.sequence));

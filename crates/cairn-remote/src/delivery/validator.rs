@@ -49,7 +49,7 @@ impl Remotes {
             self.check_grant(&rule.remote, bucket.tenant, None).await?;
         }
         let Some(rules) = replication else { return Ok(()) };
-        // A rule can be disabled while its destination is down.
+        // Skip the check of the destination, so that a client can disable a rule while the destination is down.
         if bucket.config.get()?.is_some_and(|old| adds_nothing(old, &rules)) {
             return Ok(());
         }
@@ -66,7 +66,8 @@ impl Remotes {
         }
     }
 
-    /// A tenant cannot tell a remote that it may not use from one that does not exist.
+    /// Fails unless the tenant may use the remote. The error is the same for a remote that does not exist, so that a tenant
+    /// cannot tell the two cases apart.
     async fn check_grant(&self, name: &str, tenant: TenantId, bucket: Option<&str>) -> StoreResult<()> {
         match self.stored(name).await {
             Ok(stored) if RemoteRecord::decode(&stored)?.allows(tenant, bucket) => Ok(()),

@@ -32,7 +32,7 @@ pub const PAGE: u32 = 500;
 pub const COMMIT_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The most keys of a replication queue that are being sent or have failed. Later keys wait for one of them.
 const WINDOW_KEYS: usize = 2000;
-/// The most pages that are read to find other keys than those.
+/// The most pages of a queue that are read to find keys that are neither being sent nor failing.
 pub const WINDOW_PAGES: usize = 20;
 /// The most requests that one queue sends to a webhook at once.
 const EVENT_SLOTS: usize = 32;
@@ -218,6 +218,7 @@ impl<'a> Dispatcher<'a> {
                 Err(error) => Err(error.into()),
             };
             let cause = match &stepped {
+                // The queue has no more work.
                 Ok(false) => return None,
                 Ok(true) => self.attempts.cause().or_else(|| self.comparison.as_ref()?.error.clone()),
                 Err(cause) => Some(cause.to_string()),
@@ -240,7 +241,7 @@ impl<'a> Dispatcher<'a> {
         let worker = self.worker;
         let state = &queue.state;
         let bucket = queue.bucket;
-        // Events that are set aside count towards the backlog limit, which only a running worker applies.
+        // Keep running while events are set aside. They count towards the backlog limit, which only a running worker applies.
         let limits_backlog = state.checks.set_aside > 0 && queue.purpose != Purpose::Replication;
         let has_work = !changes.is_empty() || self.task_count > 0 || state.needs_comparison();
         if !has_work && !limits_backlog {
@@ -376,7 +377,8 @@ impl<'a> Dispatcher<'a> {
         Ok(())
     }
 
-    /// Waits until the queue should be read again, and returns the changes that have arrived.
+    /// Collects the results of tasks until the queue should be read again, and returns the changes that were delivered. With
+    /// `is_brief`, it takes only the results that are ready.
     async fn collect(&mut self, is_brief: bool) -> Vec<u64> {
         let wait = if is_brief { Duration::ZERO } else { self.worker.backlogs.poll_interval() };
         let mut finished = Vec::new();

@@ -13,14 +13,15 @@ use super::key::{Known, count};
 use super::source::{CurrentObject, SourceVersion};
 use crate::{RemoteError, RemoteResult};
 
-/// A pass's position while it checks. The source's continuation token follows it. It sorts after every key, so a gateway of
-/// release 0.3.0 ends the pass.
+/// The prefix of a pass's position during the check. The rest of the position is the source's continuation token. The prefix
+/// sorts after every key, so a gateway of release 0.3.0 finds no more keys and ends the pass.
 pub const CHECKING: &str = "\u{10FFFF}\u{10FFFF}\u{10FFFF} check ";
 const PAGE: u32 = 1000;
 const LOOKUPS_AT_ONCE: usize = 16;
 
 impl CurrentObject {
-    /// ETags of different forms prove nothing.
+    /// Whether this object has the given length and ETag. The ETags are compared only if both are known and have the same part
+    /// count, because ETags of different forms can differ for the same data.
     fn matches(&self, length: u64, etag: Option<ETag>) -> bool {
         self.length == length && self.etag.zip(etag).is_none_or(|(own, other)| own.part_count != other.part_count || own == other)
     }
@@ -65,8 +66,8 @@ impl Import {
         object.matches(length, if self.record.hides_etags { None } else { Some(etag) })
     }
 
-    /// Explains an object that the bucket lacks: a client has changed it, or it is imported now, or it is reported. Returns a key
-    /// that the pass has not counted yet.
+    /// Handles a listed object that the bucket lacks. Either a client has changed the object, or this function imports or reports
+    /// it. If the pass has not counted the key yet, returns the key and whether it was imported.
     async fn check_object(&self, object: CurrentObject) -> RemoteResult<Option<(Known, bool)>> {
         let request = GetObject { bucket: self.bucket.id, key: object.key.clone(), version_id: None, part_number: None };
         match self.store.head_object(request).await {
@@ -93,7 +94,7 @@ impl Import {
             if self.is_unchanged(&known) && known.versions.is_some() {
                 return Ok(None);
             }
-            // The first half has counted an unverified key.
+            // If the key already has a record, the first half of the pass has counted it as unverified. Do not count it twice.
             let is_new = known.record.is_none();
             let (mut known, is_imported) = self.import_or_report(known).await?;
             if let Some(record) = &mut known.record {

@@ -32,7 +32,7 @@ pub struct Configuration {
     pub lock: Option<LockConfiguration>,
     pub settings: Vec<Setting>,
     pub notes: Vec<String>,
-    /// What applications will notice, although nothing is left out. Only the plan shows it.
+    /// Differences in behaviour that applications will notice, although no setting is left out. Only the plan shows them.
     pub differences: Vec<String>,
     pub reads_acls: bool,
     pub default_encryption: Option<DefaultEncryption>,
@@ -59,7 +59,8 @@ impl SourceBucket {
             {
                 Ok(None)
             }
-            // Garage sends no error document. For a policy, that could be a proxy's response, which must not widen access.
+            // Garage reports a missing document with a 404 that has no error code. Accept that only for CORS and lifecycle rules:
+            // a proxy could send the same response, and a policy that is wrongly taken as absent could widen access.
             Err(refusal)
                 if refusal.status.as_u16() == 404 && refusal.code.is_empty() && ["cors", "lifecycle"].contains(&name) =>
             {
@@ -113,7 +114,7 @@ impl SourceBucket {
         for (name, what) in
             [("notification", "Event notifications"), ("replication", "Replication rules"), ("logging", "Server access logs")]
         {
-            // These are only reported, so the key need not be allowed to read them.
+            // These settings are only reported, so errors are ignored: the remote's access key need not be allowed to read them.
             let text = self.subresource(name).await.unwrap_or_default().unwrap_or_default();
             if ["<Event>", "<Rule>", "<TargetBucket>"].iter().any(|element| text.contains(element)) {
                 config.notes.push(format!("{what} are left out"));
@@ -240,7 +241,7 @@ impl SourceBucket {
     }
 }
 
-/// The warnings of one configuration that become notes, which the import's record stores.
+/// The most warnings of one configuration document that become notes. The import's record stores the notes.
 const WARNINGS_MAX: usize = 5;
 
 /// The period of a bucket's default retention.
@@ -267,7 +268,7 @@ fn blind_spot(software: Software) -> Option<&'static str> {
     }
 }
 
-/// Where a source accepts more than S3 does.
+/// Describes the cases in which the source's software accepts more than S3 does.
 fn differences(software: Software, has_cors: bool) -> Vec<String> {
     let source = match software {
         Software::Conformant => return Vec::new(),
@@ -287,14 +288,15 @@ fn differences(software: Software, has_cors: bool) -> Vec<String> {
 
 /// The note on lifecycle rules that the source had at an earlier pass. Cairn does not keep them, because they delete data.
 pub fn removed_lifecycle(bucket: &Bucket, record: &ImportRecord, settings: &[Setting]) -> Option<String> {
-    // A stored mark, which must never change.
+    // The stored note is recognized by this text, so it must never change.
     const START: &str = "The source no longer has its lifecycle rules, so the bucket has none";
     const RULES_BYTES_MAX: usize = 4096;
     if !is_absent(settings, "lifecycle") {
         return None;
     }
     let setting = settings.iter().find(|setting| setting.name == "lifecycle")?;
-    if !record.documents.iter().any(|(name, digest)| name == setting.name && *digest != setting.digest) {
+    let was_just_removed = record.documents.iter().any(|(name, digest)| name == setting.name && *digest != setting.digest);
+    if !was_just_removed {
         return record.notes.iter().find(|note| note.starts_with(START)).cloned();
     }
     let kind = ConfigDocument::ALL.iter().find(|kind| kind.name == setting.name)?;

@@ -26,7 +26,7 @@ const PAGE: u32 = 1000;
 /// The most notes that an import keeps.
 const NOTES_MAX: usize = 200;
 
-/// A source bucket, and where it goes. It keeps its name, which its policy contains.
+/// A source bucket, and the tenant that receives it. The bucket keeps its name, because its policy contains that name.
 #[derive(Debug, Clone)]
 pub struct ImportTarget {
     /// The remote's name.
@@ -94,7 +94,8 @@ impl Imports {
         Ok((all, unavailable))
     }
 
-    /// The import that has created a destination's bucket. It fails if the bucket exists for another reason.
+    /// The ID of the target bucket, if an unfinished or complete import from the same remote has created it. Fails if the bucket
+    /// exists for another reason.
     pub(crate) async fn existing(&self, to: &ImportTarget) -> RemoteResult<Option<BucketId>> {
         let found = bucket_by_name(self.store(0)?, to.tenant, &to.name).await;
         let Some(entry) = found.map_err(|error| StoreError::Unavailable(error.to_string()))? else { return Ok(None) };
@@ -169,7 +170,8 @@ impl Imports {
             let collides = |(key, versions): &(ObjectKey, Vec<SourceVersion>)| {
                 versions.iter().any(|version| derived_sequence(id, key.as_bytes(), version.id).is_some())
             };
-            // Another Cairn whose bucket has the same id derives the same version ids. The next bucket gets another id.
+            // If the source is another Cairn whose bucket has the same ID, both stores derive the same version IDs. In that case,
+            // delete the new bucket and create it again, which gives it another ID.
             if !sample.iter().any(collides) {
                 return Ok(id);
             }
@@ -246,7 +248,8 @@ impl Imports {
                 }
                 let source_time = self.refresh(author, id).await.map_err(advise_force)?;
                 let now = source_time.unwrap_or(WallTime(self.remotes.environment.clock.wall().as_millis() as u64));
-                // The baseline lacks the running page, and clients are about to add their own versions (I7).
+                // During the first pass, the baseline lacks the versions of the page that is being copied. Raise it now, before
+                // clients add their own versions (I7).
                 if progress.finished.is_none() {
                     self.running(id).await?.raise_baseline(progress.survey.versions).await?;
                 }
@@ -268,7 +271,7 @@ impl Imports {
 
     pub(crate) async fn advance(&self, author: &Author, id: BucketId, from: ImportPhase, to: ImportPhase) -> RemoteResult<()> {
         self.change_record(author, id, from, |record| record.phase = to).await?;
-        // The request ends the job's backoff. The job may already have deleted the progress.
+        // Wake the job, to end its backoff. An error is ignored, because the job may already have deleted the import's progress.
         let _ = self.wake(id).await;
         Ok(())
     }

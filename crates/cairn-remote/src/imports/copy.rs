@@ -149,10 +149,13 @@ impl Import {
         Box::new(SourceBody { pieces, hashers, length, stored: None, computed: None, failure: None })
     }
 
-    /// Stores a version's data. Errors: [`RemoteError::Untransferable`].
+    /// Stores a version's data, without committing it. Fails with [`RemoteError::Untransferable`] if this version cannot be
+    /// copied.
     pub(crate) async fn copy(&self, key: &ObjectKey, version: &SourceVersion) -> RemoteResult<Copied> {
         let name = key.as_str();
         let id = version.source_id.as_deref();
+        // A multipart object is fetched part by part, so a HEAD request suffices here. For any other object, the GET response is
+        // kept for its body.
         let mut response = None;
         let headers = if SourceVersion::parse_etag(&version.etag).is_some_and(|etag| etag.part_count > 0) {
             self.source.head(name, id).await?
@@ -277,7 +280,7 @@ impl Import {
         }
         let computed = combine_digests(&parts, attributes.checksum);
         let is_verified = self.verify(described, &computed)?;
-        // Under SSE-KMS the stored digests of the parts are sealed, and so must those of the object be (C1).
+        // Under SSE-KMS the stored digests of the parts are sealed, so the object's digests must be sealed too (C1).
         let stored_etags: Vec<_> = parts.iter().map(|part| part.stored.etag).collect();
         let stored = combine_etags(&stored_etags);
         if let Some(key) = data_key().await?

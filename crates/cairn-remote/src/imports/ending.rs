@@ -40,7 +40,7 @@ impl Imports {
         })
     }
 
-    /// Like [`Self::switch`]. If the source is lost, it hands over the copy as it is, and its notes say what that lacks.
+    /// Like [`Self::switch`]. If the source is lost, it hands over the copy as it is, with notes on what the copy lacks.
     pub async fn force_switch(&self, author: &Author, id: BucketId) -> RemoteResult<api::Import> {
         let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
         let needs_source = matches!(record.phase, ImportPhase::Copying | ImportPhase::Switched);
@@ -68,8 +68,8 @@ impl Imports {
         Ok(api::Import { phase: api::ImportPhase::Closed, notes, error: None, blocked: false, ..status })
     }
 
-    /// Ends an import. Before the switch that removes the bucket. After it, `force` gives up the keys that are not settled. The
-    /// second bucket stays (I9).
+    /// Ends an import. Before the switch, this moves the bucket to the trash, or deletes it with `purge`. After the switch,
+    /// `force` abandons the keys that are not settled. The second bucket, which holds the removed copies, always stays (I9).
     pub async fn cancel(
         &self,
         author: &Author,
@@ -79,7 +79,8 @@ impl Imports {
         let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
         let mut status = self.status(id).await?;
         let trashed = record.phase == ImportPhase::Copying && !purge;
-        // The job deletes the bucket of an import whose stored phase is `Cancelled`, so one in the trash is stored as closed.
+        // The job deletes the bucket of an import whose stored phase is `Cancelled`. An import whose bucket goes to the trash is
+        // therefore stored as `Closed`.
         let (stored_phase, shown_phase) = match record.phase {
             ImportPhase::Copying if trashed => {
                 self.trash(author, id, &mut status, force).await?;

@@ -21,7 +21,8 @@ const PAGE: u32 = 1000;
 /// The pause after a scan is at least this multiple of the time that it worked.
 const PAUSE_FACTOR: u32 = 20;
 
-/// The scans of one import's second bucket. Another gateway starts from the beginning.
+/// The state of the scans of one import's second bucket, which holds the removed copies. The state is not stored, so a gateway
+/// that takes the job over starts from the beginning.
 #[derive(Default)]
 pub struct ExpiryScan {
     /// The end of the pause after the last scan.
@@ -43,7 +44,8 @@ impl ExpiryScan {
         let trash = &imports.store(0)?.config().trash;
         let outcome = self.scan_page(imports, id).await;
         self.busy += began.elapsed();
-        if outcome != Ok(true) {
+        let has_more_pages = outcome == Ok(true);
+        if !has_more_pages {
             let pause = trash.check_interval.min(trash.keep_for).max(self.busy * PAUSE_FACTOR);
             *self = Self { paused_until: Some(Instant::now() + pause), ..Self::default() };
         }
@@ -55,7 +57,7 @@ impl ExpiryScan {
         let unfinished = imports.stored(id).await?.filter(|(bucket, record)| {
             bucket.tenant != TenantId::TRASH && matches!(record.phase, ImportPhase::Copying | ImportPhase::Switched)
         });
-        // An import that has ended early has no such note, so its copies stay.
+        // An import that has ended early has no `expiring_bucket` in its note, so its removed copies stay.
         let kept = match &unfinished {
             Some((bucket, record)) => second_bucket(&imports.remotes, bucket, record).await?.map(|kept| kept.id),
             None => imports.note(id).await?.expiring_bucket.map(BucketId),
@@ -118,7 +120,8 @@ impl ExpiryScan {
         Ok(expired)
     }
 
-    /// I7. Passes run only on request, so the last one says nothing about the source today. A complete import needs no source.
+    /// Whether the source is above suspicion, so that copies may expire (I7). Each scan checks the source again, because passes
+    /// run only on request and the last one may be old. A complete import needs no source.
     async fn trusts_source(&mut self, imports: &Imports, unfinished: Option<(Arc<Bucket>, ImportRecord)>) -> RemoteResult<bool> {
         let Some((bucket, record)) = unfinished else { return Ok(true) };
         if is_emptied(&imports.store(bucket.id.database())?.import_progress(bucket.id).await?) {

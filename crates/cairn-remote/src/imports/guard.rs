@@ -44,7 +44,8 @@ impl SourceBucket {
         Ok(page.entries.is_empty() && page.through.is_none())
     }
 
-    /// S3 has no ID for a server or a bucket. The bucket's creation date stands for one, or else the server's URL.
+    /// A digest that identifies the source bucket. S3 has no ID for a server or a bucket, so this hashes the bucket's creation
+    /// date, or the server's URL if that date is unknown.
     pub async fn identity(&self, age_max: Duration) -> RemoteResult<[u8; 16]> {
         let created = self.creation_date(age_max).await?.filter(|date| !date.is_empty());
         Ok(xxh3_128(created.as_deref().unwrap_or(self.client.url()).as_bytes()).to_be_bytes())
@@ -62,7 +63,8 @@ impl Import {
         ))
     }
 
-    /// Fails unless the source was the one that the import has been copying, at most `age_max` ago.
+    /// Fails unless the source is the one that the import has been copying. The check may use a bucket list that is up to
+    /// `age_max` old.
     pub(super) async fn check_identity(&self, age_max: Duration) -> RemoteResult<()> {
         match recorded_source(&self.record) {
             Some(recorded) if recorded != self.source.identity(age_max).await? => {
@@ -76,7 +78,9 @@ impl Import {
     /// Runs before a copy is removed or hidden. A client's request can get here before the job has counted the source.
     pub(super) async fn check_before_loss(&self) -> RemoteResult<()> {
         self.check_identity(Duration::ZERO).await?;
-        if self.pacer.is_none() {
+        // Only the job's `Import` has a pacer.
+        let is_client_request = self.pacer.is_none();
+        if is_client_request {
             self.check_not_empty().await?;
         }
         Ok(())
@@ -88,13 +92,15 @@ impl Import {
         self.check_not_emptied().await
     }
 
-    /// Like [`Self::check_source`], before the switch. The baseline lacks what the running page has copied.
+    /// Like [`Self::check_source`], for an import that is cancelled before the switch. It also counts the copy's versions,
+    /// because the baseline lacks those of the page that is being copied.
     pub(super) async fn check_before_stop(&self) -> RemoteResult<()> {
         self.check_identity(Duration::ZERO).await?;
         self.check_half_of(self.baseline().await?.max(self.copied_versions(u64::MAX).await?)).await
     }
 
-    /// Starts a pass. The first one after a confirmation finishes the count of the source.
+    /// Checks the source at the start of a pass. The first pass after an administrator's confirmation also finishes counting the
+    /// source's versions.
     pub(super) async fn check_before_pass(&self) -> RemoteResult<()> {
         let before = load_note(&self.store, self.bucket.id).await?;
         if before.needs_count {
@@ -121,7 +127,7 @@ impl Import {
 
     async fn check_not_itself(&self, age_max: Duration) -> RemoteResult<()> {
         let own = date::iso8601_whole_seconds(self.bucket.created_ms);
-        // Another tenant's bucket of this name can be from the same second.
+        // Compare the owner too, because another tenant's bucket of this name can have been created in the same second.
         if self.source.creation_date(age_max).await?.is_some_and(|created| created.as_bytes() == own)
             && self.source.client.account().await? == Some(self.bucket.owner.to_string())
         {
@@ -172,7 +178,8 @@ impl Import {
         if let Some(baseline) = load_note(&self.store, self.bucket.id).await?.baseline {
             return Ok(baseline);
         }
-        // Backups, migrations and release 0.6.0 leave no baseline. The source may have had all the removed copies at once.
+        // Backups, migrations and release 0.6.0 leave no baseline, so estimate one. It includes the removed copies, because the
+        // source may have had all of them at once.
         let listed = self.store.import_progress(self.bucket.id).await?.survey.versions;
         let kept = kept_copies(&self.remotes, &self.bucket, &self.record).await?;
         let estimate = self.copied_versions(listed).await? + kept.versions;
@@ -195,7 +202,8 @@ impl Import {
         Ok(())
     }
 
-    /// Ends a pass that has `listed` entries. The source may have lost its data after the count at the start of the pass.
+    /// Checks the source at the end of a pass that found `listed` entries. The source may have lost its data after the count at
+    /// the start of the pass.
     pub(super) async fn check_after_pass(&self, listed: u64) -> RemoteResult<()> {
         if self.copied_versions(listed).await? < self.baseline().await?.div_ceil(2) {
             self.check_not_emptied().await?;
@@ -239,7 +247,7 @@ impl Imports {
                 progress.running = None;
             })
             .await?;
-        // Gateways serve clients with the record in their cache.
+        // Wait until every gateway has the new identity, because gateways serve clients with the cached record.
         self.objects.wait_for_cache_expiry().await;
         self.request_pass(author, id).await
     }

@@ -48,7 +48,7 @@ const PAGE: u32 = 1000;
 /// The most keys in transfer, for all imports together.
 const KEYS_AT_ONCE: usize = 32;
 const IMPORTS_AT_ONCE: usize = 4;
-/// A round takes no more keys once it has this much to copy, and [`KEYS_AT_ONCE`] keys several times over.
+/// A round takes no more keys once it has both this many bytes to copy and several times [`KEYS_AT_ONCE`] keys.
 const ROUND_BYTES: u64 = 8 << 30;
 /// How many pages the survey counts in one round.
 const SURVEY_PAGES: usize = 20;
@@ -87,7 +87,7 @@ impl Pacer {
 }
 
 pub fn registration(imports: &Arc<Imports>) -> Registration {
-    // The imports own the store, which owns the job.
+    // A weak reference avoids a cycle: `Imports` owns the store, which owns the job.
     let weak = Arc::downgrade(imports);
     let work = imports.work.clone();
     let create = move |context| Importer {
@@ -324,7 +324,8 @@ impl Importer {
             complete_import(imports, &import).await?;
         }
         let has_compared_complete_copy = is_finished && pass.phase == ImportPhase::Complete;
-        // This lets copies expire without a check of the source, so it follows the commit. After a crash, the next pass does it.
+        // This note lets the removed copies expire without a check of the source, so it is written only after the commit that
+        // completes the import. If the gateway crashes in between, the next pass writes it.
         if (completes || has_compared_complete_copy)
             && let Some(kept) = second_bucket(&imports.remotes, &import.bucket, &import.record).await?
         {
@@ -367,7 +368,7 @@ impl Importer {
     async fn page(&self, import: &Arc<Import>, pass: &mut ImportPass) -> RemoteResult<()> {
         let MergedPage { keys, mut through } = merged_page(import, pass).await?;
 
-        // The pass skips a page that applications have written since its start, unless it is the last page (I10).
+        // The pass skips a page whose versions were all written after the pass began, unless it is the last page (I10).
         let is_new = through.is_some() && keys.values().all(|known| known.record.is_none());
         let oldest = keys.values().flat_map(|known| known.versions.iter().flatten()).map(|version| version.last_modified).min();
         let is_skipped = is_new && import.pass_horizon().await?.is_some_and(|horizon| oldest > Some(horizon));
@@ -457,7 +458,7 @@ async fn merged_page(import: &Import, pass: &ImportPass) -> RemoteResult<MergedP
 
 /// Deletes some of the records of an import that is closed or has no bucket. Returns whether it has more work now.
 async fn forget_closed(imports: &Imports, id: BucketId) -> RemoteResult<bool> {
-    // The job finds an import by its progress, so that stays until the removed copies have expired.
+    // The job finds an import by its progress record, so keep that record until the removed copies have expired.
     if imports.note(id).await?.expiring_bucket.is_some() {
         return Ok(false);
     }
@@ -514,7 +515,7 @@ async fn end_pass(imports: &Imports, import: &Import, pass: &ImportPass) -> Remo
 /// Commits that a switched import is complete.
 async fn complete_import(imports: &Imports, import: &Import) -> RemoteResult<()> {
     let id = import.bucket.id;
-    // Until the next commit, the status must not take the previous pass for the answer.
+    // Until the current pass is saved, the status must not present the previous pass as the result of the latest request.
     let forget_request = |progress: &mut ImportProgress| {
         if let Some(last) = &mut progress.finished {
             last.request = 0;
@@ -530,7 +531,7 @@ fn due_pass(phase: ImportPhase, progress: &ImportProgress) -> Option<ImportPass>
     let is_done =
         |last: &ImportPass| phase != ImportPhase::Switched && last.request == progress.requested && last.counts.failed == 0;
     let new = ImportPass { phase, request: progress.requested, position: None, counts: ImportCounts::default() };
-    // The first request follows the bucket's configuration.
+    // No pass is due before the first request, which is made only after the bucket's configuration has been copied.
     let is_due = progress.requested > 0 && !progress.finished.as_ref().is_some_and(is_done);
     match &progress.running {
         Some(running) if running.phase == phase => Some(running.clone()),

@@ -14,7 +14,8 @@ pub fn claimed(rows: &[Row]) -> HashSet<String> {
     rows.iter().filter_map(Row::replica).map(str::to_owned).collect()
 }
 
-/// A replica with other data can have the right ETag, so its version adopts nothing.
+/// Whether the row is a version that should adopt a replica. A version whose replica had other data adopts nothing, because that
+/// bad replica can have the right ETag.
 fn is_wanted(row: &Row, retries: bool) -> bool {
     row.version().is_some_and(|version| version.replica.is_none() && !version.has_other_data) && (retries || row.is_unsent())
 }
@@ -39,8 +40,8 @@ pub struct Adoption<'a> {
     positions: HashMap<&'a str, usize>,
     /// The rows before this index have not been examined.
     remaining: usize,
-    /// The position of the newest replica of the examined rows.
-    previous: usize,
+    /// The position in `stored` of the newest replica of the examined rows.
+    newest_examined: usize,
 }
 
 impl<'a> Adoption<'a> {
@@ -49,9 +50,9 @@ impl<'a> Adoption<'a> {
         let by_id = Stored::by_id(stored);
         let mut claimed = claimed(rows);
         for row in rows.iter_mut().filter(|row| is_wanted(row, retries)) {
-            let own = row.id.to_string();
+            let own_id = row.id.to_string();
             let Kind::Covered(version) = &mut row.kind else { continue };
-            let original = by_id.get(&*own).filter(|found| is_imported && found.has_data_of(version));
+            let original = by_id.get(&*own_id).filter(|found| is_imported && found.has_data_of(version));
             let earlier = version.earlier_replica.as_deref().and_then(|id| by_id.get(id));
             let earlier = earlier.filter(|found| is_earlier_replica(found, version));
             if let Some(found) = earlier.or(original)
@@ -67,7 +68,7 @@ impl<'a> Adoption<'a> {
             }
         }
         let positions = stored.iter().enumerate().map(|(index, found)| (&*found.id, index)).collect();
-        Self { stored, retries, unclaimed, positions, remaining: rows.len(), previous: stored.len() }
+        Self { stored, retries, unclaimed, positions, remaining: rows.len(), newest_examined: stored.len() }
     }
 
     /// The index of a row, and a version at the destination that has its data.
@@ -75,17 +76,18 @@ impl<'a> Adoption<'a> {
         while let Some(index) = self.remaining.checked_sub(1) {
             let examined = rows.get(self.remaining).and_then(Row::replica).and_then(|id| self.positions.get(id));
             if let Some(position) = examined {
-                self.previous = self.previous.min(*position);
+                self.newest_examined = self.newest_examined.min(*position);
             }
             self.remaining = index;
             if let Some(version) = rows[index].version()
                 && is_wanted(&rows[index], self.retries)
                 && let Some(candidates) = self.unclaimed.get_mut(&version.etag)
             {
-                // A replica is newer than that of the previous version.
+                // This version's replica must be newer than the replicas of all older versions. Propose the oldest such
+                // candidate.
                 let stored = self.stored;
-                let previous = self.previous;
-                candidates.truncate(candidates.partition_point(|position| *position < previous));
+                let newest_examined = self.newest_examined;
+                candidates.truncate(candidates.partition_point(|position| *position < newest_examined));
                 if let Some(found) = candidates.last().map(|last| &stored[*last]).filter(|found| found.has_data_of(version)) {
                     return Some((index, found));
                 }

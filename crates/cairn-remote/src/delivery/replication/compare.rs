@@ -24,7 +24,7 @@ use crate::delivery::attempts::BACKOFF;
 use crate::imports::source::{Entry, SourceVersion};
 use crate::{RemoteError, RemoteResult};
 
-/// The versions of one listing request.
+/// The most versions that one listing request asks for.
 const LISTING_PAGE: u32 = 1000;
 /// A comparison reads its next page while fewer keys than this wait for their repair.
 const REPAIRS_MAX: usize = 500;
@@ -40,7 +40,8 @@ pub struct Stored {
     pub is_marker: bool,
 }
 
-/// What a version stores of its replica's ETag, which can have any form. It must never change.
+/// Computes a *receipt*: the hash of a replica's ETag, which can have any form. Versions store their receipts, so this function
+/// must never change.
 pub fn receipt(etag: &str) -> Option<u64> {
     let etag = etag.trim_start_matches("W/").trim_matches('"');
     (!etag.is_empty()).then(|| xxh3_64(etag.to_ascii_lowercase().as_bytes()))
@@ -84,7 +85,7 @@ impl Stored {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Check {
     SameEtag,
-    /// Its ETag at the upload is unknown.
+    /// Only the sizes could be compared, because the ETag that the replica got at its upload is unknown.
     SameSize,
     OtherEtag,
     OtherSize(u64),
@@ -92,7 +93,7 @@ pub enum Check {
 }
 
 impl Check {
-    /// `receipt` is that of `found`, as the version would store it.
+    /// Compares a version with the replica `found`. `receipt` is the receipt of `found`, sealed as the version would store it.
     pub fn of(version: &Version, found: &Stored, receipt: Option<u64>) -> Self {
         if found.length != version.length {
             return Self::OtherSize(found.length);
@@ -120,7 +121,8 @@ pub struct Finding<'a> {
 }
 
 impl Destination {
-    /// The versions of one key. If the remote's key may not list them, these are the current one and the replicas of `rows`.
+    /// The destination's versions of one key. If the remote's access key may not list versions, the result has only the current
+    /// version and the replicas of `rows`.
     pub async fn versions(&self, key: &ObjectKey, rows: &[Row]) -> RemoteResult<Vec<Stored>> {
         let name = key.as_str();
         // MinIO lists such a key only under a prefix that no recovery would try.
@@ -131,6 +133,7 @@ impl Destination {
             Err(RemoteError::Invalid(_)) => {}
             listed => return Ok(listed?.into_iter().map(Stored::from).collect()),
         }
+        // The first entry is the current version. A delete marker stands for a key that has no current object.
         let hidden = Stored { is_marker: true, ..Stored::default() };
         let mut stored = vec![self.head(name, None).await?.map_or(hidden, |current| Stored::of(&current))];
         for version in rows.iter().filter_map(Row::version) {
@@ -148,7 +151,7 @@ impl Destination {
         receipt.map(|receipt| key.seal_hash(receipt))
     }
 
-    /// Compares a version with its replica. `None` if it has none of its own.
+    /// Compares a version with its replica. Returns `None` if the version has no replica, or only a replaceable folder object.
     pub async fn check(
         &self,
         key: &ObjectKey,
@@ -216,7 +219,7 @@ fn difference(version: &Version, check: Option<Check>) -> Option<(DifferenceKind
     }
 }
 
-/// What the destination lacks of a key, whose rows have these `checks`.
+/// The differences between a key's rows and its versions at the destination. `checks` has one entry for each row.
 pub fn differences<'a>(rows: &'a [Row], checks: &[Option<Check>], stored: &[Stored]) -> Vec<Finding<'a>> {
     let mut findings = Vec::new();
     for (row, check) in rows.iter().zip(checks) {
@@ -260,7 +263,7 @@ pub struct JoinedKey {
 /// The keys in a range, each with its rows here and its versions at the destination.
 pub struct JoinedPage {
     pub keys: BTreeMap<ObjectKey, JoinedKey>,
-    /// `false` if the remote's key may not list the versions.
+    /// `false` if the remote's access key may not list the versions.
     pub is_listed: bool,
     /// The end of the range; `None` for the last one.
     pub through: Option<ObjectKey>,
@@ -271,7 +274,7 @@ pub struct JoinedPage {
 pub struct Replica<'a> {
     pub key: &'a ObjectKey,
     pub id: &'a str,
-    /// The row that has it as its replica.
+    /// The source's row whose replica this is.
     pub row: Option<&'a Row>,
     /// Its entry in the listing.
     pub listed: Option<&'a Stored>,
@@ -300,14 +303,14 @@ impl JoinedPage {
             for found in stored.iter().filter(|found| !found.is_marker) {
                 all.insert((key.as_str(), &*found.id), Replica { key, id: &found.id, row: None, listed: Some(found) });
             }
-            // Versions of a folder object can share an ID, which the newest has.
+            // Several versions of a folder object can share a replica ID. The newest version comes last, and so gets the replica.
             for (row, id) in rows.iter().rev().filter_map(|row| Some((row, row.replica()?))) {
                 all.entry((key.as_str(), id)).or_insert(Replica { key, id, row: None, listed: None }).row = Some(row);
             }
         }
-        let is_left =
+        let is_remaining =
             |replica: &Replica<'_>| from.is_none_or(|from| (replica.key.as_str(), replica.id) >= (&*from.key, &*from.id));
-        all.into_values().filter(|replica| is_left(replica) && replica.row.is_none_or(|row| row.sequence <= last)).collect()
+        all.into_values().filter(|replica| is_remaining(replica) && replica.row.is_none_or(|row| row.sequence <= last)).collect()
     }
 
     /// Ends the page before the key at which its work has stopped. Returns the position of the next page, if there is one.
@@ -344,6 +347,7 @@ impl Replication {
         } else if !prefix.starts_with(scope) && !scope.starts_with(prefix) {
             Err(RemoteError::Invalid(format!("no replication rule of {name} covers the prefix {prefix:?}")))
         } else {
+            // One of the two starts with the other, so the greater one is the longer and narrower prefix.
             Ok(prefix.max(scope))
         }
     }
@@ -353,8 +357,8 @@ impl Replication {
         self.rules.enabled().any(|rule| key.as_bytes().starts_with(rule.filter.key_prefix()))
     }
 
-    /// Reads one page of each side, and keeps the keys that both pages cover. The bucket comes first, so that the destination's
-    /// page has every replica that the catalog knew.
+    /// Reads one page of each side, and keeps the keys that both pages cover. The source bucket is read first, so that the
+    /// destination's page has every replica that the source's rows name.
     pub async fn join(&self, destination: &Destination, prefix: &str, after: Option<ObjectKey>) -> RemoteResult<JoinedPage> {
         let after = after.filter(|after| after.as_str() >= prefix);
         let fold = |rows: &mut Vec<Row>, key: &ObjectKey, row| rows.push(self.row(key, &row));
@@ -383,7 +387,7 @@ impl Replication {
         let JoinedPage { keys, is_listed, through } = self.join(destination, self.scope(), after).await?;
         let mut page = ComparedPage { keys: BTreeSet::new(), through };
         for (key, JoinedKey { rows, stored }) in keys.into_iter().filter(|(_, joined)| joined.rows.iter().any(Row::is_covered)) {
-            // The key's own attempt deals with an error.
+            // A key whose check fails is also marked for repair. The attempt for that key then handles the error.
             let is_equal = |checks: Vec<Option<Check>>| differences(&rows, &checks, &stored).is_empty();
             if !is_listed || !destination.checks(&key, &rows, &stored).await.is_ok_and(is_equal) {
                 page.keys.insert(key);
@@ -393,7 +397,7 @@ impl Replication {
     }
 }
 
-/// A running comparison. It reads ahead of its repairs, and the catalog has the position through which they are done.
+/// A running comparison. It reads pages ahead of its repairs. The catalog stores the position up to which all repairs are done.
 pub struct Comparison {
     /// The request that it serves.
     pub request: u64,
@@ -411,7 +415,7 @@ pub struct Comparison {
 type Position = Option<ObjectKey>;
 
 impl Comparison {
-    /// The comparison that the queue's state names.
+    /// Returns the comparison that the queue's state asks for: `running` if it serves the same request, and otherwise a new one.
     pub fn follow(running: Option<Self>, state: &QueueState) -> Option<Self> {
         let (request, position) = state.comparing.clone()?;
         let pages = VecDeque::new();
@@ -441,6 +445,7 @@ impl Comparison {
                 self.next = page.through.clone().map(Some);
                 self.error = None;
                 self.delay = Duration::ZERO;
+                // A page without repairs matters only for its end position, which the new page supersedes.
                 if self.pages.back().is_some_and(|last| last.keys.is_empty()) {
                     self.pages.pop_back();
                 }

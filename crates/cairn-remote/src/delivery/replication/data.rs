@@ -21,12 +21,12 @@ use crate::{RemoteError, RemoteResult, Remotes};
 
 /// How long one step reads.
 const STEP_TIME: Duration = Duration::from_secs(15);
-/// With these two, a step ends within a minute although a replica hangs.
+/// This timeout and `ATTEMPTS` make a step end within a minute, even if the read of a replica hangs.
 const SILENCE_MAX: Duration = Duration::from_secs(14);
 const ATTEMPTS: u32 = 3;
 /// Versions are read at once while their sizes add up to no more than this.
 const BATCH_BYTES_MAX: u64 = 4 << 20;
-/// The bytes between two looks at the limit and at the time.
+/// How many bytes are compared between two checks of the rate limit and the deadline.
 const SLICE_BYTES: usize = 16 << 10;
 
 /// What one step has read.
@@ -44,8 +44,9 @@ pub struct Read {
 enum Outcome {
     Equal,
     Altered,
-    /// The version was deleted, or its difference shows without its data.
+    /// The version was deleted, or the replica's absence, size or ETag already shows a difference.
     Skipped,
+    /// The step's time ran out at this offset.
     Stopped(u64),
     Unreadable(String),
 }
@@ -82,14 +83,15 @@ impl<'a> Reader<'a> {
         Self { remotes, replication, destination, is_listed, deadline: Instant::now() + STEP_TIME }
     }
 
-    /// Compares the replicas in order. `resume` can name the first.
+    /// Compares the replicas in order. If `resume` names the first replica, its comparison starts at that offset.
     pub async fn read(&self, mut replicas: &[Replica<'_>], resume: Option<&Resume>) -> RemoteResult<Read> {
         let offset = |replica: &Replica<'_>| {
             resume
                 .filter(|resume| resume.key == replica.key.as_str() && resume.id == replica.id)
                 .map_or(0, |resume| resume.offset)
         };
-        // What follows a stopped version is read again, which a limit would charge twice.
+        // Under a rate limit, read one version at a time. If a step stops inside a batch, the next step reads the rest of the
+        // batch again, and the limit would charge those bytes twice.
         let most = if self.destination.throttle.pacer().is_some() { 1 } else { KEYS_AT_ONCE };
         let mut read = Read::default();
         while let Some(first) = replicas.first() {
@@ -134,7 +136,8 @@ impl<'a> Reader<'a> {
         let outcome = self.compare_with_retries(replica, row, start).await;
         match outcome {
             Outcome::Altered if !version.has_other_data => self.mark_altered(replica, row, version).await?,
-            // A version that was sent before store format 5 gets its receipt, unless it has changed or the format refuses it.
+            // A version that was sent before store format 5 gets its receipt now. The result is ignored, because the version may
+            // have changed, or the store's format may still refuse receipts.
             Outcome::Equal if version.receipt.is_none() => {
                 let receipt = self.destination.sealed(version, found.receipt).await;
                 let _ = self.amend(replica, row, None, receipt).await;
@@ -201,12 +204,13 @@ impl<'a> Reader<'a> {
                 *offset += count;
             }
         }
-        // Only a connection whose body has ended is used again.
+        // Read to the end of the body, so that the client can reuse the connection. Any further byte is a difference.
         let has_more = matches!(timeout(SILENCE_MAX, body.next()).await, Ok(Ok(Some(_))));
         Ok(if has_more { Outcome::Altered } else { Outcome::Equal })
     }
 
-    /// No listing shows this difference, so the version fails. Lifecycle rules then keep it, and a comparison sends it again.
+    /// Marks the version as failed, because no listing would show that its replica has other data. Lifecycle rules then keep the
+    /// version, and a comparison sends it again.
     async fn mark_altered(&self, replica: Replica<'_>, row: &Row, version: &Version) -> RemoteResult<()> {
         let Replication { bucket, rules, .. } = self.replication;
         tracing::warn!(
@@ -234,7 +238,8 @@ impl<'a> Reader<'a> {
             }
             _ => return Ok(false),
         }
-        // A receipt must not undo a later attempt. A failure may, because it only makes the version wait.
+        // A receipt is stored only if the version is unchanged, so that it cannot overwrite the result of a later attempt. A
+        // failure is stored unconditionally, because it only makes the version wait.
         let sequence = head.sequence;
         let tags = head.tags;
         let attributes = head.metadata.attributes;

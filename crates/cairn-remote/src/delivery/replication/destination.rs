@@ -23,11 +23,11 @@ use crate::{RemoteError, RemoteResult};
 /// The ID of an object that the destination stores outside its versions.
 pub const NULL: &str = "null";
 
-/// A destination bucket, with what about a second of requests has shown.
+/// A destination bucket, with a cache of what requests have shown about it. A sender reuses it for about a second.
 pub struct Destination {
     pub remote: Arc<Remote>,
     pub bucket: SourceBucket,
-    /// This store, for its keys.
+    /// The local store, whose key service opens data keys.
     pub objects: Arc<dyn ObjectStore>,
     pub software: Software,
     /// Whether the destination knows `x-amz-replication-status` in a request.
@@ -38,7 +38,7 @@ pub struct Destination {
     pub locks: OnceCell<RemoteResult<Option<LockConfiguration>>>,
     /// Set once an encrypted replica had another ETag than its version.
     pub hides_etags: AtomicBool,
-    /// Prefixes under which an upload has succeeded, so that no object has their name.
+    /// The folders under which an upload to MinIO has succeeded. No object has the name of such a folder.
     pub directories: Mutex<HashSet<String>>,
     /// The meter of the source bucket.
     pub meter: Option<Arc<BucketMeter>>,
@@ -126,12 +126,13 @@ impl Destination {
         pacer.wait_for(bytes).await.map_err(|starved| RemoteError::Busy(starved.to_string()))
     }
 
-    /// The headers of a version, or of the current object. The inner error says whether a delete marker has that place.
+    /// The headers of a version, or of the current object. If there is no such object, the inner error is `true` for a delete
+    /// marker, and `false` otherwise.
     pub async fn find(&self, key: &str, version_id: Option<&str>) -> RemoteResult<Result<HeaderMap, bool>> {
         let _permit = self.remote.requests.acquire().await;
         match self.bucket.client.fetch(&self.request(Method::HEAD, key).query("versionId", version_id)).await? {
             Ok((headers, _)) => Ok(Ok(headers)),
-            // With 400, the key or the ID has a form that the destination does not have.
+            // The status 400 means that the key or the ID is invalid at the destination, so the object cannot exist.
             Err(refusal) if matches!(refusal.status, StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST) => {
                 Ok(Err(refusal.is_delete_marker))
             }

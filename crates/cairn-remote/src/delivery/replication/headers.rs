@@ -53,7 +53,8 @@ fn user(head: &ObjectHead) -> impl Iterator<Item = (String, &Bytes)> {
     head.metadata.user.iter().map(|(name, value)| (format!("{USER_PREFIX}{}", String::from_utf8_lossy(name)), value))
 }
 
-/// Whether every service computes the same signature for a header's value. MinIO also collapses the spaces outside ASCII.
+/// Whether every service computes the same signature for a header's value. Unlike other services, MinIO also collapses non-ASCII
+/// whitespace.
 fn is_signable(value: &[u8]) -> bool {
     let is_plain = |character: char| matches!(character, ' ' | '\t') || !(character.is_whitespace() || character.is_control());
     std::str::from_utf8(value).is_ok_and(|text| text.chars().all(is_plain))
@@ -71,7 +72,7 @@ pub fn with_attributes(
         request = if is_signable(value) {
             request.header(name, &*String::from_utf8_lossy(value))
         } else {
-            // A signature must cover every header of S3's own.
+            // Send the header unsigned. That is impossible for an `x-amz-` header, which the signature must cover.
             let value = if name.starts_with("x-amz-") { None } else { http::HeaderValue::from_bytes(value).ok() };
             let invalid =
                 || RemoteError::Untransferable(format!("its header {name} has a character that a request cannot carry"));
@@ -95,7 +96,7 @@ pub fn with_attributes(
 /// Whether an object at the destination has the version's metadata.
 pub fn has_metadata(object: &HeaderMap, head: &ObjectHead) -> bool {
     let shown = |name: &str| object.get(name).map(|value| encoded_word::show(&Bytes::copy_from_slice(value.as_bytes())));
-    // A service adds a content type of its own.
+    // If the version has no content type, any type matches, because the destination adds a default.
     let is_equal =
         |name: &str, own: Option<&Bytes>| (own.is_none() && name == "content-type") || shown(name) == own.map(encoded_word::show);
     standard(head).into_iter().all(|(name, own)| is_equal(name, own))

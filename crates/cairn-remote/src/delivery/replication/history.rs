@@ -13,7 +13,8 @@ use crate::RemoteResult;
 /// The rows of the first query for a key, and of each later one.
 const FIRST_PAGE: u32 = 4;
 const LATER_PAGE: u32 = 500;
-/// The stored cause of a version's failure starts with this once a verification has read other data. So it must never change.
+/// If a verification has read other data from a replica, the version's failure message starts with this text. That message is
+/// stored, so the text must never change.
 pub const OTHER_DATA: &str = "its replica has other data";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,7 +49,7 @@ pub struct Version {
     pub replica: Option<String>,
     /// The ID of its replica in an earlier epoch.
     pub earlier_replica: Option<String>,
-    /// A hash of the ETag that the destination gave that replica, or the earlier one.
+    /// A hash of the ETag that the destination returned for `replica` or `earlier_replica`.
     pub receipt: Option<u64>,
     /// With SSE-KMS, the data key that seals the receipt (C1).
     pub sealing: Option<Box<ObjectEncryptionRecord>>,
@@ -65,7 +66,7 @@ pub struct Version {
 impl Version {
     pub fn adopt(&mut self, found: &Stored) {
         self.replica = Some(found.id.clone());
-        // The size alone proves nothing.
+        // Keep the receipt only if the ETag matches too. An equal size alone does not prove that the data is equal.
         if found.has_data_of(self) {
             self.receipt = found.receipt;
         }
@@ -100,7 +101,7 @@ pub fn is_replaceable(key: &ObjectKey, replica: &str) -> bool {
     replica == NULL && key.as_str().ends_with('/')
 }
 
-/// Leaves out the delete markers that hide a replica, so that two stores can replicate to each other.
+/// Excludes from replication the delete markers that hide a received version, so that two stores can replicate to each other.
 pub fn settle(rows: &mut [Row]) {
     let mut hides_replica = false;
     for row in rows.iter_mut().rev() {

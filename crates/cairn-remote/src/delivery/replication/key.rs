@@ -34,9 +34,9 @@ struct Attempt<'a> {
     sender: &'a Sender<'a>,
     replication: &'a Replication,
     work: &'a Work,
-    /// A large upload gives it up, so that it delays no small one.
+    /// One of the sender's slots. A large upload releases its slot, so that it delays no small upload.
     slot: Option<SemaphorePermit<'a>>,
-    /// The sequence number of the row that is being sent.
+    /// The sequence number of the row that is being sent, or 0 for a request that concerns the key as a whole.
     at: u64,
     /// The row that this attempt has last made current at the destination.
     written: Option<u64>,
@@ -133,7 +133,7 @@ impl<'a> Attempt<'a> {
             self.adopt(&mut rows, &stored).await
         };
         match matched.await {
-            // The requests for each row will show what is rejected.
+            // Matching has kept failing, so go on without it. The requests for the single rows will show which rows are rejected.
             Err(error) if self.work.turn.rejects(0, &error) => {}
             matched => matched?,
         }
@@ -261,7 +261,7 @@ impl<'a> Attempt<'a> {
         let destination = self.destination().await?;
         match destination.update(key.as_str(), &id, &head, self.work.has_event(Event::DeleteTags), now).await {
             Ok(true) => self.record(row, &head, Ok(id)).await.map(|()| true),
-            // A later version has replaced this folder object.
+            // A later change has removed this folder object, so there is nothing to update or to send again.
             Ok(false) if is_replaceable(key, &id) && destination.head(key.as_str(), None).await?.is_none() => {
                 self.record(row, &head, Ok(id)).await.map(|()| true)
             }
@@ -300,7 +300,8 @@ impl<'a> Attempt<'a> {
         let remote = destination.remote.clone();
         let length = row.version().map_or(0, |version| version.length);
         let began = Instant::now();
-        // Holds a large upload's place in the count, its turn and its memory until the upload ends.
+        // A large upload holds three guards until it ends: its entry in the count of large uploads, its turn under a rate limit,
+        // and its memory permit.
         let mut admission = None;
         if length > SMALL_BYTES_MAX {
             let head = replication.store.head_object(replication.request(key, row.id, Some(1))).await?;
@@ -314,7 +315,7 @@ impl<'a> Attempt<'a> {
         } else {
             destination.pace(length).await?;
         }
-        // That wait can take hours, so the rules and the remote may have changed.
+        // The waits above can take hours, so the rules and the remote may have changed.
         if admission.is_some() || began.elapsed() > FRESH {
             reloaded = sender.current(replication.bucket.id, Instant::now()).await?;
             destination = sender.destination(&reloaded).await?;
@@ -332,7 +333,8 @@ impl<'a> Attempt<'a> {
         self.replication.open(&self.sender.worker.remotes, &self.work.key, row.id, 0).await
     }
 
-    /// Says why the current one of the `newer` rows could not follow an upload again.
+    /// An upload of an older version hides the destination's current version, which must then be sent again. Returns the reason
+    /// if that is impossible. `newer` has the rows that are newer than the version to upload.
     async fn would_hide(&self, newer: &[Row]) -> RemoteResult<Option<String>> {
         let key = &self.work.key;
         let row = match Hidden::among(newer) {
@@ -345,6 +347,7 @@ impl<'a> Attempt<'a> {
                 return Ok(is_origin.then(|| "was written at the destination".to_owned()));
             }
         };
+        // Read one byte, to test that the newer version is still readable.
         let read = async {
             let (head, mut data) = self.open(row).await?;
             data.take(head.length.min(1)).await
@@ -380,7 +383,7 @@ impl<'a> Attempt<'a> {
         let key = &self.work.key;
         let epoch = self.replication.rules.epoch();
         let Some(version) = row.version_mut() else { return Ok(()) };
-        // A comparison counts the failures from zero.
+        // Whether the queue's count of failed versions includes this version. A comparison restarts that count from zero.
         let is_counted = version.failure.is_some() && !self.work.is_compared;
         let update = match result {
             Ok(id) => {
@@ -429,7 +432,8 @@ impl<'a> Attempt<'a> {
         let request = ChangeVersion { bucket, key, version_id: Some(id), change, expected: None };
         loop {
             match self.replication.store.change_object(Author::REPLICATION, request.clone()).await {
-                // A store that was migrated accepts no writes, and must not upload this version again and again.
+                // Retry only the commit. Otherwise a migrated store, which accepts no writes, would upload this version again and
+                // again.
                 Err(StoreError::Busy(_) | StoreError::Unavailable(_) | StoreError::OutcomeUnknown(_)) => {
                     tokio::time::sleep(COMMIT_RETRY_DELAY).await;
                 }

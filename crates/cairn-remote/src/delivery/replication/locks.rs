@@ -33,8 +33,9 @@ fn stronger(first: Option<Retention>, second: Option<Retention>) -> Option<Reten
     })
 }
 
-/// A version's own retention applies if it outlasts the default. Stricter as well, it would be a long lock that no one has asked
-/// for, and that no one could lift.
+/// The retention that a replica needs. If the version's own retention outlasts the default, it applies unchanged. Giving it the
+/// default's stricter mode as well would create a long lock that no one has asked for, and that no one could lift. In all other
+/// cases, the result has the later date and the stricter mode.
 fn combined(own: Option<Retention>, by_default: Option<Retention>) -> Option<Retention> {
     own.filter(|own| by_default.is_none_or(|default| own.until > default.until)).or_else(|| stronger(own, by_default))
 }
@@ -83,7 +84,7 @@ impl Required {
         self == Self::default()
     }
 
-    /// The lock that fulfils all of them.
+    /// The single lock that meets all these requirements.
     pub fn lock(self) -> ObjectLock {
         let legal_hold = if self.has_hold { LegalHold::On } else { LegalHold::Never };
         ObjectLock { retention: combined(self.own, self.by_default), legal_hold }
@@ -114,7 +115,7 @@ pub enum LockState {
     /// It needs none.
     Exempt,
     Unlocked(Box<Unlocked>),
-    /// The remote's key may not read it.
+    /// The remote's access key may not read the lock.
     Unknown,
     Missing,
     /// Replication has not written this version.
@@ -129,7 +130,7 @@ pub struct Unlocked {
 }
 
 impl Destination {
-    /// The bucket's default retention. `None` if the remote's key may not read it.
+    /// The bucket's default retention. `None` if the remote's access key may not read it.
     pub async fn lock_configuration(&self) -> RemoteResult<Option<LockConfiguration>> {
         let read = async || match self.bucket.document("object-lock").await? {
             Ok((_, document)) => Ok(parse_lock_configuration(&document).ok()),
@@ -142,7 +143,7 @@ impl Destination {
                 _ => Ok(None),
             },
         };
-        // The error says nothing about the change that is being sent.
+        // Report a failure as `Busy`, so that it does not count against the change that is being sent.
         let busy = |error| RemoteError::Busy(format!("cannot read the destination's default retention: {error}"));
         self.locks.get_or_init(read).await.clone().map_err(busy)
     }
@@ -185,7 +186,8 @@ impl Destination {
         {
             let body =
                 node("Retention", [leaf("Mode", new.mode.name()), leaf("RetainUntilDate", date::iso8601_string(new.until.0))]);
-            // Even a stricter mode needs the bypass, which the remote's key should not have.
+            // Even a change to a stricter mode needs the permission to bypass governance retention, which the remote's access key
+            // should not have.
             let bypasses = old.is_some_and(|old| old.mode != new.mode);
             match self.put_subresource(key, id, "retention", &body, bypasses).await {
                 Err(RemoteError::Refused(_)) if bypasses => return Ok(false),
@@ -201,7 +203,8 @@ impl Destination {
         self.put_subresource(key, id, "legal-hold", &body, false).await.map(|()| true)
     }
 
-    /// Without this permission, the response to a HEAD request silently lacks the lock.
+    /// Whether the remote's access key may read a replica's retention or legal hold. Without that permission, the response to a
+    /// HEAD request silently omits the lock.
     async fn may_read(&self, key: &str, id: &str, subresource: &str) -> RemoteResult<bool> {
         let request = self.request(Method::GET, key).subresource(subresource).query("versionId", id);
         let _permit = self.remote.requests.acquire().await;

@@ -52,7 +52,8 @@ use crate::{RemoteError, RemoteResult, Remotes};
 const KEYS_AT_ONCE: usize = 16;
 /// How long the rules, the remote's grants and the destination's versioning count as unchanged.
 const FRESH: Duration = Duration::from_secs(1);
-/// Delivery goes on if the sample cannot be read. At a new destination, new versions then arrive before the older ones.
+/// How often the sender tries to read the sample (N8). If all attempts fail, delivery goes on. A destination that was replaced
+/// then gets new versions before the older ones.
 const SAMPLE_ATTEMPTS: u32 = 4;
 /// Under a rule's prefix, the key of the uploads that test a destination. They are never completed.
 const PROBE_KEY: &str = "cairn-probe";
@@ -149,7 +150,9 @@ impl Remotes {
         Ok(Ok(destination))
     }
 
-    /// Starts an upload at the destination, and looks for it in the bucket. Only a key of the bucket's own tenant can lead there.
+    /// Whether the destination is the source bucket itself. To find out, this starts a multipart upload at the destination, and
+    /// looks for that upload in the source bucket. The test is needed only if the remote's access key belongs to the bucket's own
+    /// tenant.
     async fn is_itself(&self, bucket: &Bucket, rules: &ReplicationRecord, destination: &Destination) -> RemoteResult<bool> {
         let RemoteService::S3 { access_key_id, .. } = &destination.remote.record.service else { return Ok(false) };
         let has_key_of_tenant = self.objects.access_key(access_key_id).await?.is_some_and(|key| key.tenant == bucket.tenant);
@@ -219,7 +222,8 @@ impl<'a> Sender<'a> {
         Arc::strong_count(&self.large) - 1
     }
 
-    /// The replication as it was after `read`, when the queue was read, and at most [`FRESH`] ago.
+    /// Returns the bucket's replication. The cached one is used only if it was loaded after `read`, the time at which the queue
+    /// was read, and at most [`FRESH`] ago.
     async fn current(&self, bucket: BucketId, read: Instant) -> RemoteResult<Arc<Replication>> {
         let mut loaded = self.loaded.lock().await;
         if let Some(earlier) = &*loaded
@@ -228,6 +232,7 @@ impl<'a> Sender<'a> {
         {
             return earlier.replication.clone();
         }
+        // `started` must be later than `read` even if the clock has not advanced, so that the test above accepts this load.
         let started = Instant::now().max(read + Duration::from_nanos(1));
         let load = async {
             if self.worker.store.catalog_generations().await?.has_unreviewed_loss() {
@@ -242,7 +247,8 @@ impl<'a> Sender<'a> {
         replication
     }
 
-    /// An error of the destination as a whole counts against no change.
+    /// Connects to the destination on first use, and confirms its sample. An error here concerns the whole destination, so it
+    /// becomes `Busy` and counts against no change.
     async fn destination<'r>(&self, replication: &'r Replication) -> RemoteResult<&'r Destination> {
         let connect = async || {
             let destination = Box::pin(replication.connect(&self.worker.remotes)).await?;
@@ -278,7 +284,7 @@ impl<'a> Sender<'a> {
                 }
                 return Err(changed());
             }
-            // The lifecycle rules of both buckets may have expired it.
+            // The source no longer has the version either. The lifecycle rules of both buckets may have expired it.
             Ok(None) => vec![QueueUpdate::Compare, QueueUpdate::Sample(epoch, None)],
             // An error for one key must not stop the others.
             Err(_) => Vec::new(),
@@ -303,12 +309,13 @@ impl<'a> Sender<'a> {
         if let Ok(replication) = self.current(bucket, Instant::now()).await
             && replication.rules.enabled().next().is_some()
         {
+            // Connecting confirms the sample. The connection itself is not needed.
             let _ = self.destination(&replication).await;
         }
     }
 
     /// Whether the destination accepts data (N7). A policy may allow only some keys, or only encrypted objects, so this also
-    /// tries a key that it has allowed, and encryption.
+    /// tries the sample's key, which the destination has accepted before, and tries each key with encryption too.
     pub async fn probe(&self, bucket: BucketId, read: Instant) -> bool {
         let Ok(replication) = self.current(bucket, read).await else { return false };
         let Ok(destination) = self.destination(&replication).await else { return false };

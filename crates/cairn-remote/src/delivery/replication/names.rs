@@ -78,7 +78,7 @@ impl Destination {
         Ok(reserved)
     }
 
-    /// Describes the name under which the destination would store a key, if that is another.
+    /// Describes the name under which the destination would store a key. Returns `None` if it would store the key unchanged.
     pub async fn other_name(&self, key: &str) -> RemoteResult<Option<String>> {
         let is_internal = match self.software {
             Software::Conformant => return Ok(None),
@@ -90,6 +90,7 @@ impl Destination {
         if is_internal || is_plain(&probe) {
             return Ok(is_internal.then(|| "one of its internal names".to_owned()));
         }
+        // The response to CreateMultipartUpload shows how the destination has understood the key.
         let started = self.create_upload(self.upload_request(&probe)).await?;
         self.abort(&probe, &started.id).await;
         let Some(other) = started.key.filter(|understood| *understood != probe) else { return Ok(None) };
@@ -112,6 +113,7 @@ impl Destination {
         let name = format!("{}/{key}", self.bucket.name);
         let mut names = self.remote.uploads.names.lock();
         let below = format!("{name}/");
+        // The first name in the range can be the folder object `below` itself, which is no child. So check two names.
         let has_child = names.range(below.clone()..).take(2).any(|other| other.starts_with(&below) && *other != below);
         let has_parent = parents(&name).any(|parent| names.contains(parent));
         if has_child || has_parent || names.contains(&name) {
@@ -121,7 +123,8 @@ impl Destination {
         Ok(name)
     }
 
-    /// The object that keeps MinIO from listing a key. A delete marker does that too.
+    /// Finds a parent folder of the key that is also the name of an object or a delete marker. Either keeps MinIO from listing
+    /// the key.
     pub async fn parent_object<'a>(&self, key: &'a str) -> RemoteResult<Option<&'a str>> {
         if self.software != Software::Minio || key.starts_with('/') {
             return Ok(None);
@@ -132,7 +135,8 @@ impl Destination {
             }
             match self.find(parent, None).await {
                 Ok(Ok(_) | Err(true)) => return Ok(Some(parent)),
-                // A policy can limit the remote's key to a prefix, and then it has not written the parent either.
+                // A refusal counts as absence. If a policy limits the remote's access key to a prefix, replication has not
+                // written the parent either.
                 Ok(Err(false)) | Err(RemoteError::Refused(_)) => {}
                 Err(error) => return Err(error),
             }
@@ -155,7 +159,7 @@ impl Destination {
                     page.ok_or_else(|| RemoteError::Unavailable("the destination returned an invalid listing".to_owned()))?;
                 Ok(page.entries.into_iter().map(|entry| entry.key).find(|child| *child != folder))
             }
-            // The upload reports an invalid name, and a key that may not list can still replicate.
+            // The upload reports an invalid name, and an access key that may not list can still replicate.
             Err(refusal) if matches!(refusal.status, StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN) => Ok(None),
             Err(refusal) => Err(refused(refusal)),
         }

@@ -46,7 +46,8 @@ pub enum Step {
 pub struct Steps {
     /// The rows before this index are newer, and have had no step.
     remaining: usize,
-    /// An older delete marker would hide a version that the destination has.
+    /// The sequence number of the newest row that has a replica. Older delete markers are skipped, because they would hide that
+    /// replica.
     newest_sent: u64,
     retries: bool,
     /// Whether the destination's current object is a delete marker of this attempt.
@@ -54,8 +55,8 @@ pub struct Steps {
 }
 
 impl Steps {
-    /// For rows that go on top of what the destination has. `None` if it may have one of their versions, which is possible for
-    /// those that are older than `unknown_before`, or if a replica must be replaced.
+    /// The steps that add rows on top of the destination's versions. Returns `None` if a replica must be replaced, or if the
+    /// destination may already have an unsent version. That is possible for a version that is older than `unknown_before`.
     pub fn appending(rows: &[Row], unknown_before: u64) -> Option<Self> {
         let is_altered = |version: &Version| version.has_other_data && version.status == ReplicationStatus::Pending;
         let may_be_there =
@@ -92,7 +93,7 @@ impl Steps {
         version.status == ReplicationStatus::Pending || (version.status == ReplicationStatus::Failed && self.retries)
     }
 
-    /// The step that follows an update which only a new replica can fulfil.
+    /// Returns an upload step for a version that has no usable replica. The upload covers any delete marker of this attempt.
     pub fn upload_instead(&mut self) -> Step {
         self.is_hidden = false;
         Step::Upload
@@ -130,7 +131,8 @@ impl<'a> Hidden<'a> {
 pub enum Current {
     /// It is that version's replica.
     Right,
-    /// An earlier attempt may have sent the version again already. The metadata decides.
+    /// It has the version's data, but is no row's replica. An earlier attempt may have sent it, so the caller compares the
+    /// metadata.
     Unclaimed,
     Other,
 }
@@ -148,7 +150,7 @@ impl Current {
     }
 }
 
-/// Tells the errors that reject a change from those that end the attempt (N7).
+/// Distinguishes the errors that reject a change from those that end the attempt (N7).
 pub struct Rejections {
     turn: Turn,
     has_rejected: bool,
@@ -159,7 +161,7 @@ impl Rejections {
         Self { turn, has_rejected: false }
     }
 
-    /// Returns the error as the cause, if it rejects the row with the sequence number `at`.
+    /// Returns `Ok(error)` if the error rejects the row with the sequence number `at`, and `Err(error)` if it ends the attempt.
     pub fn cause(&mut self, at: u64, error: RemoteError) -> RemoteResult<RemoteError> {
         let is_certain =
             matches!(error, RemoteError::Untransferable(_) | RemoteError::Store(StoreError::Key(_) | StoreError::Corrupt(_)));

@@ -22,7 +22,7 @@ const STEP_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Serialize, Deserialize)]
 struct Cursor {
-    /// The replicas of later versions got their locks at the upload.
+    /// The last sequence number when the command started. The replicas of later versions got their locks at the upload.
     sequence: u64,
     after: String,
     resume: Option<Resume>,

@@ -1,8 +1,8 @@
 //! Decides which differences a verification reports while clients keep writing (N11). No I/O.
 //!
-//! A difference in the two listings is only a suspicion. The verification then reads the queue, the key's versions at the
-//! destination, and its rows here again. A change from before the first look is by then in the queue or at the destination, and a
-//! later one makes the rows differ.
+//! The *first look* is the listing of both sides, and a difference in it is only a suspicion. The verification then reads the
+//! queue. In the *second look*, it reads the key's versions at the destination and the key's rows here again. A change from
+//! before the first look is by then in the queue or at the destination. A later change makes the rows of the two looks differ.
 
 use std::collections::HashMap;
 
@@ -27,7 +27,7 @@ pub struct Waiting {
 /// The work that replication had after the first look.
 #[derive(Default)]
 pub struct Queued {
-    /// The sequence number at the start. Later changes are ignored.
+    /// The last sequence number when the verification started. Later changes are ignored.
     pub last: u64,
     pub changes: HashMap<ObjectKey, Vec<Waiting>>,
     /// Whether any key can have earlier work, because of a comparison or of changes that were not read.
@@ -58,10 +58,10 @@ impl Queued {
                 .or_default()
                 .push(Waiting { is_earlier: change.sequence <= last, attributes_of });
         }
-        let end = page.changes.get(PAGE as usize - 1);
+        let end_of_full_page = page.changes.get(PAGE as usize - 1);
         let is_comparing = page.queue.as_ref().is_some_and(|queue| queue.state.needs_comparison());
-        let may_have_earlier = is_comparing || end.is_some_and(|change| change.sequence < last);
-        Self { last, changes, may_have_earlier, is_truncated: end.is_some(), filters_by_tags }
+        let may_have_earlier = is_comparing || end_of_full_page.is_some_and(|change| change.sequence < last);
+        Self { last, changes, may_have_earlier, is_truncated: end_of_full_page.is_some(), filters_by_tags }
     }
 
     /// Whether a change from before the verification waits. See [`Waiting::attributes_of`].
@@ -83,7 +83,7 @@ impl Queued {
         finding.row.sequence <= self.last || (finding.kind == DifferenceKind::Current && self.has_earlier(key, None))
     }
 
-    /// The kind under which a finding in the second rows is reported, if at all.
+    /// The kind under which a finding of the second look is reported. `None` if it is not reported.
     pub fn confirm(&self, looks: Looks<'_>, finding: &Finding<'_>) -> Option<DifferenceKind> {
         let row = finding.row;
         let kind = finding.kind;
@@ -116,7 +116,7 @@ impl Queued {
         }
     }
 
-    /// A version without a replica. A later change of its key does not excuse that.
+    /// Classifies a version that has no replica. The version is reported even if its key has changed since.
     fn unsent(&self, key: &ObjectKey, before: &Row, row: &Row, version: &Version) -> Option<DifferenceKind> {
         let has_earlier = self.may_have_earlier || self.has_earlier(key, None) || self.has_earlier(key, Some(row.id));
         let may_be_tagged = self.has_later(key, Some(row.id)) || self.is_truncated;
@@ -128,7 +128,7 @@ impl Queued {
         Some(if has_work { DifferenceKind::Pending } else { DifferenceKind::Missing })
     }
 
-    /// A version whose replica lacks its tags or its lock.
+    /// Classifies a version whose replica lacks its tags or its lock.
     fn outdated(&self, key: &ObjectKey, before: &Row, row: &Row) -> Option<DifferenceKind> {
         if self.has_earlier(key, Some(row.id)) {
             Some(DifferenceKind::Pending)

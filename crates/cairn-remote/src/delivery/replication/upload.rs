@@ -21,7 +21,7 @@ use super::destination::{Destination, NULL, id_of};
 use super::headers::{ENCRYPTION, is_encrypted, with_attributes, with_encryption};
 use crate::{RemoteError, RemoteResult};
 
-/// A larger object waits only for other large ones, and no smaller one waits for it (N7).
+/// An object above this size is *large*. It waits only for other large objects, and no small object waits for it (N7).
 pub const SMALL_BYTES_MAX: u64 = 8 << 20;
 /// The gateway holds a request's body in memory. A larger object is sent in parts.
 const BODY_BYTES_MAX: u64 = 64 << 20;
@@ -30,7 +30,7 @@ const PART_BYTES_DEFAULT: u64 = 16 << 20;
 const PARTS_MAX: u64 = 10_000;
 const VERSION_ID_BYTES_MAX: usize = 1024;
 const BYTES_PER_PERMIT: u64 = 4 << 20;
-/// How long a destination counts as another store than this one.
+/// How long Cairn trusts the finding that a destination is not the source bucket itself.
 const OTHER_STORE_FOR: Duration = Duration::from_secs(60);
 
 /// What the replication of all buckets to one remote shares.
@@ -45,7 +45,8 @@ pub struct Uploads {
 }
 
 impl Uploads {
-    /// `memory` limits the bodies of small versions, and separately those of large ones. A body above it is sent alone.
+    /// `memory` limits the bytes that the request bodies of small versions hold at once. Large versions have a separate limit of
+    /// the same size. A body that exceeds the limit is sent alone.
     pub fn new(memory: usize) -> Self {
         let memory = memory.min(u32::MAX as usize);
         Self {
@@ -85,7 +86,8 @@ fn permits(body_length: u64) -> u32 {
     (body_length / BYTES_PER_PERMIT + 1) as u32
 }
 
-/// `head.part` is the version's first part, whose size the replica keeps if it can.
+/// The size of the parts in which a version is sent, or its whole length if one request suffices. `head.part` is the version's
+/// first part, whose size the replica keeps if it can.
 pub(super) fn part_length(head: &ObjectHead) -> u64 {
     let least = head.length.div_ceil(PARTS_MAX);
     let own = head.part.as_ref().filter(|part| part.part_count > 1).map(|part| part.span.length);
@@ -223,6 +225,7 @@ impl Destination {
         let mut parts = Vec::new();
         for index in 0..length.div_ceil(part_length) {
             let length = part_length.min(length - index * part_length);
+            // The caller of `upload` has already paced the first part.
             self.pace(if index == 0 { 0 } else { length }).await?;
             let headers = self.upload_part(key, upload, index + 1, data.take(length).await?).await?;
             let etag = header(&headers, "etag").unwrap_or_default();
@@ -240,7 +243,8 @@ impl Destination {
         let _ = self.send(self.request(Method::DELETE, key).query("uploadId", upload)).await;
     }
 
-    /// Starts an upload with this request, sends a byte that is no object's, and aborts it. Returns the headers for that part.
+    /// Starts a multipart upload with this request, sends one dummy byte, and aborts the upload. Returns the response headers for
+    /// that part.
     pub async fn send_one_byte(&self, key: &str, request: Request) -> RemoteResult<HeaderMap> {
         let upload = self.create_upload(request).await?.id;
         let part = self.upload_part(key, &upload, 1, Bytes::from_static(b"0")).await;
@@ -248,7 +252,8 @@ impl Destination {
         part
     }
 
-    /// A destination that ignores the header would store the object as plaintext (N5).
+    /// Fails unless the destination confirms the encryption of a test upload. A destination that ignores the encryption header
+    /// would store the object as plaintext (N5).
     async fn check_encryption(&self, key: &str, rule: &ReplicationRule) -> RemoteResult<()> {
         let key = super::names::multipart_key(key);
         let part = self.send_one_byte(&key, with_encryption(self.upload_request(&key), rule)).await?;

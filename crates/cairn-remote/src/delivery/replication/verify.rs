@@ -21,7 +21,7 @@ use crate::delivery::worker::PAGE;
 use crate::imports::source::Software;
 use crate::{RemoteError, RemoteResult, Remotes};
 
-/// Another gateway can have started the verification.
+/// How far a cursor's start time may be in the future. Another gateway, with another clock, can have started the verification.
 const CLOCK_DIFFERENCE_MAX_MS: u64 = 60_000;
 /// The locks of this many replicas are checked first, and then those of a few on each page.
 const LOCKS_FIRST: u64 = 100;
@@ -38,7 +38,7 @@ struct Cursor {
     extra: u64,
     /// Whether a comparison was outstanding. A lost version is then only pending, so the result proves nothing.
     was_comparing: bool,
-    /// Later changes are ignored. A gateway of release 0.4.0 drops this field and the following ones.
+    /// The last sequence number that the verification covers. A gateway of release 0.4.0 drops this field and the following ones.
     sequence: Option<u64>,
     reading: Option<Resume>,
     #[serde(default)]
@@ -97,7 +97,8 @@ impl Cursor {
         xxh3_64_with_seed(&row.sequence.to_le_bytes(), self.started) % u64::from(MILLION)
     }
 
-    /// The replicas of a page whose data is compared. A sample has at least one.
+    /// Chooses the replicas of a page whose data is compared. Until one has been read, the replica with the lowest draw is always
+    /// chosen, so that the sample is not empty.
     fn to_read<'a>(&self, page: &'a JoinedPage, last: u64, per_million: u32) -> Vec<Replica<'a>> {
         let mut all = page.replicas(self.reading.as_ref(), last);
         all.retain(|replica| replica.row.is_some());
@@ -151,10 +152,10 @@ impl Remotes {
             }
         }
 
-        let head = replication.store.changes(replication.rules.queue, 0, PAGE).await?;
-        cursor.was_comparing |= head.queue.as_ref().is_some_and(|queue| queue.state.needs_comparison());
+        let queue_page = replication.store.changes(replication.rules.queue, 0, PAGE).await?;
+        cursor.was_comparing |= queue_page.queue.as_ref().is_some_and(|queue| queue.state.needs_comparison());
         let filters_by_tags = replication.rules.enabled().any(|rule| !rule.filter.tags.is_empty());
-        let queued = Queued::new(&head, bucket, last, filters_by_tags);
+        let queued = Queued::new(&queue_page, bucket, last, filters_by_tags);
         let verifier = Verifier { replication: &replication, destination: &destination, queued, now: self.now() };
         let mut found = Box::pin(verifier.page(&page)).await?;
         Box::pin(verifier.sample_locks(&mut found, &cursor)).await?;
@@ -233,7 +234,7 @@ impl Verifier<'_> {
         if is_suspect { Box::pin(self.confirm(key, rows)).await } else { Box::pin(self.count(key, rows, &checks, stored)).await }
     }
 
-    /// The second look at a key.
+    /// Reads both sides of a suspect key again, and reports the differences that `suspicion` confirms.
     async fn confirm(&self, key: &ObjectKey, first: &[Row]) -> RemoteResult<Found> {
         let stored = match self.destination.versions(key, first).await {
             // A key that the destination denies has only failed versions.
@@ -314,7 +315,8 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    /// Judges a current object of the destination whose key the bucket lacks. The replica of a deleted version stays (N5).
+    /// Classifies a current object of the destination whose key the bucket lacks. The replica of a deleted version is no
+    /// difference, because replication never deletes it (N5).
     async fn extra(&self, key: &ObjectKey) -> RemoteResult<Option<Difference>> {
         let Replication { rules, bucket, .. } = self.replication;
         if !self.replication.has_rule_for(key) {
@@ -323,7 +325,7 @@ impl Verifier<'_> {
         let current = match self.destination.head(key.as_str(), None).await {
             Ok(None) => return Ok(None),
             Ok(Some(current)) => current,
-            // Replication can read what it has written.
+            // Replication can read what it has written, so treat an unreadable object as one without the mark of a replica.
             Err(RemoteError::Refused(_)) => http::HeaderMap::new(),
             Err(error) => return Err(error),
         };
