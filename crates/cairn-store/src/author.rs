@@ -16,7 +16,7 @@ use crate::api::AccessKey;
 use crate::metering::Metering;
 use crate::requests::Origin;
 
-/// The name of every store administrator. A tenant must not see the rest of such a caller.
+/// The caller name of every store administrator. A tenant must not see such a caller's other fields, such as the address.
 pub const STORE_ADMINISTRATOR: &str = "store administrator";
 pub(crate) const ANONYMOUS: &str = "anonymous";
 
@@ -27,6 +27,7 @@ pub struct Author {
     who: Who,
     /// `None` if the author is exempt from the limits and the suspensions of tenants.
     metering: Option<Arc<Metering>>,
+    /// Set by [`Self::as_step`].
     is_step: bool,
 }
 
@@ -114,7 +115,7 @@ impl Author {
         Self { is_step: true, ..self.clone() }
     }
 
-    /// What became of a client's commits. `None` for a job or an administrator.
+    /// The submitter of a client's commits, which records what became of them. `None` for a job or an administrator.
     #[must_use]
     pub fn submitter(&self) -> Option<&Submitter> {
         match &self.request()?.sender {

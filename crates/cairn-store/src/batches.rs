@@ -40,7 +40,7 @@ impl Store {
         self.look_up(ids, Query::Tenant, |result| if let QueryResult::Tenant(found) = result { found } else { None }).await
     }
 
-    /// The setting of each tenant, whose name `name` gives.
+    /// Reads one setting for each of these tenants. `name` maps a tenant to the name of its setting.
     pub(crate) async fn tenant_settings<T: Registered<OfStore>>(
         &self,
         ids: &[TenantId],

@@ -25,7 +25,7 @@ use crate::requests::Views;
 pub struct StoreConfig {
     /// This gateway's display name in the list of sessions.
     pub gateway: String,
-    /// Receive the deletions of lifecycle rules and rewinds.
+    /// The views of the request records (ADR 71). The store sends them the deletions of lifecycle rules and rewinds.
     pub views: Views,
     /// The number of the store's catalog database ([`crate::sharding`]); 0 for the first or only one.
     pub database: usize,
@@ -34,7 +34,7 @@ pub struct StoreConfig {
     pub sole_writer: bool,
     /// How long a request waits for a quorum of zones, a session or the catalog, before it fails with a retryable error.
     pub request_timeout: Duration,
-    /// How many reads may wait for an additional database during its outage. As many writes may wait.
+    /// How many reads may wait for an additional database during its outage. The same limit applies separately to writes.
     pub waiting_requests_max: usize,
     /// The shorter wait that applies while fewer than two zones are online, when nothing can be stored.
     pub request_timeout_without_quorum: Duration,
@@ -57,7 +57,7 @@ pub struct StoreConfig {
     pub session: SessionConfig,
     /// Whether background jobs run. They are off in the target of a migration, whose contents are still incomplete.
     pub runs_jobs: bool,
-    /// Whether a bucket history will be started for this store. Jobs then delete nothing before that (H2).
+    /// Whether a bucket history will be started for this store. If so, jobs delete nothing until it has started (H2).
     pub has_history: bool,
     /// Repair (B4).
     pub repair: RepairConfig,
@@ -92,11 +92,12 @@ pub struct StoreConfig {
 /// Limits on data that waits to be saved or sent, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct BuffersConfig {
-    /// Unsaved entries of the bucket history. With this much, the catalog is failing, and new entries are lost.
+    /// Unsaved entries of the bucket history. Reaching this limit means that the catalog is failing. New entries
+    /// are then lost.
     pub history: usize,
     /// Unwritten lines of the server access logs of all buckets.
     pub server_logs: usize,
-    /// The bodies of large objects on their way to one remote. Small objects have as much again.
+    /// The bodies of large objects on their way to one remote. Small objects have a separate limit of the same size.
     pub replication: usize,
 }
 
@@ -129,7 +130,7 @@ pub struct SettingsConfig {
     pub access_keys_max: usize,
     /// The maximum number of cached buckets.
     pub buckets_max: usize,
-    /// The maximum number of cached store settings. As many missing ones are cached separately.
+    /// The maximum number of cached store settings. Missing settings are cached separately, with the same limit.
     pub store_settings_max: usize,
 }
 
@@ -150,7 +151,7 @@ impl Default for StoreConfig {
             lease_silence_max: Duration::from_secs(10),
             replicator: ReplicatorConfig::default(),
             zones: ZonesConfig::default(),
-            // A heartbeat gets half of this. On busy disks it needs the whole deadline of a commit.
+            // A heartbeat's timeout is half of `silence_max`. On busy disks, a heartbeat needs the whole `catalog_deadline`.
             session: SessionConfig { silence_max: Duration::from_secs(20), ..SessionConfig::default() },
             runs_jobs: true,
             has_history: false,

@@ -87,13 +87,16 @@ impl Core {
         RetryBudget::new(&self.config)
     }
 
-    /// The store of the first database. An additional database has none before it is one of the [`crate::Databases`].
+    /// The store of the first database. For an additional database, it is `None` until that database is added to the
+    /// [`crate::Databases`].
     pub(crate) fn first(&self) -> Option<Arc<crate::store::Store>> {
         self.first_store.lock().upgrade().filter(|store| store.core.config.database == 0)
     }
 
-    /// Whether the zones know that too few shards of the chunk at this offset are reachable, and the shorter wait is over. A
-    /// replicated chunk keeps the full wait, because the return of any one server ends it.
+    /// Whether a read of the chunk at this offset should stop retrying. That is so if the chunk is erasure-coded, the zones know
+    /// that too few of its shards are reachable, and the shorter deadline (`until_without_quorum`) has passed.
+    ///
+    /// A read of a replicated chunk retries until the full deadline, because it can succeed as soon as any one server returns.
     pub(crate) fn is_read_hopeless(&self, retries: &RetryBudget, blob: &cairn_replica::catalog_port::Blob, offset: u64) -> bool {
         if blob.content.layout != cairn_types::records::Layout::ErasureCoded || Instant::now() < retries.until_without_quorum {
             return false;
@@ -171,7 +174,8 @@ impl Core {
         ZoneIndex::ALL.into_iter().filter(|zone| zones.incarnation(*zone).is_some()).count()
     }
 
-    /// Whether fewer than two zones are online and the shorter deadline has passed, or only an administrator can help.
+    /// Whether a request should stop waiting for a quorum. That is so if fewer than two zones are online, and either the shorter
+    /// deadline has passed or only an administrator can end the outage.
     fn has_lost_quorum(&self, retries: &RetryBudget) -> bool {
         self.zones_online() < 2 && (Instant::now() >= retries.until_without_quorum || self.catalog.outage_cause().is_some())
     }
@@ -214,7 +218,8 @@ impl Core {
                 // Without a quorum, the session's heartbeats fail too.
                 _ if self.has_lost_quorum(retries) => return Err(self.too_few_zones()),
                 _ => {
-                    // Writes that waited for an administrator would use up the permits that reads need.
+                    // If only an administrator can end the outage, the write fails at once. Waiting writes would use up the
+                    // permits that reads need.
                     let cause = self.catalog.outage_cause();
                     if cause.is_some() || !retries.pause_for(Wait::Catalog).await {
                         let cause = cause.unwrap_or("no writer session is open: the catalog does not respond");

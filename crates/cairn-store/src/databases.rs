@@ -66,8 +66,8 @@ impl Databases {
         }
     }
 
-    /// Copies the first database's settings to the additional ones now, instead of in a few seconds (B19). The job `job-control`
-    /// of a database that fails reports the error, and tries again.
+    /// Copies the first database's settings to the additional ones now, instead of in a few seconds (B19). Errors are ignored
+    /// here. If a copy fails, that database's job `job-control` reports the error and tries again.
     pub async fn follow(&self) {
         futures::future::join_all(self.additional().iter().map(|store| store.jobs().follow())).await;
     }

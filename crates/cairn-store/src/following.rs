@@ -11,10 +11,12 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 const FOLLOWED: Note<BTreeMap<String, SettingsPosition>> = FOLLOWED_SETTINGS.json();
-/// A restore moves the epoch further than this. Two restores of one backup have the same generation.
+/// The limit on how far the settings epoch may advance without counting as a restore, which moves it further. The generation
+/// alone cannot reveal a restore, because two restores of one backup have the same generation.
 const CHANGES_MAX: u64 = 1 << 20;
 
-/// The entries of a setting, such as the paused jobs. An entry is safer than none, and a lower value is safer than a higher one.
+/// The entries of a setting, such as the paused jobs. When two databases disagree, having an entry is safer than lacking
+/// it, and a lower value is safer than a higher one.
 pub type Entries = BTreeMap<String, u64>;
 
 /// One setting in one database.
@@ -29,7 +31,7 @@ pub trait Setting: Send + Sync {
     fn write<'a>(&'a self, key: &'a str, value: Option<u64>) -> BoxFuture<'a, Result<(), JobError>>;
 }
 
-/// How far the first database has come.
+/// A point in the history of the first database's settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct SettingsPosition {
     generation: i64,
@@ -63,8 +65,8 @@ async fn adopt_safer_entries(name: &str, original: &dyn Setting, wanted: &mut En
 
 /// Makes `copy` equal to `original`, which is in the first database. `name` is stored, and identifies the setting.
 ///
-/// The copy may have entries that the original lacks for another reason than their deletion: an earlier release wrote each
-/// database separately, or the first database was restored. The original then takes over the safer entries first.
+/// An entry that only the copy has was usually deleted from the original. There are two other causes: an earlier release wrote
+/// each database separately, or the first database was restored. In those cases, the original first adopts the safer entries.
 pub async fn follow(name: &str, original: &dyn Setting, copy: &dyn Setting) -> Result<(), JobError> {
     // The copy is read first, so that it is never newer than the original that it is compared with.
     let copied = copy.read().await?;

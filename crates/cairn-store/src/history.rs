@@ -38,7 +38,7 @@ use crate::databases::Databases;
 pub struct HistoryConfig {
     /// How long an entry is kept.
     pub retention: Duration,
-    /// The size of one tenant's entries.
+    /// The limit on the size of one tenant's entries.
     pub tenant_bytes_max: u64,
 }
 

@@ -14,18 +14,19 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use crate::error::code;
 use crate::text::{date, hexadecimal, percent};
 
-/// What the user agent cannot have.
+/// The characters that are percent-encoded in the user agent.
 const IN_QUOTES: &AsciiSet = &CONTROLS.add(b'"').add(b'\\');
-/// What the request target and the referrer cannot have. Athena's expression ends the referrer at a space.
+/// The characters that are percent-encoded in the request target and the referrer. They include the space, because Athena's
+/// regular expression for these logs ends the referrer at a space.
 const IN_URL: &AsciiSet = &IN_QUOTES.add(b' ');
-/// What a field without quotes cannot have.
+/// The characters that are percent-encoded in a field without quotes.
 const IN_WORD: &AsciiSet = &IN_URL.add(b'[').add(b']');
 /// The longest request target. It has room for the longest key.
 const TARGET_BYTES_MAX: usize = 4096;
 /// The longest text of the other fields, before it is encoded.
 const FIELD_BYTES_MAX: usize = 256;
 
-/// Whose denied requests share a limit.
+/// A class of clients whose denied requests share one limit on log lines. Lines that count against such a limit are *capped*.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Denied {
     /// Clients without a verified key of the tenant. Each of their requests that is not billed counts.
@@ -39,7 +40,7 @@ pub(crate) enum Denied {
 pub(crate) struct Lines {
     pub text: Vec<u8>,
     pub count: u64,
-    /// Set if they are capped.
+    /// The limit that these lines count against, or `None` if they are always written.
     pub denied: Option<Denied>,
 }
 
@@ -80,19 +81,20 @@ pub(crate) fn of_request(record: &RequestRecord, bucket: &Bucket) -> [Lines; 2] 
         host: exchange.and_then(|exchange| exchange.host.as_deref()),
         exchange,
     };
-    let is_free = caller.is_none() && exchange.is_some_and(|exchange| !exchange.is_billed);
-    let mut add = |line: Line<'_>, is_done: bool| {
-        let is_capped = !is_done && (is_free || line.status == Some(403));
+    let is_unbilled_stranger = caller.is_none() && exchange.is_some_and(|exchange| !exchange.is_billed);
+    // The line of a deletion that changed the bucket is never capped.
+    let mut add = |line: Line<'_>, has_changed: bool| {
+        let is_capped = !has_changed && (is_unbilled_stranger || line.status == Some(403));
         line.write(record, if is_capped { &mut capped } else { &mut uncapped });
     };
     if exchange.is_some() {
         add(own, false);
     }
-    // The line of a DeleteObject request has its key.
+    // A DeleteObject request needs no line for its deletion, because the request's own line has the key.
     if record.key.is_none() {
         for deletion in &record.deletions {
-            let is_done = matches!(&deletion.outcome, DeletionOutcome::Done(deleted) if deleted.changed);
-            add(own.of_deletion(record, deletion), is_done);
+            let has_changed = matches!(&deletion.outcome, DeletionOutcome::Done(deleted) if deleted.changed);
+            add(own.of_deletion(record, deletion), has_changed);
         }
     }
     [uncapped, capped]
@@ -127,7 +129,8 @@ pub(crate) fn of_source(record: &RequestRecord, source: &CopySource) -> Lines {
     lines
 }
 
-/// A line for each loss, for the tenants that have only S3 clients (H4). The object size is the number of lost lines.
+/// Formats one line for each loss, so that a tenant with only S3 clients learns of it (H4). The line's object size field holds
+/// the number of lost lines.
 pub(super) fn of_gaps(gaps: &[Gap], bucket: &Bucket) -> Vec<u8> {
     let mut lines = Lines::default();
     for gap in gaps {
@@ -210,7 +213,7 @@ fn push_word(out: &mut Vec<u8>, word: Option<&str>) {
     }
 }
 
-/// The same for a text that is already encoded, or that the gateway has chosen.
+/// Appends a space and a field that needs no encoding, because it is already encoded or the gateway has chosen it.
 fn push_plain(out: &mut Vec<u8>, word: Option<&str>) {
     out.push(b' ');
     out.extend_from_slice(word.filter(|word| !word.is_empty()).unwrap_or("-").as_bytes());
@@ -272,6 +275,7 @@ impl<'a> Line<'a> {
         };
         self.push_requester(record, out);
         push_plain(out, request.map(|request| request.request_id.as_str()));
+        // A space precedes the operation's name, and dots join its three parts, as in `REST.GET.OBJECT`.
         for (separator, part) in b" ..".iter().copied().zip(self.operation) {
             out.push(separator);
             push_text(out, part, 32, IN_WORD);
@@ -305,7 +309,7 @@ impl<'a> Line<'a> {
         push_plain(out, signature.map(|signature| if signature.is_presigned { "QueryString" } else { "AuthHeader" }));
         push_word(out, self.host);
         push_plain(out, request.and_then(|request| request.tls_version).map(|version| ["TLSv", version].concat()).as_deref());
-        // There are no access points.
+        // The access point field is always empty, because Cairn has no access points.
         push_plain(out, None);
         push_plain(out, own.filter(|own| own.is_allowed_by_acl).map(|_| "Yes"));
         // The source region is the AWS Region in which the client runs, which a gateway cannot know.

@@ -118,7 +118,7 @@ impl Queue {
 /// The queue of each source bucket.
 pub(super) struct Queues {
     by_bucket: BTreeMap<BucketId, Queue>,
-    /// The gaps that the catalog lacks.
+    /// The gaps that are not yet saved in the catalog.
     pub unsaved: Gaps,
     /// The losses that no log object mentions yet.
     unmarked: Gaps,
@@ -169,7 +169,8 @@ impl Queues {
         }
     }
 
-    /// A bucket whose target fails must not cost the others their lines.
+    /// Drops the newest batch of the longest queue, and returns the number of its lines. The longest queue is chosen so that a
+    /// bucket whose target fails does not make other buckets lose lines.
     fn drop_newest_of_longest(&mut self, now: WallTime) -> Option<u64> {
         let queue = self.by_bucket.values_mut().max_by_key(|queue| queue.bytes)?;
         let loss_of = |batch: &Batch| (batch.text.len(), batch.gap(Cause::ServiceUnavailable, now));
@@ -193,7 +194,8 @@ impl Queues {
         self.unmarked.0.iter().filter(|gap| gap.bucket == bucket).copied().collect()
     }
 
-    /// A gap that has grown during the write keeps its new lines.
+    /// Records that a log object now mentions the losses in `written`. If a gap has grown during the write, its new lines stay
+    /// unmarked.
     pub fn marked(&mut self, written: &[Gap]) {
         for gap in &mut self.unmarked.0 {
             if let Some(same) = written.iter().find(|other| other.bucket == gap.bucket && other.cause == gap.cause) {
@@ -214,7 +216,8 @@ impl Queues {
     pub fn seal(&mut self, age: Duration, key_of: impl Fn(&Batch) -> String) -> Vec<BucketId> {
         let now = Instant::now();
         self.by_bucket.retain(|_, queue| queue.bytes > 0 || queue.spent.iter().flatten().any(|until| *until > now));
-        // Many buckets can fill the memory before any has a full batch.
+        // Many buckets can fill the memory before any has a full batch. All open batches are therefore sealed once they take
+        // more than half of the limit.
         let open: usize = self.by_bucket.values().flat_map(|queue| &queue.open).map(|batch| batch.text.len()).sum();
         let age = if open > self.bytes_max / 2 { Duration::ZERO } else { age };
         let mut due = Vec::new();
@@ -235,7 +238,7 @@ impl Queues {
         self.by_bucket.get(&bucket)?.sealed.front().cloned()
     }
 
-    /// Removes a first batch, and returns whether it was still there.
+    /// Removes `sealed` if it is still its bucket's oldest sealed batch, and returns whether it was.
     pub fn remove(&mut self, sealed: &Arc<Sealed>) -> bool {
         let Some(queue) = self.by_bucket.get_mut(&sealed.batch.source.id) else { return false };
         let is_there = queue.sealed.front().is_some_and(|first| Arc::ptr_eq(first, sealed));
@@ -251,7 +254,7 @@ impl Queues {
         self.by_bucket.entry(bucket).or_default().retry = Some(Instant::now() + delay);
     }
 
-    /// Ends every delay.
+    /// Ends the retry delay of every bucket.
     pub fn hurry(&mut self) {
         self.by_bucket.values_mut().for_each(|queue| queue.retry = None);
     }

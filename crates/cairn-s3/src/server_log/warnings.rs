@@ -52,7 +52,7 @@ fn describe(gap: &Gap) -> String {
 }
 
 impl ServerLogs {
-    /// What is known to refuse the next log object, without an attempt.
+    /// Returns why the target would refuse the bucket's next log object, if that is known without an attempt to write it.
     async fn obstacle(&self, bucket: &Bucket) -> StoreResult<Option<Cause>> {
         let Some(logging) = logging_of(bucket) else { return Ok(None) };
         let target = self.config.objects.bucket_by_id(logging.target_id).await?;
@@ -66,6 +66,7 @@ impl ServerLogs {
         let found = async {
             let obstacle = self.obstacle(bucket).await?;
             let mut gaps = self.gaps().await?.0;
+            // A gap without lines only reports a refusal. It is omitted if the obstacle reports the same cause.
             gaps.retain(|gap| gap.bucket == bucket.id && (gap.lines > 0 || Some(gap.cause) != obstacle));
             StoreResult::Ok(obstacle.map(stopped).into_iter().chain(gaps.iter().map(describe)).collect())
         };

@@ -16,7 +16,7 @@ use crate::error::{S3Error, S3Result, code};
 /// The tolerated difference between the issuer's clock and the gateway's.
 const CLOCK_SKEW_SECONDS: f64 = 60.0;
 
-/// Only signatures by a private key. With HMAC, a published key could sign tokens.
+/// The accepted algorithms, which all sign with a private key. HMAC is excluded, because a published key could then sign tokens.
 const ALGORITHMS: [Algorithm; 9] = {
     use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
     [RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, EdDSA]
@@ -140,7 +140,7 @@ impl Issuer {
         validation.set_issuer(&[&self.name]);
         validation.set_audience(&[&self.audience]);
         validation.set_required_spec_claims(&["iss", "aud", "sub", "exp"]);
-        // The library would read the system's clock, and not the gateway's.
+        // `check_time` checks the expiry instead, because the library would read the system's clock and not the gateway's.
         validation.validate_exp = false;
         let keys = self.keys.for_token(header, clock.monotonic()).await;
         let keys = keys.ok_or_else(|| S3Error::new(&code::IDP_COMMUNICATION_ERROR))?;
@@ -162,6 +162,7 @@ impl Issuer {
                     ErrorKind::MissingRequiredClaim(name) => {
                         return Err(invalid(format!("The token has no valid {name} claim.")));
                     }
+                    // Another key may still verify the token.
                     _ => {}
                 },
             }

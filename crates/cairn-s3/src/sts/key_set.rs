@@ -44,7 +44,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a fetch may delay other requests. Each holds an admission permit while it waits.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 const DOCUMENT_BYTES_MAX: usize = 256 << 10;
-/// A token without a key ID is tried against every key.
+/// The limit on the keys of an issuer. It bounds the work for a token without a key ID, which is tried against every key.
 const KEYS_MAX: usize = 100;
 
 /// A key that verifies signatures.
@@ -146,6 +146,7 @@ impl KeySource {
             }
         };
         let source = Self { issuer, location, ca_file, token_file };
+        // The result is discarded. The call reports an invalid file at startup.
         source.prepare()?;
         Ok(source)
     }
@@ -275,11 +276,13 @@ impl KeyCache {
             Fetch::Slow => !waits_if_slow,
         };
         let has_ended = self.state.subscribe().wait_for(may_proceed).await.is_ok_and(|state| state.fetch == Fetch::Idle);
-        // A running fetch may yet return the token's key, so the client must get an error that it retries.
+        // A fetch that is still running may yet return the token's key. If no cached key fits, the result is therefore `None`,
+        // which gives the client an error that it retries.
         if has_ended { self.younger_than(AGE_MAX, now) } else { fitting(AGE_MAX) }
     }
 
-    /// Starts a fetch, unless one is running or started recently. It is a task, so that a client cannot cancel it.
+    /// Starts a fetch, unless one is running or started recently. Returns whether it started one. The fetch runs in its own
+    /// task, so that a client cannot cancel it.
     fn start_fetch(&self, now: Duration) -> bool {
         let is_due = self.state.send_if_modified(|state| {
             let is_due =
@@ -298,7 +301,7 @@ impl KeyCache {
 }
 
 async fn refresh(source: Arc<KeySource>, state: watch::Sender<KeyCacheState>, now: Duration) {
-    // After a panic, requests would otherwise wait for this fetch for ever.
+    // A panic is caught, because requests would otherwise wait for this fetch for ever.
     let mut fetch = std::pin::pin!(async { cairn_jobs::catch_panic(source.fetch()).await.flatten() });
     let result = if let Ok(result) = tokio::time::timeout(SLOW_AFTER, &mut fetch).await {
         result

@@ -65,14 +65,14 @@ pub(crate) async fn run(mut call: Incoming<'_>) -> S3Result<S3Response> {
     let query = call.request.query;
     let headers = call.request.headers;
     let service = auth::claimed_service(query, headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()));
-    let is_iam = service == Some("iam");
-    let is_sts = service == Some("sts");
-    call.info.operation = Some(if is_iam { OperationLabel::Iam } else { OperationLabel::Sts });
-    let body = call.read_body(if is_iam { iam::BODY_BYTES_MAX } else { BODY_BYTES_MAX }).await?;
+    let is_signed_for_iam = service == Some("iam");
+    let is_signed_for_sts = service == Some("sts");
+    call.info.operation = Some(if is_signed_for_iam { OperationLabel::Iam } else { OperationLabel::Sts });
+    let body = call.read_body(if is_signed_for_iam { iam::BODY_BYTES_MAX } else { BODY_BYTES_MAX }).await?;
     let form = parameters::parse_form(&body)?;
     let is_for_iam = match form.get("Version").or(query.get("Version")) {
-        Some(version) => version == iam::VERSION && !is_sts,
-        None => is_iam,
+        Some(version) => version == iam::VERSION && !is_signed_for_sts,
+        None => is_signed_for_iam,
     };
     if is_for_iam {
         call.info.operation = Some(OperationLabel::Iam);
@@ -99,7 +99,7 @@ pub(crate) async fn run(mut call: Incoming<'_>) -> S3Result<S3Response> {
             call.issue("AssumeRole", key, &session, None).await
         }
         Action::AssumeRoleWithWebIdentity { role_arn, token, session } => {
-            // The token comes first, so that a client without one learns nothing about roles.
+            // The token is verified first, so that a client without a valid token learns nothing about roles.
             let claims = issuer::verify(&call.shared.config.oidc_issuers, token, &*call.shared.clock).await?;
             let role = call.trusting_role(role_arn, &claims).await?;
             call.identify(&role).await?;
@@ -175,13 +175,16 @@ impl Incoming<'_> {
 
     /// Applies the tenant's suspension (M4) and its limit on requests (M2) to an allowed request. Errors: `Throttling`.
     pub(crate) async fn admit(&mut self, key: &AccessKey) -> S3Result<()> {
-        // The store refuses each change of a read-only tenant that would give access.
-        self.shared.check_suspension(key.tenant, false).await?;
+        // The request is not treated as a change here. If the tenant is read-only, the store itself refuses each change that
+        // would give access.
+        let is_change = false;
+        self.shared.check_suspension(key.tenant, is_change).await?;
         let charged = self.info.bill.charge(self.shared, Some(key)).await;
         if self.info.bill.is_refused { Err(S3Error::new(&code::THROTTLING)) } else { charged }
     }
 
-    /// Authenticates a request for temporary credentials. A second session would shed the policy and the expiry of the first.
+    /// Authenticates a request for temporary credentials. Temporary credentials may not sign it, because the new session
+    /// would escape their policy and their expiry.
     async fn authenticate_parent(&mut self, body: &[u8]) -> S3Result<Arc<AccessKey>> {
         let key = self.authenticate("sts", body).await?;
         if key.session.is_some() {
@@ -191,7 +194,7 @@ impl Incoming<'_> {
         Ok(key)
     }
 
-    /// Returns the role if it trusts the token. A missing role gets the same error as one that does not.
+    /// Returns the role if it trusts the token. A missing role causes the same error as a role that does not trust it.
     async fn trusting_role(&mut self, role_arn: &str, claims: &Claims) -> S3Result<Arc<AccessKey>> {
         let (tenant, name) = parameters::split_role_arn(role_arn)
             .ok_or_else(|| parameters::invalid("RoleArn must have the form arn:aws:iam::TENANT:role/NAME."))?;

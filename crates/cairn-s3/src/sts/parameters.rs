@@ -23,7 +23,7 @@ const POLICY_LENGTH: RangeInclusive<usize> = 1..=2048;
 const TOKEN_LENGTH: RangeInclusive<usize> = 4..=20_000;
 const ARN_LENGTH: RangeInclusive<usize> = 1..=2048;
 const SESSION_NAME_LENGTH: RangeInclusive<usize> = 2..=64;
-/// AWS requires a name, but MinIO's clients send none.
+/// The session name if the request has none. AWS requires a name, but MinIO's clients send none.
 const SESSION_NAME_DEFAULT: &str = cairn_policy::Session::DEFAULT_NAME;
 const FEDERATED_NAME_LENGTH: RangeInclusive<usize> = 2..=32;
 /// As on AWS, a federated user without a policy has no permissions.
@@ -95,7 +95,7 @@ impl<'a> Remaining<'a> {
         Ok(Self(all))
     }
 
-    /// Consumes the action, and the version if it is this one.
+    /// Consumes and returns `Action`. Also consumes `Version` if its value is `version`.
     pub fn action(&mut self, version: &str) -> S3Result<&'a str> {
         self.0.retain(|name, value| (*name, *value) != ("Version", version));
         self.optional("Action", &(0..=128))?.ok_or_else(|| S3Error::new(&code::MISSING_ACTION))
@@ -145,7 +145,8 @@ impl<'a> Remaining<'a> {
         Ok(Duration::from_secs(seconds.min(*DURATION_SECONDS.end())))
     }
 
-    /// Consumes the members of `Tags` in order. One after a gap remains, and is then rejected.
+    /// Consumes the members of `Tags` in order. A member after a gap in the numbering stays unconsumed, so [`Self::finish`]
+    /// rejects it.
     fn tags(&mut self) -> S3Result<Vec<(String, String)>> {
         let mut tags: Vec<(String, String)> = Vec::new();
         while let Some(key) = self.0.remove(&*format!("Tags.member.{}.Key", tags.len() + 1)) {
@@ -179,7 +180,8 @@ impl<'a> Remaining<'a> {
     }
 
     fn assume_role(&mut self) -> S3Result<Action<'a>> {
-        // Only a role's trust policy can ask for an external ID, and the role `self` has none.
+        // The external ID is validated and then ignored. Only a role's trust policy can ask for one, and the role `self` has no
+        // trust policy.
         self.word("ExternalId", &EXTERNAL_ID_LENGTH, "+=,.@_-:/")?;
         // Transitive tags pass to chained sessions, which Cairn does not issue.
         self.0.retain(|name, _| !name.starts_with("TransitiveTagKeys.member."));

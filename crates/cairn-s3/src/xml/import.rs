@@ -125,7 +125,8 @@ impl Imported {
         }
         let mut root = element(schema, &value, &Path::root(schema.name))?;
         if is_lifecycle {
-            // mc omits an empty filter. A misspelled one cannot end up here, because it is an unknown member.
+            // mc omits an empty filter, so one is added to each rule that has neither a filter nor a prefix. That cannot widen a
+            // rule with a misspelled filter, which has already been rejected as an unknown member.
             for rule in root.children.iter_mut().filter(|rule| rule.child("Filter").or(rule.child("Prefix")).is_none()) {
                 rule.children.push(Element { name: "Filter".to_owned(), ..Element::default() });
             }

@@ -141,6 +141,7 @@ impl<'a> Path<'a> {
 
 impl fmt::Display for Path<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The root's name is omitted from the path of any other element.
         if let Some(parent) = self.parent.filter(|parent| parent.parent.is_some()) {
             write!(formatter, "{parent}.")?;
         }

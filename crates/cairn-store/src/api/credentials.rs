@@ -12,7 +12,7 @@ pub trait CredentialService: Send + Sync {
     /// Returns an access key that is valid by both clocks (T1), within the staleness limit of rule R3. `now` is the wall time.
     fn key<'a>(&'a self, access_key_id: &'a str, now: WallTime) -> BoxFuture<'a, StoreResult<KeyLookup>>;
 
-    /// Returns a role by the names of its tenant and itself, within the staleness limit of rule R3.
+    /// Returns a role by its tenant's name and its own name, within the staleness limit of rule R3.
     fn role<'a>(&'a self, tenant: &'a str, name: &'a str) -> BoxFuture<'a, StoreResult<Option<Arc<AccessKey>>>>;
 
     /// Returns the users, groups and managed policies of a tenant.

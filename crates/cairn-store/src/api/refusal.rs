@@ -5,7 +5,8 @@ use cairn_types::BucketId;
 
 use super::{ListScope, ListUploads, ObjectStore};
 
-/// The cause and the next step, if the bucket has more open uploads than its deletion aborts. No listing of objects shows them.
+/// Returns the cause and the next step if the bucket has more open uploads than a deletion of the bucket aborts. The client needs
+/// this explanation, because no listing of objects shows those uploads.
 pub async fn too_many_uploads(store: &dyn ObjectStore, bucket: BucketId) -> Option<String> {
     let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit: UPLOADS_ABORTED_MAX as u32 };
     let page = store.list_uploads(ListUploads { scope, after: None }).await.ok()?;

@@ -4,7 +4,8 @@ use cairn_types::BucketId;
 
 use super::{Author, Bucket, BucketSetting, ObjectStore, StoreError, StoreResult};
 
-/// An attempt has a conflict only if another change has succeeded, so this many simultaneous changes all succeed.
+/// The limit on attempts. An attempt has a conflict only if another change has succeeded, so up to this many simultaneous changes
+/// all succeed.
 const ATTEMPTS_MAX: usize = 256;
 
 /// Repeats `attempt` while it returns `None`, which stands for a conflict. Errors: [`StoreError::Busy`].
@@ -20,7 +21,7 @@ where
     Err(StoreError::Busy("other requests keep changing this setting".to_owned()).into())
 }
 
-/// Converts the outcome of a conditional commit to that of an attempt.
+/// Converts the outcome of a conditional commit for [`retry_on_conflict`]: a failed precondition becomes `None`.
 pub fn unless_conflict<T>(outcome: StoreResult<T>) -> StoreResult<Option<T>> {
     match outcome {
         Err(StoreError::PreconditionFailed) => Ok(None),

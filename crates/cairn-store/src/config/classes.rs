@@ -16,7 +16,8 @@ pub struct ClassesConfig {
     pub page: u32,
     /// The shortest pause between two scans.
     pub pause_min: Duration,
-    /// The same in a store without any layout, whose scans only count the classes of each bucket for the usage history.
+    /// The shortest pause between two scans in a store without any layout. Its scans only count the classes of each bucket for
+    /// the usage history.
     pub count_pause_min: Duration,
     /// How often the settings are read.
     pub check_interval: Duration,

@@ -12,7 +12,8 @@ pub struct LifecycleConfig {
     /// The interval between checks for due passes, for each page of buckets with rules. Every gateway checks, so a fixed interval
     /// would make the catalog's load grow with the buckets.
     pub check_interval: Duration,
-    /// How long after start-up the jobs leave alone earlier rules (E4), buckets in the trash (M6) and terminations (M7).
+    /// How long the jobs wait after start-up before they apply rules that were stored earlier (E4), purge buckets in the trash
+    /// (M6) or begin to delete terminated tenants (M7).
     pub start_delay: Duration,
     /// The rate limit.
     pub actions_per_second: u64,

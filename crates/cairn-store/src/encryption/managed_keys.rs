@@ -65,7 +65,8 @@ fn setting_name(tenant: TenantId, name: &str) -> String {
     format!("{}/{name}", tenant.0)
 }
 
-/// Binds sealed key material to its key and version. No access key id contains a zero byte, so the two cannot be exchanged.
+/// Returns the text that binds sealed key material to its key and version. An access key's secret is bound to the access key id
+/// instead. No such id contains a zero byte, so sealed key material and a sealed secret cannot be exchanged.
 fn binding(setting: &str, id: [u8; 8]) -> String {
     format!("\0key\0{setting}\0{:016x}", u64::from_be_bytes(id))
 }
@@ -75,7 +76,8 @@ fn material(ring: &KeyRing, setting: &str, version: &KeyVersion) -> Result<Zeroi
     bytes.as_slice().try_into().map(Zeroizing::new).map_err(|_| SecretError::Envelope)
 }
 
-/// Encrypts a record's versions under `to`'s current key. A version is taken from `known` if that has it under this key already.
+/// Encrypts a record's versions under `to`'s current key. If `known` already has a version encrypted under that key, its
+/// ciphertext is reused.
 pub(crate) fn rewrap(
     setting: &str,
     record: &KeyRecord,

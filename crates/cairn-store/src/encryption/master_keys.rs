@@ -137,8 +137,8 @@ impl KeyScanPage {
 }
 
 impl Store {
-    /// Like [`master_keys_in_use`], with retries. Each page has its own deadline, so that a gateway starts with any number of
-    /// keys.
+    /// Like [`master_keys_in_use`], with retries. Each page has its own deadline, so that a large number of keys cannot keep a
+    /// gateway from starting.
     async fn count_master_key_uses(&self) -> StoreResult<BTreeMap<MasterKeyId, MasterKeyUse>> {
         let mut uses = BTreeMap::new();
         let mut next = Some(KeyScan::AccessKeys(None));
@@ -243,7 +243,8 @@ impl Store {
         self.reseal_access_keys().await.map(drop)
     }
 
-    /// The store key also gets a version, so that new objects do not depend on anything that the retired key encrypted.
+    /// Rewraps a key's versions under the ring's current key. If that changes the store key, the store key also gets a new
+    /// version, so that new objects do not depend on anything that the retired master key encrypted.
     async fn rewrap_key(&self, author: &Author, name: &str, ring: &KeyRing) -> AdministrationResult<()> {
         let added = if name == STORE_KEY { Some(self.new_store_key_version().await?) } else { None };
         let change = |found: Option<KeyRecord>| {

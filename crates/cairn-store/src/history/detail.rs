@@ -8,7 +8,8 @@ use cairn_types::records::Kind;
 
 use crate::api::BucketSetting;
 
-/// The operations on a bucket that take away or bring back each of its keys, or that separate it from a later one.
+/// The bucket operations that concern every key. They remove or restore all keys, or separate the bucket from a later bucket of
+/// the same name.
 const OF_ALL_KEYS: [&str; 4] = ["DeleteBucket", "TrashBucket", "RestoreBucket", "PurgeTrashedBucket"];
 
 /// What a change did, where its operation does not say so.
@@ -54,7 +55,7 @@ impl Detail {
         format!("{operation} {name}={value}")
     }
 
-    /// The inverse of [`Self::join`]. The detail of a later release stays in the operation.
+    /// The inverse of [`Self::join`]. An unknown detail, which a later release has written, stays part of the operation.
     pub(super) fn split(stored: &str) -> (&str, Self) {
         let (operation, rest) = stored.split_once(' ').unwrap_or((stored, ""));
         let detail = match rest.split_once('=') {
@@ -95,7 +96,7 @@ fn name_of(setting: &BucketSetting) -> String {
     .to_owned()
 }
 
-/// A kind without a short name has the one that error messages use.
+/// Returns the short name of a kind of configuration. A kind without a short name gets the name that error messages use.
 fn name_of_kind(kind: Kind) -> &'static str {
     use cairn_types::records::{self, OfBucket, Registered};
 
@@ -122,7 +123,8 @@ fn name_of_kind(kind: Kind) -> &'static str {
         of::<records::ReplicationRecord>("replication"),
         of::<records::WebsiteRecord>("website"),
     ];
-    // A record that needs a later store format has the same number, but another name and format.
+    // Only the numbers are compared. If a record needs a later store format, its kind has the same number, but another name and
+    // format.
     names.into_iter().find(|(known, _)| known.number == kind.number).map_or(kind.name, |(_, name)| name)
 }
 

@@ -1,7 +1,8 @@
 //! Applies the history's limits on age and size (H3).
 //!
-//! A tenant's rows are read when it has got a quarter of its limit, and reduced to the other three quarters. All tenants are
-//! read 30 times in the retention period, in pages that span tenants.
+//! The job prunes a tenant once the tenant has added a quarter of its size limit since its last pruning. Pruning reduces the
+//! tenant's rows to three quarters of the limit. The job also prunes all tenants 30 times per retention period, in pages that
+//! span tenants. A row that the size limit removes is counted in a *summary* of its caller's dropped entries.
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::{Arc, Weak};
@@ -23,12 +24,12 @@ use super::saving::{Head, NOTE, OVERHEAD_BYTES};
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The most rows that one commit deletes.
 const COMMIT_ROWS: usize = 1000;
-/// With this many summaries, a tenant's further ones name only the caller, and no bucket.
+/// Once a tenant has this many summaries, each further summary names only the caller, and no bucket.
 const SUMMARIES_MAX: usize = 1000;
 
 const ROWS_REMOVED: Counter = Counter("history_rows_removed");
 
-/// A row of changes, without their keys.
+/// What pruning needs to know about a row of changes. It omits the object keys of the row's entries.
 #[derive(Debug)]
 struct Stored {
     key: Bytes,
@@ -52,15 +53,17 @@ impl Stored {
     }
 }
 
-/// Rows that compete for space as one.
+/// A group of rows that competes for space as one. Shares are ordered by their size.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Share<Parts> {
     bytes: u64,
     parts: Parts,
 }
 
-/// Chooses the rows that go, so that at most `bytes_max` stay. The caller with the most loses first. Within a caller, that is the
-/// access key and bucket with the most, where deletions and settings count separately. There the oldest row goes.
+/// Chooses the rows to delete so that at most `bytes_max` bytes stay, and returns their indexes.
+///
+/// A *stream* is one caller's rows with the same access key, bucket and type (deletions or settings). Each step takes the caller
+/// with the most bytes, then that caller's largest stream, and then that stream's oldest row.
 fn select(rows: &[Stored], bytes_max: u64) -> Vec<usize> {
     let mut newest_first: Vec<usize> = (0..rows.len()).collect();
     newest_first.sort_by_key(|index| std::cmp::Reverse(rows[*index].summary.last));
@@ -94,7 +97,7 @@ fn select(rows: &[Stored], bytes_max: u64) -> Vec<usize> {
     selected
 }
 
-/// Counts a row that goes in its caller's summary, and returns the change that stores that.
+/// Adds a row that will be deleted to its caller's summary, and returns the change that stores the summary.
 fn summarize(summaries: &mut BTreeMap<Bytes, DroppedRecord>, tenant: TenantId, row: &Stored) -> (Bytes, Option<Bytes>) {
     let mut new = row.summary.clone();
     let mut key = rows::dropped_key(tenant, row.bucket(), &row.summary.caller);
@@ -209,8 +212,8 @@ impl Pruning {
         Ok(next.is_some())
     }
 
-    /// Reads the rows with `prefix` from the tenant `first` on, until a page completes a tenant. Prunes the completed tenants,
-    /// and returns the next one.
+    /// Reads pages of the rows with `prefix`, starting at the tenant `first`, until it has all rows of at least one tenant.
+    /// Prunes each tenant that it has read completely, and returns the tenant at which to continue, if any.
     async fn prune(&self, history: &History, prefix: &[u8], first: u64) -> CatalogResult<Option<u64>> {
         let core = &history.core;
         // A row is old only if both clocks say so (T1).
@@ -279,7 +282,8 @@ impl Pruning {
         self.commit(history, old, since).await
     }
 
-    /// `since` becomes the start of the history, so that a longer retention does not claim the time of the deleted rows (H2).
+    /// Commits the changes, and advances the start of the history to `since`. Otherwise, after the retention is raised, the
+    /// history would claim to cover the period of the deleted rows (H2).
     async fn commit(&self, history: &History, changes: EntryChanges, since: Option<WallTime>) -> CatalogResult<()> {
         let removed = changes.iter().filter(|(_, value)| value.is_none()).count();
         if removed > 0 {

@@ -114,7 +114,7 @@ pub enum Gap {
     },
     /// The size limit has removed entries of this bucket.
     Dropped(DroppedRecord),
-    /// It has removed entries of some buckets of the tenant.
+    /// The size limit has removed entries of some buckets of the tenant.
     DroppedInTenant(DroppedRecord),
 }
 
@@ -123,7 +123,8 @@ pub enum Gap {
 pub(super) struct Collected {
     started: Instant,
     head: Head,
-    /// A gateway has saved its entries if [`Writer::acknowledged`] has reached this value.
+    /// A gateway has saved its entries if [`Writer::acknowledged`] has reached this value. It is `u64::MAX` if no gateway was
+    /// asked, so that every other listed gateway counts as silent.
     wanted: u64,
 }
 
@@ -132,8 +133,8 @@ impl History {
     pub async fn settle(&self, query: &HistoryQuery) -> StoreResult<Coverage> {
         let Collected { head, wanted, .. } = self.collect_once().await.map_err(store_error)?;
         let silent = head.writers.iter().filter(|(id, writer)| **id != self.writer && writer.acknowledged < wanted);
-        let mut times: Vec<_> = silent.map(|(_, writer)| WallTime(writer.saved)).collect();
-        times.sort_unstable_by(|first, second| second.cmp(first));
+        let mut last_saves: Vec<_> = silent.map(|(_, writer)| WallTime(writer.saved)).collect();
+        last_saves.sort_unstable_by(|first, second| second.cmp(first));
         let mut gaps = Vec::new();
         if !head.is_finalized {
             gaps.push(Gap::NotFinalized);
@@ -142,9 +143,10 @@ impl History {
         gaps.extend(in_bucket.into_iter().map(Gap::Dropped));
         let in_tenant = self.dropped_since(query, "").await?;
         gaps.extend(in_tenant.into_iter().map(Gap::DroppedInTenant));
-        // In embedded mode, every other process ended before this one started (L10). In a cluster, it may still serve.
+        // In embedded mode, every other process ended before this one started (L10), so a silent one matters only if the query
+        // reaches back that far. In a cluster, a silent gateway may still serve.
         if self.core.catalog.is_shared() || query.since <= self.started {
-            gaps.extend(times.into_iter().map(Gap::Silent));
+            gaps.extend(last_saves.into_iter().map(Gap::Silent));
         }
         let losses = head.losses.iter().filter(|loss| loss.last >= query.since.0);
         gaps.extend(losses.map(|loss| Gap::Lost { first: WallTime(loss.first), last: WallTime(loss.last) }));
@@ -185,6 +187,7 @@ impl History {
         }
     }
 
+    /// Saves this gateway's entries, asks the other running gateways to save theirs, and waits up to [`WAIT_MAX`] for them.
     async fn collect(&self) -> CatalogResult<Collected> {
         let notes = self.core.notes();
         let now = self.now();
@@ -222,7 +225,7 @@ impl History {
     /// Reads one page.
     pub async fn page(&self, query: &HistoryQuery) -> StoreResult<HistoryPage> {
         let mut page = self.search(query).await?;
-        // The rows of different callers and gateways overlap by a few seconds.
+        // The entries need sorting, because the rows of different callers and gateways overlap by a few seconds.
         page.changes.sort_by_key(|change| std::cmp::Reverse(change.entry.time));
         Ok(page)
     }

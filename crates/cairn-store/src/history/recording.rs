@@ -41,7 +41,7 @@ impl CommitError for CatalogError {
     }
 }
 
-/// The name under which the history keeps a bucket's entries. A bucket in the trash has its former one.
+/// The name under which the history keeps a bucket's entries. A bucket in the trash keeps its former name.
 #[derive(Debug, Clone)]
 pub(crate) struct HistoryName {
     pub tenant: TenantId,
@@ -102,7 +102,7 @@ struct RunningCommit<'a> {
 }
 
 impl Recording<'_> {
-    /// Ends a commit that does all that was announced, or nothing.
+    /// Ends a commit that makes either all of the changes that were announced when the recording began, or none.
     pub(crate) fn end<T>(self, outcome: &Result<T, impl CommitError>) {
         self.end_with(outcome, |_, announced| announced);
     }
@@ -205,7 +205,8 @@ impl Drop for RunningCommit<'_> {
 fn report_effects(deletion: &Deletion, mut report: impl FnMut(Option<VersionId>, Effect)) {
     match &deletion.outcome {
         DeletionOutcome::Unknown => report(deletion.version_id, Effect::Unknown),
-        // Deletions of missing keys cost a client nothing, and would push other entries out.
+        // A deletion that changed nothing gets no entry. Deleting missing keys costs a client nothing, and their entries would
+        // push other entries out of the history.
         DeletionOutcome::Failed(_) | DeletionOutcome::Done(Deleted { changed: false, .. }) => {}
         DeletionOutcome::Done(Deleted { version_id, is_delete_marker: false, .. }) => report(*version_id, Effect::Deleted),
         DeletionOutcome::Done(_) if deletion.version_id.is_some() => report(deletion.version_id, Effect::MarkerRemoved),
@@ -225,7 +226,8 @@ impl Core {
         self.history.get().and_then(Weak::upgrade)
     }
 
-    /// A gateway's jobs start before its history does. One that deletes calls this first, and ends its round on `false`.
+    /// Waits until the history has started, because a gateway's jobs start earlier. A job that deletes calls this first. Returns
+    /// `false` if the store is stopping, and the job then ends its round.
     pub(crate) async fn wait_for_history(&self) -> bool {
         while self.config.has_history && self.history.get().is_none() {
             if self.stopping.load(Ordering::Relaxed) {

@@ -37,7 +37,8 @@ pub struct Position {
 }
 
 impl Position {
-    /// The key of its row, which starts with the [`prefix`] of the bucket's changes.
+    /// The key of its row, which starts with the [`prefix`] of the bucket's changes. The bits of the time and of the number are
+    /// inverted, so that newer rows sort first.
     pub(super) fn key(self, prefix: &[u8]) -> Bytes {
         [prefix, &(!self.time.0).to_be_bytes(), &self.writer.to_be_bytes(), &(!self.number).to_be_bytes()].concat().into()
     }

@@ -1,7 +1,8 @@
 //! Saves a gateway's entries, and keeps the list of the gateways that have any (H2).
 //!
-//! A gateway is on that list from its start to its clean stop. A query raises a counter there. Each gateway that sees the new
-//! value saves its entries and then acknowledges it, so one that does not may have lost some.
+//! A gateway is on that list from its start to its clean stop. A query increments a counter that is stored with the list. Each
+//! gateway that sees the new value saves its entries and then acknowledges the value. A gateway that does not acknowledge it may
+//! have lost entries.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
@@ -25,14 +26,15 @@ use super::rows::{self, Position, Section};
 pub(super) const NOTE: Note<Head> = HISTORY.json();
 /// How often a gateway checks for entries, and for a query that waits.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long entries wait, so that they share a commit and a row. A crash loses this much, and one poll.
+/// How long entries wait, so that they share a commit and a row. A crash loses the entries of this period plus one poll
+/// interval.
 const DELAY: Duration = Duration::from_secs(4);
-/// How often a gateway without entries reports. That dates its crash.
+/// How often a gateway without entries updates its time on the list. After a crash, that time shows when the gateway last ran.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(30);
-/// The size of one commit, and of the entries that do not wait for [`DELAY`].
+/// The size limit of one commit. Pending entries that reach this size are saved without waiting for [`DELAY`].
 const COMMIT_BYTES: usize = 1 << 20;
-/// With one part in this many of the memory in use, a deletion first waits for a save. A flood of deletions then cannot make the
-/// gateway lose entries.
+/// Once the pending entries take `1 / BACKPRESSURE_SHARE` of their memory limit, a deletion first waits for a save. A flood of
+/// deletions then cannot make the gateway lose entries.
 const BACKPRESSURE_SHARE: usize = 4;
 /// What an entry takes in memory, and a row in the catalog, beside their texts.
 pub(super) const OVERHEAD_BYTES: usize = 128;
@@ -40,8 +42,8 @@ pub(super) const OVERHEAD_BYTES: usize = 128;
 const ROW_BYTES: usize = 48 << 10;
 /// The most crashed gateways, and the most losses, that the note lists.
 const GAPS_MAX: usize = 50;
-/// A gateway reports a tenant's new bytes once they are one part in this many of its limit. Every commit rewrites the note's
-/// text, which therefore must not list all tenants.
+/// A gateway adds a tenant's new bytes to [`Head::added`] only once they reach `1 / REPORTED_SHARE` of the tenant's limit. Every
+/// commit rewrites the note's text, which therefore must not list all tenants.
 const REPORTED_SHARE: u64 = 64;
 
 const ENTRIES_SAVED: Counter = Counter("history_entries_saved");
@@ -61,7 +63,7 @@ pub(super) struct Head {
     pub writers: BTreeMap<u64, Writer>,
     /// The periods in which a gateway had no memory for its entries, or whose entries the catalog has lost.
     pub losses: Vec<Period>,
-    /// The bytes that each tenant has got since its last pruning, as far as the gateways have reported them.
+    /// The bytes that each tenant has added since its last pruning, as far as the gateways have reported them.
     pub added: BTreeMap<u64, u64>,
     /// When all tenants were last pruned.
     pub pruned: u64,
@@ -73,11 +75,12 @@ pub(super) struct Head {
     pub older_until: Option<u64>,
 }
 
+/// A gateway on the list.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Writer {
-    /// It has saved its entries up to this time.
+    /// The gateway has saved its entries up to this time.
     pub saved: u64,
-    /// It has saved them after [`Head::queries`] had this value.
+    /// The gateway has saved its entries after [`Head::queries`] had this value.
     pub acknowledged: u64,
 }
 
@@ -104,7 +107,8 @@ impl Head {
         }
     }
 
-    /// Keeps the lists short. A gap that leaves them moves the start of the history behind it.
+    /// Removes old and excess gaps from the lists of silent gateways and of losses. The start of the history then moves past each
+    /// removed gap.
     fn trim(&mut self, now: Now, retention: Duration) {
         // A gap is old only if both clocks say so (T1).
         let oldest = now.wall.0.min(now.catalog.0).saturating_sub(retention.as_millis() as u64);
@@ -142,7 +146,7 @@ pub(super) struct Pending {
     entries: BTreeMap<Source, Vec<HistoryEntry>>,
     bytes: usize,
     since: Option<Instant>,
-    /// When the entries were lost that the note does not know of.
+    /// The period in which entries were lost, if the note does not record that loss yet.
     loss: Option<Period>,
     /// The entries that were lost since the start.
     lost: u64,
@@ -183,11 +187,11 @@ pub(super) struct Saver {
 /// Why a gateway saves.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Occasion {
-    /// It saves only if that is due.
+    /// A periodic check. The gateway saves only if a save is due.
     Poll,
-    /// No entry may wait.
+    /// A query needs the entries, so the gateway saves all of them now.
     Query,
-    /// It also leaves the list.
+    /// The gateway stops. It saves all entries and also leaves the list.
     Stop,
 }
 
@@ -268,16 +272,18 @@ impl History {
         }
         // After a failure, the next poll must try again.
         saver.last_save = None;
+        // The format is read until it is known to be at least 5, the highest that matters here. `None` is less than any format.
         if saver.format < Some(StoreFormat::V5) {
             saver.format = Some(with_timeout(self.core.config.catalog_deadline, catalog.format_status()).await?.format);
         }
-        // The rest of a failed save comes first, which bounds the memory.
+        // The rows that a failed save has left are committed first, which bounds the memory. These commits leave the list of
+        // gateways to `commit_and_report`.
         while !saver.rows.is_empty() {
             self.commit(saver, |_| {}).await?;
         }
         let writer = Writer { saved: self.now().0, acknowledged: queries };
         self.take_pending(saver);
-        // An older format has no entries of notes (U1).
+        // Before format 3, a note cannot have entries, so the rows are discarded (U1).
         if saver.format < Some(StoreFormat::V3) {
             saver.rows.clear();
         } else {
@@ -304,8 +310,10 @@ impl History {
         let last_reported = saver.reported;
         let report = |head: &mut Head| {
             let last_listed = head.writers.remove(&self.writer).map(|listed| listed.saved);
-            // A catalog that was rolled back lacks entries, and may still have their deletions (P5).
-            if last_listed < last_reported {
+            // If the list lacks this gateway's last acknowledged report, the catalog was rolled back. It then lacks entries, and
+            // may still have their deletions (P5).
+            let was_rolled_back = last_listed < last_reported;
+            if was_rolled_back {
                 head.losses.push(Period { first: last_listed.unwrap_or(self.started.0), last: writer.saved });
             }
             if occasion != Occasion::Stop {

@@ -139,14 +139,15 @@ pub struct TrashedBucket {
     pub since: cairn_types::Now,
     /// How long after its deletion it expires.
     pub period: Duration,
-    /// The limits on its tenant's right to restore it. An unreadable record withholds it.
+    /// The limits on its tenant's right to restore it. An unreadable record withholds that right.
     pub terms: TrashRecord,
     /// Whether it has lost its name without being deleted (B18). It then never expires.
     pub is_nameless: bool,
 }
 
 impl TrashedBucket {
-    /// How long its tenant can restore it after the deletion: its period, less what earlier stays have used (M6).
+    /// How long its tenant can restore it after the deletion: its period, minus the time of earlier stays in the trash that
+    /// the bucket has not yet made up for outside the trash (M6).
     #[must_use]
     pub fn tenants_period(&self) -> Duration {
         self.period.saturating_sub(self.terms.settled.since(self.since.catalog))
@@ -273,6 +274,7 @@ impl Credentials {
 /// Uniformly random characters from an alphabet of at most 256.
 fn text_of(random: &dyn Random, alphabet: &[u8], length: usize) -> String {
     let mut text = String::with_capacity(length);
+    // Bytes from this value up are skipped, because they would favour the start of the alphabet.
     let fair = 256 - 256 % alphabet.len();
     let mut bytes = Zeroizing::new([0; 32]);
     while text.len() < length {
@@ -339,7 +341,8 @@ fn trashed(found: catalog::FoundBucket, retention: Duration) -> Option<TrashedBu
     Some(TrashedBucket { id: found.id, tenant, name, owner, since, period, terms, is_nameless: false })
 }
 
-/// Canonical ids are not secret. The tenant's creation time keeps them distinct between stores.
+/// Derives an account's id from its tenant and its name. The id may be predictable, because canonical ids are not secret. The
+/// tenant's creation time keeps the ids distinct between stores.
 fn own_account_id(tenant: &Tenant, name: &str) -> AccountId {
     let text = format!("cairn account\n{}\n{}\n{name}", tenant.id.0, tenant.created_ms);
     AccountId(Sha256::digest(text.as_bytes()).into())
@@ -666,13 +669,13 @@ impl Store {
         if !found.record.grants.contains(&ROOT_GRANT) {
             return Err(Refusal::Invalid.because("the root key's id belongs to an existing key that is not a root key"));
         }
-        let same = match self.settings.key_ring().open(&found.record.sealed_secret, &found.access_key_id) {
+        let has_same_secret = match self.settings.key_ring().open(&found.record.sealed_secret, &found.access_key_id) {
             Ok(secret) => secret.as_slice() == credentials.secret.expose(),
             // The secret's master key is lost, so the configured root key replaces it.
             Err(SecretError::UnknownKey(_)) => false,
             Err(error) => return Err(error.into()),
         };
-        if !same || !found.record.enabled || found.record.expires.is_some() {
+        if !has_same_secret || !found.record.enabled || found.record.expires.is_some() {
             self.end_sessions_of_key(&found.access_key_id).await?;
             let request = catalog::UpdateAccessKey {
                 enabled: Some(true),
