@@ -23,7 +23,7 @@ pub struct Config {
     pub is_tls: bool,
     /// The proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` headers identify the client.
     pub trusted_proxies: Vec<IpNet>,
-    /// Whether clients come through a proxy that cannot name them. It only causes warnings.
+    /// Whether clients connect through a proxy that cannot report their addresses. This setting only causes warnings.
     pub sees_only_proxies: bool,
     /// The OpenID Connect issuers whose tokens can assume roles.
     pub oidc_issuers: Vec<Arc<Issuer>>,
@@ -31,7 +31,7 @@ pub struct Config {
     pub default_object_ownership: ObjectOwnership,
     /// Whether customer-provided encryption keys are accepted over a connection that is neither TLS nor loopback.
     pub allows_sse_c_without_tls: bool,
-    /// Receive the records of requests.
+    /// The consumers of request records, such as the access log.
     pub views: Views,
     /// The resource limits.
     pub limits: Limits,

@@ -32,7 +32,8 @@ impl Authenticator {
     ) -> S3Result<Option<Arc<AccessKey>>> {
         let has = |names: &[&str]| names.iter().any(|name| fields.value(name).is_some());
         let is_v2 = has(&["awsaccesskeyid", "signature"]);
-        // Applications add the other fields of Version 4 to forms that boto3 then signs with Version 2.
+        // Applications add `x-amz-algorithm` and `x-amz-credential` to forms that boto3 then signs with Version 2. Those two
+        // fields therefore select Version 4 only if the form has no Version 2 fields.
         let is_v4 = has(&["x-amz-signature"]) || (!is_v2 && has(&["x-amz-algorithm", "x-amz-credential"]));
         let policy = match fields.value("policy") {
             None if is_v4 || is_v2 => return Err(missing("policy")),

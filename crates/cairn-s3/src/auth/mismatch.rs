@@ -10,11 +10,12 @@ use zeroize::Zeroizing;
 use super::Request;
 use crate::text::percent;
 
-/// Any client that knows an access key ID can cause a mismatch, and each search verifies up to 25 signatures.
+/// The rate limit of searches for a cause. It is needed because any client that knows an access key ID can cause a mismatch, and
+/// each search verifies up to 25 signatures.
 const SEARCHES_PER_SECOND_MAX: u32 = 50;
 const PARAMETERS_TRIED_MAX: usize = 4;
 
-/// What can surround a secret that was copied or read from a file.
+/// What can surround a secret that was copied or read from a file: the text before it, the text after it, and a description.
 const PADDINGS: [(&str, &str, &str); 7] = [
     ("", "\n", "a line end after it"),
     ("", "\r", "a carriage return after it"),
@@ -77,6 +78,7 @@ impl Mismatch<'_> {
         self.request.headers.get(name)?.to_str().ok()
     }
 
+    /// Whether the signature matches if the header has this value. `None` or an invalid value removes the header.
     fn matches_with(&self, name: HeaderName, value: Option<&str>) -> bool {
         let mut headers = self.request.headers.clone();
         match value.and_then(|value| HeaderValue::from_str(value).ok()) {

@@ -37,7 +37,7 @@ pub(crate) async fn authenticate_sts(
         }
         None => return Err(S3Error::new(&code::MISSING_AUTHENTICATION_TOKEN)),
     };
-    // As on AWS, this limits presigned requests too.
+    // As on AWS, the limit on clock skew also applies to presigned requests.
     if now.abs_diff(timestamp) > CLOCK_SKEW_SECONDS_MAX {
         let signed = seconds_iso8601(timestamp);
         let now = seconds_iso8601(now);

@@ -3,7 +3,8 @@
 //!
 //! AWS has retired this version for new buckets, but AWS CLI 1 and boto3 still presign with it by default, and older clients have
 //! no other. It signs less than version 4: not the host, and only known subresources of the query. Every other parameter is
-//! therefore rejected, except the arguments of a listing that is signed in a header. So is a value that could be parsed as two.
+//! therefore rejected, except the arguments of a listing that is signed in a header. A value that the string to sign could not
+//! tell apart from two parameters is rejected too.
 
 use cairn_store::api::ObjectStore;
 use hmac::{Hmac, KeyInit as _, Mac as _};
@@ -73,7 +74,7 @@ const LISTING: &[&str] = &[
 
 /// The start of an `Authorization` header.
 const SCHEME: &str = "AWS ";
-/// Like any other signed header, it has the same effect in the query.
+/// The header with the payload hash. Like any other signed header, it has the same effect when it is sent in the query.
 const CONTENT_SHA256: &str = "x-amz-content-sha256";
 
 /// Whether the query belongs to a Signature Version 2 presigned URL.
@@ -168,7 +169,7 @@ pub fn parse_presigned_v2<'a>(query: &'a Query<'_>) -> S3Result<PresignedV2<'a>>
 }
 
 /// Whether a query parameter represents a header. botocore moves headers into the query when it presigns, but signs them as
-/// headers. A name with a colon or a line feed could stand for several of them in the string to sign.
+/// headers. A name with a colon or a line feed could stand for several headers in the string to sign.
 fn is_header(name: &str) -> bool {
     (name.starts_with("x-amz-") && HeaderName::from_bytes(name.as_bytes()).is_ok())
         || matches!(name, "content-md5" | "content-type")

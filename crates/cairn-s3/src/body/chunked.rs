@@ -153,6 +153,7 @@ impl ChunkedDecoder {
                     return Ok(Some(Event::Data(data)));
                 }
                 ChunkedState::DataEnd { signature } => {
+                    // Only a CRLF may follow the data, so the line's maximum length is 0.
                     let Some(line) = self.take_line(input, 0, ChunkedError::Malformed)? else { return Ok(None) };
                     if !line.is_empty() {
                         return Err(ChunkedError::Malformed);

@@ -72,7 +72,7 @@ pub enum InboundError {
     /// The client sent data too slowly.
     #[error("the client sent the body too slowly")]
     Slow,
-    /// The limit on bytes left nothing for the body.
+    /// The body is anonymous, and the tenant's keys have used up its rate limit on bytes for too long.
     #[error(transparent)]
     Starved(#[from] Starved),
     /// The form is malformed.
@@ -132,7 +132,7 @@ impl Inbound {
             && let Some(pacer) = &mut self.pacer
             && pacer.poll_ready(context)?.is_pending()
         {
-            // The gateway is not waiting for the client.
+            // The pacer causes this wait, so it must not count against the client. Reporting 0 bytes pauses the client's timer.
             self.slow_client.iter_mut().for_each(|slow_client| slow_client.moved(0));
             return Poll::Pending;
         }

@@ -46,13 +46,13 @@ pub fn combine_checksums(
     if !is_supported(algorithm, kind) || parts.is_empty() {
         return None;
     }
-    let own =
+    let part_checksum =
         |checksum: &Option<Checksum>| checksum.filter(|checksum| checksum.algorithm() == algorithm && checksum.part_count() == 0);
     match kind {
         ChecksumType::Composite => {
             let mut hasher = Hasher::new(algorithm);
             for (checksum, _) in parts {
-                hasher.update(own(checksum)?.value());
+                hasher.update(part_checksum(checksum)?.value());
             }
             Checksum::composite(algorithm, hasher.finish()?.value(), u32::try_from(parts.len()).ok()?)
         }
@@ -60,7 +60,7 @@ pub fn combine_checksums(
             let shifts = CrcShifts::new(algorithm);
             let mut combined = 0;
             for (checksum, length) in parts {
-                let value = own(checksum)?.value().iter().fold(0_u64, |value, byte| value << 8 | u64::from(*byte));
+                let value = part_checksum(checksum)?.value().iter().fold(0_u64, |value, byte| value << 8 | u64::from(*byte));
                 combined = shifts.shifted(combined, *length) ^ value;
             }
             crc_checksum(algorithm, combined)

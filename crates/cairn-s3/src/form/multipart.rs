@@ -189,7 +189,7 @@ impl FormDecoder {
         self.piece = if self.held.is_empty() {
             piece
         } else {
-            // This copy is rare: the previous input must have ended in a partial delimiter.
+            // This copy is rare, because it happens only if the previous input ended in a partial delimiter.
             let joined = [&std::mem::take(&mut self.held)[..], &piece].concat();
             joined.into()
         };

@@ -199,8 +199,8 @@ impl Policy {
     }
 }
 
-/// Whether a value starts with `prefix`. In a list of content types, every entry must, as on AWS, because browsers use the last
-/// one.
+/// Whether a value starts with `prefix`. As on AWS, every entry in a list of content types must start with it, because browsers
+/// use the last entry.
 fn begins(field: &str, value: &str, prefix: &str) -> bool {
     match field {
         "content-type" => value.split(',').all(|one| one.trim_start().starts_with(prefix)),

@@ -1,7 +1,8 @@
 //! Recognizes a virtual-hosted-style request for a domain that the gateway does not serve.
 //!
 //! The gateway reads such a request as path-style, so the start of its key looks like a bucket. Most of these requests then fail,
-//! and their errors get the cause. Those that would succeed are refused, unless a path-style client could have sent them.
+//! and this module adds the likely cause to their errors. Those that would succeed are refused, unless a path-style client could
+//! have sent them.
 
 use cairn_store::api::{AccessKey, PublicAccessBlock};
 use cairn_types::BucketName;
@@ -18,7 +19,7 @@ use crate::error::{S3Error, S3Result, code};
 use crate::observe::{OperationLabel, RequestInfo};
 use crate::operation::{self, Operation};
 
-/// A bucket's name may contain dots. Each further label that is tried costs a lookup.
+/// The most leading labels of a host that are tried as a bucket's name, which may contain dots. Each attempt costs a lookup.
 const BUCKET_LABELS_MAX: usize = 4;
 
 /// The parameters of `ListObjects` that `ListBuckets` lacks. Some path-style clients send them with `ListBuckets`.
@@ -36,13 +37,13 @@ const UPLOAD_HEADERS: [&str; 8] = [
     "x-amz-tagging",
 ];
 
-/// These SDKs send a final slash or a `Content-Type` with `CreateBucket`, so only other clients reveal an upload in that way.
+/// A final slash or a `Content-Type` suggests an upload, except from these SDKs, which also send them with `CreateBucket`.
 const SDK_AGENTS: [&str; 2] = ["aws-sdk-", "MinIO"];
 
 /// The statuses of a request for an object that was read as one for a bucket.
 const REFUSALS: [StatusCode; 3] = [StatusCode::BAD_REQUEST, StatusCode::METHOD_NOT_ALLOWED, StatusCode::NOT_IMPLEMENTED];
 
-/// The element of an error that has the host.
+/// The XML element of an error that names the host. Its presence shows that the error already explains the cause.
 const HOST_FIELD: &str = "Host";
 
 /// A host name in none of the gateway's domains, which could begin with a bucket's name.
@@ -106,7 +107,8 @@ impl UnknownHost {
         }
     }
 
-    /// Adds the cause to an error that the addressing style may have caused. The code stays, for path-style clients.
+    /// Adds the cause to an error that the addressing style may have caused. The error code does not change, because the client
+    /// may be using path style after all.
     pub(crate) async fn explain(&self, shared: &Shared, parts: &Parts, key: Option<&AccessKey>, error: S3Error) -> S3Error {
         let is_denial = *error.code() == code::ACCESS_DENIED;
         let is_anonymous_denial = is_denial && key.is_none();
@@ -155,6 +157,8 @@ fn is_typical_of_misreading(error: &S3Error, parts: &Parts) -> bool {
 fn is_certainly_misread(parts: &Parts, query: &Query<'_>, operation: Operation) -> bool {
     match operation {
         Operation::ListBuckets => {
+            // Route the request as if it named a bucket and no key. If the result is not the default, `ListObjects`, then the
+            // query selects an operation on a bucket.
             let on_bucket = operation::route(&Method::GET, true, false, query, &parts.headers);
             on_bucket.is_ok_and(|operation| !matches!(operation, Operation::ListObjects))
         }

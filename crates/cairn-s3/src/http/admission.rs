@@ -39,7 +39,7 @@ use super::sources::SourceAddress;
 
 /// A client gets more capacity only while it holds less than this multiple of the free capacity.
 const SHARE_OF_FREE: u64 = 8;
-/// The same for a party.
+/// Like [`SHARE_OF_FREE`], for all clients of a party together.
 const PARTY_SHARE_OF_FREE: u64 = 32;
 
 /// One in this many permits is reserved for reads.
@@ -62,7 +62,7 @@ impl From<SourceAddress> for Requester {
     }
 }
 
-/// A client, or without an address a whole party.
+/// A holder of capacity: one client if the address is set, and otherwise a whole party.
 type Holder = (Party, Option<SourceAddress>);
 
 impl Requester {
@@ -98,7 +98,7 @@ pub struct Admission {
 pub struct RequestPermit {
     admission: Arc<Admission>,
     claim: Mutex<Claim>,
-    /// Set by the first change, so that a read does not pay for it.
+    /// The author of the request's changes. The first change creates it, so that a read does not pay for it.
     author: OnceLock<Author>,
 }
 
@@ -228,9 +228,9 @@ impl AdmissionState {
         Some(waiter)
     }
 
-    /// Evicts the newest waiter of the longest queue. In a tie, `last` loses.
-    fn evict_one(&mut self, last: Requester) {
-        let by_length = self.queues.iter().max_by_key(|(requester, queue)| (queue.len(), **requester == last));
+    /// Evicts the newest waiter of the longest queue. In a tie, it prefers the queue of `newcomer`, who has just been queued.
+    fn evict_one(&mut self, newcomer: Requester) {
+        let by_length = self.queues.iter().max_by_key(|(requester, queue)| (queue.len(), **requester == newcomer));
         let Some((longest, queue)) = by_length else { return };
         let longest = *longest;
         let number = queue.back().map_or(0, |waiter| waiter.number);
@@ -246,6 +246,7 @@ impl AdmissionState {
         let mut index = 0;
         while self.running < limits.running_max {
             let Some(requester) = self.round_robin.get(index).copied() else { return };
+            // With 0 bytes, this checks only the share of the permits. The share of the memory is checked below.
             if !self.is_below_share(limits, requester, 0) {
                 index += 1;
                 continue;
@@ -455,6 +456,7 @@ impl RequestPermit {
     async fn queue_again(&self, bytes: u64) -> Result<(), Refused> {
         let requester = self.claim.lock().requester;
         let mut again = self.admission.admit(requester, bytes).await?;
+        // Take over the new permit's claim. That permit gets the old, empty claim, so dropping it releases nothing.
         std::mem::swap(&mut *self.claim.lock(), again.claim.get_mut());
         Ok(())
     }

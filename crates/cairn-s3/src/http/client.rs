@@ -97,7 +97,7 @@ fn from_the_right<'a>(headers: &'a HeaderMap, name: &'static str) -> impl Iterat
     lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b',')).map(<[u8]>::trim_ascii).filter(|text| !text.is_empty())
 }
 
-/// Some load balancers append the client's port.
+/// Parses an element of `X-Forwarded-For`. Some load balancers append the client's port.
 fn parse_address(element: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(element).ok()?;
     let address = text.trim_matches(['[', ']']).parse().or_else(|_| text.parse::<SocketAddr>().map(|socket| socket.ip()));

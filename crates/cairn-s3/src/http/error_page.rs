@@ -10,6 +10,7 @@ use crate::error::S3Error;
 
 /// Converts an error to a page. It has the status and headers that the S3 API would send.
 pub(super) fn error_page(error: &S3Error, request_id: &RequestId, host_id: &HeaderValue, is_head: bool) -> S3Response {
+    // Build the response as for `HEAD`, to get the status and the headers without the XML body.
     let mut response = response::error(error, "", request_id, host_id, true);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
     if !is_head {

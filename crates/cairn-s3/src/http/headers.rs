@@ -1,7 +1,7 @@
 //! Finds a request's header by the text of its name.
 //!
-//! A request is asked for dozens of headers that it does not have. `HeaderMap::get` validates and hashes the name each time,
-//! which costs more than comparing its length with the few names that a request has.
+//! The gateway looks up dozens of headers that a typical request does not have. `HeaderMap::get` validates and hashes the name
+//! each time. A linear search of the request's few headers is cheaper, because most names already differ in length.
 
 use http::{HeaderMap, HeaderValue};
 

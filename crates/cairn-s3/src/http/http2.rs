@@ -230,8 +230,8 @@ impl WideWindows {
     }
 }
 
-/// A request extension of a large `POST`. A form is read before it is authenticated, so its handler decides when to enlarge the
-/// windows.
+/// A request extension with which the handler of a large `POST` can enlarge the windows. A form is read before it is
+/// authenticated, so only its handler knows when that is safe.
 #[derive(Clone)]
 pub struct WidenWindows(Arc<Notify>);
 
@@ -253,7 +253,7 @@ fn is_large(headers: &HeaderMap, body: &RecvStream, window_bytes: u32) -> bool {
 type Next = Option<Result<(Request<RecvStream>, SendResponse<SendBuffer>), h2::Error>>;
 
 /// Drives the connection, and returns the next request if `has_capacity` is set. `h2` frees a reset stream's slot at once, but
-/// here it counts until its task has ended.
+/// the caller counts the stream against the limit until its task has ended.
 async fn next_request<Io>(connection: &mut H2Connection<Io, SendBuffer>, has_capacity: bool) -> Next
 where
     Io: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,

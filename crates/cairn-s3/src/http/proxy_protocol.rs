@@ -1,7 +1,7 @@
 //! The PROXY protocol, versions 1 and 2, with which a load balancer names the client of a TCP connection (ADR 68).
 //!
-//! Only a port of its own reads the header, and only from listed addresses. That port requires it: if it were optional, a load
-//! balancer that sends none would pass on a client's forged one.
+//! The gateway reads the header only on a dedicated port, and only from listed addresses. That port requires the header. If it
+//! were optional, a load balancer that sends no header would pass on one that a client has forged.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,8 +18,9 @@ use crate::observe::RequestMetrics;
 
 /// The size limit of a header. Load balancers add a few hundred bytes of extensions at most.
 pub(crate) const HEADER_BYTES_MAX: usize = 4096;
-/// The shortest header of either version, which is `PROXY UNKNOWN` with its line end, and the longest one of version 1.
+/// The shortest header of either version, which is `PROXY UNKNOWN` with its line end.
 const HEADER_BYTES_MIN: usize = 15;
+/// The longest header of version 1.
 const LINE_BYTES_MAX: usize = 107;
 /// The size of a header of version 2, up to and including its length field.
 const FIXED_BYTES: usize = 16;
@@ -59,8 +60,8 @@ impl Balancers {
         Self { networks, logged: Mutex::default() }
     }
 
-    /// Reads the header and nothing after it, and returns the client that it names. The load balancer's own address never takes
-    /// the place of a missing one, because a policy may allow its network.
+    /// Reads the header and nothing after it, and returns the client that it names. If it names none, the result is `None` and
+    /// never the load balancer's own address, because a policy may allow the load balancer's network.
     pub(super) async fn client(
         &self,
         stream: &mut TcpStream,
@@ -117,7 +118,7 @@ async fn read(stream: &mut TcpStream) -> Result<Option<SocketAddr>, ReadError> {
 pub(crate) enum Parsed {
     /// At least this many more bytes belong to it.
     Lacks(usize),
-    /// It names no client for the load balancer's own connections, and for protocols other than TCP.
+    /// The header is complete. It names no client for the load balancer's own connections, or for protocols other than TCP.
     Complete(Option<SocketAddr>),
 }
 

@@ -40,7 +40,7 @@ pub enum BodyError {
     /// The store failed to read the remaining data.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The limit on bytes left nothing for the body.
+    /// The request is anonymous, and the tenant's keys have used up its rate limit on bytes for too long.
     #[error(transparent)]
     Starved(#[from] cairn_store::metering::Starved),
     /// The store returned a different length than it had announced.
@@ -163,7 +163,7 @@ impl Body for ResponseBody {
     }
 }
 
-/// The headers of a response to a GET. A map that grows would hash them again.
+/// The initial capacity of a response's header map. It fits the headers of a GET, because a map that grows must rehash them.
 const USUAL_HEADERS: usize = 12;
 
 /// Returns a response without a body.

@@ -22,7 +22,8 @@ use super::transport::{Connection, stopped};
 use super::{http1, http2};
 use crate::observe::TimeoutKind;
 
-/// The requests of an HTTP/2 connection are tasks of their own, which end just after it. Shutdown gives them this long.
+/// The requests of an HTTP/2 connection are tasks of their own, which end just after the connection's task. Shutdown waits this
+/// long for them.
 const CANCELLATION_TIME: Duration = Duration::from_millis(100);
 
 /// The HTTP version of a connection.
@@ -120,6 +121,7 @@ impl Server {
                 let handshake = self.handshake.clone();
                 let sources = sources.clone();
                 let stop = stop.clone();
+                // Remove the tasks of closed connections from the set.
                 while connections.try_join_next().is_some() {}
                 connections.spawn(Box::pin(async move {
                     serve_accepted(accepted, service, handshake, sources, stop).await;

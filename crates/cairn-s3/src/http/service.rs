@@ -204,7 +204,7 @@ impl S3Service {
             response.extensions_mut().insert(UnauthenticatedResponse);
         }
         if error.is_some() {
-            // Otherwise only a bucket with CORS rules would send this header, and so reveal that it exists (A3).
+            // Every error gets `Vary`. Otherwise only a bucket with CORS rules would send it, and so reveal that it exists (A3).
             cors::set_vary(response.headers_mut());
         }
         observed.info.last_received = inbound.last_received();
@@ -287,7 +287,7 @@ impl Shared {
                 info.bill.has_error_document = false;
                 Err(error)
             }
-            // A change has already been made.
+            // A request that is not a read has already made its change, so its outcome stands even if the charge fails.
             _ => outcome,
         }
     }
@@ -458,8 +458,8 @@ fn denial_of<'a>(response: &'a S3Response, error: Option<&'a S3Error>) -> Option
 /// The text that the name of every cookie of the web console contains.
 pub const CONSOLE_COOKIE: &str = "cairn-console-";
 
-/// Browsers send the console's cookies to every port of its host. `SignatureDoesNotMatch` quotes the signed headers, so a stored
-/// page could otherwise read them (K5).
+/// Removes the `Cookie` header if it has a cookie of the console (K5). Browsers send those cookies to every port of the console's
+/// host. `SignatureDoesNotMatch` quotes the signed headers, so a page that is stored in a bucket could otherwise read them.
 fn remove_console_cookies(parts: &mut Parts) {
     if parts.headers.get_all(COOKIE).iter().any(|line| String::from_utf8_lossy(line.as_bytes()).contains(CONSOLE_COOKIE)) {
         parts.headers.remove(COOKIE);
@@ -469,7 +469,7 @@ fn remove_console_cookies(parts: &mut Parts) {
 /// Checks the size of the request's headers, and the number of its `Host` headers.
 fn check_head(parts: &Parts, bytes_max: usize) -> S3Result<()> {
     if head_bytes(parts) > bytes_max {
-        // hyper reads up to twice its buffer size before it rejects a request.
+        // hyper's own limit does not suffice, because it reads up to twice its buffer size before it rejects a request.
         return Err(S3Error::new(&code::REQUEST_HEADER_SECTION_TOO_LARGE).field("MaxSizeAllowed", bytes_max.to_string()));
     }
     let hosts = parts.headers.get_all(HOST).iter().count();

@@ -1,6 +1,7 @@
 //! Bounds the work that a request does between yields.
 //!
-//! A tenant's policy decides what one access decision costs, so a count of decisions would bound nothing.
+//! The limit is on time and not on the number of access decisions, because the cost of one decision depends on the tenant's
+//! policy.
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ impl<'a> TimeSlice<'a> {
     /// Lets other requests run if the slice has ended, and then starts the next one.
     pub async fn yield_if_ended(&mut self) {
         if self.began.elapsed() >= LENGTH {
-            // The turnstile does not know of a party whose request the runtime has not read yet.
+            // Always yield first, because the turnstile does not know of a party whose request the runtime has not read yet.
             tokio::task::yield_now().await;
             self.permit.wait_for_turn().await;
             self.began = Instant::now();

@@ -129,6 +129,7 @@ pub async fn send_body(
     if buffered.is_some() {
         drop(body.take_permit());
     } else if is_error {
+        // At this minimum rate, reading earns the client no extra time, so the timeout covers the whole response.
         slow_client = SlowClientTimer::new(OVER_BUDGET_ERROR_TIMEOUT, u64::MAX);
     }
     loop {
