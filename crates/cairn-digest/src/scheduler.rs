@@ -1,7 +1,7 @@
 //! Schedules concurrent bodies onto dedicated hashing threads.
 //!
 //! Each step of MD5 depends on the previous one, so hashing one body leaves most of a CPU core idle. Hashing several at once
-//! fills it (see [`super::lanes`]). A request queues its bytes as they arrive and continues. More bodies accumulate while a
+//! keeps it busy (see [`super::lanes`]). A request queues its bytes as they arrive and continues. More bodies accumulate while a
 //! thread is busy, so batches grow with the load. A single body loses nothing, because it is hashed in parallel with the rest of
 //! its processing.
 
@@ -156,7 +156,8 @@ pub struct DigestThreads {
     sha256: Option<Pool<Sha256>>,
     /// One reference per body that needs SHA-256, wherever it is computed.
     sha256_bodies: Arc<()>,
-    /// SHA-256 is batched only above this many bodies. Fewer have a core each, and the library hashes a single body faster.
+    /// SHA-256 is batched only above this many bodies. With fewer, each body has its own core, and the `sha2` library hashes a
+    /// single body faster.
     sha256_unbatched_max: usize,
 }
 
@@ -175,6 +176,7 @@ pub struct BodyDigests {
     sha256: Option<Digesting<Sha256>>,
     /// Short pieces that were copied together.
     gathered: BytesMut,
+    /// Counts this body in [`DigestThreads::sha256_bodies`] until it is dropped.
     _wants_sha256: Option<Arc<()>>,
 }
 
@@ -383,7 +385,8 @@ impl<A: Algorithm> Digesting<A> {
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let mut inner = self.body.lock();
         let is_crowded = self.queue.waiting_bytes.load(Ordering::Relaxed) > ALL_WAITING_BYTES_MAX;
-        // Below the lower limit no thread holds the body, so none would wake this task.
+        // The limit never falls below `HANDOVER_BYTES_MIN`. A body with fewer waiting bytes may not be with a thread, so nothing
+        // would wake this task.
         let limit = if is_crowded { HANDOVER_BYTES_MIN } else { WAITING_BYTES_MAX };
         if inner.waiting_bytes < limit {
             return Poll::Ready(());
@@ -418,7 +421,7 @@ impl<A: Algorithm> Digesting<A> {
 impl<A: Algorithm> Drop for Digesting<A> {
     fn drop(&mut self) {
         let mut inner = self.body.lock();
-        // A thread subtracts the bytes that it has already taken.
+        // Only the pieces that no thread has taken are subtracted here. A thread subtracts the others itself.
         let dropped: usize = std::mem::take(&mut inner.pieces).iter().map(Bytes::len).sum();
         inner.waiting_bytes -= dropped;
         if inner.hash.is_none() {
@@ -444,7 +447,7 @@ impl<A: Algorithm> Queue<A> {
             ready.is_notified = true;
             self.is_ready.notify_one();
         } else if ready.working > 0 && ready.bodies.len() >= LANES {
-            // There is a full batch for another thread. A busy thread would pick up fewer bodies soon enough.
+            // Another thread is woken only for a full batch. A busy thread picks up a smaller one soon enough.
             self.is_ready.notify_one();
         }
     }
@@ -486,7 +489,7 @@ impl<A: Algorithm> Queue<A> {
     fn step(&self, lanes: &mut Vec<Lane<A>>) {
         let mut index = 0;
         while let Some(lane) = lanes.get_mut(index) {
-            if lane.has_block() {
+            if lane.advance_to_block() {
                 index += 1;
             } else {
                 let lane = lanes.swap_remove(index);
@@ -553,9 +556,10 @@ impl Drop for AbortOnPanic {
 
 impl<A: Algorithm> Lane<A> {
     /// Advances to the next whole block. Returns false if there is none.
-    fn has_block(&mut self) -> bool {
+    fn advance_to_block(&mut self) -> bool {
         while self.piece.len() < 64 {
             self.hash.end_piece(&std::mem::take(&mut self.piece));
+            // A lane takes the body's pieces only once. Pieces that arrive later wait for the body's next turn.
             if self.taken_bytes == 0 {
                 self.pieces = std::mem::take(&mut self.body.lock().pieces);
                 self.taken_bytes = self.pieces.iter().map(Bytes::len).sum();

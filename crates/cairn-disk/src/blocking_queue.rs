@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Each waiting job has a thread on its way, so none waits for a job that hangs.
+/// The jobs that wait for a thread. A [`Runner`] has been requested for each of them, so no job waits behind one that hangs.
 #[derive(Clone, Default)]
 pub(crate) struct BlockingQueue(Arc<Mutex<QueuedJobs>>);
 
@@ -62,7 +62,7 @@ impl Runner {
 }
 
 impl Drop for Runner {
-    /// A runtime that shuts down drops its runners. Their jobs go too, so that no caller waits forever.
+    /// A runtime that shuts down drops its runners. Each one drops a waiting job, so that no caller waits forever.
     fn drop(&mut self) {
         drop(self.0.take().and_then(|queue| queue.first_job_of_runner()));
     }

@@ -142,6 +142,6 @@ pub trait File: Send + Sync {
     fn metadata(&self) -> BoxFuture<'_, io::Result<Metadata>>;
 }
 
-// `cargo install --git` does not read `.cargo/config.toml`, which stops the other builds sooner.
+// `.cargo/config.toml` stops most builds for other systems sooner, but `cargo install --git` does not read that file.
 #[cfg(not(target_os = "linux"))]
 compile_error!("Cairn builds only for Linux. On this system, run it in a container. See docs/getting-started/compose-and-ci.md");

@@ -28,13 +28,14 @@ impl Preallocation {
         self.file_bytes / STEPS
     }
 
-    /// Whether a disk with this much free space needs it for data.
+    /// Whether a disk with this much free space is short of space, and needs all of it for data.
     #[must_use]
     pub fn is_short(self, free_bytes: u64) -> bool {
         free_bytes / SHORT_FILES < self.file_bytes
     }
 
-    /// Whether spare files may be created. Those of three zones together do not make the disk short of space.
+    /// Whether spare files may be created. That needs twice the free space at which a disk is short, so that the spares of three
+    /// zones together do not make it short.
     #[must_use]
     pub fn has_room_for_spares(self, free_bytes: u64) -> bool {
         !self.is_short(free_bytes / 2)

@@ -160,7 +160,7 @@ impl File for RealFile {
     fn read_direct_at(&self, offset: u64, length: usize) -> BoxFuture<'_, io::Result<Bytes>> {
         Box::pin(async move {
             match direct::reopen(&self.file, OFlags::RDONLY).map(|direct| direct::read(&direct, &READ_BUFFERS, offset, length)) {
-                // The device's blocks are larger than the alignment.
+                // The device's blocks are larger than the alignment, so the buffered read below is used.
                 Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => {}
                 Some(result) => return result,
                 None => {}
@@ -198,7 +198,7 @@ impl File for RealFile {
     fn write_direct_at<'a>(&'a self, offset: u64, pieces: &'a [Bytes]) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
             match direct::reopen(&self.file, OFlags::WRONLY).map(|direct| direct::write(&direct, offset, pieces)) {
-                // The range is not aligned to the device's blocks.
+                // The range is not aligned to the device's blocks, so the buffered write below is used.
                 Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => {}
                 Some(result) => return result,
                 None => {}

@@ -102,17 +102,19 @@ pub struct Identity {
     pub file: Option<IdentityFile>,
 }
 
-/// Reveals that another program has copied an identity, also over the zone's own files (P5). Each start writes a new file.
+/// Identifies the file that an identity was written to. An identity in any other file was copied by another program, possibly
+/// over the zone's own files (P5). Each start writes a new file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdentityFile {
     inode: u64,
-    /// A copy that replaces a deleted file can get the same inode.
+    /// The creation time. It is compared too, because a copy that replaces a deleted file can get the same inode.
     created: Option<u64>,
     /// How often the identity was found in another file.
     copies: u64,
 }
 
 impl IdentityFile {
+    /// Returns this record, with one more copy counted if `file` is not the recorded file.
     fn found_in(self, file: &Metadata) -> Self {
         let has_other_creation_time = matches!((self.created, file.created), (Some(recorded), Some(found)) if recorded != found);
         let is_copy = self.inode != file.inode || has_other_creation_time;
@@ -365,7 +367,7 @@ impl ZoneDirectory {
         let ancestors = path.ancestors().skip(1).filter(|ancestor| !ancestor.as_os_str().is_empty());
         for (height, ancestor) in ancestors.enumerate() {
             match disk.sync_directory(ancestor).await {
-                // Higher ancestors may be unreadable for this user, who then did not create them.
+                // The parent must be synced. A higher ancestor may be unreadable for this user, who then did not create it.
                 Err(error) if height == 0 || error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
                 _ => {}
             }
@@ -395,6 +397,7 @@ impl ZoneDirectory {
         }
         let inode = disk.metadata(&path.join("identity")).await?.inode;
         match inspect(&*disk, path).await? {
+            // The comparison ignores the field `file`.
             Inspection::Identity(identity) if identity == (Identity { file: identity.file, ..expected.clone() }) => {
                 Self::new(disk, path, identity, inode, lock).await
             }

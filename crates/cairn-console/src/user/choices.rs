@@ -47,7 +47,7 @@ pub async fn remotes(visit: &Visit, tenant: TenantId, replicates: bool) -> Optio
         }
         for grant in grants.into_iter().filter(|grant| grant.tenant.is_none_or(|granted| granted == tenant)) {
             remotes.insert(name.clone());
-            // The user completes the start of a pattern.
+            // For a pattern such as `logs-*`, the list offers its start, and the user types the rest.
             buckets.extend(grant.bucket.map(|pattern| pattern.trim_end_matches('*').to_owned()).filter(|name| !name.is_empty()));
         }
     }

@@ -70,6 +70,7 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let Listing { mut entries, next } = listing;
     let is_folder_itself = |entry: &Entry| entry.key == folder && entry.size == Some(0) && entry.version.is_none();
     entries.retain(|entry| !is_folder_itself(entry));
+    // A stable sort that moves the folders to the front.
     entries.sort_by_key(|entry| !entry.is_folder());
     Ok(values! {
         folder: folder.to_owned(), search: part.unwrap_or(search).to_owned(), finds: part.is_some() && !is_unlisted,

@@ -50,7 +50,7 @@ pub struct InBucket<'a> {
     pub user: &'a User<'a>,
     fields: &'a Fields,
     pub name: &'a str,
-    /// A page shows nothing from it without a decision.
+    /// A page shows nothing from the bucket without an access decision, such as that of [`Self::allowed`].
     found: Option<Arc<Bucket>>,
     pub inherited_block: PublicAccessBlock,
     /// The state that requests about settings read, and on which they make their change conditional.
@@ -87,7 +87,7 @@ impl<'v> User<'v> {
         }
         let store = &self.visit.database()?.objects;
         let tenant = self.key.tenant;
-        // Some pages show a bucket's size and settings without an S3 request (M4).
+        // Some pages show a bucket's size and settings without an S3 request, so the suspension is checked here too (M4).
         self.visit.database()?.metering.check_suspension(tenant, false).await?;
         let found = Box::pin(self.visit.database()?.read_bucket(&self.key.tenant_name, name, store.bucket(tenant, name))).await?;
         let inherited_block = store.inherited_block(tenant).await?;
@@ -97,7 +97,8 @@ impl<'v> User<'v> {
     /// Finds the bucket of the request's page.
     pub async fn bucket<'a>(&'a self, name: &'a str) -> Outcome<InBucket<'a>> {
         let bucket = self.find_bucket(name).await?;
-        // The page of a versioned bucket promises that changes can be undone. Aborting an upload loses nothing.
+        // The page of a versioned bucket promises that changes can be undone, so its requests are refused once versioning is off.
+        // Aborting an upload is exempt, because it loses nothing.
         if self.visit.header("x-cairn-versioning") == Some("enabled")
             && !self.visit.parts.uri.path().ends_with("/upload/abort")
             && bucket.allowed(Action::GetBucketVersioning).is_none_or(|found| found.versioning != Versioning::Enabled)
@@ -177,7 +178,8 @@ impl InBucket<'_> {
         [Action::ListBucket, Action::PutObject].into_iter().any(|action| self.offers(action, self.listable("")))
     }
 
-    /// The cache may lack what another gateway has just changed, so a change of a setting starts from the catalog (R4).
+    /// Returns the bucket for requests about its settings. A change starts from the catalog's current state, because the cache
+    /// may lack what another gateway has just changed (R4).
     pub async fn for_settings(&self) -> Outcome<Self> {
         let mut bucket = self.clone();
         if !self.user.visit.is_get()
@@ -246,7 +248,8 @@ impl InBucket<'_> {
         !matches!(self.decide(Some(&self.user.key), action, key), Decision::Deny(_))
     }
 
-    /// The same for one of many keys. It lets other requests run first, because a policy can make each decision costly.
+    /// Like [`Self::offers`], for a loop over many object keys. It lets other requests run first, because a policy can make each
+    /// decision costly.
     async fn offers_after_yield(&self, action: Action, key: &str) -> bool {
         tokio::task::yield_now().await;
         self.offers(action, key)
@@ -271,7 +274,7 @@ impl InBucket<'_> {
         if self.decide(Some(&self.user.key), action, "").is_allowed() { Some(found) } else { None }
     }
 
-    /// Refuses a form that was filled from another document than the one that `read` returns now.
+    /// Refuses a form that was filled from a document other than the one that `read` returns now.
     async fn check_form(&self, read: S3Request<'_>, root: &'static str) -> Outcome<()> {
         if self.fields.typed("revision").is_none() {
             return Ok(());

@@ -93,7 +93,7 @@ async fn describe(bucket: &InBucket<'_>, headers: &HeaderMap) -> impl Values + u
 async fn text(bucket: &InBucket<'_>) -> Option<String> {
     let range = format!("bytes=0-{}", TEXT_BYTES_MAX - 1);
     let bytes = bucket.version(Method::GET).ok()?.header("range", Some(&range)).bytes().await.ok()?;
-    // The range can end inside a character.
+    // The range can end inside a character. That error has no `error_len`, and does not count as invalid.
     let has_invalid_sequence = std::str::from_utf8(&bytes).is_err_and(|error| error.error_len().is_some());
     if has_invalid_sequence || bytes.contains(&0) { None } else { Some(String::from_utf8_lossy(&bytes).into_owned()) }
 }
@@ -134,6 +134,7 @@ pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {
 pub async fn share(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let lifetime = bucket.fields.parsed("lifetime", duration_in(Duration::from_secs(1)..=SHARE_MAX))?;
     let seconds = lifetime.ok_or_else(|| Problem::invalid("Choose how long the link works."))?.as_secs();
+    // The link is refused if the object is missing or the key cannot read it.
     head(bucket).await?;
     let key_ends = bucket.user.key.expires.map_or(u64::MAX, |expires| expires.0 / 1000);
     let expires = iso8601(key_ends.min(bucket.user.visit.console.now() + seconds));

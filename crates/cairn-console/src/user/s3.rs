@@ -16,11 +16,11 @@ use http_body_util::BodyExt;
 use super::User;
 use crate::reply::{Outcome, Problem, ProblemReason};
 
-/// A single label cannot be a bucket's host name or a custom domain, so requests are path-style.
+/// The host name of all requests. A single label cannot be a bucket's host name or a custom domain, so they are path-style.
 const HOST: &str = "console";
 /// The browser's headers that policy conditions and the access log read.
 const FORWARDED: [&str; 3] = ["user-agent", "x-forwarded-for", "x-forwarded-proto"];
-/// How many seconds a request waits for a rate limit or for a busy gateway.
+/// How often a request is repeated, once per second, while a rate limit or a busy gateway refuses it.
 const RETRIES_MAX: u32 = 20;
 
 /// A [`Request`] that a user sends.

@@ -13,7 +13,7 @@ use crate::values::{Values, values};
 const LISTINGS_PER_STEP: usize = 5;
 /// The page stops after this many names, until the user asks for more.
 const NAMES_PER_RUN: u64 = 1_000_000;
-/// A form with all of them selected stays within the limit on its fields.
+/// A form in which all matches are selected stays within the limit on its fields.
 const MATCHES_MAX: usize = 1000;
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -26,7 +26,7 @@ struct SearchProgress {
 
 pub async fn step(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let fields = bucket.fields;
-    // Users write *.jpg for a part of a name.
+    // Users write patterns such as *.jpg, so stars at either end are dropped, unless the text has nothing else.
     let typed = fields.typed("search").ok_or_else(|| Problem::invalid("Enter a part of a name."))?;
     let without_stars = typed.trim_matches('*');
     let part = if without_stars.is_empty() { typed.to_lowercase() } else { without_stars.to_lowercase() };

@@ -47,7 +47,7 @@ pub struct History {
     pub newest: Entry,
     /// The newest row that the caller was looking for.
     pub wanted: Option<Entry>,
-    /// The number of newer rows.
+    /// The number of rows that are newer than `wanted`.
     pub depth: usize,
 }
 
@@ -166,14 +166,14 @@ impl Selection {
         };
         let query = Query { kind, prefix: key, has_folders: false };
         let (mut entries, mut next) = match query.page(bucket, cursor.position.as_ref(), limit).await {
-            // A policy can allow only the listing of whole folders.
+            // A policy can allow only the listing of whole folders. The selected object is then assumed to exist.
             Err(problem) if is_one_object && problem.status == StatusCode::FORBIDDEN => {
                 (vec![Entry { key: key.clone(), ..Entry::default() }], None)
             }
             listing => listing.map(|listing| (listing.entries, listing.next))?,
         };
         if !is_folder {
-            // A key sorts before every longer one.
+            // The listing also matches longer keys. They sort after the item's key, so the item ends where one of them appears.
             if is_one_object || next.as_ref().is_some_and(|position| position.after != *key) {
                 next = None;
             }

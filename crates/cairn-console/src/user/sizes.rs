@@ -52,7 +52,7 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
         if position.is_none() || started.elapsed() > SCAN_TIME {
             break;
         }
-        // The listing is sorted, so only the last name can still grow.
+        // Only the largest entries are kept, and the last one. The listing is sorted, so no other entry can still grow.
         let last = sizes.pop_last();
         sizes = largest(sizes).into_iter().chain(last).collect();
     }

@@ -36,7 +36,7 @@ pub async fn multipart(bucket: &InBucket<'_>, step: &str) -> Outcome {
     let fields = bucket.fields;
     let request = |method| bucket.object(method, fields.exact("key"));
     Ok(Reply::Json(match step {
-        // Only lets the page ask before it sends the data. The commit checks again.
+        // Lets the page ask the user about a replacement before it sends the data. The commit checks again.
         "check" => json!({ "exists": request(Method::HEAD)?.send().await.is_ok() }),
         "start" => {
             let request = request(Method::POST)?.subresource("uploads").header("content-type", fields.typed("type"));
@@ -44,7 +44,7 @@ pub async fn multipart(bucket: &InBucket<'_>, step: &str) -> Outcome {
         }
         "complete" => {
             let part = |(number, etag)| node("Part", [leaf("PartNumber", number), leaf("ETag", etag)]);
-            // One more than S3 allows, so that it refuses a longer list.
+            // The list is cut at one part more than S3 allows, so that S3 still refuses a list that is too long.
             let document = node("CompleteMultipartUpload", (1..=10_001).zip(fields.exact("etags").split(',')).map(part));
             let request = request(Method::POST)?.query("uploadId", fields.required("upload")?).document(&document);
             let request = request.header("if-none-match", unless_confirmed(bucket));

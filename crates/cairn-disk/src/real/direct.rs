@@ -11,7 +11,8 @@ use rustix::fs::{FsWord, Mode, OFlags};
 
 use crate::ReadBuffers;
 
-/// ext4 and XFS. The same files also get buffered reads and writes, which these two keep coherent with direct writes.
+/// The file systems on which direct I/O is used: ext4 and XFS. The same files also get buffered reads and writes, which these two
+/// file systems keep coherent with direct writes.
 const FILE_SYSTEMS: [FsWord; 2] = [0xef53, 0x5846_5342];
 /// The alignment of buffers in memory, and of reads in the file.
 const ALIGNMENT: usize = 4096;
@@ -22,7 +23,8 @@ thread_local! {
     static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; BUFFER_BYTES + ALIGNMENT]);
 }
 
-/// Opens the same file for direct I/O, if its file system is suitable. Its path may lead to another file by now (L6).
+/// Opens the same file for direct I/O, if its file system is suitable. It opens the file through its descriptor, because the path
+/// may lead to another file by now (L6).
 pub(super) fn reopen(file: &File, access: OFlags) -> Option<File> {
     let statistics = rustix::fs::fstatfs(file).ok()?;
     if !FILE_SYSTEMS.contains(&statistics.f_type) {

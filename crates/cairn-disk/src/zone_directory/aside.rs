@@ -15,7 +15,8 @@ use crate::{Disk, EntryKind, OpenMode};
 pub(super) const ROLE: Role = Role::Directory(Layout::Contents);
 const RETIRED: &str = "retired-";
 const DIVERGED: &str = "diverged-";
-/// Receives the files until all of them have been moved. Otherwise the rest would be retired after a crash, and then deleted.
+/// The name of a `diverged-` directory until all files have been moved into it. After a crash, the name shows that the move must
+/// be finished. Otherwise the remaining files would be retired, and then deleted.
 const UNFINISHED: &str = "diverged-new";
 
 /// Which of a zone's old contents stay after its rebuild.
@@ -98,7 +99,7 @@ async fn names(disk: &dyn Disk, path: &Path) -> io::Result<Vec<String>> {
 }
 
 /// The names that belong to the current incarnation, in the order of their moves. The identity is first, because without it the
-/// rest cannot vote. The logs are last, because after a crash they show whose the rest is (L15).
+/// rest cannot vote. The logs are last, because after a crash they show which store the remaining files belong to (L15).
 async fn contents(disk: &dyn Disk, path: &Path) -> io::Result<Vec<String>> {
     let mut contents = Vec::new();
     for name in names(disk, path).await?.into_iter().filter(|name| name != "identity.new") {
@@ -112,7 +113,8 @@ async fn contents(disk: &dyn Disk, path: &Path) -> io::Result<Vec<String>> {
     Ok(contents)
 }
 
-/// What cannot be examined is moved and listed with Cairn's files. That is safe, because a deletion examines each file again.
+/// An entry that cannot be examined is not foreign, so it is moved and listed with Cairn's files. That is safe, because a
+/// deletion examines each file again.
 async fn is_foreign(disk: &dyn Disk, path: &Path, role: Option<Role>) -> bool {
     matches!(holding(disk, path, role).await, Ok(Holding::Foreign))
 }
@@ -179,7 +181,7 @@ pub async fn remove_retired(disk: &dyn Disk, path: &Path, name: &str, removal: R
     }
     match removal {
         Removal::Everything => {
-            // A corrupt identity has no marker. The files beside it identify it, so it goes first.
+            // A corrupt identity has no marker. The files beside it show that it is Cairn's, so it is deleted before them.
             own::remove(disk, &contents.join(IDENTITY), Some(Role::PlainFile)).await?;
             own::remove(disk, &contents, Some(ROLE)).await?;
             disk.sync_directory(path).await?;

@@ -120,13 +120,14 @@ async fn has_marker(disk: &dyn Disk, path: &Path, markers: Markers) -> io::Resul
     let head = async { disk.open(path, OpenMode::Read).await?.read_at(0, HEAD_BYTES).await };
     match head.await {
         Ok(head) => Ok(is_marked(&head, markers)),
-        // On a failing disk, the path has to be enough.
+        // The marker cannot be read on a failing disk, so the file's path alone counts as proof.
         Err(error) if is_disk_fault(&error) => Ok(true),
         Err(error) => Err(error),
     }
 }
 
-/// Other errors, such as a lack of file descriptors, say nothing about the file.
+/// Whether an error means that the disk or the file system is failing. Other errors, such as a lack of file descriptors, say
+/// nothing about the file.
 fn is_disk_fault(error: &io::Error) -> bool {
     match Errno::from_io_error(error) {
         Some(number) => [Errno::IO, Errno::UCLEAN, Errno::BADMSG].contains(&number),

@@ -20,7 +20,7 @@ use crate::ServeError;
 
 /// How long a starting gateway waits for the checks of the databases that accept connections.
 const START_WAIT: Duration = Duration::from_secs(20);
-/// A server that hangs still accepts connections.
+/// How long a check waits for a database's first response. A server that hangs still accepts connections.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -107,7 +107,8 @@ struct IdentityCheck {
 impl IdentityCheck {
     async fn check(&self) -> Checked {
         let database = &self.site.settings.additional[self.member.number - 1];
-        // `Site::check` creates the schema, which in an empty database would be in the way of its restore.
+        // An empty database must not reach `Site::check`, which would create the schema. That schema would be in the way of the
+        // database's restore.
         let Ok(has_tables) = timeout(RESPONSE_TIMEOUT, has_schema(&database.postgres)).await else {
             return Checked::Unavailable(format!("it did not respond within {} s", RESPONSE_TIMEOUT.as_secs()));
         };

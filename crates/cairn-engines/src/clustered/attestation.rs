@@ -17,9 +17,9 @@ use cairn_types::ids::ZONE_COUNT;
 use super::ClusterState;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// A datacentre may stay lost after the promotion.
+/// How many zones must have all their recorded seals. Not all three, because a datacentre may stay lost after the promotion.
 const SEALED_ZONES_MIN: usize = 2;
-/// A longer outage may be the age of a snapshot.
+/// The longest outage after which a promotion is attested. A catalog that was last served earlier may be a restored snapshot.
 const OUTAGE_SECONDS_MAX: u64 = 3600;
 /// How often a gateway notes that the catalog is served.
 const NOTE_SECONDS: u64 = 60;

@@ -25,7 +25,8 @@ pub(super) struct FirstZone {
 }
 
 impl FirstZone {
-    /// Returns `false` while the first database's record may be outdated. A record of another incarnation is ignored.
+    /// Copies the first database's drains to `zone`. Returns `false` while the first database's record may be outdated. A record
+    /// of another incarnation is ignored.
     pub async fn copy_drains(&self, index: ZoneIndex, catalog: &Catalog, zone: &SeaweedZone) -> Result<bool, JobError> {
         self.state.wait_for_first_probe().await;
         let Some(first) = self.state.zone() else { return Ok(false) };
@@ -40,7 +41,7 @@ impl FirstZone {
     }
 }
 
-/// The volume servers that are being drained.
+/// The volume servers that are being drained. Each is one entry of the setting, with the unused value 0.
 struct Drains<'a> {
     catalog: &'a Catalog,
     zone: &'a SeaweedZone,
@@ -61,7 +62,8 @@ impl Setting for Drains<'_> {
                 self.zone.cancel_drain(server).await?;
                 return Ok(());
             }
-            // An administrator has decided the drain, so it also holds for a server that has been turned off since.
+            // A failed plan is replaced with an empty one. An administrator has already decided on the drain, so it also applies
+            // to a server that has been turned off since.
             let plan = self.zone.plan_drain(server).await.unwrap_or_default();
             Ok(self.zone.start_drain(server, &plan).await?)
         })

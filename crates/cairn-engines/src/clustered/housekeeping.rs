@@ -19,7 +19,8 @@ pub(super) fn job(catalog: Arc<PostgresCatalog>) -> Registration {
 struct Housekeeping {
     catalog: Arc<PostgresCatalog>,
     context: Arc<Context>,
-    /// It is not saved, because a new pass reads only about one row of each bucket that an earlier one has reached.
+    /// The current pass. Its position is not saved, because starting again is cheap: a new pass reads only about one row of each
+    /// bucket that an earlier pass has reached.
     pass: Option<UsagePass>,
 }
 
@@ -39,6 +40,7 @@ impl Job for Housekeeping {
                 self.context.record_progress();
                 return Ok(true);
             }
+            // The next pass is created now and runs after `INTERVAL`, so the rows that it merges have been idle for that long.
             self.pass = Some(housekeeping.usage_pass().await?);
             if has_lease {
                 housekeeping.set_vacuum_parameters().await?;

@@ -296,8 +296,9 @@ async fn ensure_no_other_store(
     Ok(())
 }
 
-/// Returns the zones' incarnations. The store's first gateway starts them, with the same numbers in every database. Two gateways
-/// may do so concurrently, because both request the same numbers.
+/// Returns the zones' incarnations. The store's first gateway starts them, by retiring the unstarted incarnation 0 in favour of
+/// `minimum`. That gives every database the same numbers. Two gateways may do so concurrently, because both request the same
+/// numbers.
 async fn initial_incarnations(catalog: &Catalog, minimum: Incarnations) -> Result<ZoneView, ServeError> {
     let mut view = with_retries("cannot read the zones' incarnations", || catalog.zones()).await?;
     for zone in ZoneIndex::ALL {
@@ -330,6 +331,7 @@ impl Job for IncarnationPoll {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
             let now = incarnations_of(&self.catalog.zones().await?);
+            // Subscribers are notified only if an incarnation has changed.
             self.incarnations.send_if_modified(|before| std::mem::replace(before, now) != now);
             Ok(false)
         })

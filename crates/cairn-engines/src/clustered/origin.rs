@@ -19,7 +19,9 @@ type Names = BTreeSet<String>;
 /// The gateways of a store can have different names, for example for the proxy in their datacentre.
 type Routes = BTreeSet<Names>;
 
-/// Runs before the gateway opens a session. A gateway with a session has therefore passed this check, or paused the deletions.
+/// Pauses deletions if the catalog may be a copy, and records this gateway's names for the servers.
+///
+/// It runs before the gateway opens a session. A gateway with a session has therefore passed this check, or paused the deletions.
 pub(super) async fn check(catalog: &PostgresCatalog, random: &dyn Random) -> CatalogResult<()> {
     let names = catalog.machine().server_names().await?;
     let recorded: Option<Routes> = origin::load(catalog).await?;
@@ -30,12 +32,14 @@ pub(super) async fn check(catalog: &PostgresCatalog, random: &dyn Random) -> Cat
         // The store is new, or an earlier release has served it.
         None => true,
     };
-    // The gateways of a new store start together, and none of them may have a session yet.
+    // Unknown names are accepted in two cases: the store has never had a session, or another gateway is using this catalog. The
+    // first case covers the gateways of a new store, which start together.
     if is_known || catalog.assigned_numbers().await?.session == 0 || is_in_use(catalog).await? {
         return origin::record(catalog, |routes: Option<Routes>| with_route(routes.unwrap_or_default(), &names)).await;
     }
     let generations = catalog.generations().await?;
-    if generations.now == generations.reviewed {
+    let awaits_review = generations.now != generations.reviewed;
+    if !awaits_review {
         origin::pause_deletions(catalog, "its PostgreSQL servers or its database are not those that it last had").await?;
     }
     origin::record(catalog, |_| Routes::from([names.clone()])).await
@@ -55,7 +59,8 @@ async fn is_in_use(catalog: &Catalog) -> CatalogResult<bool> {
     Ok(false)
 }
 
-/// A changed list of servers replaces the old one, because a server that has left may later hold a copy.
+/// Adds a gateway's names to the routes, unless one route has them all. They replace every route that shares a name with them,
+/// because a server that has left the list may later hold a copy of the catalog.
 fn with_route(mut routes: Routes, names: &Names) -> Routes {
     if !routes.iter().any(|route| route.is_superset(names)) {
         routes.retain(|route| route.is_disjoint(names));

@@ -50,6 +50,7 @@ pub struct Ownership {
 #[derive(Debug)]
 struct Mismatch {
     volumes: BTreeSet<u32>,
+    /// Whether one of the volumes has newer seals than the catalog records, in this probe or an earlier one of the mismatch.
     is_ahead: bool,
     is_refused: bool,
     sizes: BTreeMap<u32, u64>,
@@ -108,7 +109,7 @@ impl Ownership {
     /// Records a probe of a verified cluster. `others` are the results of the other zones.
     pub fn decide(&mut self, probe: &ProbeResult, others: &[Seals]) -> Decision {
         let before = self.mismatch.take();
-        // A volume that cannot be checked now has not regained its seal.
+        // A volume that lacked its seal and cannot be checked now still counts as lacking it.
         let unchecked = before.iter().flat_map(|before| &before.volumes).filter(|volume| probe.unknown.contains_key(volume));
         let volumes: BTreeSet<u32> =
             unchecked.chain(&probe.unsealed).filter(|volume| !probe.quarantined_volumes.contains(volume)).copied().collect();
@@ -141,6 +142,8 @@ impl Ownership {
         // One missed seal can be transient, for example while a volume loads. A gateway that has just started does not wait for a
         // second, because it would commit locators of chunks in the wrong clusters meanwhile.
         let is_mismatch_trusted = before.is_some() || !self.is_confirmed;
+        // The catalog is suspected to be the copy in two cases: this zone is ahead of it and the other zones do not both match
+        // it, or another zone differs from it too.
         let is_disputed = is_ahead_unrefuted || (another_differs && is_mismatch_trusted);
         let has_grown = before.as_ref().is_some_and(|before| before.has_foreign_writes(&probe.sizes));
         let unchanged_since = match &before {

@@ -267,7 +267,7 @@ impl ClusterSupervisor {
     async fn supervise(&self) -> Result<bool, JobError> {
         self.close("its supervisor is restarting");
         let mut incarnations = self.incarnations.clone();
-        // An additional database has none while it is closed.
+        // The incarnation is 0, which means unknown, while an additional database is closed.
         let incarnation = incarnations.wait_for(|all| all[self.zone.get()] != Incarnation(0)).await?[self.zone.get()];
         let began = Instant::now();
         if matches!(self.state.phase(), Phase::Opening) {
@@ -289,7 +289,7 @@ impl ClusterSupervisor {
         Ok(true)
     }
 
-    /// Stops all writes to the open cluster, if there is one. A panic leaves it open.
+    /// Stops all writes to the open cluster, if there is one. A new round finds it open if the previous round panicked.
     fn close(&self, reason: &str) {
         let Some(zone) = self.state.observation.write().zone.take() else { return };
         zone.close();
@@ -319,6 +319,7 @@ impl ClusterSupervisor {
             zone.set_access(Access::ReadOnly(BACKUP_TEST.to_owned()));
         } else if zone.is_new() {
             seen.ownership.confirm();
+            // The deadline has already passed, so the gateway may renew seals, but deletes nothing until a probe extends it.
             zone.set_access(Access::FullUntil(Instant::now()));
         } else {
             zone.set_access(Access::AppendOnly);
@@ -354,8 +355,8 @@ impl ClusterSupervisor {
             if takeover.is_some() {
                 self.state.observation.write().takeover = None;
             }
-            // Two renewals right after the observation outdate a copy of the catalog whose gateway started just after this one,
-            // before that gateway has finished its own observation.
+            // The first two renewals follow the observation without a pause. A gateway on a copy of the catalog may have started
+            // just after this one. The renewals delete the seal that the copy records, before that gateway's observation ends.
             let is_first_renewal = had_full_access && renews && !has_renewed;
             has_renewed |= is_first_renewal;
             let has_gained_full_access = !had_full_access && zone.has_full_access();
@@ -439,9 +440,10 @@ impl ClusterSupervisor {
         reason.map(str::to_owned)
     }
 
-    /// The catalog may be the outdated side, so an administrator must review it (P5).
+    /// Makes the catalog await an administrator's review, because the catalog may be outdated instead of the zone (P5).
     async fn pause_garbage_collection(&self, volumes: &BTreeSet<u32>) -> CatalogResult<()> {
-        // An unattested timeline is not enough, because that review can end without an administrator.
+        // Nothing needs to be recorded if an unreviewed generation already pauses garbage collection. An unattested timeline does
+        // not count, because its review can end without an administrator.
         let generations = self.catalog.generations().await?;
         if generations.now > generations.reviewed {
             return Ok(());
@@ -450,13 +452,15 @@ impl ClusterSupervisor {
         self.catalog.note_restored().await
     }
 
-    /// A volume that cannot be resealed stays quarantined. After any other failure, the next probe finds the same difference.
+    /// Carries out an administrator's takeover of the cluster. A volume that cannot be resealed stays quarantined. After any
+    /// other failure, the next probe finds the same difference.
     async fn take_over(&self, zone: &SeaweedZone, takeover: Takeover) {
         let volumes = self.state.observation.read().ownership.unsealed();
         if let Err(error) = zone.quarantine(&volumes, "the catalog was restored").await {
             return tracing::warn!(zone = %self.name, %error, "cannot take over the SeaweedFS cluster");
         }
         self.state.observation.write().ownership.confirm();
+        // As in `start_observing`, this allows renewals of seals, but no deletions yet.
         zone.set_access(Access::FullUntil(Instant::now()));
         if zone.disregard_foreign_volumes(&volumes).await || takeover == Takeover::Quarantine {
             return;

@@ -11,7 +11,8 @@ use super::supervisor::{ClusterState, Phase};
 /// It covers the observation of the clusters and one more probe, and ends before the admin API's deadline.
 const TIMEOUT: Duration = Duration::from_secs(55);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The master reports sizes a few seconds late, so one change can come from a gateway that has just stopped.
+/// How many probes may find another catalog's writes before the takeover is refused. The master reports sizes a few seconds late,
+/// so one such finding can come from a gateway that has just stopped.
 const FOREIGN_WRITES_MAX: u32 = 1;
 
 /// What happens to the volumes that lack their recorded seal.

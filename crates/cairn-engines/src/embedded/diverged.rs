@@ -33,7 +33,7 @@ use crate::master_key::{FileKeys, recover_all};
 
 /// How much of a log is read at once.
 const READ_BYTES: u64 = 1 << 20;
-/// No client waits for a read, and no other copy may exist.
+/// The timeout is long, because no client waits for a read, and the directories may hold the only copy.
 const READ_TIMEOUT: Duration = Duration::from_mins(5);
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -100,7 +100,8 @@ impl Diverged {
     }
 }
 
-/// Data that the directories lack does not return, so a read must not wait for it.
+/// Data that the directories lack never appears later, so a read must not wait for it. The pause before a retry therefore exceeds
+/// the request's timeout.
 fn without_retries(mut config: StoreConfig) -> StoreConfig {
     config.runs_jobs = false;
     config.request_timeout = READ_TIMEOUT;

@@ -28,7 +28,8 @@ impl Directory {
         Self { origin: open.origin(), copies: open.identity().copies() }
     }
 
-    /// A rebuild and an older release reset the number of copies.
+    /// Whether `found` is the recorded directory, and has not been copied since. A lower count of copies still matches, because a
+    /// rebuild and an older release reset the count.
     fn matches(&self, found: &Self) -> bool {
         self.origin.matches(&found.origin) && found.copies <= self.copies
     }
@@ -52,7 +53,8 @@ fn recorded_in_identities(catalog: &LogCatalog) -> Directories {
     })
 }
 
-/// Two zones that have stayed in their directories have every acknowledged write, whatever has replaced the third.
+/// Whether the catalog may be a copy, because a zone's directory has changed. It is not a copy if two zones have stayed in their
+/// directories: they have every acknowledged write, whatever has replaced the third.
 fn may_be_copy(recorded: &Directories, found: &Directories) -> bool {
     let mut unchanged = 0;
     let mut changed = 0;
@@ -79,7 +81,7 @@ pub(super) async fn check(catalog: &LogCatalog, random: &dyn Random) -> CatalogR
     unless_corrupt(record(catalog, &found).await)
 }
 
-/// A row that is corrupt in all zones must not keep the rest of the store from serving (B15).
+/// Ignores a corruption error, because a row that is corrupt in all zones must not keep the rest of the store from serving (B15).
 fn unless_corrupt<T: Default>(result: CatalogResult<T>) -> CatalogResult<T> {
     match result {
         Err(CatalogError::Corrupt(_)) => Ok(T::default()),
@@ -87,7 +89,7 @@ fn unless_corrupt<T: Default>(result: CatalogResult<T>) -> CatalogResult<T> {
     }
 }
 
-/// A zone that is offline keeps its recorded directory.
+/// Records the directories in the catalog. A zone that is offline keeps its recorded directory.
 async fn record(catalog: &LogCatalog, found: &Directories) -> CatalogResult<()> {
     let merge = |recorded: Option<Directories>| -> Directories {
         let recorded = recorded.unwrap_or_default();

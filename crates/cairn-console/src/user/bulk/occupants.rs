@@ -31,7 +31,7 @@ pub enum Occupant {
     Copy(String),
     /// An object that is not proven to be a copy.
     Other,
-    /// The key can neither list nor read the name.
+    /// The user's access key can neither list nor read the name.
     Unknown,
 }
 
@@ -100,7 +100,7 @@ pub async fn compare(source: &InBucket<'_>, key: &str, destination: &InBucket<'_
     let theirs = match destination.head(new_key, None).await {
         Ok(headers) => headers,
         Err(problem) if problem.status == StatusCode::NOT_FOUND => return Occupant::None,
-        // An object under SSE-C.
+        // HEAD returns 400 for an object under SSE-C. A name that is too long gets 400 too, and is not such an object.
         Err(problem) if problem.status == StatusCode::BAD_REQUEST && new_key.len() <= ObjectKey::LENGTH_MAX => {
             return Occupant::Other;
         }
@@ -111,8 +111,8 @@ pub async fn compare(source: &InBucket<'_>, key: &str, destination: &InBucket<'_
     if !has_same_headers(&own, &theirs) {
         return Occupant::Other;
     }
-    // S3 shows only whole seconds, and hides tags from some keys. The strict order keeps two opposite moves from each deleting
-    // the other's copy.
+    // The times and tags come from the stored records, because S3 shows only whole seconds, and hides tags from some access keys.
+    // The copy must be strictly newer, so that two opposite moves cannot each delete the other's copy.
     let (Some(original), Some(copy)) = (stored(source, key).await, stored(destination, new_key).await) else {
         return Occupant::Other;
     };

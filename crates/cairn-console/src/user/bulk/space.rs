@@ -56,7 +56,7 @@ impl Space {
         let Some(bucket) = destination.found.as_deref() else { return Ok(None) };
         let source = source.and_then(|source| source.found.as_deref()).filter(|source| source.tenant == bucket.tenant);
         let is_within_bucket = source.is_some_and(|source| source.id == bucket.id);
-        // With versions, a deleted original keeps its room.
+        // A move needs its room only temporarily, unless the source has versions. There, a deleted original keeps its room.
         let is_temporary = source.is_some_and(|source| source.versioning == Versioning::Unversioned);
         // A move that frees its originals needs room for one copy at a time.
         let tenant_bytes = if is_temporary { self.peak } else { self.bytes };

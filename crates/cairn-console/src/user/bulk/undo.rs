@@ -55,13 +55,13 @@ pub async fn rewind(step: &mut Step<'_>, only_starts: bool) -> Outcome<Vec<Task>
     let Some(folder) = whole_folder else {
         return Err(Problem::invalid("A rewind applies to a whole folder. Clear the selection."));
     };
-    // The plan reveals what this listing would (K4).
+    // This listing only checks that the key may list the folder's versions, because the plan reveals the same (K4).
     Query { kind: Kind::Versions, prefix: &folder.key, has_folders: false }.page(bucket, None, 1).await?;
     let found = bucket.found.as_ref().ok_or(StoreError::NoSuchBucket)?;
     let store = bucket.user.visit.database()?.stores.get(found.id.database())?;
     let now = WallTime(bucket.user.visit.console.now_ms());
     let mut rewind = store.begin_rewind(found, WallTime(to), &folder.key, now).await?;
-    // The page could send any prefix, so only these two fields come from it.
+    // Only these two fields are taken from the page's progress. The rest is rebuilt, because the page could send any prefix.
     if let Some((sequence, position)) = progress.rewind.take() {
         rewind.sequence = sequence;
         rewind.position = position;
