@@ -33,6 +33,8 @@ use super::spares::Spares;
 /// The file system's block size in bytes.
 const BLOCK_BYTES: u64 = 4096;
 static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
+/// Bytes copied at a time when frames are written again.
+const REWRITE_BYTES: usize = 1 << 20;
 
 /// Sizes of a zone's log.
 #[derive(Debug, Clone, Copy)]
@@ -477,7 +479,7 @@ impl ZoneLog {
         let Some(start) = active.starts.get(first) else { return Ok(()) };
         let mut offset = u64::from(*start) * FRAME_ALIGNMENT;
         while offset < active.end {
-            let length = usize::try_from(active.end - offset).unwrap_or(SCAN_BYTES).min(SCAN_BYTES);
+            let length = usize::try_from(active.end - offset).unwrap_or(REWRITE_BYTES).min(REWRITE_BYTES);
             let bytes = active.file.read_at(offset, length).await?;
             if bytes.is_empty() {
                 break;

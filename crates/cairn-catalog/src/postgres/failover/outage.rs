@@ -24,8 +24,8 @@ const WARN_AFTER: Duration = Duration::from_secs(30);
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 const URGENT_REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Without probes (`is_probed`), the gateway knows no standbys. The job then handles no outages, and only reports that standby
-/// reads and early failover are disabled.
+/// Without probes (`is_probed`), the gateway knows no standbys. The job then handles no outages, and reports that standby reads
+/// and early failover are disabled.
 pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: &PostgresSettings, is_probed: bool) -> Registration {
     let witness = settings.witness.clone();
     let is_replicated = settings.replication == Replication::Required;
