@@ -92,8 +92,8 @@ pub struct Operator {
 }
 
 impl Gateway {
-    /// Fails unless the store has the format that `field` needs. Before that, a gateway would accept an ownership setting
-    /// without enabling ACLs.
+    /// Fails unless the store has the format that `field` needs. With an older format, a gateway would accept an
+    /// ownership setting without enabling ACLs.
     pub(crate) async fn require_upgrade(&self, field: &str) -> Result<(), Failure> {
         if self.is_upgraded().await? {
             return Ok(());

@@ -35,8 +35,8 @@ use crate::{cosi, cozystack};
 const FINALIZER: &str = "apps.cozystack.io/bucket";
 /// How often an unchanged resource is reconciled.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
-/// The same for a bucket with a quota, so that its status soon explains a `QuotaExceeded` error, after a conflict over a
-/// Cozystack Secret, and while a field is refused.
+/// Replaces [`RESYNC_INTERVAL`] while a field is refused, after a conflict over a Cozystack Secret, and for a bucket with a
+/// quota. The status of such a bucket then soon explains a `QuotaExceeded` error.
 const SHORT_RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 /// The spacing between the first reconciles of Buckets that were already ready at startup.
 const STARTUP_SPACING: Duration = Duration::from_millis(30);
@@ -48,7 +48,8 @@ const BACKOFF: Backoff = Backoff { min: Duration::from_millis(250), max: Duratio
 const UNPROCESSABLE: u16 = 422;
 /// Long enough for the watch to deliver the current version of a resource.
 const STALE_CACHE_DELAY: Duration = Duration::from_millis(500);
-/// A resource that has not failed for this long, which exceeds any backoff, was deleted.
+/// How long a resource's failure count is kept. This exceeds any backoff, so a failing resource that has not been retried for
+/// this long was deleted.
 const FAILURE_EXPIRY: Duration = Duration::from_secs(600);
 /// At most this many keys are issued for one user within [`KEY_RATE_WINDOW`].
 const KEYS_MAX: usize = 6;
@@ -75,6 +76,7 @@ pub async fn reconcile(bucket: Arc<Bucket>, operator: Arc<Operator>) -> Result<A
     if let Some(delay) = operator.startup_delay(&bucket, &uid) {
         return Ok(Action::requeue(delay));
     }
+    // If the resource has no finalizer yet, the call below adds it, which is a write.
     if bucket.finalizers().is_empty() {
         operator.failpoint.before_write();
     }
@@ -155,6 +157,7 @@ impl Operator {
         if bucket.status.as_ref().is_none_or(|status| status.conditions.is_empty()) {
             // Some tools treat a resource without conditions as healthy.
             let updates = [ConditionUpdate::new(READY, None, "Creating", "creating the bucket")];
+            // Skip the write if the cache was stale and the stored status already has other conditions.
             self.update_status(buckets, bucket, &updates, |status| status.conditions.len() == updates.len()).await?;
         }
         let mut report = None;
@@ -192,7 +195,8 @@ impl Operator {
         let tenant = self.tenants.provide(&self.gateway, &namespace).await?;
         let suspension = suspension(&tenant);
         match Reconcile::new(self, bucket, name, tenant.name).run(report).await {
-            // The spec still applies to a suspended tenant, but the probes of its keys fail.
+            // The spec still applies to a suspended tenant, but the probes of its keys fail. The suspension is therefore reported
+            // instead of a failed probe or a success. Any other failure is reported as it is.
             Err(failure) if failure.reason() != NOT_ANSWERING => Err(failure),
             outcome => suspension.map_or(outcome, Err),
         }
@@ -291,24 +295,24 @@ impl Operator {
         // The cached status may be stale.
         let found = buckets.get_status(&bucket.name_any()).await?;
         let before = found.status;
-        let mut now = before.clone().unwrap_or_default();
-        now.conditions = status::conditions(&now.conditions, updates, generation, Timestamp::now());
-        now.observed_generation = generation;
+        let mut after = before.clone().unwrap_or_default();
+        after.conditions = status::conditions(&after.conditions, updates, generation, Timestamp::now());
+        after.observed_generation = generation;
         if found.metadata.uid != bucket.uid() {
             return Ok(false);
         }
-        let may_write = change(&mut now);
-        if !may_write || before.as_ref() == Some(&now) {
+        let may_write = change(&mut after);
+        if !may_write || before.as_ref() == Some(&after) {
             return Ok(false);
         }
         // `configuration` writes this field separately.
-        now.applied = Applied::new();
+        after.applied = Applied::new();
         let patch = serde_json::json!({
             "apiVersion": Bucket::api_version(&self.group),
             "kind": Bucket::kind(&self.group),
             // Keeps the patch from applying to a recreated resource.
             "metadata": { "uid": bucket.uid() },
-            "status": now,
+            "status": after,
         });
         let parameters = PatchParams::apply(MANAGER).force();
         self.failpoint.before_write();
@@ -390,7 +394,8 @@ impl Operator {
     }
 }
 
-/// Whether the resource would adopt, and later delete, the bucket of a COSI claim. One that already has its bucket keeps it.
+/// Whether the resource would adopt, and later delete, the bucket of a COSI claim. False for a resource that
+/// already has its bucket, so that it keeps the bucket.
 fn has_cosi_name(bucket: &Bucket) -> bool {
     cosi::first_claim_uid(&bucket.name_any()).is_some()
         && bucket.status.as_ref().is_none_or(|status| status.bucket_name.is_none())
@@ -447,7 +452,7 @@ impl<'a> Reconcile<'a> {
                 issued.push((user, credentials));
             }
         }
-        // The copies come last, so that the primary Secrets get what is left of a ResourceQuota.
+        // The Cozystack copies come last, so that the primary Secrets get what is left of a ResourceQuota.
         let mut copy_failure = None;
         for (user, credentials) in issued {
             for copy in cozystack::copies(self.bucket, &self.operator.group, user, &self.operator.endpoint, &credentials) {
@@ -526,8 +531,8 @@ impl<'a> Reconcile<'a> {
             self.delete(&found).await?;
         }
         for key in keys {
-            let is_left = self.owner.user_of(key).is_some_and(|user| !users.contains_key(&user));
-            if is_left || self.owner.is_predecessor_key(key) {
+            let is_of_removed_user = self.owner.user_of(key).is_some_and(|user| !users.contains_key(&user));
+            if is_of_removed_user || self.owner.is_predecessor_key(key) {
                 self.operator.gateway.revoke_key(&key.access_key_id).await?;
             }
         }
@@ -608,7 +613,8 @@ impl<'a> Reconcile<'a> {
             && let Err(failure) =
                 self.operator.gateway.require_upgrade(&format!("spec.users.{}.prefix", user.unwrap_or_default())).await
         {
-            // The user's previous key allows more than the spec does.
+            // No key with a prefix can be issued yet. Revoke the user's previous key anyway, because it allows more than the spec
+            // does.
             for key in revoke {
                 self.operator.gateway.revoke_key(&key).await?;
             }
@@ -617,7 +623,8 @@ impl<'a> Reconcile<'a> {
         if !keep || needs_rotation {
             self.operator.check_key_rate(&self.owner.uid, user)?;
             if found.is_none() {
-                // If a quota or a webhook rejects the Secret, every retry would create and revoke a key.
+                // Test the Secret's creation before issuing a key. Otherwise, if a quota or a webhook rejects the Secret, every
+                // retry would create and revoke a key.
                 let placeholder = Credentials { access_key_id: "none".to_owned(), secret_access_key: "none".to_owned() };
                 self.dry_run_create(&secrets::credentials(self.bucket, group, user, endpoint, &placeholder)).await?;
             }

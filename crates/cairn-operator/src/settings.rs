@@ -38,7 +38,8 @@ pub fn retention_field(DefaultRetention { mode, days }: DefaultRetention) -> buc
     bucket::Retention { mode, days: i32::try_from(days).unwrap_or(i32::MAX) }
 }
 
-/// The new quota, if it differs from the bucket's. `otherwise` is the quota of a spec without the field; `None` keeps any.
+/// The new quota, if it differs from the bucket's. If the spec has no quota, `otherwise` applies. If that is `None`
+/// too, the bucket keeps its quota.
 pub fn new_quota(spec: &BucketSpec, found: &BucketState, otherwise: Option<Quota>) -> Result<Option<Quota>, Failure> {
     let wanted = spec.quota.as_ref().map(wanted_quota).transpose()?.or(otherwise);
     Ok(wanted.filter(|quota| *quota != found.quota))

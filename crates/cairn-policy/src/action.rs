@@ -181,7 +181,7 @@ impl Action {
         matches!(self, Self::GetBucketPolicy | Self::PutBucketPolicy | Self::DeleteBucketPolicy)
     }
 
-    /// The action's member of a set of actions.
+    /// The bit that represents this action in a set of actions.
     pub(crate) fn bit(self) -> u128 {
         const _: () = assert!(Action::ALL.len() <= 128);
         1 << self as u32

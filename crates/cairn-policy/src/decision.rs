@@ -28,11 +28,12 @@ impl Decision {
     }
 }
 
-/// Decides a request. An allow with [`Object::Unknown`] holds for every existing version, and a denial also for a missing one.
+/// Decides a request. With [`Object::Unknown`], an allow holds for every existing version of the object. A denial holds for every
+/// version too, and also if the object is missing.
 pub fn decide(request: &Request<'_>) -> Decision {
     let own = evaluate_or_deny(request);
-    // A4: policies can tell temporary credentials from their parent key, so the key must be allowed too. A role sends no request
-    // of its own that could be compared.
+    // A4: a policy can treat temporary credentials differently from their parent key, so the parent key must be allowed too. The
+    // session of a role is exempt, because a role sends no request of its own that could be compared.
     let temporary = request.identity.key().filter(|key| key.session.is_some() && key.role().is_none());
     let Some(key) = temporary else { return own };
     if is_explicit_deny(own) {
@@ -40,7 +41,7 @@ pub fn decide(request: &Request<'_>) -> Decision {
     }
     let parent = Identity::Key(KeyFacts { session: None, ..*key });
     let of_parent = evaluate_or_deny(&Request { identity: parent, ..*request });
-    // Callers tell an explicit Deny from other denials.
+    // An explicit Deny takes precedence over other denials, because callers distinguish between them.
     if is_explicit_deny(of_parent) {
         return of_parent;
     }
@@ -58,7 +59,7 @@ fn is_explicit_deny(decision: Decision) -> bool {
 
 /// Decides a user's call of the IAM API about their own keys (A6). The caller applies it to no other user.
 pub fn decide_own_keys(key: &KeyFacts<'_>, action: OwnKeyAction, context: &dyn Context) -> Decision {
-    // A new key would shed the restrictions of this one.
+    // A temporary or restricted key could escape its restrictions by creating a new key.
     if key.session.is_some() || key.scope.is_restricted() {
         return Decision::Deny(Reason::NothingAllows);
     }
@@ -68,6 +69,7 @@ pub fn decide_own_keys(key: &KeyFacts<'_>, action: OwnKeyAction, context: &dyn C
     let identity = Identity::Key(*key);
     let target = Target::Service;
     let object = Object::New;
+    // The S3 action is only a placeholder. Statements are matched against `own_key_action` instead.
     let request = &Request { identity, action: Action::ListAllMyBuckets, target, key: None, object, context };
     let input = Input { own_key_action: Some(action), ..Input::of(request, Some(key), object, None) };
     match (search_user(user, Effect::Deny, &input), search_user(user, Effect::Allow, &input)) {
@@ -77,7 +79,8 @@ pub fn decide_own_keys(key: &KeyFacts<'_>, action: OwnKeyAction, context: &dyn C
     }
 }
 
-/// `list_prefix` replaces the request's listing parameters.
+/// Decides for one identity, in the order of A1: first searches for a denial, and then for an allow. If `list_prefix` is given,
+/// it replaces the request's listing parameters.
 fn evaluate(request: &Request<'_>, list_prefix: Option<&str>) -> Result<Decision, Unreadable> {
     let action = request.action;
     let key = request.identity.key();
@@ -162,6 +165,8 @@ fn search_denial<'a>(bucket_policy: Option<&Policy>, as_key: &Input<'a>, as_prin
     result
 }
 
+/// Whether the key is unrestricted and administers the bucket. Such a key can always manage the bucket's policy, so that the
+/// policy cannot lock everyone out (A1).
 fn recovers_policy(key: &KeyFacts<'_>, bucket: &BucketFacts<'_>) -> bool {
     let administers = match key.authority {
         Authority::Grants(level) => level == Some(Access::Administer),
@@ -171,6 +176,7 @@ fn recovers_policy(key: &KeyFacts<'_>, bucket: &BucketFacts<'_>) -> bool {
     administers && !key.scope.is_restricted() && key.session_policy().is_none()
 }
 
+/// Why the key's scope forbids the request, if it does: the request is outside the scope's prefix, or it violates `no_delete`.
 fn scope_denial(key: &KeyFacts<'_>, input: &Input<'_>) -> Option<Reason> {
     let action = input.request.action;
     if let Some(prefix) = key.scope.prefix.as_deref() {
@@ -219,7 +225,8 @@ fn by_user(user: &User, bucket: Option<&BucketFacts<'_>>, policy: Option<&Policy
         Search::NotFound => Decision::Deny(Reason::NotInUserPolicies),
     };
     let (Some(bucket), Some(policy)) = (bucket, policy) else { return otherwise };
-    // As for an account key, these restrictions spare only the owner's account.
+    // The bucket policy allows nothing if it is public and Block Public Access restricts it, or if the action manages the policy.
+    // As for an account key, only the bucket owner's account is exempt.
     let is_restricted = bucket.block.restrict_public_buckets && policy.is_public() || input.request.action.manages_policy();
     let is_owner = input.principal.is_some_and(|key| key.account == bucket.owner);
     if is_restricted && !is_owner {
@@ -293,6 +300,7 @@ fn by_bucket_owner(bucket: &BucketFacts<'_>, policy: Option<&Policy>, input: &In
     Ok(decision)
 }
 
+/// Allows the request if `decision` or a grant in the ACL allows it. Public grants do not count under `IgnorePublicAcls`.
 fn or_by_acl(
     mut decision: Decision,
     acl: &AclRecord,

@@ -1,7 +1,8 @@
 //! Translates the identities of MinIO and SeaweedFS. See `docs/how-to/import-users.md`.
 //!
-//! Each key has two translations: as the key of a user, and with a key policy that alone has all its permissions. What has no
-//! exact translation is removed from an `Allow` and added to a `Deny`, with a note.
+//! Each key has two translations. [`ForeignUserKey`] is a key of an imported user. [`ForeignKey`] has no user, and its key policy
+//! holds all its permissions. Anything without an exact translation is removed from an `Allow` and added to a `Deny`, with a
+//! note.
 
 mod minio;
 mod minio_bucket;
@@ -112,7 +113,8 @@ pub struct ForeignIdentity {
     pub notes: BTreeSet<String>,
 }
 
-/// The translation of an access key for one that administers its whole tenant, so that its policy alone decides (A1, A2).
+/// The translation of an access key as a key without a user. Its grant administers the whole tenant, so that its key policy alone
+/// decides (A1, A2).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForeignKey {
     /// A valid key policy. The same permissions always give the same text.

@@ -7,13 +7,14 @@ use super::yaml::{Node, Step};
 pub const MESSAGE: &str =
     "has no value, and its absence would widen access or drop a protection. Give it one, or remove the field";
 
-/// The fields whose absence allows and deletes no more. A new field is refused until it is listed here.
+/// The fields whose absence neither widens access nor deletes more data. Any other field, including a newly added one, is refused
+/// if it has no value.
 const HARMLESS: &str = "users serviceAccounts storagePool public notifications \
     cors cors.allowedHeaders cors.exposeHeaders cors.maxAgeSeconds website website.indexDocument website.errorDocument \
     lifecycle lifecycle.expireDays lifecycle.noncurrentExpireDays lifecycle.abortUploadDays lifecycle.transition \
     lifecycle.noncurrentTransition logging.prefix logging.partitionBy";
 
-/// Returns the path of each such field in the spec of a Bucket.
+/// Returns the path of each field in a Bucket's spec that has no value and must be refused.
 pub fn find(bucket: &Node) -> Vec<Vec<Step>> {
     let metadata = |field: &str| bucket.get("metadata").and_then(|metadata| metadata.get(field)).is_some_and(|id| !id.is_null());
     let is_from_cluster = metadata("uid") || metadata("resourceVersion");
@@ -42,7 +43,8 @@ impl Search {
         for (name, value) in node.entries() {
             let field = format!("{parent}{name}");
             self.path.push(name.as_str().into());
-            // An API server stores no null for `readonly`. Charts write `quota: null` for a bucket without a quota.
+            // An explicit `null` means "unset" in two cases. Charts write `quota: null` for a bucket without a quota. A resource
+            // from a cluster can have a null in any field except `readonly`, for which an API server stores no null.
             let means_unset = !value.is_blank() && (field == "quota" || (self.is_from_cluster && name != "readonly"));
             if value.is_null() && !means_unset && !HARMLESS.split(' ').any(|harmless| harmless == field) {
                 self.found.push(self.path.clone());

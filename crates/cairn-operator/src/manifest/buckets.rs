@@ -28,12 +28,13 @@ impl Record for StoreRecord<'_> {
         &self.applied
     }
 
-    /// It ends with a digest of the stored document alone, for [`Self::covers`].
+    /// Appends a digest of the stored document alone to the usual state, for [`Self::covers`].
     fn state(wanted: &str, stored: Option<&str>) -> String {
         configuration::confirmed(wanted, stored) + &configuration::digest(&[stored])
     }
 
-    /// Only if a manifest has written this very document. Nothing reverts an administrator's change between runs.
+    /// True only if a manifest has written this very document. An administrator may have replaced the document since, because
+    /// nothing reverts such a change between runs.
     fn covers(state: &str, stored: Option<&str>) -> bool {
         if state.starts_with(configuration::PENDING) {
             return configuration::is_ours(state, stored);
@@ -46,7 +47,7 @@ impl Record for StoreRecord<'_> {
             let Target { gateway, tenant, name } = self.target;
             let request = |entry: Option<&str>| AppliedField { field: field.to_owned(), entry: entry.map(str::to_owned) };
             match gateway.set_applied_field(tenant, name, request(entry.as_deref())).await {
-                // A gateway of 0.6.0 has room for only two parts.
+                // A gateway of 0.6.0 rejects an entry that has more than two parts as too long. Store only the state.
                 Err(GatewayError::Invalid(_)) => {
                     gateway.set_applied_field(tenant, name, request(entry.as_deref().map(state_of))).await?;
                 }
@@ -84,7 +85,7 @@ pub struct Plan<'a> {
     pub changes: Vec<Change>,
     /// The settings that the bucket has, and that no manifest has named.
     pub unnamed: Vec<&'static str>,
-    /// The documents of those that are configurations, as they are after the changes.
+    /// The documents of the `unnamed` settings that are configurations, as they will be after the changes.
     pub kept: Vec<(Field, String)>,
     applied: Applied,
     /// The entries for configurations that already have the effect of the spec. They are recorded, and not written again.
@@ -94,6 +95,7 @@ pub struct Plan<'a> {
     fields: Vec<Field>,
     /// Whether a field that was applied before stays as it is.
     only_adds: bool,
+    /// Whether the bucket holds no data.
     is_empty: bool,
 }
 
@@ -137,7 +139,8 @@ impl<'a> Plan<'a> {
         self.is_new || (self.is_empty && self.applied.contains_key(UNFINISHED))
     }
 
-    /// The quota of a spec without the field. Only one that a manifest has set is removed.
+    /// The quota to apply if the spec has none. A quota that a manifest has set is removed. Any other quota stays, and the result
+    /// is `None`.
     fn unnamed_quota(&self) -> Option<Quota> {
         self.applied.contains_key(QUOTA).then(Quota::default)
     }
@@ -200,7 +203,8 @@ impl<'a> Plan<'a> {
         self.planned.documents.extend(field.kind().map(|kind| (kind.to_owned(), Some(wanted))));
     }
 
-    /// Plans a field without a document. An empty list removes all of the configuration, and an omitted field its own parts.
+    /// Plans a field for which the spec has no document. An empty list removes the whole configuration. An omitted field removes
+    /// only the parts that a manifest has set.
     fn reduce(&mut self, field: Field, text: &str) {
         if self.only_adds {
             return;
@@ -231,7 +235,7 @@ impl<'a> Plan<'a> {
     pub async fn warnings(&self) -> Result<Vec<String>, GatewayError> {
         let Target { gateway, tenant, name } = self.target;
         let mut warnings = self.target.ineffective_settings(self.spec, &self.found).await?;
-        // `check` covers prefixes that change.
+        // Only unchanged public prefixes need this warning. `check` refuses changed ones if they are blocked.
         if self.adopted.iter().any(|(field, _)| *field == Field::Public) {
             let mut blocks = gateway.blocks(Some(tenant), Some(name)).await?;
             blocks.retain(|block| block.restricts_existing);
@@ -285,7 +289,8 @@ impl<'a> Plan<'a> {
         let is_set = target.apply_settings(spec, &mut found, self.unnamed_quota()).await.is_ok();
         let mut failures = target.apply(&self.fields, spec, &found, &mut record).await;
         if !is_set {
-            // Versioning can be suspended only after replication has ended, and another run may have changed the bucket.
+            // Try again, now that the configurations are applied. Versioning can be suspended only after replication has ended,
+            // and another run may have changed the bucket.
             found = self.current().await?;
             target.apply_settings(spec, &mut found, self.unnamed_quota()).await?;
             failures = target.apply(&self.fields, spec, &found, &mut record).await;

@@ -1,4 +1,5 @@
-//! What has existed of a manifest's tenant, bucket and keys. A start creates only what has never existed (K6).
+//! Tracks whether a manifest's tenant, bucket and keys have ever existed. When a gateway applies manifests at startup, it creates
+//! only what has never existed (K6).
 //!
 //! A run records each of them after it has seen it exist, so a failed creation can be repeated.
 
@@ -13,7 +14,7 @@ use super::run::{Mode, Run, Tenant};
 use crate::credentials::{check_user_name, users};
 use crate::gateway::{GatewayResult, Presence};
 
-/// The admin API's limit.
+/// The admin API's limit on the number of users in a record.
 const USERS_MAX: usize = 256;
 
 /// The store's record of one bucket, and what a run adds to it.
@@ -107,7 +108,8 @@ impl<'a> Declared<'a> {
         if trash.items.iter().any(|bucket| bucket.name == self.manifest.name.as_str()) {
             return Ok(true);
         }
-        // An unavailable catalog database may have it, and a deleted bucket must not be created again.
+        // Fail if the listing is incomplete. The bucket may be in the trash of an unavailable catalog database, and a deleted
+        // bucket must not be created again.
         trash.complete()?;
         Ok(false)
     }
@@ -139,7 +141,7 @@ impl<'a> Declared<'a> {
         let name = self.manifest.name.to_string();
         let tenant = in_tenant(self.manifest);
         match self.run.gateway.admin.call(endpoints::RecordDeclaredBucket(name, tenant, api::DeclaredUsers { users })).await {
-            // During an upgrade, this request can reach another gateway than the first.
+            // During an upgrade, this request can reach a gateway of 0.6.0 even though the read reached a newer one.
             Err(failure) if failure.code == FailureCode::UnknownPath => Ok(()),
             response => Ok(response.map(drop)?),
         }

@@ -64,7 +64,8 @@ impl Resource {
         if !json.contains(escape::is_hidden) {
             return serde_saphyr::to_string(self).map_err(|error| error.to_string());
         }
-        // The output's own escapes would change a value. JSON is YAML too, and has each string in quotes.
+        // The command's output escapes hidden characters, which would change an unquoted value. Write JSON instead: it is valid
+        // YAML and has each string in quotes, where YAML's `\U` escapes preserve the value.
         let escaped = |one: char| if escape::is_hidden(one) { format!("\\U{:08x}", u32::from(one)) } else { one.to_string() };
         Ok(json.chars().map(escaped).collect::<String>() + "\n")
     }
@@ -284,10 +285,11 @@ fn restricted(grant: &str, restriction: &str) -> String {
     format!("{grant}, which would allow more without {restriction}")
 }
 
-/// Returns the fields that the spec no longer has.
+/// Removes from the spec the public prefixes and the ACLs that a restriction concerns. Returns the fields that the spec no longer
+/// has.
 fn omit_restricted_fields(spec: &mut BucketSpec, restrictions: &Restrictions<'_>, omitted: &mut Vec<String>) -> Vec<Field> {
     let mut fields = Vec::new();
-    // A part of the list would say that the bucket has no other prefixes.
+    // Omit all prefixes if one is restricted, because a partial list would say that the bucket has no other prefixes.
     let prefixes = spec.public.as_ref().map_or_default(|public| public.prefixes.as_slice());
     if let Some(restriction) = prefixes.iter().find_map(|Prefix(prefix)| restrictions.of_public_prefix(prefix)) {
         omitted.push(restricted(&format!("public {}", json!(prefixes)), restriction));
@@ -297,7 +299,7 @@ fn omit_restricted_fields(spec: &mut BucketSpec, restrictions: &Restrictions<'_>
     if let Some(restriction) = restrictions.of_acls()
         && spec.enables_acls()
     {
-        // Without the field, a gateway's default could enable them.
+        // Disable ACLs explicitly. Without the field, a gateway's default could enable them.
         spec.object_ownership = Some(ObjectOwnership::BucketOwnerEnforced);
         omitted.push(restricted("the objectOwnership that enables ACLs", restriction));
     }

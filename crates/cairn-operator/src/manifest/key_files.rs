@@ -86,7 +86,7 @@ impl<'a> KeyFiles<'a> {
             return Err(format!("{} has changed", path.display()));
         }
         let owner = path.metadata().map_err(|error| error.to_string())?.uid();
-        // The tenant's directory and the user's. A symbolic link has every permission.
+        // Check the user's directory and the tenant's. A symbolic link fails the check, because its mode has every permission.
         for directory in self.path.ancestors().take(2) {
             let found = directory.symlink_metadata().map_err(|error| error.to_string())?;
             let others_can_write = found.mode() & 0o022 != 0;
@@ -103,7 +103,7 @@ impl<'a> KeyFiles<'a> {
         Ok(self.field("endpoint")?.is_some_and(|found| found != self.endpoint.authority()))
     }
 
-    /// Makes the files durable, and leaves those that are current.
+    /// Writes the files durably. Files that are up to date are not rewritten.
     pub fn write(&self, credentials: &Credentials) -> Result<(), String> {
         self.write_fields(credentials).map_err(|error| format!("cannot write the key to {}: {error}", self.path.display()))
     }

@@ -1,7 +1,8 @@
 //! Reconciles the access keys of a manifest's users.
 //!
-//! Unlike a Secret, a file does not exist wherever the command runs, so its absence decides nothing. A generated key is written
-//! to its files before the store gets it. After a crash in between, the next run imports it.
+//! A user has either a *fixed* key, which a Secret among the manifests supplies, or a generated key, which is stored in files.
+//! The command may run on a machine that lacks those files, so missing files never cause a key to be replaced. A generated key is
+//! written to its files before the store gets it. After a crash in between, the next run imports it.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +42,8 @@ impl Holder<'_> {
     }
 }
 
-/// Anyone who can create a key can choose such a description. [`super::run::Tenant`] and [`Presence`] have only genuine ones.
+/// Parses a key's description. Anyone who can create a key can forge such a description, but the keys in [`super::run::Tenant`]
+/// and [`Presence`] have only genuine ones.
 pub fn holder(key: &Key) -> Option<Holder<'_>> {
     let (bucket, rest) = key.description.strip_prefix(DESCRIPTION_START)?.split_once(')')?;
     let is_fixed = rest.ends_with(FIXED);
@@ -55,7 +57,7 @@ fn is_lasting_fixed(key: &Key) -> bool {
     !key.expires && holder(key).is_some_and(|holder| holder.is_fixed)
 }
 
-/// The same lengths as the keys of AWS, which some clients insist on.
+/// Generates a key whose ID and secret have the same lengths as those of AWS, which some clients insist on.
 fn generate(random: &dyn Random) -> Credentials {
     let mut id = [0; 8];
     let mut secret = [0; 20];
@@ -67,7 +69,7 @@ fn generate(random: &dyn Random) -> Credentials {
 /// What a user needs.
 #[derive(Debug, PartialEq, Eq)]
 enum Need {
-    /// The key of the Secret or the files is valid. The store has recorded it, or not yet.
+    /// The key of the Secret or the files is valid. `is_recorded` says whether the store has recorded it as declared (K6).
     Keep {
         is_recorded: bool,
     },
@@ -80,7 +82,7 @@ enum Need {
     /// The key of the Secret becomes read-only.
     Narrow,
     Generate,
-    /// A manifest has declared this key before (K6).
+    /// A manifest has declared this key before, and it was deleted, so it must not be created again (K6).
     RefuseDeleted,
     Refuse(&'static str),
 }
@@ -138,7 +140,7 @@ impl User<'_> {
         }
     }
 
-    /// A key with an expiry is being rotated out.
+    /// Whether the key is enabled, matches the spec and has no expiry. A key with an expiry is being rotated out.
     fn is_current(&self, key: &Key) -> bool {
         key.enabled && !key.expires && self.matches(key)
     }
@@ -197,7 +199,7 @@ fn describe(permissions: &Permissions) -> String {
 pub struct Keys<'a> {
     pub run: &'a Run<'a>,
     pub manifest: &'a Manifest,
-    /// Those that manifests have issued for a bucket of this name.
+    /// The keys that manifests have issued for a bucket of this name.
     pub issued: &'a [Key],
 }
 
@@ -231,7 +233,7 @@ impl Keys<'_> {
     }
 
     async fn revoke(&self, keys: Vec<&Key>, subject: &str, reason: &str, outcome: &mut Outcome) -> Result<(), String> {
-        // A key that a Secret names is reported there, and not deleted.
+        // A key that a Secret names is not deleted. Any problem with it is reported for that Secret's user.
         let unnamed = keys.into_iter().filter(|key| !self.run.fixed_ids.contains(key.access_key_id.as_str()));
         for Key { access_key_id: id, .. } in unnamed {
             match self.run.mode {
@@ -258,7 +260,7 @@ impl Keys<'_> {
         self.run.gateway.declare_key(tenant, bucket, user.permissions, &description, key).await.map_err(|error| error.to_string())
     }
 
-    /// A starting gateway only reports it, because it waits for an administrator's decision.
+    /// Fails with `cause`. A starting gateway only reports the cause as skipped, because an administrator must decide what to do.
     fn refuse(&self, subject: &str, cause: String, outcome: &mut Outcome) -> Result<(), String> {
         if self.run.mode != Mode::CreateMissing {
             return Err(cause);
@@ -331,7 +333,8 @@ impl Keys<'_> {
             self.revoke(user.obsolete(is_in_store).collect(), subject, reason, outcome).await?;
             return provided.map(drop);
         }
-        // Its Secret is probably in a file that this run lacks, and a deletion would be final (K6).
+        // The user has a fixed key in the store, but no Secret in this run. Keep the key: its Secret is probably in a file that
+        // this run lacks, and a deletion would be final (K6).
         if user.keys.iter().copied().any(is_lasting_fixed) {
             let others: Vec<_> = user.obsolete(false).filter(|key| !is_lasting_fixed(key)).collect();
             self.revoke(others, subject, OUTDATED, outcome).await?;
@@ -410,7 +413,7 @@ impl Keys<'_> {
         };
         let need = user.with_files(presence.as_ref());
         check_need(&need, files.as_ref(), mode)?;
-        // These go first, because they may allow more than the manifest.
+        // Obsolete keys are revoked first, because they may allow more than the manifest.
         self.revoke(user.obsolete(false).collect(), subject, OUTDATED, outcome).await?;
         // The store vouches for a key that was issued for this user. Any other key is only as trustworthy as its files.
         let is_issued = matches!(&presence, Some(Presence::Present { key, .. }) if user.has(key));

@@ -37,7 +37,8 @@ impl FromStr for BucketList {
 }
 
 fn bucket_name(name: &str) -> Result<BucketName, String> {
-    // Clients would send the name as it was typed, so a bucket with another one would not serve them.
+    // A corrected name is only suggested. Clients would send the name as it was typed, so a bucket with another name would not
+    // serve them.
     name.parse::<BucketName>().map_err(|cause| match name.to_lowercase().replace('_', "-").parse::<BucketName>() {
         Ok(valid) => format!("{cause}.{}", did_you_mean(Some(valid))),
         Err(_) if name.contains('/') => "a prefix or another tenant needs a manifest (docs/how-to/manifests.md)".to_owned(),

@@ -26,7 +26,7 @@ pub struct Outcome {
     pub undeclared: Vec<String>,
     /// Why the manifest was not applied, or only in part.
     pub errors: Vec<String>,
-    /// What a start calls the manifest, such as `manifest of default/photos`.
+    /// What a starting gateway calls the manifest, such as `manifest of default/photos`.
     #[serde(skip)]
     pub declaration: String,
     /// What a start has not created although it is missing, or has left public, and why.
@@ -155,7 +155,7 @@ impl Outcome {
 
     pub(super) fn fail(&mut self, failure: &Failure) {
         let text = if let Failure::Gateway(error) = failure { error.to_string() } else { failure.to_string() };
-        // That is true of the request, but not of the run.
+        // "Nothing was changed" is true of the failed request, but the run may have made other changes.
         self.error(&text.replace(" Nothing was changed.", ""));
     }
 }

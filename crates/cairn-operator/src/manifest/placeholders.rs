@@ -34,7 +34,7 @@ pub fn fault(value: &str) -> Option<&'static str> {
     SET.matches(value.trim()).iter().next().map(|index| PATTERNS[index].1)
 }
 
-/// Release 0.6.0 refused only these.
+/// Whether the value contains `${` or `{{`. These are the only placeholders that release 0.6.0 refused.
 pub fn has_braced_variable(value: &str) -> bool {
     value.contains("${") || value.contains("{{")
 }

@@ -58,7 +58,7 @@ pub struct Manifests {
     pub warnings: Vec<String>,
     /// The errors that [`read_at_start`] tolerates. A run skips the bucket, the key or the document of each.
     pub refusals: Vec<String>,
-    /// How many buckets and documents they concern.
+    /// How many buckets and documents the refusals concern.
     pub refused: usize,
 }
 
@@ -68,7 +68,8 @@ impl Manifests {
     }
 }
 
-/// Reads files, directories and `-` for standard input. `tenant` is that of all buckets, whether or not they name it.
+/// Reads files, directories and `-` for standard input. If `tenant` is given, all buckets belong to it, and a manifest that
+/// names another tenant is an error.
 pub fn read(paths: &[PathBuf], tenant: Option<&str>, checks: Checks) -> Result<Manifests, Vec<String>> {
     read_files(paths, tenant, checks)?.unless_refused()
 }
@@ -103,7 +104,8 @@ fn read_files(paths: &[PathBuf], tenant: Option<&str>, checks: Checks) -> Result
     Ok(manifests)
 }
 
-/// The manifests in a directory, by name. A mounted ConfigMap has hidden directories with copies of its files.
+/// The manifest files in a directory, sorted by name. Hidden entries are skipped without a warning, because a mounted ConfigMap
+/// has hidden directories with copies of its files.
 fn files_in(directory: &Path, warnings: &mut Vec<String>) -> std::io::Result<Vec<PathBuf>> {
     let mut paths = directory.read_dir()?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<_>>>()?;
     paths.retain(|path| !path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".")));
@@ -147,7 +149,7 @@ fn parse_texts(sources: &[Source], tenant: Option<&str>, checks: Checks) -> Resu
     let mut buckets: Vec<_> = buckets.into_values().map(|found| found.value).collect();
     let refused = unread_documents + buckets.iter().filter(|one| one.refused != Refused::default()).count();
     if unread_documents > 0 {
-        // Such a document may be any user's Secret.
+        // An unread document may be any user's Secret, so the run skips every user who has no fixed key.
         for one in &mut buckets {
             let without_secret = users(&one.spec).into_keys().map(|user| user.map(str::to_owned));
             one.refused.users.extend(without_secret.filter(|user| !one.fixed_keys.contains_key(user)));
@@ -210,7 +212,7 @@ struct Secret {
     name: Name,
     /// The error is reported only if a user needs the Secret.
     key: Result<Credentials, KeyError>,
-    /// Whether it is certainly meant for a user.
+    /// Whether the Secret has the field `accessKeyID`, which shows that it is meant for a user.
     has_key_id: bool,
 }
 
@@ -234,7 +236,8 @@ struct Reader<'a> {
     secrets: Vec<Located<Secret>>,
     errors: Vec<String>,
     warnings: Vec<String>,
-    /// As in [`Manifests`]. A new check of something that a release has accepted belongs here, and sets [`Refused`].
+    /// See [`Manifests::refusals`]. If a new check rejects something that a release has accepted, it must add its error here and
+    /// set [`Refused`].
     refusals: Vec<String>,
     unread_documents: usize,
 }
@@ -321,7 +324,7 @@ impl Reader<'_> {
             paths.push(vec!["metadata".into(), "annotations".into(), DEFAULT_KEY.into()]);
         }
         for (index, rule) in document.json["spec"]["notifications"].as_array().into_iter().flatten().enumerate() {
-            // The default is every event.
+            // An empty list counts as blank, because it would select the default events.
             if rule["events"].as_array().is_some_and(Vec::is_empty) {
                 paths.push(vec!["spec".into(), "notifications".into(), Step::Index(index), "events".into()]);
             }
@@ -338,7 +341,7 @@ impl Reader<'_> {
     }
 
     fn bucket(&mut self, document: &Document<'_>) -> Result<(), Vec<String>> {
-        // The operator can serve any API group.
+        // Only the version is checked, because the operator can serve any API group.
         if !document.json["apiVersion"].as_str().is_some_and(|version| version.ends_with("/v1alpha1")) {
             return Err(vec![document.at(&["apiVersion"], format!("expected {GROUP}/v1alpha1"))]);
         }
@@ -433,7 +436,8 @@ impl Reader<'_> {
         Ok(Credentials { access_key_id, secret_access_key })
     }
 
-    /// The user of each Secret's name. The user `b` of the bucket `a` has the same one as the default user of `a-b`.
+    /// Maps each Secret name to the user who needs it, and reports collisions. For example, the user `b` of the bucket `a` needs
+    /// the same name as the default user of the bucket `a-b`.
     fn holders(&mut self) -> HashMap<Name, Holder> {
         let mut holders = HashMap::new();
         for (bucket, found) in &self.buckets {
@@ -458,7 +462,7 @@ impl Reader<'_> {
             let Some(holder) = holders.get(&name) else {
                 let expected = "The name must be BUCKET-credentials or BUCKET-USER-credentials, in the Bucket's namespace";
                 let message = format!("{position}: no user has the Secret {:.80?}", name.name);
-                // Its Bucket may be in a document that was not read.
+                // If a document was not read, it may hold this Secret's Bucket, so this is then only a warning.
                 if has_key_id && self.unread_documents == 0 {
                     self.errors.push(format!("{message}. {expected}"));
                 } else {

@@ -30,7 +30,8 @@ pub enum Mode {
     Preview,
     /// Everything that differs from the manifests.
     Apply,
-    /// It creates the tenants, buckets and keys that have never existed. It changes no existing bucket, and revokes no key.
+    /// The mode of a starting gateway, which comments call a *start*. It creates the tenants, buckets and keys that have never
+    /// existed. It changes no existing bucket, and revokes no key.
     CreateMissing,
 }
 
@@ -42,7 +43,7 @@ pub struct Run<'a> {
     /// Where generated keys are.
     pub directory: Option<&'a Path>,
     pub random: Arc<dyn Random>,
-    /// The IDs in all Secrets.
+    /// The access key IDs in all Secrets.
     pub fixed_ids: BTreeSet<&'a str>,
     /// Who has access, by tenant. A start does not read it.
     clients: BTreeMap<&'a str, GatewayResult<Clients>>,
@@ -139,6 +140,7 @@ impl Run<'_> {
         Tenant::read_for(self.gateway, name, |bucket| buckets.contains(bucket)).await
     }
 
+    /// The length of the chain of logging targets that starts at this bucket. Only targets that this run declares count.
     fn logging_depth(&self, manifest: &Manifest) -> usize {
         let target =
             |one: &Manifest| self.declared.get(&[one.tenant.as_str(), one.spec.logging.as_ref()?.bucket.as_str()]).copied();
@@ -173,7 +175,7 @@ impl Run<'_> {
         } else if !manifest.refused.bucket {
             result = Box::pin(self.reconcile(manifest, tenant, &mut declared, outcome)).await;
         }
-        // A run that has failed may have created the tenant or the bucket.
+        // Record even after a failure, because the run may have created the tenant or the bucket.
         let recorded = declared.record().await;
         result.and(recorded.map_err(Failure::from))
     }
@@ -212,7 +214,7 @@ impl Run<'_> {
                 plan.carry_out().await?.iter().for_each(|failure| outcome.fail(failure));
             }
         }
-        // A new bucket gets its keys last, so that the first object is already encrypted.
+        // A new bucket gets its keys only after all its settings were applied, so that even its first object is encrypted.
         if plan.is_unfinished() && !outcome.errors.is_empty() {
             return Ok(());
         }

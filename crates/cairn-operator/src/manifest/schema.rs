@@ -67,7 +67,8 @@ fn rules(schema: &Value) -> impl Iterator<Item = CelRule<'_>> {
     all.filter_map(|rule| Some(CelRule { expression: rule["rule"].as_str()?, message: rule["message"].as_str()? }))
 }
 
-/// Evaluates a CEL rule, which the start of its expression identifies. A test checks that the CRD has no other.
+/// Evaluates a CEL rule of the CRD with equivalent Rust code. The start of the expression identifies the rule. Returns `None` for
+/// an unknown rule, and a test checks that the CRD has none.
 fn holds(expression: &str, value: &Value) -> Option<bool> {
     let has = |field| value.get(field).is_some();
     let text = value.as_str().unwrap_or_default();
@@ -76,7 +77,7 @@ fn holds(expression: &str, value: &Value) -> Option<bool> {
     let actions = ["expireDays", "noncurrentExpireDays", "abortUploadDays", "transition", "noncurrentTransition"];
     let results = [
         ("!has(self.locking) || !self.locking || !has(self.versioning)", value["locking"] != true || !is_suspended),
-        // The comparison with the store checks this one.
+        // This rule needs the previous value, so the comparison with the store checks it.
         ("(has(oldSelf.locking)", true),
         ("!has(self.retention) || !has(self.versioning)", !has("retention") || !is_suspended),
         ("!has(self.retention) || !has(self.locking)", !has("retention") || value["locking"] != true),
@@ -103,7 +104,7 @@ pub fn unindented(parent: &str) -> String {
     format!("belongs into {parent}. Indent it below {parent}:")
 }
 
-/// The message for a key that only one of the fields beside it has.
+/// The message for a key that is probably not indented enough, because it belongs inside exactly one of its sibling fields.
 fn misplaced(name: &str, schema: &Value) -> Option<String> {
     let mut parents = schema["properties"].as_object()?.iter().filter(|(_, field)| field["properties"].get(name).is_some());
     let (parent, _) = parents.next()?;

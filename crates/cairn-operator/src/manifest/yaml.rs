@@ -45,7 +45,7 @@ pub struct Node {
 }
 
 enum Content {
-    /// A null that is not spelled `null`.
+    /// A null that is not spelled `null`, such as a key without a value.
     Blank,
     Scalar(Value),
     List(Vec<Node>),
@@ -127,7 +127,7 @@ pub fn parse(text: &str) -> impl Iterator<Item = Result<Node, SyntaxError>> {
         non_finite_float_policy: NonFiniteFloatPolicy::AsString,
         bom_inside_document_as_content: true,
     };
-    // It looks like a space, and the parser fails only on a later line.
+    // Find a misplaced no-break space, to report its line. It looks like a space, and the parser fails only on a later line.
     let no_break = (1..).zip(text.lines()).find(|(_, line)| line.contains(":\u{a0}") || line.starts_with('\u{a0}'));
     serde_saphyr::iter_from_str_with_options::<Node>(text, options).map(move |document| {
         document.map_err(|error| {

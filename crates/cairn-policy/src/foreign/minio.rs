@@ -116,7 +116,8 @@ impl ServiceAccount {
         self.session_policy.is_none() && self.claims["sa-policy"] == "inherited-policy"
     }
 
-    /// An external identity can have the name of a local user.
+    /// Fails if the parent is an external identity. Only the claims show that, because such an identity can have the name of a
+    /// local user.
     fn check_parent(&self) -> Result<(), String> {
         if ["ldapUser", "roleArn", "sub"].iter().any(|claim| self.claims.get(claim).is_some()) {
             return Err("Its parent signs in through LDAP or OpenID Connect, so its permissions are unknown.".to_owned());
@@ -189,7 +190,9 @@ impl Export {
         policy(rules, notes)
     }
 
-    /// MinIO tries a second action for a listing on both policies together, so the inline policy cannot be translated alone.
+    /// Translates a service account as a key of its parent. Unless it inherits, its key policy combines the inline policy with
+    /// the parent's policies. The inline policy cannot be translated alone, because MinIO applies its fallback for listings (see
+    /// [`add_listings`]) to both together.
     fn key_of_user(&self, id: &str, account: &ServiceAccount) -> Option<ForeignUserKey> {
         if account.check_parent().is_err() || !self.users.contains_key(&account.parent) {
             return None;
@@ -205,7 +208,8 @@ pub(super) fn implies_bucket_list(rules: &Rules) -> bool {
     rules.always_allows(Action::ListBucket) || rules.always_allows(Action::GetBucketLocation)
 }
 
-/// Adds the listings that MinIO allows by a second action if their own is denied.
+/// Adds MinIO's fallbacks for listings. If a listing's own action is denied, MinIO tries a second one, such as `s3:ListBucket`
+/// for a listing of versions.
 pub(super) fn add_listings(rules: &mut Rules, notes: &mut Notes) {
     if !rules.copy(Action::ListBucket, Action::ListBucketVersions) {
         notes.insert("ListObjectVersions is denied where either s3:ListBucket or s3:ListBucketVersions is denied.".to_owned());

@@ -27,8 +27,9 @@ fn is_data_action(name: &str) -> bool {
     DATA_ACTIONS.split_whitespace().any(|known| known == name)
 }
 
-/// Returns statements that allow no request that MinIO denies, and adds a note on what they deny beyond that. With
-/// `may_be_other`, they also allow no action that AWS would not read into the original.
+/// Returns statements that allow no request that MinIO denies. `notes` receives the access that clients lose in the translation.
+/// `may_be_other` means that the source may not be MinIO. The statements then also allow no action that the original would not
+/// allow on AWS.
 ///
 /// A plain grant keeps its text, because `mc anonymous` can remove only the statements that it recognizes.
 pub fn from_minio_bucket_policy(originals: &[Value], bucket: &str, may_be_other: bool, notes: &mut Vec<String>) -> Vec<Value> {
@@ -78,7 +79,7 @@ pub fn from_minio_bucket_policy(originals: &[Value], bucket: &str, may_be_other:
 
 /// Groups the data actions of a statement by the requests that they apply to. `denied` receives what clients may lose.
 ///
-/// With `is_literal`, an `Allow` keeps only the actions that AWS would read into it too.
+/// With `is_literal`, an `Allow` keeps only the actions that it would also cover on AWS.
 fn group_actions(
     parsed: &Statement,
     effect: Effect,
@@ -159,7 +160,8 @@ fn includes_anonymous(principal: &Value, effect: Effect) -> bool {
 /// The resources of a statement for one action, within the bucket. `None` if it has none.
 fn extent(parsed: &Statement, bucket: &str, action: Action, effect: Effect, note: &mut impl FnMut(&str)) -> Option<Extent> {
     let is_negated = !parsed.not_resource.is_empty();
-    // In doubt, these patterns must match more keys, and the others fewer.
+    // The patterns restrict access if they are a Deny's `Resource` or an Allow's `NotResource`. If the translation is inexact,
+    // restricting patterns must match more keys, and all others fewer.
     let restricts = (effect == Effect::Deny) != is_negated;
     let mut has_bucket = false;
     let mut keys = BTreeSet::new();

@@ -50,7 +50,8 @@ impl Export {
         all
     }
 
-    /// One policy may list all buckets while another denies some, whose names MinIO then hides. Only a Deny can do that here.
+    /// Returns a policy that denies `s3:ListAllMyBuckets`, if the user needs one. One of the user's policies may list all buckets
+    /// while another denies some of them. MinIO then hides those names, but Cairn can only deny the whole listing.
     fn hidden_buckets(&self, user: &str) -> Result<Option<String>, String> {
         let all = self.rules(Subject::ANY_USER, user, &mut Notes::new())?;
         let mut denied = Rules::default();

@@ -120,7 +120,7 @@ impl Statement {
         if self.action.is_empty() { !self.not_action.iter().any(matches) } else { self.action.iter().any(matches) }
     }
 
-    /// Whether AWS would read this action, which is given with `s3:`, into the statement.
+    /// Whether the statement would cover this action on AWS. The name is given with `s3:`.
     pub fn names_literally(&self, name: &str) -> bool {
         let matches = |pattern: &String| glob_matches(pattern, name);
         if self.action.is_empty() { !self.not_action.iter().any(matches) } else { self.action.iter().any(matches) }
@@ -142,7 +142,8 @@ impl Statement {
             A::PutBucketCors if is_deny => self.names("PutBucketCors") || self.names("DeleteBucketCors"),
             A::PutBucketCors => self.names("PutBucketCors") && self.names("DeleteBucketCors"),
             _ if MINIO_ACTIONS.split_whitespace().any(|name| name == action.name()) => self.names(&action.name()["s3:".len()..]),
-            // MinIO has no action for the rest, such as ACLs and websites. It reads their defaults with the policy's action.
+            // MinIO has no action for the rest, such as ACLs and websites. It authorizes reading them with
+            // `s3:GetBucketPolicy`, and returns defaults.
             _ if action.access() == Access::Read => self.names("GetBucketPolicy"),
             _ if is_deny => self.names("PutBucketPolicy"),
             _ => self.action.iter().any(|pattern| pattern == "s3:*" || pattern == "*"),
@@ -151,7 +152,8 @@ impl Statement {
 
     fn extents(&self, action: Action, effect: Effect, subject: Subject<'_>, note: &mut impl FnMut(&str)) -> Vec<Extent> {
         let is_negated = !self.not_resource.is_empty();
-        // In doubt, such patterns must match more, and the others less.
+        // The patterns restrict access if they are a Deny's `Resource` or an Allow's `NotResource`. If the translation is
+        // inexact, restricting patterns must match more, and all others less.
         let restricts = (effect == Effect::Deny) != is_negated;
         let mut buckets = Extent { is_negated, ..Extent::default() };
         let mut objects = Extent { is_negated, ..Extent::default() };
@@ -169,9 +171,10 @@ impl Statement {
                 objects.paths.insert("*".to_owned());
             }
         }
+        let covers_service = buckets.paths.contains("*") != is_negated;
         match action.resource_type() {
             ResourceType::Service if is_negated && effect == Effect::Allow => Vec::new(),
-            ResourceType::Service if buckets.paths.contains("*") == is_negated => Vec::new(),
+            ResourceType::Service if !covers_service => Vec::new(),
             ResourceType::Service => vec![Extent::everything()],
             ResourceType::Bucket => vec![buckets],
             // MinIO authorizes an object's ACL on the bucket.

@@ -52,7 +52,8 @@ impl OfAction {
         self.allowed.iter().any(Extent::is_everything)
     }
 
-    /// Keeps the `Allow` of one side, and applies the other side as a limit. Returns `None` if nothing can stay allowed.
+    /// Keeps the `Allow` of one side. The other side is the *limit*, which becomes a `Deny` of every path that it does not allow.
+    /// Returns `None` if nothing can stay allowed.
     fn intersect(self, other: Self, name: &str, notes: &mut Notes) -> Option<Self> {
         // The limit should be the side that needs no `Deny`, or else the one whose paths alone can express it.
         let is_other_plain = other.allowed.iter().all(Extent::is_plain);

@@ -117,7 +117,8 @@ impl ServiceAccount {
 impl Configuration {
     fn rules(&self, identity: &Identity, notes: &mut Notes) -> Result<Rules, String> {
         let applies = |group: &Group| !group.disabled && !group.policy_names.is_empty() && group.members.contains(&identity.name);
-        // SeaweedFS then ignores the identity's actions, which can allow more than its policies.
+        // If an identity has IAM policies, SeaweedFS ignores its actions. Translating the actions could therefore allow more than
+        // those policies do.
         if !identity.policy_names.is_empty() || self.groups.iter().any(applies) {
             return Err(
                 "It has IAM policies, which are not translated. See --policy in `cairn admin key import --help`.".to_owned()
