@@ -75,6 +75,7 @@ fn additional(
     let mut first = first.clone();
     let patroni_etcd = own.patroni_etcd.unwrap_or(first.patroni_etcd);
     let is_encrypted = patroni_etcd.iter().any(|endpoint| !is_plain(endpoint));
+    // Without an encrypted etcd endpoint, this database does not inherit the first one's TLS files for etcd.
     if !is_encrypted {
         first.patroni_etcd_ca = None;
         first.patroni_etcd_cert = None;

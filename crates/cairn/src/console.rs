@@ -27,7 +27,8 @@ pub struct Bound {
     client_cas: Option<Arc<dyn ClientCas>>,
 }
 
-/// Binds the console's address. Call it after the other listeners are bound, which may be configured with its default port.
+/// Binds the console's address. Call it after the other listeners are bound, because one of them may be configured with the
+/// console's default port. The gateway then starts without the console.
 pub async fn bind(options: &ServeOptions) -> Result<Option<Bound>, ServeError> {
     let sso = options.sso.load().map_err(ServeError)?;
     let Listen(Some(address)) = options.console.listen else { return Ok(None) };
@@ -51,7 +52,7 @@ pub async fn bind(options: &ServeOptions) -> Result<Option<Bound>, ServeError> {
     let Some(listener) = listener else { return Ok(None) };
     let mut address = listener.local_addr().unwrap_or(address);
     if is_published_on_localhost {
-        // The URL of the unspecified address has the host localhost.
+        // The URL must name localhost, which is the host that `PublicUrl::of_listener` uses for the unspecified address.
         address.set_ip(Ipv4Addr::UNSPECIFIED.into());
     }
     let direct = || PublicUrl::of_listener(address, options.tls_cert.is_some(), &[]);

@@ -1,7 +1,8 @@
 //! Lets a command in a container find the container's gateway (ADR 102).
 //!
 //! A health check and `docker exec` inherit the container's variables, but not its arguments. The image cannot name the data
-//! directory in a variable, because that would move the store of a container that relies on the default or on its file.
+//! directory in a variable, because that would move the store of a container that relies on the default directory or on
+//! its configuration file.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
@@ -28,6 +29,7 @@ pub fn store_variables(arguments: &[OsString]) -> Vec<(OsString, OsString)> {
     if SELECTORS.iter().any(|(_, name)| is_set_for_command(name)) { Vec::new() } else { variables }
 }
 
+/// Whether process 1 has the same value for this variable, which means that the value is the container's own.
 fn is_inherited(name: &str, value: &str) -> bool {
     let entry = format!("{name}={value}");
     std::fs::read("/proc/1/environ").is_ok_and(|all| all.split(|byte| *byte == 0).any(|found| found == entry.as_bytes()))
@@ -39,7 +41,8 @@ fn needs_store(arguments: &[OsString]) -> bool {
     uses_gateway && SELECTORS.iter().all(|(flag, _)| value_of(&words, flag).is_none())
 }
 
-/// With `docker run --init`, the gateway's command line follows that of the init process.
+/// Converts the [`SELECTORS`] flags in a gateway's command line to their variables. `cairn serve` need not come first, because
+/// with `docker run --init` the gateway's command line follows that of the init process.
 fn of_gateway(command_line: &[u8]) -> Vec<(OsString, OsString)> {
     let words: Vec<&OsStr> = command_line.split(|byte| *byte == 0).map(OsStr::from_bytes).collect();
     let is_gateway = |pair: &[&OsStr]| Path::new(pair[0]).ends_with("cairn") && pair[1] == "serve";

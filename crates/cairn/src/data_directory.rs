@@ -40,7 +40,8 @@ impl DataDirectory {
     pub async fn open(path: &Path, option: &str) -> Result<Self, ServeError> {
         let disk = RealDisk::new();
         let failed = |error: std::io::Error| {
-            // An immutable file gives EPERM, and a missing permission EACCES.
+            // A used directory that is read-only or immutable (EPERM) must be copied. A missing permission is EACCES instead,
+            // and gets the advice below.
             if matches!(Errno::from_io_error(&error), Some(Errno::ROFS | Errno::PERM)) && path.join(LOCK).exists() {
                 let steps = copy_steps([path], option);
                 return ServeError(format!("the data directory {} cannot be used: {error}.\n{steps}", path.display()));
@@ -76,7 +77,7 @@ fn permission_steps(path: &Path) -> String {
     let user = rustix::process::geteuid().as_raw();
     let group = rustix::process::getegid().as_raw();
     let directory = quoted(&path.to_string_lossy());
-    // The files in a directory that Cairn has never used are not Cairn's.
+    // Without a lock file, Cairn has never used the directory. Its files are then not Cairn's, so they keep their owner.
     let recursive = if matches!(path.join(LOCK).try_exists(), Ok(false)) { "" } else { " -R" };
     let chown = format!("sudo chown{recursive} {user}:{group} {directory}");
     let (cause, command) = match path.metadata() {
@@ -95,7 +96,8 @@ fn permission_steps(path: &Path) -> String {
     format!("{cause}:\n  {command}\nFor a container, run that on the host, with the path of the mounted directory.\n")
 }
 
-/// Warns if a flag overrides the variable. The image's default command has that flag, so the store may miss its volume.
+/// Warns if `--data` overrides `CAIRN_DATA`. The image's default command has that flag, so the store could end up outside the
+/// volume that was mounted for it.
 pub fn warn_of_ignored_variable(path: &Path) {
     if let Some(ignored) = cairn_config::variable("CAIRN_DATA").filter(|ignored| Path::new(ignored) != path) {
         tracing::warn!("--data overrides CAIRN_DATA: the data directory is {}, and not {ignored}", path.display());

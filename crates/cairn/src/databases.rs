@@ -79,7 +79,8 @@ impl Services {
         Self { databases, imports, metering, objects, history, server_logs }
     }
 
-    /// Stops the stores, once no request runs. Log objects need a running store, and a job may delete until it has stopped.
+    /// Stops the stores. Call it once no request runs. The server access logs are flushed first, because writing them needs a
+    /// running store. The history closes last, because it records deletions, and a job may delete until its store has stopped.
     pub async fn stop(self, at_most: Duration) {
         self.history.begin_shutdown();
         self.server_logs.flush(LAST_LOGS_TIMEOUT).await;
@@ -121,6 +122,7 @@ impl Services {
 
 /// Creates the router, and starts the job that reconciles its bucket names.
 fn shard(engines: &Engines, databases: &Databases) -> Arc<ShardedStore> {
+    // The numbers of the databases that take new buckets. The first database is number 0.
     let mut for_new_buckets = Vec::new();
     if engines.takes_buckets() {
         for_new_buckets.push(0);

@@ -43,14 +43,16 @@ pub async fn enable_if_new(store: &Store) -> Result<(), ServeError> {
 /// Prepares the additional databases of a sharded store. Returns whether [`BACKUP_WARNING`] applies.
 pub async fn prepare(store: &Store, engines: &Engines) -> Result<bool, ServeError> {
     if !engines.additional().is_empty() {
-        // Created now and not by the first request, so that backups of the first database have it before any shard needs it.
+        // Create the store key now and not at the first request, so that backups of the first database have the key before any
+        // additional database needs it.
         match store.ensure_store_key().await {
             Ok(()) | Err(StoreError::UpgradeRequired(_)) => {}
             Err(error) => return Err(failed(error.into())),
         }
     }
     let keys = store.master_keys().await.map_err(|error| failed(error.into()))?;
-    // A database that has just joined has a primary. It recorded the first key of the file, which may be a retired one.
+    // A database that has just joined recorded the first key of the master key file, which may be retired, so record the current
+    // key instead. Databases without a verified primary can be skipped, because one that has just joined has a primary.
     for database in engines.additional().iter().filter(|database| database.catalog.machine().verified_primary().is_some()) {
         record_master_key(database.catalog.notes(), keys.current).await?;
     }

@@ -34,7 +34,7 @@ use crate::{clustered_options, data_directory};
 /// The least free space for a new store on a disk: the deletion reserve, and the logs and first segments of three zones.
 pub(crate) const DISK_BYTES_MIN: u64 = embedded::DELETION_RESERVE_BYTES + (64 << 20);
 
-/// What conversion leaves to the clients of an embedded zone, besides the rest of its active segment.
+/// The free space that conversion leaves for clients' writes in an embedded zone, besides the rest of the zone's active segment.
 const CLIENT_BYTES_MIN: u64 = 32 << 20;
 /// The free space that conversion leaves in a SeaweedFS cluster.
 const CLUSTERED_CONVERSION_RESERVE_BYTES: u64 = 256 << 20;
@@ -104,7 +104,7 @@ impl Foundation {
         std::iter::once(&settings.database).chain(&settings.additional).map(|database| database.postgres.clone()).collect()
     }
 
-    /// Like [`Foundation::open`], but never in the place of the store that the data directory has served (L9).
+    /// Like [`Foundation::open_in`], but fails if another store would replace the one that the data directory has served (L9).
     pub async fn open_to_serve(
         self,
         environment: &Environment,
@@ -190,7 +190,7 @@ impl Engines {
         match self {
             Self::Directories(engines, _) => {
                 let mut config = budget.store(StoreConfig::default());
-                // A zone does not report the space that it keeps free.
+                // The free space that a zone reports excludes the space that it keeps free, so the limit must exclude it too.
                 let unreported = Segments::default().keep_free_bytes;
                 config.conversion.free_bytes_min = background_free_bytes_min(zones_on_one_disk(engines)) - unreported;
                 config
@@ -246,8 +246,8 @@ impl Engines {
     }
 }
 
-/// The free space that background work needs on a disk with this many zones. Each may allocate a segment, and clients are
-/// refused at the deletion reserve.
+/// The free space that background work needs on a disk with this many zones. Each zone may allocate a segment, and clients'
+/// writes are refused once only the deletion reserve is free.
 fn background_free_bytes_min(zones: usize) -> u64 {
     embedded::DELETION_RESERVE_BYTES + CLIENT_BYTES_MIN + zones as u64 * Segments::default().segment_bytes
 }
@@ -267,7 +267,7 @@ pub(crate) fn clustered_store_config(primary_wait: Duration) -> StoreConfig {
     let mut config = StoreConfig { request_timeout: primary_wait, ..StoreConfig::default() };
     config.session.silence_max = primary_wait;
     config.session_silence_max = SILENCE_MIN.max(primary_wait + SILENCE_MARGIN);
-    // Each copy waits for several round trips between datacentres.
+    // Repair many blobs at once, because each copy waits for several round trips between datacentres.
     config.repair.blobs_at_once = 16;
     config.conversion.free_bytes_min = CLUSTERED_CONVERSION_RESERVE_BYTES;
     config
@@ -277,7 +277,7 @@ pub(crate) fn clustered_store_config(primary_wait: Duration) -> StoreConfig {
 fn start_error(locations: &[ZoneLocation; ZONE_COUNT], read_only: Vec<&Path>, error: &StartError) -> ServeError {
     ServeError(match error {
         StartError::Refused(refusal) if refusal.histories.is_empty() && !read_only.is_empty() => {
-            // The refusal calls a zone unreadable if it cannot be locked.
+            // The refusal's own text would mislead if all zones are read-only: it calls a zone unreadable if it cannot be locked.
             let found = if read_only.len() == ZONE_COUNT {
                 "All three zones are read-only. Nothing was changed.".to_owned()
             } else {

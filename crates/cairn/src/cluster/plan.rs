@@ -14,7 +14,8 @@ const NO_BALANCERS: &str = "\nwarning: behind a load balancer, policies and logs
     load_balancers to the addresses that it connects from (docs/how-to/reverse-proxy.md).\n";
 const PATRONICTL: &str = "sudo patronictl -c /etc/cairn/patroni";
 
-/// Compares the new files with those in the output directory, so it must run before they are written.
+/// Returns the instructions for the administrator. This function compares the new files with those in the output directory, so
+/// the caller must call it before writing them.
 pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&InstalledCluster>, files: &Files) -> String {
     let directory = output.directory.display();
     let mut text = if let Some(previous) = previous {
@@ -86,8 +87,9 @@ fn update_steps(output: &Output, layout: &ClusterFile, previous: &InstalledClust
 fn update_reminders(output: &Output, layout: &ClusterFile, previous: &InstalledCluster) -> String {
     let hosts = layout.hosts.len();
     let needed = connections(hosts);
-    // The administrator may not have followed the steps of the run that added the hosts.
-    let was_raised_earlier = needed > connections(0) && needed <= connections(previous.hosts.len());
+    // An earlier run added the hosts and told the administrator to raise `max_connections`, but that step may have been skipped.
+    let connections_min = connections(0);
+    let was_raised_earlier = needed > connections_min && needed <= connections(previous.hosts.len());
     let mut text = if was_raised_earlier {
         format!("\n{hosts} hosts need max_connections={needed} or more. Check it with: {PATRONICTL} show-config\n")
     } else {
@@ -95,7 +97,8 @@ fn update_reminders(output: &Output, layout: &ClusterFile, previous: &InstalledC
     };
     for name in removed_hosts(layout, previous) {
         text.extend(["\nThe files of ", name, " stay valid until you rotate the secrets (docs/operations/hosts.md).\n"]);
-        if output.secret_path(&secret_name(previous.rotation.accepted().start() + 1, "")).exists() {
+        let next_generation_directory = secret_name(previous.rotation.accepted().start() + 1, "");
+        if output.secret_path(&next_generation_directory).exists() {
             text.push_str("It may have the secrets of an unfinished rotation too. Finish that, and then run another.\n");
         }
     }
@@ -135,7 +138,8 @@ fn needs_restart(output: &Output, files: &Files, host: &Host, service: &Service)
     has_changed(output, files, &unit) || have_settings_changed || is_gateway_changed
 }
 
-/// Lists the whole step each time, so that an administrator can resume it.
+/// Returns the instructions for one step of a rotation. Every run lists all of them, even if no file has changed, so that the
+/// administrator can resume an interrupted step.
 pub fn describe_rotation(output: &Output, layout: &ClusterFile, rotation: Rotation, files: &Files) -> String {
     let step = rotation.step();
     let directory = output.directory.display();

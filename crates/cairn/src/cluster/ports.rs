@@ -1,4 +1,5 @@
-//! The gateways' ports for load balancers. `gateway_settings` may already use them, and then takes precedence.
+//! The gateways' ports for load balancers. The administrator's `gateway_settings` may already use one of these ports, and those
+//! settings then take precedence.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -13,10 +14,12 @@ pub const PROXY_PROTOCOL: u16 = 9003;
 /// Where load balancers check a gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HealthPort {
+    /// The generated configuration opens the default health port.
     Generated,
     /// `gateway_settings` has a health port that load balancers can reach.
     Own(u16),
-    /// It has one that they cannot reach, or uses the default port for something else. They check the S3 port.
+    /// `gateway_settings` has a health port that load balancers cannot reach, or uses the default health port for something else.
+    /// Load balancers then check the S3 port.
     Unavailable,
 }
 
@@ -48,7 +51,8 @@ pub fn proxy_protocol_conflict(layout: &ClusterFile) -> Option<String> {
     taken.map(|(key, _)| key)
 }
 
-/// Invalid settings have none. They are reported with the whole gateway's file.
+/// The keys of `gateway_settings` that set a listen address, with their addresses. Invalid settings yield an empty list, because
+/// `check_gateway_settings` reports the error when it checks the gateway's whole file.
 fn own_listeners(layout: &ClusterFile) -> Vec<(String, SocketAddr)> {
     let settings = crate::config::read::settings(&layout.gateway_settings, Path::new("/etc/cairn")).unwrap_or_default();
     let listeners = settings.options.into_iter().filter(|(key, _)| key.ends_with("listen"));

@@ -20,7 +20,7 @@ const GATEWAY_TEMPLATE: &str = include_str!("templates/cairn.toml");
 const BALANCER_TEMPLATE: &str = include_str!("templates/haproxy.cfg");
 const VOLUME_SLOTS: &str = include_str!("../../../../charts/cairn/files/volume-slots.sh");
 const GATEWAY_UNIT: &str = include_str!("../../../../packaging/cairn.service");
-/// The certificate and key of S3, which the gateway reloads by itself. One file changes atomically.
+/// The S3 certificate and its key, which the gateway reloads by itself. They share one file so that they change atomically.
 pub const S3_CERTIFICATE: &str = "s3.pem";
 /// The promotion gate's own copy of the binary. `promotion-gate.sh` makes it.
 const GATE_BINARY: &str = "/usr/local/lib/cairn/promotion-gate/cairn";
@@ -46,14 +46,14 @@ const HOST_PROGRAM: &[(&str, &str)] = &[
     ("versions.json", include_str!("../../../../packaging/hosts/cairn-host/versions.json")),
     ("versions.py", include_str!("../../../../packaging/hosts/cairn-host/versions.py")),
 ];
-/// The gateways for which a new cluster has PostgreSQL connections, unless it starts with more.
+/// PostgreSQL's `max_connections` is sized for at least this many gateways, even in a cluster that has fewer.
 const GATEWAYS_MIN: usize = 10;
 
 /// A systemd service of one host.
 #[derive(Debug, Serialize)]
 pub struct Service {
     pub unit: String,
-    /// It names the template of the command.
+    /// Selects the service's command in the template of the unit.
     kind: &'static str,
     user: &'static str,
     /// Its directory below `/etc/cairn`.
@@ -99,7 +99,7 @@ pub fn services(layout: &ClusterFile, host: &Host) -> Vec<Service> {
     services
 }
 
-/// PostgreSQL's `max_connections` for this many hosts. A gateway opens up to 36.
+/// PostgreSQL's `max_connections` for this many hosts. Each host's gateway opens up to 36 connections.
 pub fn connections(hosts: usize) -> usize {
     100 + 40 * hosts.max(GATEWAYS_MIN)
 }
@@ -126,12 +126,14 @@ fn environment(layout: &ClusterFile, rotation: Rotation) -> Result<Environment<'
     Ok(environment)
 }
 
+/// The template values that are specific to one host. `first` is the database host of its zone.
 fn of_host(layout: &ClusterFile, host: &Host) -> Value {
     let first = layout.first_hosts().find(|first| first.zone == host.zone);
     context! { host => Serde(host), first => Serde(first), services => Serde(services(layout, host)) }
 }
 
-/// Checks a gateway's file as the gateway does. An error in the administrator's settings gets its line in the cluster file.
+/// Renders one gateway's configuration file and checks it as the gateway does. An error in the administrator's
+/// `gateway_settings` is reported at the corresponding line of the cluster file.
 pub fn check_gateway_settings(layout: &ClusterFile) -> Result<(), ParseError> {
     let (Some(host), Some(start)) = (layout.hosts.first(), layout.gateway_settings_lines.first()) else { return Ok(()) };
     if let Some(key) = ports::proxy_protocol_conflict(layout) {
@@ -145,6 +147,7 @@ pub fn check_gateway_settings(layout: &ClusterFile) -> Result<(), ParseError> {
         Ok(checked) => return checked.or_else(|message| error_at(*start, format!("gateway_settings: {message}"))),
         Err(error) => error,
     };
+    // The error's offset is in the rendered file. Convert it to a line of `gateway_settings`.
     let settings_start = text.rfind(&layout.gateway_settings);
     let before_error = settings_start.and_then(|at| text.get(at..error.offset));
     let line = before_error.map_or(0, |before| before.matches('\n').count());
@@ -164,6 +167,7 @@ pub fn all(layout: &ClusterFile, secrets: &Secrets, output: &Path) -> Result<Fil
     environment.add_global("secrets", Value::from(Serde(trimmed)));
     let render = |template, values: &Value| environment.render_str(template, values.clone());
     let client = output.join("client").display().to_string().replace('\'', r"'\''");
+    // Without a `site`, the template renders the load balancer that is outside the three datacentres.
     let shared = context! { client, site => () };
     let mut files = Files::from([
         (".gitignore".to_owned(), "*\n".to_owned()),
@@ -277,7 +281,7 @@ fn gateway_secrets(secrets: &Secrets, host: &Host) -> Vec<(&'static str, String)
     files
 }
 
-/// `None` without TLS.
+/// The files for TLS between the hosts, or `None` if the cluster does not use TLS.
 fn tls_files(secrets: &Secrets, host: &Host) -> Option<[(&'static str, String); 3]> {
     // The file has a comment line, the certificate and then the key.
     let (_, pair) = secrets.get(&format!("host-{}.pem", host.name)).split_once('\n')?;

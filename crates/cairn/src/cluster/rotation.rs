@@ -33,7 +33,7 @@ pub enum Step {
 pub struct Rotation(pub u16);
 
 impl Rotation {
-    /// The step that it has reached.
+    /// The latest step, or `None` if no rotation has ever begun.
     pub fn step(self) -> Option<Step> {
         match self.0 % 3 {
             1 => Some(Step::Trust),
@@ -103,7 +103,8 @@ impl Generation {
     }
 }
 
-/// An additional database inherits the first one's password and CA, but its servers take no part in a rotation.
+/// Fails if an additional database inherits the first database's password or CA. A rotation replaces those on the gateways, but
+/// the additional database's servers take no part in it.
 pub fn check_additional_databases(layout: &ClusterFile) -> Result<(), String> {
     let settings = crate::config::read::settings(&layout.gateway_settings, Path::new("/etc/cairn")).unwrap_or_default();
     if settings.databases.iter().any(|database| database.password_file.is_none() || (layout.tls && database.ca.is_none())) {

@@ -18,7 +18,8 @@ use crate::doctor::certificate::validity;
 use crate::root_key;
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
-/// Also of the certificates between the hosts. Their expiry would stop every zone on one day, and not all programs reload them.
+/// The lifetime of the CA, and of the certificates that the hosts use with each other. It is long because their expiry would stop
+/// every zone on the same day, and not all programs reload them.
 const CA_LIFETIME: Duration = YEAR.saturating_mul(50);
 /// Apple's TLS rejects a server certificate that lasts more than 825 days.
 const S3_LIFETIME: Duration = Duration::from_hours(820 * 24);
@@ -45,7 +46,8 @@ enum Purpose {
 struct Loader<'a> {
     output: &'a Output,
     files: BTreeMap<String, String>,
-    /// Hosts may be using the secrets, so a new one would lock them out or lose the data.
+    /// Whether hosts may already be using the secrets that are loaded next. A missing secret is then an error, because a newly
+    /// generated one would lock the hosts out or lose the data.
     is_in_use: bool,
     now: Duration,
     rotation: Rotation,
@@ -135,6 +137,7 @@ fn failed(error: impl std::fmt::Display) -> String {
 }
 
 impl Loader<'_> {
+    /// Reads a secret, or generates it if it is missing and not in use. Adds it to `files` and returns its text.
     fn keep(&mut self, name: &str, generate: impl FnOnce() -> Result<String, String>) -> Result<String, String> {
         let text = match self.output.secret(name)? {
             Some(text) => text,
@@ -156,6 +159,7 @@ impl Loader<'_> {
         let rotation = self.rotation;
         for generation in rotation.accepted().filter(|generation| *generation != rotation.used()) {
             self.is_in_use = is_known(previous, generation);
+            // This CA issues nothing in this step. The call only adds its key and certificate to `files`.
             self.authority(generation)?;
         }
         self.is_in_use = previous.is_some();
@@ -182,6 +186,7 @@ impl Loader<'_> {
         Ok(parameters)
     }
 
+    /// Reads or generates the CA of a generation.
     fn authority(&mut self, generation: u16) -> Result<Issuer<'static, KeyPair>, String> {
         if generation == 1 && !self.is_in_use && self.output.secret("ca.crt")?.is_some() {
             let path = self.output.secret_path("ca.crt");
@@ -202,7 +207,8 @@ impl Loader<'_> {
     /// Keeps a certificate unless its names or its CA have changed, or it expires soon.
     fn certify(&mut self, purpose: Purpose, host: &Host, names: Vec<String>, issuer: &Issuer<'_, KeyPair>) -> Result<(), String> {
         use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
-        // The note keeps a certificate of release 0.3.0, which lasts ten years, from counting as current.
+        // The file starts with a comment line, `header`, and a certificate with a different header is reissued. `note` makes
+        // the header differ from that of release 0.3.0, whose certificates last only ten years.
         let (prefix, note, lifetime, usages) = match purpose {
             Purpose::Host => ("host", " (between hosts)", CA_LIFETIME, vec![ServerAuth, ClientAuth]),
             Purpose::S3 => ("s3", "", S3_LIFETIME, vec![ServerAuth]),

@@ -37,7 +37,8 @@ pub struct KnownHost {
 }
 
 impl InstalledCluster {
-    /// Checks the layout against the previous run, and gives its disks the numbers that they had then.
+    /// Returns the state after this run. Also checks the layout against the previous run, and gives each disk of the layout the
+    /// number that it had in that run.
     pub fn after(previous: Option<&Self>, layout: &mut ClusterFile, allows_removal: bool) -> Result<Self, ParseError> {
         if let Some(previous) = previous {
             previous.check_first_hosts(layout)?;
@@ -63,7 +64,8 @@ impl InstalledCluster {
         Ok(Self { tls: layout.tls, hosts, has_backup_passphrase, has_proxy_protocol, rotation })
     }
 
-    /// etcd stores its members' names and URLs, and the store its zones' names and order.
+    /// Rejects a change to `tls` or to the zones' first hosts. They cannot change because etcd records its members' names and
+    /// URLs, and the store records its zones' names and order.
     fn check_first_hosts(&self, layout: &ClusterFile) -> Result<(), ParseError> {
         let advice = "If no host is installed yet, delete the output directory and start again";
         if layout.tls != self.tls {
@@ -83,6 +85,8 @@ impl InstalledCluster {
 }
 
 impl KnownHost {
+    /// Checks `host` against this record and numbers its disks. A known disk keeps its number, and a new disk gets the lowest
+    /// number that the previous run did not use.
     fn apply_to(&self, host: &mut Host, allows_removal: bool) -> Result<(), ParseError> {
         if host.zone != self.zone && !self.disks.is_empty() {
             return error_at(host.offset, format!("{} holds data of zone {}, and cannot move to another", self.name, self.zone));

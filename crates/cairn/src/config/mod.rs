@@ -117,7 +117,7 @@ fn map_commands(command: clap::Command, change: &impl Fn(clap::Command) -> clap:
     change(command).mut_subcommands(|subcommand| map_commands(subcommand, change))
 }
 
-/// The declared commands, with a hidden flag for each old name, and one parser for all paths.
+/// Completes the declared commands: adds a hidden flag for each option's old name, and gives all path options the same parser.
 fn declared(root: clap::Command) -> clap::Command {
     map_commands(root, &|command| {
         let renamed: Vec<_> = command.get_arguments().filter_map(|arg| Renamed::of(arg.get_id().as_str())).collect();
@@ -154,13 +154,14 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// Without `file`, reads the one that the arguments or the variables name.
+    /// Runs both passes. If `file` is `None`, reads the configuration file that the arguments or the variables name.
     fn parse(&mut self, file: Option<FileSettings>) -> Result<Cli, clap::Error> {
         let root = Cli::command();
         self.warnings = self.variables.warnings(&root);
         let declared = declared(grammar::for_arguments(root, self.arguments));
         // clap must not read variables itself: it takes an empty one for a value, and its errors name the flag.
         let flags_only = map_commands(declared.clone(), &|command| command.mut_args(|arg| arg.env(None)));
+        // The first pass ignores usage errors, so it fails only for `--help` and `--version`.
         let Ok(first) = flags_only.clone().ignore_errors(true).try_get_matches_from(self.arguments) else {
             return self.help(declared);
         };
@@ -206,7 +207,8 @@ impl<'a> Resolver<'a> {
         Ok(cli)
     }
 
-    /// The image's default command has `--data`, which overrides the file. The store could then miss its volume.
+    /// Warns if the container image's data directory overrides `data` in the file. The image's default command has `--data`,
+    /// so the store could end up outside the volume that was mounted for it.
     fn warn_of_ignored_data(&mut self, data: &Path, file: &BTreeMap<String, Setting>) {
         let Some(setting) = file.get("data") else { return };
         let ignored = Path::new(&setting.value);
@@ -252,7 +254,8 @@ impl<'a> Resolver<'a> {
         settings_in(file, &text)
     }
 
-    /// Sets the defaults of `command`, and of the subcommands that were invoked, from the sources other than current flags.
+    /// Sets the defaults of `command`, and of the subcommands that were invoked. An option whose current flag is absent gets the
+    /// value of its old flag, its variable or its key in the file as its default.
     fn resolve(
         &mut self,
         declared: &clap::Command,
@@ -287,7 +290,7 @@ impl<'a> Resolver<'a> {
     }
 
     fn warn_of_unit(&mut self, arg: &Arg, name: &str, value: &str) {
-        // Earlier releases accept it, so a gateway must start with it.
+        // An ambiguous unit is only a warning, because earlier releases accept it and a gateway must still start with it.
         if arg.get_id() == "trash.retention" && cairn_config::value::check_not_ambiguous(value).is_err() {
             self.warnings.push(format!("{name}: {value} is read as minutes. Write mo for months, or min for minutes."));
         }

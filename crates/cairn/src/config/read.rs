@@ -24,7 +24,7 @@ use crate::cli::ServeOptions;
 pub struct FileSettings {
     /// Values by option id.
     pub options: BTreeMap<String, Setting>,
-    /// None, or three in file order.
+    /// Either no zones, or three in file order.
     pub zones: Vec<ZoneSettings>,
     /// The additional catalog databases, in the order of their numbers.
     pub databases: Vec<DatabaseSettings>,
@@ -60,7 +60,7 @@ pub fn settings(text: &str, directory: &Path) -> Result<FileSettings, ParseError
         match (&**name.get_ref(), value.get_ref()) {
             ("zones", _) => reader.settings.zones = zones::settings(value, offset, directory)?,
             ("oidc_issuers", _) => reader.settings.issuers = issuers::settings(value, offset, directory)?,
-            // The second name is the released one. Two lists would leave the order of the databases unclear.
+            // `further_databases` is the old, released name. A file with both lists would leave the databases' order unclear.
             ("additional_databases" | "further_databases", _) if !reader.settings.databases.is_empty() => {
                 return error_at(offset, "use either [[additional_databases]] or its old name [[further_databases]], not both");
             }

@@ -22,6 +22,7 @@ impl Setting {
         let typed = value.to_string_lossy();
         let is_bare = !unit.is_empty() && typed.trim().parse::<f64>().is_ok();
         let value = if is_bare { format!("{}{unit}", typed.trim()).into() } else { value.to_owned() };
+        // Run the option's parser through a command that has this value as its only argument.
         let alone = Arg::new("value").value_parser(arg.get_value_parser().clone()).value_delimiter(arg.get_value_delimiter());
         let alone = Command::new("").no_binary_name(true).arg(alone.ignore_case(arg.is_ignore_case_set()));
         let Err(error) = alone.try_get_matches_from([OsStr::new("--"), &value]) else { return Ok(Self { name, value }) };

@@ -11,22 +11,25 @@ use clap::{ArgAction, ArgMatches, Command, CommandFactory as _};
 use super::Sources;
 use crate::cli::Cli;
 
-/// A variable becomes a flag, because it may have been set for one command only.
+/// Collects the options that a suggested command must repeat. An option that came from a variable is repeated as a flag, because
+/// the variable may have been set for this command only.
 pub(super) fn of(root: &Command, matches: &ArgMatches, sources: &Sources) -> Target {
     let mut target = Target { takes_tenant: Some(takes_tenant), ..Target::default() };
-    // The operator's commands are for a gateway pod, whose variables select the store.
+    // Other subcommands have nothing to repeat. The commands that the operator suggests run in a gateway pod, whose variables
+    // select the store.
     let Some((name @ ("serve" | "doctor" | "status" | "admin" | "backup" | "master-key-file"), own)) = matches.subcommand()
     else {
         return target;
     };
     let path = |id: &str| own.try_get_one::<PathBuf>(id).ok().flatten().cloned();
     let names_data = sources.is_set("data") && matches!(sources.name("data"), "--data" | "CAIRN_DATA");
-    // Such a command tolerates an unreadable file in the variable, but not in the flag.
+    // `admin` and `status` with a data directory tolerate an unreadable file in `CAIRN_CONFIG`, but not in `--config`. That
+    // variable is therefore not repeated as a flag.
     let is_optional = names_data && matches!(name, "admin" | "status") && sources.name("config") == "CAIRN_CONFIG";
     if !is_optional {
         target.config = path("config");
     }
-    // A gateway's messages are read in another shell, where the default may be another directory.
+    // A gateway repeats even the default data directory. Its messages are read in another shell, where the default may differ.
     let serves_default_data = name == "serve" && !sources.is_set("data");
     if names_data || serves_default_data {
         target.data = path("data");
@@ -46,6 +49,7 @@ pub(super) fn of(root: &Command, matches: &ArgMatches, sources: &Sources) -> Tar
     target
 }
 
+/// The `--zone` options of the innermost subcommand, with absolute paths.
 fn zones(matches: &ArgMatches) -> String {
     if let Some((_, matches)) = matches.subcommand() {
         return zones(matches);
@@ -59,7 +63,8 @@ fn zones(matches: &ArgMatches) -> String {
     options
 }
 
-/// The repeatable `--tenant` of `remote create` and `remote set` selects nothing: it grants access.
+/// Whether the command has a `--tenant` that selects a tenant. The repeatable `--tenant` of `remote create` and `remote set` does
+/// not count, because it grants access instead.
 fn selects_tenant(command: &Command) -> bool {
     command.get_arguments().any(|arg| arg.get_long() == Some("tenant") && matches!(arg.get_action(), ArgAction::Set))
 }
@@ -72,6 +77,7 @@ fn tenant(command: &Command, matches: &ArgMatches) -> Option<String> {
     tenant(command.find_subcommand(name)?, matches)
 }
 
+/// Whether `--tenant` can be added to the command line `words`: the command has that flag, and no argument conflicts with it.
 fn takes_tenant(words: &[&str]) -> bool {
     static ROOT: LazyLock<Command> = LazyLock::new(Cli::command);
     let mut command = &*ROOT;

@@ -16,7 +16,7 @@ pub struct ParseError {
 }
 
 impl ParseError {
-    /// The message, after the name of the file and the line in its text.
+    /// Formats the error as `FILE, line N: MESSAGE`. `text` is the file's contents.
     pub fn located(&self, file: &Path, text: &str) -> String {
         let line = text.get(..self.offset).map_or(1, |before| before.matches('\n').count() + 1);
         format!("{}, line {line}: {}", file.display(), self.message)

@@ -13,8 +13,8 @@ const PREFIX: &str = "CAIRN_";
 pub const WITHOUT_FLAG: [&str; 5] =
     ["CAIRN_LOG", "CAIRN_ROOT_ACCESS_KEY_ID", "CAIRN_ROOT_SECRET_ACCESS_KEY", "CAIRN_ADMIN_API_TOKEN", "CAIRN_ADMIN_TOKEN"];
 
-/// Variables of the test suites, which the binary inherits from them. Each entry also covers the names that continue it after
-/// `_`.
+/// Variables of the test suites, which the binary inherits from them. An entry also covers longer names: `TEST` covers both
+/// `CAIRN_TEST` and `CAIRN_TEST_*`.
 const OF_TEST_SUITES: [&str; 14] = [
     "TEST",
     "TRIALS",

@@ -2,7 +2,7 @@
 //!
 //! | Files | Meaning |
 //! |---|---|
-//! | `new-store`, or no other | The next start may create a store, or open any. A start removes the file before it serves. |
+//! | `new-store`, or none of these | The next start may create a store, or open any. It removes `new-store` before it serves. |
 //! | `last-store` | It names the embedded store that was opened last, and the zones' directories. |
 //! | Only `lock` | A clustered gateway or a release before 0.4.0 has used the directory. |
 
@@ -53,7 +53,8 @@ pub fn may_create(data: &Path) -> bool {
     is_unused(data) || data.join(NEW_STORE).exists()
 }
 
-/// Call it before the lock file is created. A first start that is interrupted then does not count as having served.
+/// Creates [`NEW_STORE`] in an unused directory. Call it before the lock file is created, so that a first start that is
+/// interrupted does not count as having served.
 pub(super) fn mark_if_unused(data: &Path) -> io::Result<()> {
     if is_unused(data) {
         File::create(data.join(NEW_STORE))?;
@@ -81,7 +82,8 @@ async fn survey(environment: &Environment, zones: &[ZoneLocation; ZONE_COUNT], h
         match inspection {
             Ok(Inspection::Empty { .. }) => found.empty += 1,
             Ok(Inspection::Identity(identity)) if identity.state == ZoneState::Forming => {
-                // Without a record, this is the first start of an earlier release, which was interrupted.
+                // A forming zone counts as empty only if the data directory names a store. Otherwise an earlier release's first
+                // start was interrupted, and this start may complete it.
                 found.empty += usize::from(has_record);
             }
             Ok(Inspection::Identity(identity)) => found.stores.push(identity.store.to_string()),
@@ -89,7 +91,7 @@ async fn survey(environment: &Environment, zones: &[ZoneLocation; ZONE_COUNT], h
             // Startup reports these.
             Ok(Inspection::NoIdentity(_) | Inspection::Foreign(_)) | Err(_) => {}
         }
-        // Two zones of one store decide the matter, and the third may hang.
+        // Two zones of the same store are a quorum. Do not wait for the third, which may hang.
         if matches!(&found.stores[..], [one, two] if one == two) {
             break;
         }
@@ -103,7 +105,7 @@ pub async fn check(environment: &Environment, data: &Path, zones: &[ZoneLocation
         return Ok(());
     }
     let last = read(data);
-    let now = directories(zones);
+    let configured = directories(zones);
     let ZoneSurvey { empty, hung, stores } = survey(environment, zones, last.is_some()).await;
     let served = match &last {
         Some(last) => format!("last served the store {}, in {}", last.store, last.directories.join(", ")),
@@ -118,21 +120,22 @@ pub async fn check(environment: &Environment, data: &Path, zones: &[ZoneLocation
         ))
     };
     if empty == ZONE_COUNT {
-        let found = format!("The zone directories {} are all empty or missing", now.join(", "));
+        let found = format!("The zone directories {} are all empty or missing", configured.join(", "));
         return Err(refusal(&found, "create a new, empty store"));
     }
-    // An administrator who configures other directories means the store that is in them.
-    let replaces_last = |store: &String| last.as_ref().is_some_and(|last| last.directories == now && last.store != *store);
+    // Another store is refused only in the same directories. An administrator who configures other directories intends to
+    // serve the store that is in them.
+    let replaces_last = |store: &String| last.as_ref().is_some_and(|last| last.directories == configured && last.store != *store);
     let has_quorum = |store: &String| stores.iter().filter(|other| *other == store).count() >= 2;
     if let Some(other) = stores.iter().find(|store| replaces_last(store) && has_quorum(store)) {
         return Err(refusal(&format!("The zone directories hold another store, {other}"), "serve the other store"));
     }
-    // A zone that responded later could complete a new store or another one, unchecked.
+    // A hung zone could respond after this check, and then complete a new store or the quorum of another store.
     if hung > 0 && !stores.iter().any(has_quorum) {
         return Err(ServeError(format!(
             "Fewer than two of the zone directories {} respond and hold the store. Nothing was changed.\nCheck the zones' \
              disks and mounts, and start Cairn again.",
-            now.join(", ")
+            configured.join(", ")
         )));
     }
     Ok(())
@@ -142,7 +145,8 @@ impl DataDirectory {
     /// Records that the directory has a store, before that store accepts a write. `embedded` is `None` in clustered mode.
     pub fn record_store(&self, embedded: Option<(StoreId, &[ZoneLocation; ZONE_COUNT])>) -> Result<(), ServeError> {
         let last = embedded.map(|(store, zones)| LastStore { store: store.to_string(), directories: directories(zones) });
-        // A store on a full disk must start. The lock file alone still protects it.
+        // A failed write is only a warning, because a store on a full disk must start. The outdated record is removed, and the
+        // lock file alone still marks the directory as used.
         if let Some(last) = last
             && read(&self.path).as_ref() != Some(&last)
             && let Err(error) = self.write(&last)

@@ -16,7 +16,7 @@ const OWN_NAMES: [&str; 6] = ["identity", "lock", "log-", "checkpoint-", "segmen
 const DEPTH_MAX: u32 = 4;
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How to give the zones back to this user, if another user's file in one of them is closed to it.
+/// How to give the zones back to this user, if one of them has another user's file that this user cannot read and write.
 pub async fn chown_steps(zones: &[ZoneLocation]) -> Option<String> {
     let user = rustix::process::geteuid().as_raw();
     let group = rustix::process::getegid().as_raw();
@@ -41,7 +41,7 @@ pub async fn chown_steps(zones: &[ZoneLocation]) -> Option<String> {
     ))
 }
 
-/// A path that `user` cannot read and write because it is another user's, and its owner.
+/// Searches for another user's path that `user` cannot read and write. Returns that path and its owner.
 fn closed_file(path: &Path, user: u32, depth: u32) -> Option<(PathBuf, u32)> {
     let owner = path.metadata().ok()?.uid();
     if owner != user && rustix::fs::access(path, Access::READ_OK | Access::WRITE_OK) == Err(Errno::ACCESS) {

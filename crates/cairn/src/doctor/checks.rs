@@ -59,7 +59,8 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
     let environment = Environment::real();
     let mut findings = Vec::new();
     let data = std::path::absolute(&options.data).unwrap_or_else(|_| options.data.clone());
-    let mut stopped = None;
+    // Set only for an embedded store whose three zones respond and whose gateway is not running.
+    let mut stopped_zones = None;
     let budget = Budget::detect(options.memory);
     match Foundation::of(&data, options, budget) {
         Ok(Foundation::Clusters(settings)) => {
@@ -93,18 +94,18 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
                 findings.push(disk_speed(location));
             }
             findings.push(clock(&environment, &responding));
-            // A running gateway reports on its catalogs and shares itself.
+            // The doctor reads the catalogs and the master key's shares only if no gateway runs. A running one reports on them.
             let is_running = Address::of(&data).and_then(|address| UnixStream::connect(&address.path)).is_ok();
             if !is_running {
                 findings.extend(super::redundancy::corrupt_catalogs(&environment, &responding).await);
                 findings.extend(super::redundancy::corrupt_logs(&environment, &responding).await);
-                stopped = <[ZoneLocation; ZONE_COUNT]>::try_from(responding).ok();
+                stopped_zones = <[ZoneLocation; ZONE_COUNT]>::try_from(responding).ok();
             }
         }
         Err(error) => findings.push(invalid_zones(error.0)),
     }
     findings.push(memory(budget, options));
-    findings.extend(super::master_key::keys(&environment, options, stopped.as_ref()).await);
+    findings.extend(super::master_key::keys(&environment, options, stopped_zones.as_ref()).await);
     findings.extend(identity_providers(options));
     findings.push(open_files());
     let now = environment.clock.wall().as_secs();
@@ -190,7 +191,7 @@ async fn zones(environment: &Environment, found: Vec<(&ZoneLocation, std::io::Re
     } else {
         "Cairn does not use this zone and runs on the other two (L9)."
     };
-    // Two zones form the fence (U2), and the third follows by itself.
+    // The upgrade is finalized once two zones have the latest format, which forms the fence (U2). The third follows by itself.
     let fenced =
         found.iter().filter(|(_, found)| matches!(found, Ok(Inspection::Identity(own)) if own.format >= IDENTITY_FORMAT));
     let is_finalized = fenced.count() >= 2;
@@ -359,7 +360,7 @@ fn disk_speed(location: &ZoneLocation) -> Finding {
                 Finding::good("disk", found)
             }
         }
-        // EOPNOTSUPP, EISDIR and EINVAL.
+        // EOPNOTSUPP, EISDIR and EINVAL: the ways in which `open` rejects `O_TMPFILE`.
         Err(error) if matches!(error.raw_os_error(), Some(95 | 21 | 22)) => Finding::warning(
             "disk",
             format!("Cannot test the disk of zone {name} without leaving a file behind ({error})."),
@@ -447,6 +448,7 @@ fn certificate_file(check: &'static str, chain: &Path, key: &Path, now: u64) -> 
 async fn root_keys(data: &Path) -> Vec<Finding> {
     let warnings = match Client::of_data(data).call(endpoints::GetRootKeys()).await {
         Ok(keys) => cairn_admin_client::root_key_warnings(&keys),
+        // An older gateway lacks this route.
         Err(failure) if failure.code == FailureCode::UnknownPath => Vec::new(),
         Err(failure) => vec![format!("It is unknown whether an earlier root key still works: {}", failure.message)],
     };
@@ -517,11 +519,12 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
     findings.extend(status.zones.iter().map(zone_state));
     findings.push(super::redundancy::data(&status));
     findings.extend(status.erasure_coding.as_ref().map(super::redundancy::erasure_coding));
-    if status.reason.is_some() {
+    let refuses_writes = status.reason.is_some();
+    if refuses_writes {
         return findings;
     }
     findings.extend(root_keys(data).await);
-    // An older gateway lacks this route, and a catalog that is unavailable is reported above.
+    // Errors are ignored: an older gateway lacks this route, and an unavailable catalog is reported above.
     if let Ok(encryption) = Client::of_data(data).call(endpoints::GetEncryption()).await {
         findings.extend(super::master_key::findings(&encryption));
         if let Ok(catalog) = Client::of_data(data).call(endpoints::GetCatalog()).await {

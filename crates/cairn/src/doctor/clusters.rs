@@ -18,11 +18,11 @@ use super::headroom;
 
 /// Size of the test chunk.
 const TEST_CHUNK_BYTES: usize = 64 * 1024;
-/// A slower cluster delays every write.
+/// A cluster that takes longer to write the test chunk delays every write.
 const WRITE_SLOW: Duration = Duration::from_millis(50);
-/// A longer round trip is noticeable in every request.
+/// A longer round trip to the database is noticeable in every request.
 const ROUND_TRIP_SLOW: Duration = Duration::from_millis(10);
-/// Deleting 1,000 keys takes 1,000 locks.
+/// The lowest `max_locks_per_transaction` that gets no warning. Deleting 1,000 keys takes 1,000 locks.
 const LOCKS_MIN: i64 = 256;
 /// Timeout of each step on a cluster.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,7 +36,8 @@ pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec
     for (number, additional) in (1..).zip(&settings.additional) {
         findings.extend(database(&additional.postgres, Some(number)).await);
     }
-    // All three zones use one test store, so a second zone on the same cluster finds the first one's collection.
+    // All three zones use one test store, to detect two zones that share a cluster: the second zone then finds the first one's
+    // collection.
     let store = test_store(environment);
     let mut opened = Vec::new();
     for (index, zone) in ZoneIndex::ALL.into_iter().zip(&settings.zones) {
@@ -82,7 +83,7 @@ pub(super) async fn inspect_database(settings: &PostgresSettings, number: usize)
     tokio::time::timeout(ADDITIONAL_TIMEOUT, inspecting).await.unwrap_or_else(late)
 }
 
-/// Checks one database. If the store has several, `number` is set, and each finding names it.
+/// Checks one database. If the store has several, `number` is set, and each finding names the database.
 async fn database(settings: &PostgresSettings, number: Option<usize>) -> Vec<Finding> {
     let mut findings = Box::pin(check_database(settings, number)).await;
     let Some(number) = number else { return findings };
@@ -282,14 +283,14 @@ async fn write_and_read(zone: &SeaweedZone) -> Result<ChunkTimes, ZoneError> {
     let written = began.elapsed();
     let began = Instant::now();
     let read = zone.read(&second.locator, id, 0, TEST_CHUNK_BYTES).await?;
-    let read_after = began.elapsed();
+    let read_time = began.elapsed();
     if read != bytes {
         return Err(ZoneError::Corrupt("the data read differs from the data written".to_owned()));
     }
     for deleted in zone.delete(&[(first.locator, id), (second.locator, id)]).await {
         deleted?;
     }
-    Ok(ChunkTimes { written, read: read_after })
+    Ok(ChunkTimes { written, read: read_time })
 }
 
 fn timed(zone: &ClusteredZone, times: ChunkTimes) -> Finding {

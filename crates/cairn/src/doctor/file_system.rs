@@ -59,16 +59,17 @@ impl Machine {
         let resolve = |parent: &Path| Some(parent.canonicalize().ok()?.join(path.strip_prefix(parent).ok()?));
         let path = path.ancestors().find_map(resolve)?;
         let mounts = self.mounts.lines().filter_map(Mount::parse).filter(|mount| path.starts_with(&mount.point));
+        // The innermost mount is the one with the longest path.
         mounts.max_by_key(|mount| mount.point.components().count())
     }
 
-    /// The names of the lowest devices below a path. Empty if they are unknown.
+    /// The names of the lowest devices below a path. Empty if they are unknown. `layer` counts the devices above it so far.
     fn devices(&self, path: &Path, layer: u32) -> BTreeSet<String> {
         let Some(mount) = self.mount_of(path) else { return BTreeSet::new() };
         if is_memory(mount.kind) {
             return BTreeSet::from([mount.kind.to_owned()]);
         }
-        // A dataset has no block device. Its name starts with that of its pool.
+        // A ZFS dataset has no block device, so its pool stands for one. The dataset's name starts with the pool's name.
         if mount.kind == "zfs" {
             return mount.source.split('/').take(1).map(|pool| format!("the ZFS pool {pool}")).collect();
         }
@@ -76,7 +77,7 @@ impl Machine {
         if by_number.exists() {
             return self.devices_below(&by_number, layer);
         }
-        // Btrfs reports a number that no block device has.
+        // Btrfs reports a device number that no block device has, so find the device by the mount's source instead.
         if let Ok(source) = fs::canonicalize(mount.source)
             && source.starts_with("/dev")
             && let Some(name) = source.file_name()
@@ -86,6 +87,8 @@ impl Machine {
         BTreeSet::new()
     }
 
+    /// Follows a device's sysfs directory down: from a partition to its disk, from a loop device to its file, and from a RAID or
+    /// logical volume to its members.
     fn devices_below(&self, device: &Path, layer: u32) -> BTreeSet<String> {
         if layer >= LAYERS_MAX {
             return BTreeSet::new();
@@ -104,8 +107,8 @@ impl Machine {
         members.iter().flat_map(|member| self.devices_below(&member.path(), layer + 1)).collect()
     }
 
-    /// Whether `O_DIRECT` is known to bypass the page cache here. Others, such as ZFS and tmpfs, can accept and ignore it. A loop
-    /// device reads through the cache of its file.
+    /// Whether `O_DIRECT` is known to bypass the page cache here. Some file systems, such as ZFS and tmpfs, can accept the flag
+    /// and ignore it. A loop device reads through the page cache of its backing file.
     pub fn honours_direct_reads(&self, path: &Path) -> bool {
         let Some(mount) = self.mount_of(path) else { return false };
         // Loop devices have the major number 7.

@@ -33,6 +33,7 @@ pub struct Finding {
     pub remedy: &'static str,
 }
 
+/// Serializes a text after completing the commands that it suggests with this invocation's options.
 fn completed<S: serde::Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(&cairn_config::command::complete(text))
 }
@@ -42,7 +43,8 @@ impl Finding {
         Self { check, level: Level::Good, found: found.into(), means: "", remedy: "" }
     }
 
-    /// Advice on speed, or a limit of the check. It passes, so that it stops no script that waits for the doctor.
+    /// Gives advice on speed, or states what the check cannot cover. Its level is `Good`, so that it does not stop a script that
+    /// waits for the doctor to pass.
     pub fn note(check: &'static str, found: impl Into<String>, means: &'static str, remedy: &'static str) -> Self {
         Self { check, level: Level::Good, found: found.into(), means, remedy }
     }

@@ -9,16 +9,18 @@ use cairn_catalog::postgres::{PostgresSettings, Protection};
 use super::finding::Finding;
 
 /// A usable primary responds within this time.
-const PATIENCE: Duration = Duration::from_secs(8);
+const PRIMARY_WAIT: Duration = Duration::from_secs(8);
 const CHECK: &str = "promotionGate";
 const RISK: &str = "After several faults, an election can promote a server that lacks acknowledged writes.";
 const GUIDE: &str = "See docs/operations/failover.md#the-promotion-gate.";
 
-/// It needs no primary. `database` is the database's number if the store has several.
+/// Reports the gate's state, which needs no primary. `has_ungated_sessions` is `None` if there is no usable primary to query.
+/// `database` is the database's number if the store has several.
 pub async fn check(settings: &PostgresSettings, has_ungated_sessions: Option<bool>, database: Option<usize>) -> Finding {
     let mut protection = Protection::of(settings.gate().await, has_ungated_sessions);
-    // Only a usable primary shows the sessions, and a published refusal can outlast the outage.
-    if has_ungated_sessions.is_some() {
+    // The gate's published refusal to promote can outlast the outage, so it is ignored if there is a usable primary.
+    let has_primary = has_ungated_sessions.is_some();
+    if has_primary {
         protection.blocked = None;
     }
     finding(&gate_view(protection), database)
@@ -27,7 +29,7 @@ pub async fn check(settings: &PostgresSettings, has_ungated_sessions: Option<boo
 /// Returns once the gate can approve no server. The wait for a primary is then pointless.
 pub async fn until_blocked(settings: &PostgresSettings) {
     loop {
-        tokio::time::sleep(PATIENCE).await;
+        tokio::time::sleep(PRIMARY_WAIT).await;
         if Protection::of(settings.gate().await, None).blocked.is_some() {
             return;
         }

@@ -58,6 +58,7 @@ async fn shares(environment: &Environment, locations: &[ZoneLocation; ZONE_COUNT
     const RESTORE: &str = "Start Cairn with --master-key-file and the exported key, or with the store's own file if it has one \
                            (docs/operations/backup-and-restore.md).";
     let keys = shared_keys(environment, locations, file).await;
+    // Having no key at all is a problem only if a store exists, which an identity file in any zone shows.
     if keys.is_empty() && file.keys().next().is_none() {
         for location in locations {
             if let Ok(Inspection::Identity(_)) = zone_directory::inspect(&*environment.disk, &location.path).await {

@@ -44,7 +44,8 @@ struct DoctorReport<'a> {
     hardware: Option<&'a hardware::Results>,
 }
 
-/// Replaces a process of root with one of the data directory's owner. What a gateway may read depends on its user.
+/// If the doctor runs as root, executes it again as the owner of the data directory. The checks must run as the gateway's user,
+/// because that user determines what the gateway may read.
 fn become_gateway_user(data: &Path) {
     let Ok(owner) = data.metadata() else { return };
     if owner.uid() == 0 || !rustix::process::geteuid().is_root() {
@@ -57,7 +58,8 @@ fn become_gateway_user(data: &Path) {
         command.args(["--reuid", &user, "--regid", &owner.gid().to_string(), groups]).arg(&program);
         command
     };
-    // The user may have no name, and the program may be in root's home directory.
+    // Try `--version` first, because `setpriv` can fail: `--init-groups` needs a user that has a name, and the user cannot run a
+    // program that is in root's home directory.
     let works = |groups: &&str| as_owner(groups).arg("--version").output().is_ok_and(|output| output.status.success());
     let error = match ["--init-groups", "--clear-groups"].into_iter().find(works) {
         Some(groups) => as_owner(groups).args(std::env::args_os().skip(1)).exec().to_string(),
@@ -85,7 +87,7 @@ pub fn run(options: &DoctorOptions) -> ExitCode {
         Some(results) => results.findings.clone(),
         None => runtime.block_on(checks::all(&options.serve)),
     };
-    // A hung disk may still hold a thread.
+    // Do not wait for the runtime's threads, because a hung disk may still block one.
     runtime.shutdown_background();
     let worst = findings.iter().map(|finding| finding.level).max().unwrap_or(Level::Good);
     let printed = if options.json {

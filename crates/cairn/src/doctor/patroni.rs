@@ -4,7 +4,7 @@ use cairn_catalog::postgres::{ElectionSettings, PostgresSettings};
 
 use super::finding::Finding;
 
-/// No standby is this far behind.
+/// A `maximum_lag_on_failover` of this many bytes counts as unlimited, because no standby is ever this far behind.
 const UNLIMITED_LAG: i64 = 1 << 40;
 
 /// Returns no findings for another cluster manager.

@@ -1,4 +1,5 @@
-//! The checks that the console repeats: what would keep the store from surviving the loss of a zone, although all are healthy.
+//! Checks for *weak points*: conditions that would keep the store from surviving the loss of a zone, even while all zones are
+//! healthy. The console repeats those checks. This file also has the findings about data health, catalog copies and backups.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -21,7 +22,8 @@ use crate::placement::{GATEWAY_TIMEOUT, PlacementCheck};
 /// The alert `CairnCatalogBackup` has the same limit.
 const BACKUP_AGE_SECONDS_MAX: u64 = 15 * 60;
 
-/// `places` is the check of a clustered store's placement.
+/// Builds the check for weak points that the admin server runs. It looks for a shared disk in embedded mode, and for missing
+/// standbys and shared datacentres in clustered mode. `places` is the check of a clustered store's placement.
 pub fn weak_points(environment: &Environment, foundation: &Foundation, places: Option<Arc<PlacementCheck>>) -> WeakPointCheck {
     if let Foundation::Directories(locations, _) = foundation {
         let environment = environment.clone();
@@ -58,7 +60,8 @@ fn reasons(findings: &[Finding]) -> Vec<String> {
     failed.map(|finding| [&finding.found, finding.means, finding.remedy].join(" ")).collect()
 }
 
-/// A place that is unknown is only a note, because some deployments can never show it.
+/// Warns of zones or PostgreSQL servers that share a datacentre. An unknown location is only a note, because some deployments
+/// can never show Cairn where their servers are.
 pub(super) fn placement(found: &Placement) -> Vec<Finding> {
     const CHECK: &str = "placement";
     let shared = found.shared().map(|text| {
@@ -146,7 +149,7 @@ pub(super) async fn corrupt_logs(environment: &Environment, locations: &[ZoneLoc
             continue;
         }
         let log = path.join(format!("log-{}", identity.catalog));
-        // The check of the zone's files reports those that cannot be opened.
+        // Other errors are ignored here, because `zone_files::check` reports the files that cannot be opened.
         if let Err(error @ (OpenError::Corruption(_) | OpenError::Missing)) =
             ZoneLog::scan(disk, log, identity.store, any_write, &progress).await
         {
@@ -263,6 +266,7 @@ pub(super) fn erasure_coding(coding: &cairn_admin_api::ErasureCoding) -> Finding
     report("erasureCoding", found, "While a zone is lost, one more failed disk loses data.", remedy)
 }
 
+/// Describes the weak point in a database's synchronous standbys. Returns `None` if it has at least two.
 async fn standbys(number: usize, settings: PostgresSettings, is_unavailable: bool) -> Option<String> {
     let name = if number == 0 { "The catalog database".to_owned() } else { format!("Catalog database {number}") };
     if is_unavailable {

@@ -7,11 +7,12 @@ use super::finding::Finding;
 /// PostgreSQL's defaults.
 const SHARED_BUFFERS_DEFAULT_MIB: i64 = 128;
 const MAX_WAL_DEFAULT_MIB: i64 = 1024;
-/// PostgreSQL refuses writes at an age of about 2.1 billion.
+/// PostgreSQL refuses writes when the oldest transaction ID is about 2.1 billion transactions old.
 const TRANSACTION_ID_AGE_HIGH: i64 = 1_000_000_000;
 const TRANSACTION_ID_AGE_CRITICAL: i64 = 1_500_000_000;
-/// The age of a snapshot that is no longer a query's. The transactions count only if its time is unknown.
+/// A snapshot that is held this long gets a warning, because it is too old to belong to an ordinary query.
 const SNAPSHOT_SECONDS_MAX: i64 = 3600;
+/// The same limit as a number of transactions. It applies only if the snapshot's age in seconds is unknown.
 const SNAPSHOT_TRANSACTIONS_MAX: i64 = 1_000_000;
 
 pub fn all(upkeep: &Upkeep) -> [Finding; 4] {

@@ -18,7 +18,7 @@ const REMEDY: &str = "Install a version from docs/reference/versions.md.";
 #[serde(default)]
 struct Supported {
     minimum: String,
-    /// Higher minimums, by a case such as `PostgreSQL 18`.
+    /// Higher minimums that apply together with another program's version. The key is that *case*, such as `PostgreSQL 18`.
     minimum_with: BTreeMap<String, String>,
     /// The latest major version.
     newest: Option<String>,
@@ -54,6 +54,7 @@ pub fn of_host() -> Vec<Finding> {
     findings.into_iter().flatten().collect()
 }
 
+/// Runs an installed program with `argument`, and returns the version that it prints.
 fn installed(file: &str, argument: &str) -> Option<String> {
     let output = Command::new(Path::new(PROGRAMS).join(file)).arg(argument).current_dir("/").output().ok()?;
     String::from_utf8_lossy(&output.stdout).split_whitespace().find(|word| numbers(word).len() > 1).map(str::to_owned)
@@ -65,6 +66,8 @@ pub fn numbers(version: &str) -> Vec<u32> {
     start.split('.').map_while(|number| number.parse().ok()).collect()
 }
 
+/// Returns a finding if the version is too old, too new or has a known fault. `case` is a key of [`Supported::minimum_with`], or
+/// empty if none applies.
 fn objection(program: &str, version: &str, case: &str) -> Option<Finding> {
     let row = serde_json::from_str::<BTreeMap<String, Supported>>(TABLE).ok()?.remove(program)?;
     let own = numbers(version);

@@ -24,7 +24,8 @@ enum Access {
 struct Failures(Vec<(PathBuf, io::Error)>);
 
 impl Failures {
-    /// A running gateway removes files at any time, and the missing ones are not this check's concern.
+    /// Records an error, unless the file is missing. A running gateway removes files at any time, and missing files are not this
+    /// check's concern.
     fn record<T>(&mut self, path: &Path, result: io::Result<T>) -> Option<T> {
         match result {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -55,7 +56,7 @@ impl Failures {
     fn directory(&mut self, path: &Path, access: Access) {
         for name in self.names(path) {
             match name.as_str() {
-                // It may be a mount point.
+                // The directory may be a mount point, where this entry belongs to the file system.
                 "lost+found" => {}
                 name if SUBDIRECTORIES.contains(&name) => self.directory(&path.join(name), access),
                 name => self.file(&path.join(name), access),

@@ -18,9 +18,9 @@ use super::measure::{Incomplete, Limit, Measured, OPERATION_TIMEOUT, Operation, 
 use super::{CATALOG, Results, Run, outliers, progress};
 use crate::doctor::finding::Finding;
 
-/// One of this many servers of a zone is tested at a time.
+/// A zone gets one concurrent test for every this many servers, rounded up.
 const SERVERS_PER_TEST: usize = 16;
-/// More concurrent tests would measure this host's link.
+/// The limit on concurrent tests. More of them would measure this host's network link instead of the servers.
 const TESTS_MAX: usize = 8;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a test uses its volume.
@@ -51,6 +51,7 @@ pub async fn test(run: &Run<'_>, settings: &ClusteredSettings) -> Results {
         for (number, database) in std::iter::once(&settings.database).chain(&settings.additional).enumerate() {
             progress(&format!("Testing commits to catalog database {number}"));
             let mut alone = [commits(run, number, &database.postgres, &mut results.findings).await];
+            // A second measurement discards its findings, which would repeat those of the first.
             outliers::mark(&mut alone, async |_| commits(run, number, &database.postgres, &mut Vec::new()).await).await;
             results.catalogs.extend(alone);
         }
@@ -77,7 +78,7 @@ pub async fn test(run: &Run<'_>, settings: &ClusteredSettings) -> Results {
     results
 }
 
-/// Removes what killed runs of the doctor have left in the clusters. Other checks report a cluster that is offline.
+/// Removes what killed runs of the doctor have left in the clusters. Skips an offline cluster, which other checks report.
 pub async fn sweep(environment: &Environment, settings: &ClusteredSettings) -> Vec<Finding> {
     let sweeps = settings.zones.iter().map(async |zone| {
         let cluster = TestCluster::new(environment, &zone.cluster);
@@ -163,7 +164,8 @@ impl ZoneTest<'_> {
         }
         let free_slots = servers.iter().map(|server| server.free_slots).fold(0, u64::saturating_add);
         servers.retain(|server| self.run.selects(zone) || self.run.selects(server.address()));
-        // A zone without a free slot can refuse writes, and its master counts a deleted volume until the next heartbeat.
+        // A zone without a free slot can refuse writes, so one slot must remain after every tested server has used one. The
+        // slots are not free again at once, because the master counts a deleted volume until the next heartbeat.
         let has_spare_slots = free_slots > servers.iter().filter(|server| server.free_slots > 0).count() as u64;
         let test = async |index: usize| {
             let server = &servers[index];
@@ -183,7 +185,8 @@ impl ZoneTest<'_> {
         Ok(all)
     }
 
-    /// The first steps need no space. They also find a hung server before the master would wait for it.
+    /// Tests one volume server. The steps that need no space come first. They also detect a hung server before the test asks
+    /// the master for a volume, which would make the master wait for that server.
     async fn server(&self, server: &TestServer, has_spare_slots: bool, measured: &mut Measured) -> Result<(), Incomplete> {
         let cluster = &self.cluster;
         let limit = self.limit;

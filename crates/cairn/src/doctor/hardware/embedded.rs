@@ -20,7 +20,8 @@ use crate::doctor::disk;
 use crate::doctor::file_system::Machine;
 use crate::doctor::finding::{Finding, Level};
 
-/// Even a dozen tests at once do not take a zone to the limit at which it refuses writes.
+/// A disk with less free space is not tested. With this much, even a dozen tests at once do not take a zone to the limit at which
+/// it refuses writes.
 const FREE_BYTES_MIN: u64 = 2 * DELETION_RESERVE_BYTES;
 /// `O_DIRECT` needs a buffer that is aligned to the disk's sectors.
 const ALIGNMENT: usize = 4096;
@@ -36,7 +37,7 @@ impl From<io::Error> for Incomplete {
     }
 }
 
-/// Times `work` on another thread, which a hung disk can keep.
+/// Times `work` on another thread, because a hung disk can block that thread forever.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<Timed<T>, Incomplete> {
     let thread = tokio::task::spawn_blocking(move || {
         let began = Instant::now();
@@ -94,7 +95,7 @@ impl Scratch for TestFile {
     async fn read(&mut self, offset: u64, length: usize) -> Result<Timed<Bytes>, Incomplete> {
         let file = Arc::clone(&self.file);
         let flags = if self.is_direct { OFlags::DIRECT } else { OFlags::empty() };
-        // Not zeroes, whose page faults would count as the disk's time.
+        // Fill the buffer with ones to map its pages now. A zeroed buffer would take its page faults during the timed read.
         let mut buffer = vec![1; length + ALIGNMENT];
         blocking(move || {
             let start = buffer.as_ptr().align_offset(ALIGNMENT);
@@ -132,7 +133,7 @@ pub async fn test(run: &Run<'_>, locations: &[ZoneLocation]) -> Results {
             "A commit is timed as a synced write to test files in all zones, until two have it. The catalog is not opened.";
         results.findings.push(Finding::good("hardwareCommit", found));
     }
-    // These explain figures that are too good, or that describe the wrong disk.
+    // Warnings about file systems and shared disks explain figures that are too good, or that describe the wrong disk.
     if run.only.is_none() && results.disks.iter().all(|disk| disk.state != TestVerdict::Failed) && run.limit.check().is_ok() {
         let machine = Machine::this();
         let findings = locations.iter().map(|location| machine.durability(location));
@@ -156,13 +157,15 @@ async fn zone(run: &Run<'_>, location: &ZoneLocation) -> Measured {
     measured.conclude(result)
 }
 
-/// Does the disk work of a commit (L4). Log files are recycled, so it overwrites.
+/// Times the disk work of a commit (L4): a synced write to all zones, until two have finished. Each write overwrites the start of
+/// its test file, because the catalog recycles its log files and so overwrites too.
 async fn commits(run: &Run<'_>, locations: &[ZoneLocation]) -> Measured {
     let mut measured = Measured { name: "catalog log".to_owned(), ..Measured::default() };
     let test = async {
         let mut files = Vec::new();
         for location in locations {
             run.limit.check()?;
+            // A disk on which no test file can be created is left out.
             files.extend(TestFile::create(location).await.ok());
         }
         let commit = async |sample| {

@@ -190,6 +190,7 @@ impl Payload {
 }
 
 impl Measured {
+    /// Adds a reason, and keeps the worse of the current verdict and `state`.
     pub fn mark(&mut self, state: TestVerdict, reason: String) {
         self.state = self.state.max(state);
         self.reasons.push(reason);

@@ -62,6 +62,7 @@ impl Run<'_> {
         self.only.is_none_or(|only| only == name)
     }
 
+    /// Whether `--only` names a volume server, as `HOST:PORT`.
     fn selects_server(&self) -> bool {
         self.only.is_some_and(|only| only.contains(':'))
     }
@@ -75,7 +76,8 @@ impl Run<'_> {
         self.limit.is_interrupted.set(true);
         self.interruption.notify_one();
         progress("Stopping and removing the test data. Interrupt again to leave it to the next run.");
-        // Programs such as timeout(1) signal both their child and its process group.
+        // Ignore immediate repeats of the first signal. Programs such as timeout(1) signal both their child and its process
+        // group.
         let repeats_until = Instant::now() + Duration::from_millis(200);
         while signals.next().await.is_some() && Instant::now() < repeats_until {}
     }
@@ -141,7 +143,9 @@ pub async fn run(options: &DoctorOptions) -> Results {
     results
 }
 
-/// A master forgets a server that is down (trap 4). Only a running gateway knows that its volumes are missing.
+/// Reports that the test may have missed servers, because a SeaweedFS master forgets a server that is down (trap 4 in
+/// docs/design/seaweedfs-zone.md). Only a running gateway knows that such a server's volumes are missing, so its notices are
+/// added.
 async fn unlisted_servers(data: &Path) -> Vec<Finding> {
     let found = "The test covers the volume servers that are connected to their master. Check that the list is complete.";
     let mut findings = vec![Finding::good("hardwareServers", found)];

@@ -11,7 +11,8 @@ const FACTOR: u32 = 3;
 struct Thresholds {
     /// A smaller difference from the peers is noise.
     margin: Duration,
-    /// A healthy hard disk is faster. This finds a disk without peers, and a zone that is slow as a whole.
+    /// An absolute limit, which a healthy hard disk stays below. It detects a slow disk that has no peers, and a zone that is
+    /// slow as a whole.
     ceiling: Duration,
     /// The network round trips that are added to the ceiling.
     round_trips: u32,
@@ -23,11 +24,11 @@ fn thresholds(operation: Operation) -> Thresholds {
         Operation::SmallWrite | Operation::Commit | Operation::RoundTrip => {
             Thresholds { margin: ms(10), ceiling: ms(200), round_trips: 2 }
         }
-        // One disk may need a seek where its peers have the data in a cache, or nothing to sync.
+        // The margin is wider, because one disk may need a seek where its peers have the data in a cache, or nothing to sync.
         Operation::SmallRead | Operation::StoredRead | Operation::StoredSync => {
             Thresholds { margin: ms(50), ceiling: ms(200), round_trips: 1 }
         }
-        // TCP's slow start needs that many round trips.
+        // TCP's slow start needs about ten round trips for a large transfer.
         Operation::LargeWrite | Operation::LargeRead => Thresholds { margin: ms(50), ceiling: ms(1000), round_trips: 10 },
     }
 }
