@@ -140,7 +140,8 @@ impl Remotes {
         self.databases.get(database)
     }
 
-    /// Reads from one database without waiting for a failover. `None` if that is an additional one, and it is unavailable.
+    /// Reads from one database without waiting for a failover. Returns `None` if an additional database is unavailable. An outage
+    /// of the first database is an error.
     pub(crate) async fn read_available<T>(
         &self,
         database: usize,
@@ -179,7 +180,8 @@ impl Remotes {
         Ok(Definition { service, ca, secret, grants, backlog_max, omits_tags })
     }
 
-    /// Stores a remote in place of `old`, and returns `None` if that is no longer current. With `connects`, it tests it first.
+    /// Stores a remote in place of `old`. Returns `None` if `old` is no longer current. With `connects`, tests the connection to
+    /// the remote first.
     pub async fn put(
         &self,
         author: &Author,

@@ -7,8 +7,9 @@
 //!   several databases, a response covers all of them or is an error (S2).
 //! - **An error means an unknown outcome.** The change may have been applied. Callers never treat a [`PortError`] as a rejection
 //!   and delete nothing because of it.
-//! - **No retries.** A change of unknown outcome is not repeated. `Refused` after a first attempt that did succeed would delete a
-//!   referenced copy. `Added` after a first attempt that was since cleared would reference a deleted copy.
+//! - **No retries.** A change of unknown outcome is not repeated. If a retry returned `Refused` after the first attempt had
+//!   succeeded, the caller would delete a referenced copy. If it returned `Added` after the first attempt's locator was cleared,
+//!   the record would reference a deleted copy.
 //! - **A closed session commits nothing** (S2): no blob and no locator.
 //! - **A blob's commit counts only copies of current incarnations** (B3). The commit itself drops other copies from the record,
 //!   and rejects the blob if any chunk is left below its quorum. The batch that retires an incarnation creates a rebuild cursor
@@ -98,7 +99,7 @@ impl Blob {
         ChunkShape::new(FrameKind::from_number(self.content.frame_kind)?, data_length)
     }
 
-    /// What the zones store, with its ordinals. To a zone, a shard is a chunk.
+    /// The chunks or shards that the zones store, each with its ordinal. To a zone, a shard is a chunk.
     pub fn numbered_chunks(&self) -> impl Iterator<Item = (u32, &ChunkRecord)> {
         self.content.stored()
     }
@@ -286,7 +287,8 @@ impl BlobCatalog {
 
     /// Registers copies (B4) and returns one outcome per request, in order. See [`cairn_catalog::Catalog::add_locators`].
     pub async fn add_locators(&self, session: SessionId, additions: Vec<AddLocators>) -> PortResult<Vec<AddOutcome>> {
-        // The index job has not passed this open session, so it will cover the session's own blobs (B8).
+        // Only the blobs of other sessions need index keys here. The index job has not passed this open session, so it will cover
+        // the session's own blobs (B8).
         let of_others = additions.iter().filter(|addition| addition.blob.session != session);
         let index_keys = of_others
             .flat_map(|added| added.replicas.iter().filter_map(|(_, copy)| self.index_key(added.blob, added.zone, copy)));

@@ -58,7 +58,8 @@ impl<T: Send + 'static> Checkpoint<T> {
         Ok(Loaded { value, has_changed })
     }
 
-    /// Replaces the revision that was last loaded or saved. Returns `false` if the note has another one, or was never loaded.
+    /// Saves the value if the note still has the revision that was last loaded or saved. Returns `false` if the note has another
+    /// revision, or was never loaded.
     pub async fn save(&mut self, notes: NoteAccess<'_>, value: &T) -> CatalogResult<bool> {
         let Some(revision) = self.revision else { return Ok(false) };
         let saved = self.note.clone().save(notes, revision, value).await;

@@ -16,14 +16,15 @@ use super::Import;
 use super::source::{SourceVersion, is_unlisted, unlisted};
 use crate::{RemoteError, RemoteResult};
 
-/// How often an import starts over because another gateway imports the same key. Each time, that gateway has made progress.
+/// The most attempts to import a key while another gateway imports it too. Each new attempt means that the other gateway has made
+/// progress.
 const ATTEMPTS_MAX: u32 = 20;
 /// How many small versions of one key are read at once. One per round trip would not keep up with a key that is rewritten often.
 const SMALL_VERSIONS_AT_ONCE: usize = 4;
 const SMALL_VERSION_BYTES: u64 = 64 << 10;
 /// The source's `Date` header has whole seconds.
 pub const CLOCK_RESOLUTION_MS: u64 = 1000;
-/// How [`ImportedKeyRecord::unreadable`] starts for an accepted key. Release 0.3.0 still counts that as a finding.
+/// The prefix of [`ImportedKeyRecord::unreadable`] for an accepted key. Release 0.3.0 still counts such a key as a finding.
 const ACCEPTED: &str = "an administrator accepted that ";
 
 pub fn is_accepted(record: &ImportedKeyRecord) -> bool {
@@ -66,6 +67,8 @@ struct Steps<'a> {
 }
 
 impl Steps<'_> {
+    /// Takes the collected changes as the request for the next commit. A record that only says that the key is absent is not
+    /// stored.
     fn next(&mut self) -> KeyImport {
         let is_empty = self.record == ImportedKeyRecord { digest: Some(self.import.digest(&[])), ..ImportedKeyRecord::default() };
         KeyImport {
@@ -79,7 +82,7 @@ impl Steps<'_> {
         }
     }
 
-    /// Commits what has been collected, and then a delete marker in the place of this version.
+    /// Commits the collected changes. With `marker`, the commit also appends a delete marker with that version's ID and date.
     async fn commit(&mut self, marker: Option<&SourceVersion>) -> RemoteResult<()> {
         let marker = marker.map(|marker| ImportedVersion { id: marker.id, last_modified: marker.last_modified, object: None });
         *self.stored = self.import.store.import_key(Author::IMPORT, self.next(), marker).await?;
@@ -134,7 +137,8 @@ impl Import {
             let mut steps = Steps { import: self, key, stored, record, remove: Vec::new(), update: Vec::new() };
             let result =
                 if is_final { self.compare(&mut steps, &versions).await } else { self.mirror(&mut steps, &versions).await };
-            // An error may also stem from another gateway's commit, such as a version that it has replaced.
+            // Another gateway's commit may have caused an error, for example by replacing a version. So read the key's record
+            // again, and retry if it has changed.
             let Err(error) = result else { return Ok(()) };
             let mut found = self.store.imported_keys(self.bucket.id, std::slice::from_ref(&known.key)).await?;
             let record = found.records.pop().flatten();
@@ -151,7 +155,8 @@ impl Import {
         Err(StoreError::Busy("another gateway is importing the key".to_owned()).into())
     }
 
-    /// Looks a key up, and makes sure that no other server has responded. That does not matter for a key that neither side has.
+    /// Looks a key up on the source, and then checks the source's identity (I7). The check is skipped for a key that neither side
+    /// has.
     pub(super) async fn confirmed_lookup(&self, known: &Known) -> RemoteResult<Vec<SourceVersion>> {
         let versions = self.source.lookup(&known.key).await?;
         if known.record.is_some() || !versions.is_empty() {
@@ -193,7 +198,8 @@ impl Import {
         Ok((known, result.is_ok() && !was_settled && !record.has_changed))
     }
 
-    /// Whether an administrator gives up what has failed. A fault that may pass must be the one that the import had reported.
+    /// Whether an administrator's acceptance of the key covers this error, so that the import leaves out what failed. A transient
+    /// error is covered only if it is the one that the import had reported.
     fn leaves_out(&self, error: &RemoteError) -> bool {
         let is_covered = |reported: &String| !error.is_transient() || *reported == error.to_string();
         error.affects_one_key() && self.accepted_failure.as_ref().is_some_and(is_covered)
@@ -204,7 +210,7 @@ impl Import {
         let reported = known.record.clone().unwrap_or_default();
         let changed = reported.has_changed.then(|| "it changed on the source after the switch".to_owned());
         let finding = reported.failure.or(changed).or(reported.unreadable).unwrap_or_default();
-        // An outage of the source must not pass for a fault of this key.
+        // Fail if the source is down, so that an outage is not accepted as a fault of this key.
         self.source.probe().await?;
         if !reported.is_settled {
             self.import_key(known).await.or_else(|error| if self.leaves_out(&error) { Ok(()) } else { Err(error) })?;
@@ -229,8 +235,9 @@ impl Import {
     /// Settles a key without copying, and records whether the source has changed it.
     async fn compare(&self, steps: &mut Steps<'_>, versions: &[SourceVersion]) -> RemoteResult<()> {
         let record = &mut steps.record;
-        let settled = self.digest(if is_accepted(record) { versions } else { &[] });
-        let settled = *record.digest.get_or_insert(settled);
+        // A record without a digest counts as having no versions. If it was accepted, it takes the source's current versions.
+        let default_digest = self.digest(if is_accepted(record) { versions } else { &[] });
+        let settled = *record.digest.get_or_insert(default_digest);
         // A key that was imported without a listing has a date in whole seconds.
         let in_seconds = |version: &SourceVersion| SourceVersion {
             last_modified: WallTime(version.last_modified.0 / 1000 * 1000),
@@ -302,7 +309,7 @@ impl Import {
             has_versions = true;
         }
         self.finish_record(&mut steps.record, newest_first);
-        // An older version must not become current in the place of one that was left out.
+        // If the newest version was left out, a delete marker takes its place, so that no older version becomes current.
         steps.commit(if settles && has_versions { newest_unreadable } else { None }).await
     }
 
@@ -333,14 +340,15 @@ impl Import {
         record.has_changed |= versions.iter().any(is_after_switch);
     }
 
-    /// Removes local versions until the rest is the start of `source`, apart from unreadable ones. Returns that rest, and the
-    /// index of the first version to append.
+    /// Removes local versions until the remaining ones match the start of `source`, which has the oldest first. Versions that the
+    /// source cannot serve are skipped in that match. Returns the remaining versions, and the index in `source` of the first
+    /// version to append.
     async fn remove_outdated<'a>(
         &self,
         steps: &mut Steps<'_>,
         source: &[&'a SourceVersion],
     ) -> RemoteResult<(Vec<&'a SourceVersion>, usize)> {
-        // Every commit of a version also writes the record.
+        // A key without a record has no local versions, because every commit of a version also writes the record.
         let local = if steps.stored.is_some() { self.local_versions(self.bucket.id, steps.key).await? } else { Vec::new() };
         let positions: HashMap<_, _> =
             source.iter().enumerate().map(|(index, version)| (version.id, (index, *version))).collect();
@@ -369,7 +377,7 @@ impl Import {
                         next += 1;
                         continue;
                     }
-                    // It is appended again in order.
+                    // The row is out of order, so it is removed here and appended again later.
                 }
             }
             if steps.remove.is_empty() {

@@ -91,7 +91,7 @@ impl<'a> LossCheck<'a> {
         if is_known { None } else { Some(Loss::Unknown) }
     }
 
-    /// Continues or starts the search in a bucket, and returns it unless it has finished.
+    /// Continues or starts the search in a bucket. Returns the search to continue, or `None` if it has finished.
     pub async fn search(&self, bucket: BucketId, search: Option<Search>) -> RemoteResult<Option<Search>> {
         let Some((store, verdict)) = self.databases.get(bucket.database()) else { return Ok(None) };
         let verdict = verdict.get_or_init(|| Box::pin(store.replicator().verdict())).await;
@@ -111,7 +111,7 @@ impl<'a> LossCheck<'a> {
     }
 }
 
-/// To accept a loss does not bring the object back.
+/// Whether any data is unreadable. Accepted losses count too, because accepting a loss does not bring the object back.
 fn has_losses(verdict: &Verdict) -> bool {
     verdict.unreadable_chunks() > 0 || verdict.figures.is_some_and(|figures| figures.accepted.chunks > 0)
 }
@@ -136,7 +136,8 @@ fn start(bucket: BucketId) -> Cursor {
     Cursor { stage: Stage::Current, after: Some(bucket_key(bucket)) }
 }
 
-/// Reads some pages of the rows of the bucket's versions. A blob does not record its bucket.
+/// Searches up to `pages` pages of the bucket's version rows for an unreadable version. The scan is needed because a lost blob
+/// does not record its bucket.
 async fn scan(store: &Store, bucket: BucketId, mut cursor: Cursor, pages: usize) -> StoreResult<Scanned> {
     let losses = store.replicator().losses().await.map_err(|error| StoreError::Unavailable(error.to_string()))?;
     let prefix = bucket_key(bucket);

@@ -2,10 +2,10 @@
 //!
 //! - `control` has the administrator's operations, `plan` their preview, and `configuration` translates a bucket's settings.
 //! - `key` makes one key equal to the source's, with `copy` for the data. The background `job` runs it for all keys.
-//! - `traffic` handles the source's writes before the switch. `removed` keeps the removed copies, and `expiry` ends that.
+//! - `traffic` handles writes to the source before the switch. `removed` keeps the removed copies, and `expiry` deletes them.
 //! - `source` reads the remote's bucket, and hides the differences between servers.
 //! - `check` compares the copy with other evidence, `losses` checks that it is readable, and `verdict` judges it.
-//! - `guard` and `ending` keep the copy through mistakes.
+//! - `guard` protects the copy from a wrong or emptied source, and `ending` protects it when an import ends early.
 //! - `serving` answers S3 requests to a bucket during its import.
 
 mod check;

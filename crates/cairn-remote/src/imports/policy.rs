@@ -13,8 +13,8 @@ use super::source::Software;
 /// The entry of [`ImportRecord::documents`] that says that the policy was read by the rules of its server.
 pub const TRANSLATED: &str = "translated-policy";
 
-/// For a policy that release 0.3.0 imported and that is unchanged, what it should be if it came from MinIO. `None` if
-/// it is the same, and an empty text if no statement remains.
+/// Translates a policy that release 0.3.0 imported and that has not changed since, on the assumption that it came from MinIO.
+/// Returns `None` for any other policy, or if the translation changes nothing. Returns an empty text if no statement remains.
 pub fn suggested_policy(bucket: &Bucket) -> Option<String> {
     let import = bucket.config.get::<ImportRecord>().ok()??;
     let policy = bucket.config.get::<PolicyRecord>().ok()??;
@@ -43,7 +43,7 @@ pub fn translate(
     let statements = match source.get("Statement") {
         Some(Value::Array(statements)) => statements.clone(),
         Some(statement) => vec![statement.clone()],
-        // A policy that cannot be read may deny anything.
+        // A policy that cannot be read may deny anything. The code below turns this invalid statement into a Deny.
         None => vec![Value::Null],
     };
     let arn = format!("arn:aws:s3:::{bucket}");

@@ -24,7 +24,7 @@ use crate::{RemoteError, RemoteResult, Remotes};
 
 /// The user metadata that has a kept version's former ID and date.
 const ORIGIN: &str = "cairn-removed-version";
-/// The user metadata that has its former sequence number. Two `null` versions can have the same date.
+/// The user metadata that has a kept version's former sequence number. Two `null` versions can have the same date.
 const SEQUENCE: &str = "cairn-removed-sequence";
 /// The user metadata that has a copy's retention in seconds, and the digest of its key. A copy without it never expires.
 const RETENTION: &str = "cairn-removed-retention";
@@ -35,7 +35,8 @@ fn user_value<'a>(metadata: &'a ObjectMetadata, name: &str) -> Option<&'a Bytes>
     metadata.user.iter().find(|(found, _)| found == name).map(|(_, value)| value)
 }
 
-/// `CopyObject` copies user metadata, so the mark must not hold for another key.
+/// The suffix that ties a retention mark to its key. `CopyObject` copies user metadata, and the mark must not make a client's
+/// copy under another key expire.
 fn mark_suffix(key: &ObjectKey) -> String {
     format!(" {:032x}", xxh3_128(key.as_bytes()))
 }
@@ -86,7 +87,7 @@ pub struct Keeper<'a> {
     bucket: BucketId,
     /// What earlier attempts have kept: how many rows have each former sequence number. A delete marker has none.
     earlier: HashMap<Option<Bytes>, usize>,
-    /// Fails if another gateway has appended a row meanwhile.
+    /// The condition of the next write, which fails if another gateway has appended a row meanwhile.
     condition: WriteCondition,
 }
 
@@ -95,7 +96,7 @@ impl Keeper<'_> {
     pub async fn keep(&mut self, row: &ListedRow) -> RemoteResult<()> {
         let former = match row {
             ListedRow::Version(version) => Some(Bytes::from(version.sequence.to_string())),
-            // It has no data, and would hide the kept versions below it.
+            // Before the switch, a delete marker is not kept. It has no data, and would hide the kept versions below it.
             ListedRow::Marker(_) if self.import.retention().is_some() => return Ok(()),
             ListedRow::Marker(_) => None,
         };
@@ -109,8 +110,8 @@ impl Keeper<'_> {
         let sequence = if let (ListedRow::Version(version), Some(former)) = (row, former) {
             let head = self.import.head(self.import.bucket.id, self.key, version.id).await?;
             let mut copy = restoring_copy(self.import.bucket.id, key, head, condition);
-            // A `null` version may have been replaced since it was listed.
             copy.bucket = self.bucket;
+            // Require the listed sequence number, because a `null` version may have been replaced since it was listed.
             copy.source.sequence = version.sequence;
             let origin = format!("{} {}", version.id, date::iso8601_string(version.last_modified.0));
             copy.metadata.user.retain(|(name, _)| name != ORIGIN && name != SEQUENCE && name != RETENTION);
@@ -151,7 +152,7 @@ impl Import {
         let bucket = self.bucket_for_removed().await?;
         let rows = self.local_versions(bucket, key).await?;
         let mut earlier = HashMap::new();
-        // What an earlier attempt has kept is newer than the copies from other passes.
+        // Only the newest `count` rows can be from an earlier attempt at this removal. Older rows are from other passes.
         for row in rows.iter().take(count) {
             let former = match row {
                 ListedRow::Version(version) => {
@@ -159,7 +160,8 @@ impl Import {
                     if let Some(retention) = retention_of(key, &metadata) {
                         let now = self.store.storage().query(|catalog| catalog.time()).await?;
                         let left = retention.saturating_sub(now.since(version.created));
-                        // The retention counts from the removal, which has not happened yet.
+                        // Do not reuse a copy that would expire too early. The retention must count from the removal, which has
+                        // not happened yet.
                         if self.retention().is_none_or(|needed| left < needed) {
                             continue;
                         }
@@ -218,7 +220,7 @@ impl Import {
     }
 
     fn creation_request(&self, name: BucketName) -> CreateBucket {
-        // A policy that protects the objects names their bucket, so it would not apply here.
+        // Deny all access. The imported bucket's policy cannot protect the copies, because it names that bucket.
         let arn = format!("arn:aws:s3:::{name}");
         let deny = json!({ "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": [arn, format!("{arn}/*")] });
         let policy = PolicyRecord { text: json!({ "Version": "2012-10-17", "Statement": [deny] }).to_string(), binding: None };

@@ -1,4 +1,4 @@
-//! Tells the writes of applications before the switch from faults of the source, and lets a pass end despite them (I10).
+//! Distinguishes applications' writes before the switch from faults of the source, and lets a pass end despite such writes (I10).
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -16,7 +16,8 @@ use crate::{RemoteError, RemoteResult};
 const CLOCK_SKEW_MAX: Duration = Duration::from_mins(15);
 
 impl Import {
-    /// The last attempt to import a key before the switch. If it fails because the key changes, the pass only names the key.
+    /// The last attempt to import a key before the switch. If it fails because the key changes on the source, the pass
+    /// reports the key as changing instead of failed.
     pub(super) async fn import_unless_changing(&self, known: &mut Known) -> RemoteResult<()> {
         let tried = self.confirmed_lookup(known).await?;
         known.versions = Some(tried.clone());
@@ -31,9 +32,10 @@ impl Import {
         }
     }
 
-    /// Whether a version that could not be imported has since been deleted or replaced. A further version explains no failure.
+    /// Whether a version that could not be imported has since been deleted or replaced. A newly added version does not count,
+    /// because it cannot have caused the failure.
     async fn has_changed(&self, key: &ObjectKey, tried: &[SourceVersion], error: &RemoteError) -> bool {
-        // The lookup's GET found no object, and the next one did.
+        // If the lookup found no object, the key has changed only if `confirm_gone` then found one.
         let Some(newest) = tried.first() else { return *error == not_gone(VersionId::Null) };
         self.wait_for_another_date(newest.last_modified).await;
         let Ok(now) = self.source.lookup(key).await else { return false };
@@ -50,7 +52,8 @@ impl Import {
         Ok(self.source.current_object(&object.key).await?.as_ref() != Some(object))
     }
 
-    /// If dates have whole seconds, two writes of the same data in one second look like one.
+    /// Waits a second if `date` is recent and in whole seconds. With such dates, two writes of the same data in one second look
+    /// like one.
     async fn wait_for_another_date(&self, date: WallTime) {
         if date.0.is_multiple_of(CLOCK_RESOLUTION_MS) && self.now().since(date) < CLOCK_SKEW_MAX {
             tokio::time::sleep(Duration::from_millis(CLOCK_RESOLUTION_MS)).await;

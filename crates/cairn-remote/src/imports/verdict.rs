@@ -23,7 +23,7 @@ use super::removed::kept_copies;
 use super::{Import, Imports, suggested_policy};
 use crate::{RemoteError, RemoteResult};
 
-/// What is known of an import beside its progress. Without it, the import needs another pass.
+/// What is known of an import besides its progress. If this note is missing, the import needs another pass.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ImportNote {
@@ -31,7 +31,7 @@ pub struct ImportNote {
     pub pass_started: Option<u64>,
     /// When the last finished pass started.
     pub copied_at: Option<u64>,
-    /// The request that the last pass with a check has answered. Release 0.3.0 did not check.
+    /// The number of the request that the last checked pass has served. Release 0.3.0 did not check its passes.
     pub checked_request: Option<u64>,
     /// The number of objects that the source itself has counted since the switch.
     pub source_count: Option<u64>,
@@ -62,7 +62,8 @@ pub struct ImportNote {
 }
 
 const NOTE: Note<ImportNote> = IMPORT.json();
-/// The creation date of each accepted bucket, so that a later bucket of the same name is not accepted.
+/// The source buckets that an administrator has accepted as not imported. Each name maps to the bucket's creation date, so that
+/// the acceptance does not cover a later bucket of the same name.
 const LEFT_OUT: Note<BTreeMap<String, String>> = LEFT_OUT_BUCKETS.json();
 
 fn unavailable(error: impl std::fmt::Display) -> StoreError {
@@ -115,6 +116,7 @@ impl ImportNote {
         if self.checked_request != Some(pass.request) {
             return Some("The last pass was not checked with a second listing; run `cairn admin import wait REMOTE`".to_owned());
         }
+        // `None` is less than any count, so this also returns if the source reports no count.
         if self.source_count <= self.accepted_count {
             return None;
         }
@@ -173,7 +175,7 @@ impl Imports {
         self.remote_buckets(remote).await
     }
 
-    /// Accepts what an import reports about a key, or without one about the source's count.
+    /// Accepts an import's finding about a key. Without a key, accepts the finding about the source's count.
     pub async fn accept(&self, id: BucketId, key: Option<&str>) -> RemoteResult<api::Import> {
         let import = self.running(id).await?;
         if import.record.phase == ImportPhase::Copying {
@@ -266,7 +268,7 @@ impl Imports {
         };
         let tenant = tenant_by_id(self.store(0)?, bucket.tenant).await.map_err(unavailable)?;
         let is_switched = record.switched.is_some();
-        // After the switch, a pass from before it says nothing.
+        // After the switch, ignore a pass that ran before the switch.
         let finished = progress.finished.filter(|pass| (pass.phase != ImportPhase::Copying) == is_switched);
         let is_answered = finished.as_ref().is_some_and(|pass| answers_request(pass, progress.requested, record.phase));
         let is_clean =
@@ -302,7 +304,7 @@ impl Imports {
             bytes: usage.total_bytes(),
             pass: progress.running.as_ref().map(counts),
             last_pass: finished.as_ref().map(counts),
-            // `import wait` outlasts a check of the store's health.
+            // While it is unknown whether the copy is readable, `import wait` must keep waiting.
             up_to_date: is_answered && loss != Some(Loss::Unknown),
             source_can_be_turned_off: is_compared && problem.is_none() && error.is_none(),
             problem,

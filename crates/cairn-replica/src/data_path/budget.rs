@@ -80,7 +80,8 @@ impl UploadGuard {
         self.budget.uploads().saturating_sub(ignored)
     }
 
-    /// Records bytes that the client delivered at `arrived`. The time since then was spent waiting for the store.
+    /// Records bytes that the client delivered at `arrived`. The time since then was spent waiting for the store, so it does not
+    /// count against the client.
     pub(super) fn received(&mut self, bytes: usize, arrived: Instant) {
         self.received += bytes;
         if self.received < PACE_BYTES {

@@ -3,9 +3,9 @@
 //! A chunk is immutable, so no entry is ever stale. The catalog still decides whether a version exists and who may read it before
 //! any chunk is read (R3, S4). The cache only saves reads from the zones.
 //!
-//! A frame is admitted on its second miss, so data that is read once is never copied. A read of only a part of it admits it on
-//! the third, because a scan in unaligned ranges touches it twice. Each entry has its own allocation. It therefore keeps no
-//! larger buffer alive, and the memory limit holds.
+//! A frame is admitted on its second miss, so data that is read once is never copied. A read that covers only a part of a frame
+//! admits it on the third miss, because a scan in unaligned ranges touches that frame twice. Each entry has its own allocation,
+//! so it keeps no larger buffer alive, and the memory limit holds.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
@@ -107,8 +107,8 @@ impl ChunkCache {
 
     /// Records a miss, and returns whether the frame now has `needed` misses, which must be at most four. Its count then starts
     /// again, because the read that is to fill the cache may fail.
-    fn count_miss(&self, name: FrameKey, needed: u32) -> bool {
-        let hash = Hashes::default().hash_one(name);
+    fn count_miss(&self, key: FrameKey, needed: u32) -> bool {
+        let hash = Hashes::default().hash_one(key);
         let slot = &self.missed[hash as usize % MISSED];
         // The top bit is set, because 0 marks an empty slot.
         let fingerprint = ((hash >> 32) as u32 | 1 << 31) & !COUNT_BITS;

@@ -11,14 +11,15 @@ use bytes::Bytes;
 use crate::data_path::budget::MemoryBudget;
 use crate::data_path::sizing::{self, Pace};
 
-/// One part in this many of the memory may be on its way from the zones.
+/// The bytes that are being fetched from the zones are limited to the memory divided by this number.
 const FETCHING_SHARE: usize = 6;
 
 /// The state that all readers of a gateway share.
 pub(crate) struct Downloads {
     size: usize,
     used: Arc<AtomicUsize>,
-    /// The bytes that are being fetched. Many clients queue here, so that each still gets a piece that is worth a seek.
+    /// The budget for the bytes that are being fetched. A reader's permit is its *turn*. With many clients, readers queue here,
+    /// so that each still gets a piece that is worth a seek.
     pub(super) turns: Arc<MemoryBudget>,
 }
 
@@ -34,6 +35,7 @@ impl Drop for Grant {
     }
 }
 
+/// The last slice of a piece. It owns the piece's grant, so the grant is released when the slice is dropped.
 struct LastSlice {
     data: Bytes,
     _grant: Grant,

@@ -96,8 +96,9 @@ impl Replicator {
                 slot.take_if(|replica| !self.is_retired(zone, replica));
             }
         }
-        let Some(first) = halves(&range, stored_length) else { return Err(error) };
-        let mut unread = Vec::from(first);
+        let Some(both_halves) = halves(&range, stored_length) else { return Err(error) };
+        // A stack with the earliest part on top, so that the data is read in order.
+        let mut unread = Vec::from(both_halves);
         let mut data = Vec::new();
         while let Some(part) = unread.pop() {
             let mut faults = Vec::new();

@@ -26,7 +26,8 @@ pub struct HintedRead(Option<Arc<Unadopted>>);
 
 struct Unadopted {
     read: Arc<Mutex<Option<SentRead>>>,
-    /// Nothing hedges a read before it is adopted, so one hung disk could trip its zone's circuit breaker during a slow lookup.
+    /// Cancels the read if no reader adopts it in time. Nothing hedges a read before it is adopted, so one hung disk could
+    /// otherwise trip its zone's circuit breaker during a slow lookup.
     _expiry: OwnedTask<()>,
 }
 
@@ -56,9 +57,10 @@ impl HintedRead {
         if starts_in_cache || blob.content.layout != Layout::ThreeCopies {
             return None;
         }
-        // The turn is not kept, because the reader that adopts this read waits for a turn of its own.
+        // Only check that a turn to fetch is free. The reader that adopts this read waits for a turn of its own.
         drop(replicator.downloads.turns.try_acquire(piece.length())?);
-        // Slow clients have the smallest share of the memory, so hints stop before any other download is affected.
+        // Ask as a slow client, which has the smallest share of the memory. Hints then stop before any other download is
+        // affected.
         let memory = replicator.downloads.grant(piece.length(), Pace::Slow)?;
         if memory.bytes < piece.length() {
             return None;

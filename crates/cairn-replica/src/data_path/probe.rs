@@ -28,7 +28,7 @@ const PROBE_BYTES_MIN: usize = 32;
 /// How often a zone's circuit breaker is checked.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Clients probe the reads first. The job does so only when their probe is overdue by this long.
+/// A client's read normally probes the circuit breaker for reads. The job does so only when that probe is overdue by this long.
 const READ_PROBE_DELAY: Duration = Duration::from_secs(10);
 
 /// The job that probes the zones.
@@ -99,7 +99,8 @@ impl Replicator {
         });
     }
 
-    /// The zone times these requests like any others.
+    /// Writes a probe to one disk, reads it back if the test is for reads, and deletes it. The results are ignored, because only
+    /// the latencies matter. The zone records those as for any other request.
     async fn test_disk(&self, zone: ZoneIndex, disk: &str, test: &DiskTest) {
         let Some(session) = self.session().filter(|session| session.is_open()) else { return };
         let id = ChunkId { blob: session.next_blob(), ordinal: 0 };

@@ -184,7 +184,8 @@ impl BlobReader {
         Self { meter, fetched: if meter.pace == Pace::Fast { earlier.bytes } else { 0 }, ..self }
     }
 
-    /// Sends the read of the first piece, for a blob that is only a hint. It sends none for a large piece, which may be wasted.
+    /// Sends the read of the first piece, for a blob that is only a hint. A large piece is not read, because the hint may be
+    /// wrong.
     #[must_use]
     pub fn into_hinted_read(self) -> Option<HintedRead> {
         let (piece, None) = self.plan_piece()? else { return None };
@@ -251,7 +252,8 @@ impl BlobReader {
         }
     }
 
-    /// Fetches in a task, because the reader of a stalled client is not polled, and would keep its turn.
+    /// Starts to fetch a piece in a task of its own. The reader of a stalled client is not polled, so without the task it would
+    /// keep its turn to fetch.
     fn read_ahead(&mut self, piece: Piece, permit: Option<MemoryPermit>) {
         let replicator = Arc::clone(&self.replicator);
         let request = self.request.clone();
@@ -281,7 +283,8 @@ impl BlobReader {
         self.fetched += length;
     }
 
-    /// Returns `None` at the end, and if the next chunk has to wait for the memory of the current one.
+    /// Chooses the next piece. A large piece comes with a permit for its memory. Returns `None` at the end of the range, and if
+    /// the next chunk has to wait for the memory of the current one.
     fn plan_piece(&self) -> Option<(Piece, Option<MemoryPermit>)> {
         if self.unfetched == 0 {
             return None;
@@ -305,7 +308,8 @@ impl BlobReader {
         if large_end <= small_end {
             return Some((small, None));
         }
-        // Beside the five shards that are read, up to two are decoded. A copy may be read a second time by a hedged read.
+        // An erasure-coded piece needs memory for the five shards that are read, and for up to two that are decoded. A replicated
+        // piece needs twice its length, because a hedged read may fetch it a second time.
         let is_coded = self.request.blob.content.layout == Layout::ErasureCoded;
         let memory = if is_coded { (large_end - start) * 7 / 5 } else { (large_end - start) * 2 };
         if let Some(permit) = replicator.large_reads.budget.try_acquire(memory as usize) {
@@ -348,7 +352,8 @@ async fn fetch_in_turn(
     if let Some(turn) = &mut turn {
         turn.shrink_to(piece.length());
     }
-    // Reads of unreachable chunks must not hold up all others until their deadlines.
+    // Release the turn after this time, even if the fetch goes on. Otherwise reads of unreachable chunks would hold up all other
+    // reads until their deadlines.
     let turn_max = replicator.config.hedge.failover_after;
     let mut fetching = std::pin::pin!(fetch(Arc::clone(&replicator), request, piece, fresh));
     let in_time = tokio::time::timeout(turn_max, &mut fetching).await;
@@ -389,7 +394,8 @@ async fn fetch(
     let began = Instant::now();
     let fetched = loop {
         match fetch_from_zones(&replicator, &request, &read, &fresh_record).await {
-            // Shards have frames of their own, so the added bytes can be unreadable although the piece is not (B11).
+            // Retry with exactly the piece. Shards have frames of their own, so the bytes that were added for the cache can be
+            // unreadable although the piece is readable (B11).
             Err(ReadError::Lost(_) | ReadError::Unavailable)
                 if read.data != piece.data && blob.content.layout == Layout::ErasureCoded =>
             {
@@ -447,7 +453,8 @@ async fn fetch_from_zones(
         blob.content.layout == Layout::ThreeCopies && piece.data.end - piece.data.start > sizing::SMALL_READ_MAX as u64;
     let slow_at = Instant::now() + replicator.config.hedge.failover_after;
     for round in 0..replicator.config.read_rounds_max.max(1) {
-        // A large piece may never meet its deadline. The caller resumes the read, and then gets small ones.
+        // Stop retrying a large piece, which may never meet its deadline. The caller resumes the read, and then gets small
+        // pieces.
         if is_large && outcome == Some(ReadError::Unavailable) && Instant::now() >= slow_at {
             break;
         }
@@ -500,7 +507,7 @@ async fn fetch_from_zones(
         }
     }
     if let Some(ReadError::Lost(chunk)) = outcome {
-        // Every gateway must learn of it, also while repair is paused (B15).
+        // Record the loss here, so that every gateway learns of it even while repair is paused (B15).
         let recorder = Arc::clone(replicator);
         let id = blob.chunk_id(chunk);
         replicator.tasks.spawn(async move { drop(recorder.record_if_lost(id).await) });
@@ -587,10 +594,10 @@ async fn fetch_round(
     damage: &mut Damage,
 ) -> Result<Vec<Bytes>, ReadError> {
     let zones = &replicator.zones;
-    let record = |error: cairn_types::frame::FrameError| ReadError::Record(error.to_string());
+    let record_error = |error: cairn_types::frame::FrameError| ReadError::Record(error.to_string());
     let chunk = blob.chunk(piece.ordinal).ok_or(ReadError::Lost(piece.ordinal))?;
-    let shape: ChunkShape = blob.shape(chunk).map_err(record)?;
-    let span: Span = shape.span(piece.data.clone()).map_err(record)?;
+    let shape: ChunkShape = blob.shape(chunk).map_err(record_error)?;
+    let span: Span = shape.span(piece.data.clone()).map_err(record_error)?;
     let id = blob.chunk_id(piece.ordinal);
     let is_spread = zones.are_local_disks() && !replicator.config.has_own_zone;
     let spread = is_spread.then(|| replicator.read_spread.begin(zones.now(), id));
@@ -645,7 +652,8 @@ async fn fetch_round(
                 let Ok(Some((zone, result))) = tokio::time::timeout(wait, reads.next()).await else {
                     continue;
                 };
-                // A zone with unreadable files cannot distinguish a missing copy from an unreadable one.
+                // `Corrupt` counts as gone too, because a zone with unreadable files cannot distinguish a missing copy from an
+                // unreadable one.
                 let is_gone = matches!(result, Err(ZoneError::NotFound | ZoneError::Mismatch(_) | ZoneError::Corrupt(_)));
                 let is_corrupt = match result {
                     Ok(stored) => match shape.verify_pieces(id, &span, &stored) {

@@ -88,8 +88,8 @@ pub fn hedge_after(config: &HedgeConfig, current: &Latency, next: &Latency) -> D
         .map_or(config.after_max, |high| high.clamp(config.after_min, config.after_max))
 }
 
-/// The same for a large piece. A second read of it is costly, and on a busy gateway it delays the first. It is therefore for a
-/// stalled disk, and not for the usual tail.
+/// Like [`hedge_after`], for a large piece. A second read of such a piece is costly, and on a busy gateway it delays the first.
+/// The delay is therefore longer, so that it hedges against a stalled disk and not against the usual tail latency.
 #[must_use]
 pub fn hedge_large_after(config: &HedgeConfig, current: &Latency, next: &Latency) -> Duration {
     let high = [current, next].into_iter().filter_map(|recent| known_percentile(recent, config.percent)).min();

@@ -50,7 +50,8 @@ impl Drop for SpreadRead<'_> {
     }
 }
 
-/// One of all six orders, so that both other disks share the reads of one that fails.
+/// The order of the zones for a chunk. The hash chooses among all six orders, so that both other disks share the reads of a disk
+/// that fails.
 fn order_of(chunk: ChunkId) -> PerZone<ZoneIndex> {
     let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(chunk);
     let mut order = ZoneIndex::ALL;

@@ -23,7 +23,7 @@ const DISK_ATTEMPTS_MAX: usize = 3;
 pub enum Spread {
     /// The write fails instead.
     Required,
-    /// It may.
+    /// The shard shares a disk if no free disk accepts it.
     Preferred,
 }
 
@@ -110,7 +110,8 @@ impl Replicator {
         others.filter_map(|(other, _)| self.zones.disk_of(zone, content.replica(other, zone)?)).collect()
     }
 
-    /// Writes a copy to any disk, or a shard to one that is not `used` yet. It adds that disk to `used`.
+    /// Writes a copy to any disk of the zone. A shard goes to a disk that is not in `used`, and that disk is added to `used`. If
+    /// no such disk accepts the shard, `spread` decides.
     pub(crate) async fn write_stored(
         &self,
         (zone, session, id): (ZoneIndex, SessionId, ChunkId),

@@ -32,9 +32,9 @@ struct Listing {
 /// The keys of a window, by the side that has their current state.
 #[derive(Default)]
 struct ClassifiedKeys {
-    /// The catalog has it.
+    /// The keys whose current state is in the catalog.
     settled: HashSet<String>,
-    /// The source has it.
+    /// The keys whose current state is on the source.
     unsettled: HashSet<String>,
 }
 
@@ -167,8 +167,8 @@ impl Import {
             }
             drop(checked);
             let Some(next) = next else { break };
-            // A full page needs only one more entry, to know that it is not the last.
             after = Some(next);
+            // If the page is full, a small window suffices: one more entry shows that the page is not the last.
             listing.scope.limit = if entries.len() == limit { 16 } else { PAGE_MAX };
         }
         Ok(Page { entries, is_truncated: false })
@@ -257,8 +257,8 @@ impl Import {
         let (mut names, source_end) = self.remote(listing, after.as_ref()).await?;
         let first = self.local(listing, after.as_ref()).await?;
         let keys = self.classify_keys(&first, &names).await?;
-        // Only a listing that is newer than a mark shows that key's state. A key that appears only here is newer than this
-        // request.
+        // List the catalog again, because a settled key's state must be read after its settled mark. A key that appears only in
+        // this second listing was written after the request began.
         let second = self.local(listing, after.as_ref()).await?;
 
         let end = [source_end, truncated_at(&first), truncated_at(&second)].into_iter().flatten().min();
@@ -293,7 +293,7 @@ impl Import {
         Ok((names.into_iter().filter(|(name, _)| is_within(name)).flat_map(|(_, entries)| entries).collect(), next))
     }
 
-    /// Reads the marks of the keys that either side lists.
+    /// Reads the settled marks (I1) of the keys that either side lists.
     async fn classify_keys(&self, local: &VersionPage, remote: &BTreeMap<String, Vec<Listed>>) -> RemoteResult<ClassifiedKeys> {
         let mut keys: Vec<ObjectKey> = local.entries.iter().filter_map(|entry| name_of(entry).parse().ok()).collect();
         keys.extend(remote.keys().filter_map(|name| name.parse::<ObjectKey>().ok()));

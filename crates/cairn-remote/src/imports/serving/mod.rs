@@ -28,7 +28,7 @@ use crate::imports::key::Known;
 use crate::imports::{Import, Imports};
 use crate::{RemoteError, RemoteResult};
 
-/// How long a request waits for the source or for its key to settle, before it gets `SlowDown`.
+/// How long a request waits for its key to settle, before it gets `SlowDown`. A read from the source may take twice as long.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// The most keys that one gateway settles for clients at once.
 const SETTLING_MAX: usize = 256;
@@ -90,7 +90,8 @@ impl ImportingStore {
         found
     }
 
-    /// Reads the phase and a key's record from the catalog. Without a key, it reads only the phase.
+    /// Reads the import's phase from the catalog. Also returns the key with its record, if the import is switched and that key is
+    /// not settled.
     async fn state(&self, bucket: BucketId, key: Option<&ObjectKey>) -> StoreResult<(ImportPhase, Option<Known>)> {
         let keys = key.map_or_default(std::slice::from_ref);
         let mut found = self.imports.store(bucket.database())?.imported_keys(bucket, keys).await?;
@@ -121,7 +122,8 @@ impl ImportingStore {
         .await
     }
 
-    /// Opens a key from the source if it is not settled (I3), and makes sure that the import will not end without it (I6).
+    /// Opens a key from the source if it is not settled (I3), and makes sure that the import will not end without that key (I6).
+    /// Returns `None` if the caller must read the local copy instead.
     async fn open_unsettled(&self, request: &GetObject) -> StoreResult<Option<OpenObject>> {
         let bucket = request.bucket;
         let key = &request.key;
@@ -136,17 +138,18 @@ impl ImportingStore {
         if is_copied || known.record.as_ref().is_some_and(|record| record.failure.is_some()) {
             return Ok(Some(object));
         }
-        // Every pass looks up the keys that have a record, even if the source does not list them.
+        // Give the key a record. Every pass looks up the keys that have one, even if the source does not list them.
         let has_record = known.record.is_some() || import.put_record(&mut known, ImportedKeyRecord::default()).await.is_ok();
         let last_pass = import.store.import_progress(bucket).await?.finished;
-        // Until a pass has finished after the switch, a whole one is still to come.
+        // The record suffices if no pass has finished since the switch, because a whole pass is then still to come. Otherwise
+        // settle the key now.
         if has_record && last_pass.is_none_or(|pass| pass.phase == ImportPhase::Copying) {
             return Ok(Some(object));
         }
         Box::pin(self.settle(bucket, key, Instant::now() + WAIT_MAX)).await.map(|_| None)
     }
 
-    /// Makes a key of a switched bucket local. Returns the phase in which it was local.
+    /// Settles a key if its import is switched. Returns the phase that the import was in.
     async fn settle(&self, bucket: BucketId, key: &ObjectKey, until: Instant) -> StoreResult<ImportPhase> {
         if !self.is_importing(bucket) {
             return Ok(ImportPhase::Closed);
@@ -157,7 +160,7 @@ impl ImportingStore {
             let import = self.switched(bucket).await?;
             let settling = self.join_or_start_settling((bucket, key.clone()), import, known, until)?;
             match timeout_at(until, settling).await.map_err(|_| slow())? {
-                // The phase has advanced.
+                // The import's phase has advanced, so read the state again.
                 Err(StoreError::PreconditionFailed) => {}
                 settled => return settled.map(|()| phase),
             }
@@ -205,7 +208,8 @@ impl ImportingStore {
         }
     }
 
-    /// Admits a copy. The caller read an unsettled source from the other service, and reads it again after `SourceChanged`.
+    /// Admits a copy, and settles the key that it reads. If that key was unsettled, the caller has read its version from the
+    /// remote. The commit then fails with `SourceChanged`, and the caller reads the version again.
     async fn admit_copy(&self, source: &SourceVersion, bucket: BucketId, key: &ObjectKey) -> StoreResult<()> {
         let until = Instant::now() + WAIT_MAX;
         self.admit(bucket, key, until).await?;
@@ -221,7 +225,7 @@ impl ImportingStore {
         let until = Instant::now() + WAIT_MAX;
         let admissions: Vec<_> = targets.iter().map(|target| self.admit(bucket, &target.key, until)).collect();
         let admissions: Vec<_> = stream::iter(admissions).buffered(DELETES_AT_ONCE).collect().await;
-        // SDKs retry a failed request, but not a failed entry.
+        // Fail the whole request if any key is not admitted, because SDKs retry a failed request, but not a failed entry.
         admissions.into_iter().collect::<StoreResult<()>>()?;
         self.objects().delete_objects(author, bucket, targets).await
     }
@@ -316,7 +320,8 @@ impl ObjectStore for ImportingStore {
 
     fn delete_bucket<'a>(&'a self, author: &'a Author, bucket: BucketId) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
-            // The admin API finds a bucket in the catalog, so the id may be new here.
+            // Ask the catalog instead of `importing`. The admin API does not resolve buckets through this store, so this store
+            // may not have seen the ID.
             match self.imports.stored(bucket).await? {
                 Some((_, record)) if record.phase.is_active() => Err(StoreError::BucketState(
                     "The bucket is being imported. Wait for the import, or end it with `cairn admin import stop REMOTE/BUCKET`",
@@ -425,7 +430,7 @@ impl ObjectStore for ImportingStore {
             if head.sequence == read::NO_SEQUENCE && head.etag.part_count == 0 {
                 return Ok(FoundParts { head, part_count: 0, page: Page { entries: Vec::new(), is_truncated: false } });
             }
-            // S3 has no request for the sizes of all parts that every source supports.
+            // Settle the key and list its parts locally, because not every source can report the sizes of all parts.
             self.settle(bucket, &request.key, Instant::now() + WAIT_MAX).await?;
             self.objects().object_parts(request).await
         })

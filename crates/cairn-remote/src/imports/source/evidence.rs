@@ -87,7 +87,8 @@ impl SourceBucket {
         if Software::of(&headers) != Software::Minio {
             return Ok(header(&headers, "x-rgw-object-count").and_then(|count| count.parse().ok()));
         }
-        // Only an administrator's key may ask, and the response for very many buckets is too large.
+        // A failure only means that there is no count. MinIO serves this request only to an administrator's access key, and the
+        // response for very many buckets is too large.
         let request = Request::new(Method::GET, "/minio/admin/v3/datausageinfo".to_owned());
         let Ok(Ok((_, document))) = self.client.fetch(&request).await else { return Ok(None) };
         let usage: Value = serde_json::from_slice(&document).unwrap_or_default();
@@ -111,6 +112,7 @@ impl SourceBucket {
     }
 }
 
+/// Describes a version that the source serves but does not list, from the headers of its response.
 fn unlisted(head: &HeaderMap) -> Option<SourceVersion> {
     let source_id = header(head, "x-amz-version-id").map(str::to_owned);
     Some(SourceVersion {

@@ -29,9 +29,9 @@ pub const VERSIONS_SUFFIX: &str = ".versions";
 /// A version or delete marker in the source's listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceVersion {
-    /// The id that it has here.
+    /// The version's ID in Cairn.
     pub id: VersionId,
-    /// The id that it has there. `None` if the source has no versioning.
+    /// The version's ID on the source. `None` if the source has no versioning.
     pub source_id: Option<String>,
     pub last_modified: WallTime,
     pub is_marker: bool,
@@ -103,6 +103,8 @@ struct Skipped {
 struct RawPage {
     entries: BTreeMap<String, Vec<SourceVersion>>,
     is_truncated: bool,
+    /// Whether the source may list in directory order, as SeaweedFS does. A page can then skip keys that precede its last key in
+    /// byte order.
     may_skip: bool,
 }
 
@@ -176,7 +178,8 @@ impl SourceBucket {
         }
     }
 
-    /// SeaweedFS keeps a key's versions in a directory, which may come after the end of the key's page. They are put first.
+    /// Lists the directory in which SeaweedFS keeps a key's versions, and puts those versions first. That directory may come
+    /// after the end of the key's page.
     async fn add_from_versions_directory(&self, key: &str, versions: &mut Vec<SourceVersion>) -> RemoteResult<()> {
         let mut page = self.request(&format!("{key}{VERSIONS_SUFFIX}"), Some("/"), None, None, PAGE_MAX).await?;
         let found = page.entries.remove(key).unwrap_or_default();
@@ -187,7 +190,8 @@ impl SourceBucket {
         Ok(())
     }
 
-    /// SeaweedFS lists a `null` version last, even if it was written while versioning was suspended and is the newest.
+    /// Moves a `null` version to its place among a key's versions. SeaweedFS lists it last, even if it was written while
+    /// versioning was suspended and is the newest.
     async fn ordered(&self, key: &str, mut versions: Vec<SourceVersion>, may_skip: bool) -> RemoteResult<Vec<SourceVersion>> {
         if may_skip
             && versions.len() > 1
@@ -219,7 +223,7 @@ impl SourceBucket {
                 let last = entries.keys().next_back().ok_or_else(stuck)?.clone();
                 let skipped = if may_skip { self.first_skipped(prefix, after, &last).await? } else { None };
                 let end = skipped.as_ref().map_or(last, |skipped| skipped.shared.clone());
-                // The last key may have more versions.
+                // Cut the page before `end`. Either keys were skipped there, or it is the last key, which may have more versions.
                 let incomplete = entries.split_off(&end).remove(&end);
                 through = entries.iter().next_back().map(|(name, versions)| marker_after(name, versions));
                 if through.is_none() {
@@ -298,8 +302,9 @@ impl SourceBucket {
         Ok(None)
     }
 
-    /// Requests one page. After a marker that it did not issue, MinIO counts keys before the marker against the page's limit, and
-    /// can then report a false end. A marker in its own form avoids that but costs it more, so it only confirms an end.
+    /// Requests one page. Given a marker that it did not issue, MinIO counts the keys before the marker against the page's limit,
+    /// and can then falsely report the end of the listing. A marker in MinIO's own format avoids that, but is more expensive for
+    /// MinIO. This function therefore uses that format only to confirm a reported end.
     async fn request(
         &self,
         prefix: &str,
@@ -317,7 +322,8 @@ impl SourceBucket {
         Ok(if second.is_truncated || size(&second) > size(&page) { second } else { page })
     }
 
-    /// A source without `ListObjectVersions` has no versioning.
+    /// Requests one page with `ListObjectVersions`. A source without that operation has no versioning, and gets `ListObjectsV2`
+    /// instead.
     async fn request_once(
         &self,
         prefix: &str,
@@ -335,7 +341,7 @@ impl SourceBucket {
                 let request = Objects.request(&self.name, first_page, limit as usize).query("start-after", after);
                 (Objects, self.client.fetch(&request).await??)
             }
-            // MinIO cannot store such a name, so it has none.
+            // MinIO cannot store a name like this prefix, so the listing is empty.
             Err(refusal) if refusal.code.starts_with("XMinioInvalid") && after.is_none() => {
                 return Ok((RawPage::default(), Software::Minio));
             }

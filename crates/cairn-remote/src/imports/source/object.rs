@@ -26,7 +26,7 @@ use crate::{RemoteError, RemoteResult};
 pub struct DescribeOptions {
     pub reads_acl: bool,
     pub reads_lock: bool,
-    /// Whether what the key may not read counts as absent.
+    /// Whether tags, ACLs and locks count as absent if the remote's access key may not read them.
     pub skips_denied: bool,
 }
 
@@ -87,11 +87,11 @@ impl SourceBucket {
         Ok(self.current(key).await?.filter(|headers| header(headers, "content-length") != Some("0")))
     }
 
-    /// The headers of a version. Errors: [`RemoteError::Untransferable`].
+    /// The headers of a version. Fails with [`RemoteError::Untransferable`] if the source cannot serve this version.
     pub async fn head(&self, key: &str, version: Option<&str>) -> RemoteResult<HeaderMap> {
         let response = match self.object(Method::HEAD, key, version, None, None).await? {
             Ok(response) => response,
-            // Only the response to a GET says why.
+            // Repeat the request as a GET, whose error response has a body with the cause.
             Err(_) => self.get(key, version, None).await?,
         };
         Ok(response.into_parts().0.headers)
@@ -137,7 +137,7 @@ impl SourceBucket {
             {
                 Ok(())
             }
-            // The source never issued the hash of a long id.
+            // Cairn stores a hash in place of a long version ID. The source never issued that hash, and rejects it as invalid.
             Err(refusal) if refusal.code == "InvalidArgument" && refusal.message.to_ascii_lowercase().contains("version") => {
                 Ok(())
             }
@@ -179,7 +179,7 @@ impl SourceBucket {
             metadata.attributes.apply(AttributeChange::put(&acl));
         }
         let mut lock = ObjectLock::default();
-        // Without permission to read a lock, its headers would be silently absent.
+        // Read the lock from its subresources. Its headers would be silently absent without the permission to read it.
         if reads_lock && bucket.lock.is_some() {
             let retention = subresource("retention", "Retention").await?.unwrap_or_default();
             if let Some(mode) = retention.child_text("Mode").filter(|mode| !mode.is_empty()) {
@@ -211,7 +211,7 @@ pub fn not_gone(id: VersionId) -> RemoteError {
     RemoteError::Unavailable(format!("the source does not list the version {id}, but has not deleted it"))
 }
 
-/// Whether no source takes this key for another.
+/// Whether the key is free of the parts and characters for which a source could confuse it with another key.
 pub fn is_plain(key: &str) -> bool {
     let is_special = |part: &str| matches!(part, "" | "." | ".." | ".uploads") || part.ends_with(VERSIONS_SUFFIX);
     !key.split('/').any(is_special) && !key.contains(|character: char| character == '\\' || character.is_control())
@@ -226,7 +226,7 @@ fn is_compressed_in_transit(headers: &HeaderMap) -> bool {
 fn may_have_tags(headers: &HeaderMap) -> bool {
     match header(headers, "x-amz-tagging-count") {
         Some(count) => count != "0",
-        // AWS also omits the count if the key may not read the tags.
+        // AWS also omits the count if the remote's access key may not read the tags.
         None => !matches!(Software::of(headers), Software::Minio | Software::Seaweedfs),
     }
 }
