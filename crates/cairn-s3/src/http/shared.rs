@@ -62,7 +62,8 @@ impl Shared {
         permit.assign(party, !parts.method.is_safe()).await.map_err(|refused| self.slow_down(refused))
     }
 
-    /// Makes `SlowDown` mean that nothing changed (M8), and counts the requests that the commit queue has rejected.
+    /// `SlowDown` must mean that nothing changed (M8), so this replaces it with `ServiceUnavailable` if the request may have
+    /// committed. It also counts the requests that the commit queue has rejected.
     pub(super) fn check_slow_down(&self, permit: &RequestPermit, error: S3Error) -> S3Error {
         if *error.code() != code::SLOW_DOWN {
             return error;

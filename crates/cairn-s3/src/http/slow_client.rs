@@ -19,7 +19,8 @@ use crate::Limits;
 
 /// The largest budget of a reader, in body timeouts. With the defaults, it covers 150 KiB at the minimum rate.
 const READER_TIMEOUTS_MAX: u32 = 5;
-/// The bytes that the smallest buffers take, whether or not the client reads. They save up no time.
+/// Even the smallest socket buffers accept this many bytes, whether or not the client reads. A reader can therefore save up time
+/// only after it has moved more than this.
 const BUFFERED_BYTES_MIN: usize = 64 << 10;
 
 /// Limits the data that the kernel accepts and cannot send yet. Data in flight does not count, so distance costs no speed.
@@ -40,6 +41,7 @@ pub fn reader_stall_max(limits: &Limits) -> Duration {
 /// The remaining time budget of one client in one direction.
 #[derive(Debug)]
 pub struct SlowClientTimer {
+    /// The upper limit of `left`.
     full: Duration,
     /// Replaces `full` once more than [`BUFFERED_BYTES_MIN`] have moved.
     saved_max: Duration,
@@ -63,7 +65,7 @@ impl SlowClientTimer {
         Self { saved_max: reader_stall_max(limits), ..Self::new(limits.body_idle_timeout, limits.body_rate_min) }
     }
 
-    /// Records that the client has sent or read `bytes` bytes.
+    /// Ends the current wait, and records that the client has sent or read `bytes` bytes.
     pub fn moved(&mut self, bytes: usize) {
         if let Some(since) = self.waiting_since.take() {
             self.left = self.left.saturating_sub(since.elapsed());
@@ -77,6 +79,7 @@ impl SlowClientTimer {
         }
         let earned = match (bytes as u64).saturating_mul(1_000_000).checked_div(self.bytes_per_second_min) {
             Some(microseconds) => Duration::from_micros(microseconds),
+            // The minimum rate is 0, so any progress refills the budget.
             None => self.full,
         };
         self.left = self.left.saturating_add(earned).min(self.full);

@@ -45,7 +45,7 @@ const NAMES: &[&str] = &[
 ];
 
 thread_local! {
-    // A copy changes reference counts, so threads that shared one value would contend for them.
+    // Each thread has its own value. Cloning it changes reference counts, for which threads would otherwise contend.
     static SPELLINGS: Extensions = learn();
 }
 

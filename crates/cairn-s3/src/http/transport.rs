@@ -48,7 +48,7 @@ enum Phase {
 pub struct Phases {
     head_timeout: Duration,
     idle_timeout: Duration,
-    now: Mutex<CurrentPhase>,
+    current: Mutex<CurrentPhase>,
     /// Whether a write has blocked since the last completed flush.
     is_congested: AtomicBool,
 }
@@ -73,23 +73,24 @@ impl Phases {
         Arc::new(Self {
             head_timeout,
             idle_timeout,
-            now: Mutex::new(CurrentPhase { phase: Phase::Head(Instant::now() + head_timeout), request: 0 }),
+            current: Mutex::new(CurrentPhase { phase: Phase::Head(Instant::now() + head_timeout), request: 0 }),
             is_congested: AtomicBool::new(false),
         })
     }
 
     /// Marks the start of a request.
     pub fn begin(self: &Arc<Self>) -> Arc<Running> {
-        let mut now = self.now.lock();
-        let number = now.request + 1;
-        *now = CurrentPhase { phase: Phase::Busy, request: number };
+        let mut current = self.current.lock();
+        let number = current.request + 1;
+        *current = CurrentPhase { phase: Phase::Busy, request: number };
         Arc::new(Running { phases: self.clone(), number })
     }
 
-    /// Wakes the connection's task after congestion. hyper would not poll a request again that waits in [`Running::turn`].
+    /// Ends congestion, and wakes the connection's task. Without that wake-up, hyper would never again poll a request that waits
+    /// in [`Running::turn`].
     fn flushed(&self, context: &Context<'_>) {
         if self.is_congested.swap(false, Ordering::AcqRel) {
-            if let Phase::Idle(deadline) = &mut self.now.lock().phase {
+            if let Phase::Idle(deadline) = &mut self.current.lock().phase {
                 *deadline = Instant::now() + self.idle_timeout;
             }
             context.waker().wake_by_ref();
@@ -97,9 +98,9 @@ impl Phases {
     }
 
     fn received(&self) {
-        let mut now = self.now.lock();
-        if let Phase::Idle(_) = now.phase {
-            now.phase = Phase::Head(Instant::now() + self.head_timeout);
+        let mut current = self.current.lock();
+        if let Phase::Idle(_) = current.phase {
+            current.phase = Phase::Head(Instant::now() + self.head_timeout);
         }
     }
 }
@@ -116,10 +117,10 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let mut now = self.phases.now.lock();
+        let mut current = self.phases.current.lock();
         // The next request may already have started.
-        if now.request == self.number {
-            now.phase = Phase::Idle(Instant::now() + self.phases.idle_timeout);
+        if current.request == self.number {
+            current.phase = Phase::Idle(Instant::now() + self.phases.idle_timeout);
         }
     }
 }
@@ -145,6 +146,8 @@ impl<Stream> TimedStream<Stream> {
         self.service.metrics()
     }
 
+    /// Applies the timeout for slow readers to the outcome of a write, a flush or a shutdown. `bytes` returns how many bytes a
+    /// successful outcome has written.
     fn sent<T>(
         &mut self,
         context: &mut Context<'_>,
@@ -178,8 +181,9 @@ impl<Stream: AsyncRead + Unpin> AsyncRead for TimedStream<Stream> {
             }
             return outcome;
         }
-        let phase = match phases.now.lock().phase {
-            // hyper still holds the end of the response, and would discard it at the end of file.
+        let phase = match phases.current.lock().phase {
+            // A congested connection is not idle. hyper still holds the end of the response, and would discard it if the idle
+            // timeout reported end of file.
             Phase::Idle(_) if phases.is_congested.load(Ordering::Acquire) => Phase::Busy,
             phase => phase,
         };
@@ -253,7 +257,8 @@ impl<Stream: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TimedStream<Stream> 
                 outcome => return outcome,
             }
         }
-        if me.phases.is_some() {
+        let is_http1 = me.phases.is_some();
+        if is_http1 {
             return Poll::Ready(Ok(()));
         }
         // HTTP/2 clients keep sending while they read. Data arriving at a closed socket triggers a TCP reset, which discards

@@ -11,7 +11,8 @@ use super::xml::{self, Content, Items};
 use crate::error::{S3Error, S3Result, code};
 use crate::sts::invalid;
 
-/// The credentials that no user of Cairn has, by the action that lists them. Terraform lists them before it deletes a user.
+/// The kinds of credentials that no user of Cairn has. Each entry is the action that lists them and the element of its result.
+/// These actions return an empty list, because Terraform calls them before it deletes a user.
 const ABSENT_CREDENTIALS: [(&str, &str); 5] = [
     ("ListMFADevices", "MFADevices"),
     ("ListVirtualMFADevices", "VirtualMFADevices"),
@@ -20,7 +21,7 @@ const ABSENT_CREDENTIALS: [(&str, &str); 5] = [
     ("ListServiceSpecificCredentials", "ServiceSpecificCredentials"),
 ];
 
-/// The position of an entity in a list.
+/// The position of an entity in a list: the text by which the list is sorted, and which a page's marker holds.
 fn position(entity: &Entity) -> String {
     entity.record.name.to_ascii_lowercase()
 }
@@ -44,6 +45,7 @@ impl Call<'_> {
         match action {
             "CreateUser" | "CreateGroup" | "CreatePolicy" => self.create(author, kind).await,
             "DeleteUser" | "DeleteGroup" | "DeletePolicy" => self.delete(author, kind).await,
+            // `finish` succeeds only if no parameter is left, so the request names no user and asks about its caller.
             "GetUser" if self.key.user.is_none() && self.parameters.finish().is_ok() => Ok(Content::root_user(self.key)),
             "GetUser" => self.named_user().await.map(Content::entity),
             "GetPolicy" => self.subject(kind).await.map(Content::entity),
@@ -138,7 +140,7 @@ impl Call<'_> {
         Ok(Content::entity(self.entities.create(author, record, &edits).await?))
     }
 
-    /// As on AWS, nothing is deleted or detached with the entity.
+    /// Deletes an entity. As on AWS, nothing is deleted or detached with it, so the client must do that first.
     async fn delete(&mut self, author: &Author, kind: EntityKind) -> S3Result<Content> {
         let found = self.subject(kind).await?;
         let EntityRecord { name, links, documents, .. } = &found.record;

@@ -31,7 +31,7 @@ impl Call<'_> {
         if own.is_some_and(|own| !own.name.eq_ignore_ascii_case(name)) {
             return Err(denied());
         }
-        // The cached name may just have passed to another user.
+        // The key's cached user name may just have passed to another user, so compare the IDs too.
         let user = self.entities.find(EntityKind::User, name).await?;
         if own.is_none_or(|own| own.id == user.unique_id()) { Ok(user) } else { Err(denied()) }
     }
@@ -39,7 +39,7 @@ impl Call<'_> {
     /// Consumes the last parameters, `AccessKeyId` and `UserName`. A key that manages users needs only the first.
     async fn named_key(&mut self) -> S3Result<AccessKeyInfo> {
         let id = self.parameters.required("AccessKeyId")?;
-        // A parameter that is left can only be `UserName`, and `named_user` rejects any other.
+        // `finish` fails if a parameter is left. That must be `UserName`, because `named_user` rejects any other.
         let needs_user = self.key.user.is_some() || self.parameters.finish().is_err();
         let user = if needs_user { Some(self.named_user().await?.id) } else { None };
         let key = self.entities.key(id).await?;

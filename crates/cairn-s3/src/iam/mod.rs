@@ -1,6 +1,7 @@
 //! AWS's IAM API for users, groups, policies and access keys, on the S3 endpoint (A6, ADR 55).
 //!
-//! Requests and responses follow the IAM API reference, version 2010-05-08. STS has the same protocol, and reads the request.
+//! Requests and responses follow the IAM API reference, version 2010-05-08. STS uses the same protocol, so the `sts` module reads
+//! the request.
 
 mod actions;
 mod keys;
@@ -68,7 +69,8 @@ pub(crate) async fn run(incoming: &mut Incoming<'_>, key: &AccessKey, form: &Que
     let outcome = async {
         authorize(incoming, &call, action)?;
         match incoming.admit(key).await {
-            // The holder of a leaked key could otherwise keep it alive by using up the limit.
+            // A request that revokes a working key is exempt from the rate limit. The holder of a leaked key could otherwise keep
+            // it alive by using up the limit.
             Err(error) if *error.code() == code::THROTTLING && is_working(&*incoming.shared.store, key, revoked).await? => {}
             admitted => admitted?,
         }
@@ -110,7 +112,7 @@ async fn is_working(store: &dyn ObjectStore, caller: &AccessKey, id: Option<&str
     Ok(store.access_key(id).await?.is_some_and(|key| key.tenant == caller.tenant && key.user.is_some()))
 }
 
-/// A6. The handlers confine a user's key to its own user.
+/// Decides whether the key may call this action (A6). The handlers then confine a user's key to its own user.
 fn authorize(incoming: &Incoming<'_>, call: &Call<'_>, action: &str) -> S3Result<()> {
     let key = call.key;
     let denied =

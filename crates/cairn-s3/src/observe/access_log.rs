@@ -142,7 +142,8 @@ impl AccessLog {
 /// Adds who made the request, and for which tenant.
 fn add_caller(line: &mut Line, record: &RequestRecord) {
     line.optional("client", record.client.map(|address| address.to_string()));
-    // A request must not wait for the lookup of a tenant's name, so only the tenant's own keys bring it.
+    // A request must not wait for the lookup of a tenant's name. The line therefore has the name only if the caller's key belongs
+    // to that tenant and so carries it. Otherwise it has the tenant's ID.
     match (record.caller_for_tenant().and_then(|caller| caller.identity.as_ref()), record.tenant) {
         (Some(identity), _) => line.text("tenant", &identity.tenant_name),
         (None, Some(TenantId(id))) => line.number("tenant_id", id),
@@ -175,7 +176,7 @@ impl View for AccessLog {
         if is_selected || is_slow {
             self.log_request(record, exchange, is_slow);
         }
-        // The line of `DeleteObject` has its key.
+        // `DeleteObject` needs no separate deletion line, because the request's own line has its key.
         if is_selected && record.key.is_none() {
             self.log_deletions(record);
         }

@@ -25,14 +25,15 @@ pub(crate) struct Bill {
     pub has_error_document: bool,
 }
 
-/// Whether a response is billed. A denial is not the owner's doing, and a server error is not a service.
+/// Whether a response is billed. A denial is not, because the bucket's owner did not cause it. Neither is a server error, because
+/// the client got no service.
 pub(crate) fn is_billed(status: StatusCode) -> bool {
     status != StatusCode::FORBIDDEN && !status.is_server_error()
 }
 
 impl Bill {
-    /// Takes a token from the limits of the bucket and its tenant, or without a bucket from those of the key's tenant. Errors:
-    /// `SlowDown`.
+    /// Takes a token from the rate limits of the bucket and its tenant. A request without a bucket takes one from the limit of
+    /// the key's tenant. Errors: `SlowDown`.
     pub async fn charge(&mut self, shared: &Shared, key: Option<&AccessKey>) -> S3Result<()> {
         let bucket = self.bucket.as_deref();
         let of_key = key.map(|key| key.tenant);

@@ -60,7 +60,8 @@ impl Described<'_> {
         let Self { shared, parts, info, error, .. } = *self;
         let query = query_of(parts);
         let (bucket_name, key) = info.endpoint.target(parts).map_or((None, None), |target| (target.bucket, target.key));
-        // Otherwise the caller's tenant would learn from its records which aliases exist (A3).
+        // A request for an unknown alias belongs to no tenant. If it belonged to the caller's tenant, that tenant would learn
+        // from its records which aliases exist (A3).
         let is_alias = bucket_name.as_deref().is_some_and(|name| alias_bucket_id(name).is_some());
         let of_key = info.key.as_ref().map(|key| key.tenant).or(info.claimed_tenant);
         let tenant = match &info.addressed {
@@ -149,7 +150,8 @@ impl Described<'_> {
                 None => text(self.response, &CONTENT_LENGTH)?.parse().ok(),
             },
             PutObject | UploadPart => {
-                // Only an `aws-chunked` body is checked against this header, and such a body is longer than its data.
+                // Only an `aws-chunked` body is checked against this header, so the size is capped at the bytes received. The cap
+                // never affects an `aws-chunked` body, which is longer than its data.
                 let decoded = text(&self.parts.headers, &DECODED_LENGTH).and_then(|size| size.parse().ok());
                 Some(decoded.map_or(self.received, |size| self.received.min(size)))
             }
@@ -158,7 +160,7 @@ impl Described<'_> {
     }
 }
 
-/// A `HeaderName` spares the lookup from parsing the name.
+/// Returns a header's value as text. It takes a `HeaderName`, so that the lookup need not parse the name.
 fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
 }
@@ -233,7 +235,7 @@ impl Shared {
 
     async fn find_addressed(&self, parts: &Parts, info: &mut RequestInfo, error: Option<&S3Error>) -> S3Result<()> {
         let query = query_of(parts);
-        // The key of a POST Object upload is in its body.
+        // A POST without a signature need not be anonymous, because a POST Object upload has its access key in its body.
         let is_anonymous = info.endpoint.is_website() || (signature_of(parts, &query).is_none() && parts.method != Method::POST);
         let tenant = match &info.key {
             Some(key) => Some(key.tenant),

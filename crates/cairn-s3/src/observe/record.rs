@@ -92,7 +92,7 @@ pub(crate) struct SendingRequest {
     request_id: RequestId,
     started: Duration,
     sum: RequestSummary,
-    /// No view has it yet.
+    /// The request's record, if one was built. It is published to the views only when this value is dropped.
     record: Option<Arc<RequestRecord>>,
     /// Set if there is a record.
     pub stopwatch: Option<Stopwatch>,
@@ -139,7 +139,8 @@ impl<'a> ActiveRequest<'a> {
         };
         let is_paced = is_stream || status.is_success() || self.info.bill.has_error_document;
         let pacer = if is_paced { self.info.bill.pacer() } else { None };
-        // Such a response may yet become slow, or end after a trace has started.
+        // Such a response gets a record even if no view wants it now, because it may yet become slow, or end after a trace has
+        // started.
         let may_take_long = is_stream || pacer.is_some();
         let mut record = None;
         let mut stopwatch = None;

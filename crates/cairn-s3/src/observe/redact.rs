@@ -69,7 +69,8 @@ const SECRET_WORDS: &[&str] = &["auth", "credential", "key", "mfa", "password", 
 /// What precedes a credential in a presigned URL.
 const URL_MARKS: &[&str] = &["x-amz-credential", "x-amz-security-token", "x-amz-signature", "signature=", "signature%3d"];
 
-/// Cuts text that contains the query of a presigned URL, as a path or a value does if the client has escaped `?` or `&`.
+/// Replaces everything after the first of [`URL_MARKS`] with `REDACTED`. A path or a value contains the query of a presigned URL
+/// if the client has escaped `?` or `&`.
 pub(crate) fn cut_at_credential(text: &str) -> Cow<'_, str> {
     let lower = text.to_ascii_lowercase();
     let end = URL_MARKS.iter().filter_map(|mark| Some(lower.find(mark)? + mark.len())).min();
@@ -79,7 +80,8 @@ pub(crate) fn cut_at_credential(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Returns the path and the query. A request that succeeded has a real key in its path, whatever that looks like.
+/// Returns the redacted path and query. The path of a request that succeeded stays whole, because it is a real object key even if
+/// it looks like a credential.
 pub(super) fn target(uri: &Uri, has_failed: bool) -> String {
     let mut target = if has_failed { cut_at_credential(uri.path()).into_owned() } else { uri.path().to_owned() };
     for (index, parameter) in uri.query().unwrap_or_default().split('&').filter(|text| !text.is_empty()).enumerate() {

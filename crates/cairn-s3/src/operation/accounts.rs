@@ -94,7 +94,8 @@ impl Owners {
     }
 }
 
-/// Returns the owner of a version or an upload. One unreadable ACL must not make the bucket impossible to list.
+/// Returns the owner of a version or an upload. If its ACL is unreadable, returns the bucket's owner, because one such ACL must
+/// not make the bucket impossible to list.
 pub(super) fn owner(call: &S3Call<'_>, bucket: &Bucket, metadata: &ObjectMetadata) -> AccountId {
     acl::of_object(call, bucket, metadata).map_or(bucket.owner, |acl| acl.owner)
 }

@@ -129,7 +129,7 @@ pub(super) async fn new_metadata(call: &S3Call<'_>, bucket: &Bucket) -> S3Result
     }
     let requested = parse_acl_headers(call.headers)?.unwrap_or(RequestedAcl::Canned(CannedAcl::Private));
     let canned = if let RequestedAcl::Canned(canned) = requested { Some(canned) } else { None };
-    // Many clients send such an ACL with every upload, and it gives nothing to a third party.
+    // A default ACL needs no `s3:PutObjectAcl`. Many clients send one with every upload, and it gives nothing to a third party.
     if !requested.is_default(bucket.owner) {
         call.require(Action::PutObjectAcl, Some(bucket), Some(call.key()?.as_str()))?;
     }
@@ -281,6 +281,7 @@ async fn read_request(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<Option
     if_enabled(call, bucket, requested)
 }
 
+/// Returns the ACL if the bucket has ACLs enabled. Otherwise returns `None` for the default ACL, and fails for any other.
 fn if_enabled(call: &S3Call<'_>, bucket: &Bucket, requested: RequestedAcl) -> S3Result<Option<RequestedAcl>> {
     if call.bucket_facts(bucket).acls_enabled()? {
         Ok(Some(requested))
@@ -361,7 +362,8 @@ pub fn parse_acl(document: &[u8]) -> S3Result<RequestedAcl> {
 fn parse_grant(grant: &Element) -> S3Result<AclGrant> {
     let malformed = || S3Error::new(&code::MALFORMED_ACL);
     let permission = grant.child_text("Permission").and_then(|text| Permission::parse(text.trim())).ok_or_else(malformed)?;
-    // The reader drops `xsi:type`, and the child element says the same. Some SDKs also send the others, empty.
+    // The XML reader drops `xsi:type`, so the name of the child element gives the grantee's type. Some SDKs also send empty
+    // elements for the other types.
     for child in &grant.child("Grantee").ok_or_else(malformed)?.children {
         let value = child.text.trim();
         if !value.is_empty()

@@ -65,7 +65,7 @@ impl<'a> BucketChange<'a> {
 
 impl Drop for BucketChange<'_> {
     fn drop(&mut self) {
-        // Anonymous clients could otherwise fill the log.
+        // An abandoned request is logged only if it was signed. Anonymous clients could otherwise fill the log.
         if !self.is_finished && self.key.is_some() {
             self.log("outcome unknown");
         }

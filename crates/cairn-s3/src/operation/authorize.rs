@@ -121,7 +121,8 @@ impl S3Call<'_> {
         let is_pending = match self.decide(&request, None) {
             Decision::Allow(_) => false,
             Decision::NeedsObject => true,
-            // The body can still change the decision. Reading it reveals that the bucket exists.
+            // The body can still change the decision. Reading it reveals that the bucket exists, so the client must be allowed to
+            // know that. A batch is not pending, because its handler decides each key.
             Decision::Deny(_) if operation.has_condition_values_in_body() && self.knows_of(bucket) => !is_batch,
             Decision::Deny(reason) if upload_access::is_allowed_by_upload(self, &request, reason).await? => false,
             Decision::Deny(reason) => return Err(self.denial(&request, None, reason)),
@@ -170,7 +171,8 @@ impl S3Call<'_> {
         Ok(Some(bucket))
     }
 
-    /// No block affects what a key with grants may do, and only a public policy's affects a user. That spares the lookup.
+    /// Whether a decision can depend on the inherited Block Public Access, which costs a lookup. No block affects a key with
+    /// grants, and a block affects a user only if the bucket's policy is public.
     fn needs_inherited_block(&self, bucket: &Bucket) -> bool {
         let Some(key) = self.access_key() else { return true };
         let has_public_policy = || self.bucket_facts(bucket).policy().is_ok_and(|policy| policy.is_some_and(Policy::is_public));
@@ -229,7 +231,7 @@ impl S3Call<'_> {
         }
     }
 
-    /// A block that was not loaded counts as set.
+    /// The inherited Block Public Access of a bucket. If it was not loaded, all its settings count as enabled.
     fn inherited_block(&self, bucket: &Bucket) -> PublicAccessBlock {
         let mut loaded = self.authorization.inherited_blocks.iter().filter_map(OnceLock::get);
         loaded.find(|(tenant, _)| *tenant == bucket.tenant).map_or(PublicAccessBlock::ALL, |(_, block)| *block)
@@ -245,7 +247,7 @@ impl S3Call<'_> {
         Ok(authorizer::bucket_facts(bucket, self.shared.store.inherited_block(bucket.tenant).await?).block)
     }
 
-    /// `values` replaces the values of condition keys for this one decision.
+    /// Makes an access decision. `values` replaces the values of condition keys for this one decision.
     pub(super) fn decide(&self, request: &AccessRequest<'_>, values: Option<&Values>) -> Decision {
         let context = RequestContext::new(self, request, values);
         let decision = match &self.authorization.trace {
@@ -291,7 +293,8 @@ impl S3Call<'_> {
 
     // -- versions ---------------------------------------------------------------------------------------------------------------
 
-    /// Looks up the version that the request names. The outer error is a denial or bad input; the inner one may be reported.
+    /// Looks up the version that the request names. The outer error is a denial or bad input. The inner one is the store's error,
+    /// which the client is allowed to see.
     pub(super) async fn head_version(&self, bucket: &Bucket) -> S3Result<StoreResult<ObjectHead>> {
         let request =
             GetObject { bucket: bucket.id, key: self.key()?.clone(), version_id: self.version_id(bucket)?, part_number: None };
@@ -340,7 +343,8 @@ impl S3Call<'_> {
         }
     }
 
-    /// Reads and authorizes the version that the request names, and commits the change, if any, only while it is in that state.
+    /// Reads and authorizes the version that the request names, and commits the change that `change_of` derives from it, if any.
+    /// The commit succeeds only if the version has not changed since that read.
     pub(super) async fn change_found_version(
         &self,
         bucket: &Bucket,

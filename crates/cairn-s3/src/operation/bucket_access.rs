@@ -1,7 +1,7 @@
 //! The Block Public Access and Object Ownership configurations of a bucket.
 //!
-//! Only an [`OwnershipRecord`] enables ACLs. The setting in the bucket's own record is all that store format 1 has: it is stored
-//! and returned until the upgrade is finalized and the ownership is set again, and it has no effect.
+//! Only an [`OwnershipRecord`] enables ACLs. Store format 1 has only an ownership setting in the bucket's own record, which has
+//! no effect. Cairn stores and returns that setting until the upgrade is finalized and the ownership is set again.
 
 use cairn_store::api::{
     Author, Bucket, BucketConfigChange, BucketSetting, ObjectOwnership, ObjectStore, PublicAccessBlock, StoreError, update_bucket,

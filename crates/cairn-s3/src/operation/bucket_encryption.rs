@@ -30,7 +30,8 @@ pub(super) async fn get(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
     if let Some(record) = bucket.config.get().map_err(StoreError::from)? {
         return Ok(response::xml(write(record)));
     }
-    // AWS reports SSE-S3 for every bucket, which is true here only with the store's setting.
+    // AWS reports SSE-S3 for every bucket. Cairn does so only if the store-wide setting, whose name is empty, encrypts all new
+    // objects.
     match call.store().setting("").await? {
         Some(StoreEncryptionRecord { encrypts_new_objects: true }) => {
             let default = Some(DefaultEncryption::Store);

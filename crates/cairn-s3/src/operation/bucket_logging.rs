@@ -19,10 +19,10 @@ use crate::xml::schema::invalid;
 use crate::xml::writer::XmlWriter;
 
 const ROOT: &str = documents::LOGGING.name;
-/// It leaves room in a key for the longest key format.
+/// The limit on `TargetPrefix`. It leaves room in a log object's key for the longest key format.
 const PREFIX_BYTES_MAX: usize = 512;
 
-/// Its changes have only the target's name. [`with_target`] completes their record.
+/// The changes that it parses have only the target bucket's name. [`with_target`] adds the target's ID.
 pub(super) const DOCUMENT: ConfigDocument = ConfigDocument {
     name: "logging",
     schema: documents::LOGGING,
@@ -48,7 +48,7 @@ pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
     Ok(response::empty(StatusCode::OK))
 }
 
-/// Fails unless the client may write every key under the prefix (H1). Otherwise it does not learn whether the target exists.
+/// Fails unless the client may write every key under the prefix (H1). A denied client does not learn whether the target exists.
 async fn authorize_target(call: &S3Call<'_>, source: &Bucket, record: LoggingRecord) -> S3Result<LoggingRecord> {
     call.key_in(source).ok_or_else(|| denied("only an access key of the bucket's tenant can configure logging"))?;
     let name = record.target.as_str();
@@ -104,6 +104,7 @@ pub(crate) fn parse(document: &[u8]) -> S3Result<Option<LoggingRecord>> {
         }),
         _ => return Err(invalid("TargetObjectKeyFormat must have either SimplePrefix or PartitionedPrefix")),
     };
+    // `with_target` replaces the placeholder ID.
     Ok(Some(LoggingRecord { target, target_id: BucketId(0), prefix, key_format }))
 }
 

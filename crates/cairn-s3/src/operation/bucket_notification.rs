@@ -17,12 +17,14 @@ use crate::xml::schema::invalid;
 use crate::xml::writer::XmlWriter;
 
 const ROOT: &str = documents::NOTIFICATION.name;
-/// The elements that can hold a rule, each with the child that holds its ARN. Their positions are stored.
+/// The elements that can hold a rule, each with the child that holds its ARN. A stored rule refers to its element by index, so
+/// the order must not change.
 const ELEMENTS: [(&str, &str); 3] =
     [("QueueConfiguration", "Queue"), ("TopicConfiguration", "Topic"), ("CloudFunctionConfiguration", "CloudFunction")];
 /// AWS's limit on the number of rules.
 const RULES_MAX: usize = 100;
-/// Each remote adds a row to a commit for each key, and the rows of a `DeleteObjects` request must fit one commit.
+/// The most remotes that a bucket can notify. Each remote adds a row to a commit for each key, and the rows of a `DeleteObjects`
+/// request must fit one commit.
 const REMOTES_MAX: usize = 3;
 /// The limit on a rule's ID and on its ARN.
 pub(super) const NAME_BYTES_MAX: usize = 255;
@@ -54,8 +56,10 @@ fn parse(document: &[u8]) -> S3Result<BucketConfigChange> {
     let mut rules: Vec<NotificationRule> = Vec::new();
     for rule in root.children.iter().map(parse_rule) {
         let rule = rule?;
+        // Subscriptions compare the selected events and the filter. Their queue ID does not matter here.
         let is_duplicate = |known: &NotificationRule| known.arn == rule.arn && known.subscription(0) == rule.subscription(0);
-        // `mc event add` appends a rule without an ID, even if the bucket has it. A second copy would have no effect.
+        // `mc event add` appends a rule without an ID, even if the bucket already has that rule. A second copy would have no
+        // effect.
         if rule.id.is_empty()
             && let Some(known) = rules.iter_mut().find(|known| is_duplicate(known))
         {

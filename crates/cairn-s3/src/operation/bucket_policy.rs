@@ -12,8 +12,9 @@ use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, ResponseBody, S3Response};
 use crate::xml::writer::XmlWriter;
 
-/// An extension of a `PutBucketPolicy` request, so no client can set it. The console edits a policy on behalf of a client who has
-/// not named its principals again, so they must keep their meaning (A7).
+/// Makes `PutBucketPolicy` keep the meaning of the user names in the policy that it replaces (A7). The console sets it when it
+/// edits a policy on behalf of a client who has not named those principals again. It is a request extension, so no S3 client can
+/// set it.
 #[derive(Debug, Clone, Copy)]
 pub struct KeepsBinding;
 
@@ -54,7 +55,7 @@ pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
         call.change_config(bucket, policy.bucket_change(text)).await?;
     }
     if let Some(warning) = warning {
-        // The response has no place for it.
+        // The warning goes to the log, because the response has no place for it.
         tracing::warn!(bucket = bucket.name.as_str(), warning, "a new bucket policy may admit every client or none");
     }
     Ok(response::empty(StatusCode::NO_CONTENT))

@@ -23,7 +23,7 @@ use crate::xml::writer::XmlWriter;
 
 const ROOT: &str = documents::REPLICATION.name;
 const STATUS: &str = "x-amz-replication-status";
-/// Every commit to the bucket evaluates every rule's prefix.
+/// The number of rules is limited, because every commit to the bucket evaluates every rule's prefix.
 const RULES_MAX: usize = 100;
 /// What replication reads of a version.
 const READS: &[Action] = &[Action::GetObject, Action::GetObjectVersion, Action::GetObjectVersionTagging];
@@ -110,6 +110,7 @@ fn parse(document: &[u8]) -> S3Result<ReplicationRecord> {
         role: role.to_owned(),
         remote: remote.to_owned(),
         bucket: bucket.to_owned(),
+        // The catalog assigns the queue's ID.
         queue: 0,
         rules,
         restarted: None,

@@ -17,7 +17,7 @@ use crate::observe::RequestInfo;
 impl S3Call<'_> {
     /// Refuses the request if the suspension of the bucket's tenant covers it.
     pub(super) async fn check_standing(&self, bucket: &Bucket) -> S3Result<()> {
-        // The store refuses such a request if it would give access.
+        // An action that can take access away does not count as a change here. The store refuses it if it would give access.
         let is_change = !self.parts.method.is_safe() && !may_reduce_access(self.authorization.operation.action(false));
         match self.shared.check_suspension(bucket.tenant, is_change).await {
             // The error must not reveal a private bucket (A3).
@@ -41,7 +41,7 @@ impl S3Call<'_> {
         Ok(())
     }
 
-    /// Cancels the bill of a request that was never allowed, although its status may be another than 403.
+    /// Cancels the bill of a request that was never allowed, even if its status is not 403.
     pub(super) fn settle(&self, info: &mut RequestInfo, bucket: &Bucket, result: &S3Result<S3Response>) {
         let is_allowed = || result.as_ref().is_ok_and(|response| response.extensions().get::<DeniedEntry>().is_none());
         let is_anonymous_batch = self.is_batch() && self.key_in(bucket).is_none();

@@ -84,8 +84,8 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
     }
 }
 
-/// Responds to a retry. The record of a completion has no encryption attribute, so that comes from the version if it still
-/// exists.
+/// Responds to a retry. The record of a completion has no encryption attribute, so the encryption is read from the version if
+/// that still exists.
 async fn repeat_response(call: &S3Call<'_>, bucket: &Bucket, mut written: Written) -> S3Result<S3Response> {
     let request =
         GetObject { bucket: bucket.id, key: call.key()?.clone(), version_id: Some(written.version_id), part_number: None };
@@ -208,16 +208,16 @@ fn check_listed_checksums(listed: &[ListedPart], upload: &FoundUpload) -> S3Resu
 /// Returns the stored parts that the client listed, after validating their ETags, checksums and sizes.
 fn select<'p>(call: &S3Call<'_>, listed: &[ListedPart], stored: &'p [FoundUploadPart]) -> S3Result<Vec<&'p FoundUploadPart>> {
     let mut parts = Vec::with_capacity(listed.len());
-    for name in listed {
+    for entry in listed {
         let invalid = || {
             S3Error::new(&code::INVALID_PART)
                 .field("UploadId", call.query.get("uploadId").unwrap_or_default())
-                .field("PartNumber", name.part_number.to_string())
-                .field("ETag", name.etag.trim_matches('"'))
+                .field("PartNumber", entry.part_number.to_string())
+                .field("ETag", entry.etag.trim_matches('"'))
         };
-        let found = stored.binary_search_by_key(&name.part_number, |part| part.part_number).ok();
+        let found = stored.binary_search_by_key(&entry.part_number, |part| part.part_number).ok();
         let part = found.and_then(|at| stored.get(at)).ok_or_else(invalid)?;
-        if parse_etag(&name.etag) != Some(part.etag) {
+        if parse_etag(&entry.etag) != Some(part.etag) {
             return Err(invalid());
         }
         // An upload without an algorithm stores only the default checksum, but SDKs list the checksum that they sent with the
@@ -225,7 +225,7 @@ fn select<'p>(call: &S3Call<'_>, listed: &[ListedPart], stored: &'p [FoundUpload
         let contradicts_stored = |claimed: &Checksum| {
             part.checksum.is_some_and(|stored| claimed.algorithm() == stored.algorithm() && *claimed != stored)
         };
-        if name.checksums.iter().any(contradicts_stored) {
+        if entry.checksums.iter().any(contradicts_stored) {
             return Err(invalid());
         }
         parts.push(part);

@@ -36,7 +36,7 @@ impl ConfigDocument {
         warnings.unwrap_or_default()
     }
 
-    /// The same for a change that is not stored.
+    /// Like [`Self::warnings`], for a change that is not stored.
     #[must_use]
     pub fn warnings_of(&self, change: BucketConfigChange) -> Vec<String> {
         let mut config = cairn_store::api::BucketConfig::default();

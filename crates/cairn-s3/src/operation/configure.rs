@@ -1,4 +1,5 @@
-//! Commits a bucket's settings. The requests of S3 clients are unconditional, and those of the console are not (R4).
+//! Commits a bucket's settings. An S3 client's change is unconditional. The console's change applies only if the bucket is still
+//! in the state that the console has read (R4).
 
 use std::sync::Arc;
 
@@ -7,8 +8,9 @@ use cairn_store::api::{Bucket, BucketConfigChange, BucketSetting, StoreError, St
 use super::S3Call;
 use crate::error::S3Result;
 
-/// An extension of a request about a bucket's settings, so no client can set it. A read returns this state of the bucket or a
-/// later one. A change fails with `PreconditionFailed` unless the bucket is still in this state. Authorization ignores it.
+/// Ties a request about a bucket's settings to one state of the bucket. A read returns this state or a later one. A change fails
+/// with `PreconditionFailed` unless the bucket is still in this state. Authorization ignores it. It is a request extension, so no
+/// S3 client can set it.
 #[derive(Debug, Clone)]
 pub struct AsOf(pub Arc<Bucket>);
 

@@ -155,7 +155,7 @@ impl Context for RequestContext<'_> {
                     headers.get_all(name).iter().map(|line| latin1::decode_unless_utf8(line.as_bytes())).collect();
                 Some(lines.join(",").into())
             }
-            // One source has many encodings, and a pattern must match all of them.
+            // Normalize the value, because one source has many encodings and a pattern must match all of them.
             "x-amz-copy-source" => parse_copy_source(value).ok().map(|source| copy_source_value(&source.bucket, &source).into()),
             _ => Some(latin1::decode_unless_utf8(value)),
         }

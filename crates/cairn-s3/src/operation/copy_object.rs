@@ -99,7 +99,8 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, recorded: &mut Optio
     }
 }
 
-/// Either counts as a change, even if the object already has it. AWS treats a named storage class alike.
+/// Whether the copy names a storage class or an encryption. Either counts as a change, even if the object already has it. AWS
+/// treats a named storage class the same way.
 fn names_class_or_encryption(call: &S3Call<'_>, bucket: &Bucket) -> bool {
     call.headers.contains_key("x-amz-storage-class") || encryption::is_named(call, bucket)
 }
@@ -198,12 +199,12 @@ fn build_response(head: &ObjectHead, written: &Written, encryption: &Encryption)
     response
 }
 
-/// How a copy gets its data. It is shared between plaintext objects and under the same key, and is otherwise read and written
-/// again (C2).
+/// How a copy gets its data. The copy shares the source's data if both are plaintext, or both are encrypted under the same key.
+/// Otherwise the data is read and written again (C2).
 enum Transfer {
-    /// It references the source's data. For ciphertext, the record has the source's data key.
+    /// The copy references the source's data. For ciphertext, the record has the source's data key.
     Share(Option<ObjectEncryptionRecord>),
-    /// It decrypts or encrypts the data.
+    /// The copy decrypts or encrypts the data.
     Rewrite,
 }
 
@@ -217,7 +218,8 @@ impl Transfer {
     ) -> StoreResult<Self> {
         Ok(match (record_of(&head.metadata)?, &head.key) {
             (None, _) if encryption.is_plaintext() => Self::Share(None),
-            // Across databases the store would copy the bytes and merge the parts, to which the ciphertext is bound (B6).
+            // Ciphertext is bound to its parts (B6), so it can be shared only within one database. Across databases, the store
+            // would copy the bytes and merge the parts.
             (Some(record), Some(key)) if is_same_database => {
                 let rewrapped = encryption.rewrap(store, &head.encryption, record, key).await?;
                 rewrapped.map_or(Self::Rewrite, |record| Self::Share(Some(record)))

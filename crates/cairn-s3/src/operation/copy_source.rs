@@ -29,7 +29,7 @@ use crate::http::target::{self, parse_copy_source, parse_target};
 /// How many times a copy is attempted if its source changes concurrently.
 pub(super) const ATTEMPTS: u32 = 3;
 
-/// A copy by reference reads a source of up to this size.
+/// A copy by reference verifies a source of up to this size in full. See [`SourceObject::check_readable`].
 const VERIFIED_BYTES_MAX: u64 = 1 << 20;
 
 /// The object that a copy reads from.
@@ -70,7 +70,8 @@ fn values_of(name: &target::CopySource) -> Values {
 }
 
 impl SourceObject {
-    /// Parses `x-amz-copy-source`, looks up its bucket and authorizes the read. `recorded` gets it for the request's record.
+    /// Parses `x-amz-copy-source`, looks up its bucket and authorizes the read. Stores the source in `recorded`, for the
+    /// request's record.
     pub(super) async fn find(call: &S3Call<'_>, target: &Bucket, recorded: &mut Option<CopySource>) -> S3Result<Self> {
         let name = parse_copy_source(call.header("x-amz-copy-source").unwrap_or_default())?;
         let invalid = |message| {
@@ -95,14 +96,16 @@ impl SourceObject {
         let values = values_of(&source.name);
         match call.decide(&request, Some(&values)) {
             Decision::Allow(_) => {}
-            // Without this lookup, the errors that precede `head` would reveal that the bucket exists.
+            // Look the object up now, only to complete the decision. Otherwise the errors that precede `head` would reveal that
+            // the bucket exists.
             Decision::NeedsObject => drop(source.lookup(call).await?),
             Decision::Deny(reason) => return Err(call.denial(&request, Some(&values), reason)),
         }
         if source.bucket.tenant != target.tenant {
             call.shared.check_suspension(source.bucket.tenant, false).await?;
         }
-        // Only an imported bucket accepts every form of ID, so this check must follow the authorization.
+        // Only an imported bucket accepts every form of version ID. This check therefore reveals something about the bucket, and
+        // must follow the authorization.
         if let Some(text) = &source.name.version_id {
             parse_version_id(text, Some(&source.bucket))?;
         }
