@@ -5,7 +5,8 @@
 //! stays there. Its id identifies the shard.
 //!
 //! The first database also holds tenants, accounts, keys, store settings and the names of all buckets. A bucket in another shard
-//! therefore takes two commits to create and two to delete; see [`names`].
+//! therefore has two records: its *name* in the first database, and its *body* in its own shard. It takes two commits to create
+//! and two to delete; see [`names`].
 
 pub(crate) mod names;
 mod trash;
@@ -53,7 +54,7 @@ impl ShardedStore {
 
     /// Starts the job that reconciles the bucket names. It ends with the first store.
     pub fn start_reconciliation(self: &Arc<Self>) {
-        // The router owns the first store, which owns the job.
+        // The job holds a weak reference, because the router owns the first store, which owns the job.
         let router = Arc::downgrade(self);
         let create = move |context| NameReconciler { router: router.clone(), context };
         self.databases
@@ -80,7 +81,8 @@ impl ShardedStore {
         }
     }
 
-    /// A copy can wait for either database, and may have committed by then.
+    /// Routes a copy as a write to both databases. The copy can wait for either of them, and may have committed by the time that
+    /// the wait is abandoned.
     fn route_copy<'a, T: Send + 'a>(
         &'a self,
         source: BucketId,
@@ -102,7 +104,7 @@ impl ShardedStore {
         };
         let best = self.for_new_buckets.iter().copied().map(readiness).max().flatten();
         let most_ready: Vec<usize> = self.for_new_buckets.iter().copied().filter(|number| readiness(*number) >= best).collect();
-        // The states can change between the two passes.
+        // `most_ready` can be empty, because a database's readiness can change after `best` was computed.
         let candidates = if most_ready.is_empty() { &self.for_new_buckets } else { &most_ready };
         let index = shard_of(request.tenant, request.name.as_str(), candidates.len());
         candidates.get(index).copied().unwrap_or_default()
@@ -118,7 +120,7 @@ impl ShardedStore {
         let shard = self.databases.get(database)?;
         let body =
             match shard.core.request(Write, Box::pin(shard.create_part(author, &request, BucketPart::Body(database)))).await {
-                // A body without a name is no bucket, so the client knows the outcome.
+                // Even if the body was committed, it has no name and is not a bucket. The creation has therefore failed.
                 Err(StoreError::OutcomeUnknown(cause)) => return Err(StoreError::Unavailable(cause)),
                 body => body?,
             };
@@ -127,7 +129,7 @@ impl ShardedStore {
             // The name may have been committed.
             Err(error @ StoreError::OutcomeUnknown(_)) => return Err(error),
             Err(error) => {
-                // After a restore, a reconciliation names every body that it finds.
+                // After a restore, a reconciliation names every body that it finds. If it has named this one, the bucket exists.
                 if matches!(error, StoreError::BucketExists { .. })
                     && let Some(name_entry) = first.stored_bucket(body.id).await?
                 {
@@ -141,7 +143,7 @@ impl ShardedStore {
         Ok(Arc::new(Bucket { owner_name, ..Bucket::clone(&body) }))
     }
 
-    /// Undoes the first commit of a creation whose second one has failed.
+    /// Undoes the first commit of a creation whose second commit has failed.
     async fn delete_nameless_body(&self, author: &Author, id: BucketId) {
         let step = author.as_step();
         if let Err(error) = self.route(id, Write, |store| store.delete_bucket(&step, id)).await {

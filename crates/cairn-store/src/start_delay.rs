@@ -27,7 +27,8 @@ impl StartDelay {
         Self { length, start: OnceLock::new() }
     }
 
-    /// The first call begins the wait, so a job calls this in each round, even without its lease.
+    /// Returns the orders that must still wait. The first call begins the wait, so a job calls this in each round, even without
+    /// its lease.
     pub(crate) fn at(&self, now: CatalogTime) -> Delayed {
         let (instant, start) = *self.start.get_or_init(|| (Instant::now(), now));
         Delayed { start: if instant.elapsed() < self.length { Some(start) } else { None } }
@@ -35,12 +36,12 @@ impl StartDelay {
 }
 
 impl Delayed {
-    /// Whether an order of this time must wait, if every order from before the start does.
+    /// Whether an order of this time must wait. During the wait, that is every order from before the gateway's start.
     pub(crate) fn includes(self, ordered: CatalogTime) -> bool {
         self.start.is_some_and(|start| ordered <= start)
     }
 
-    /// Like [`Delayed::includes`], except for an order that was given just before a restart.
+    /// Like [`Delayed::includes`], but an order that was given just before the gateway's start need not wait.
     pub(crate) fn includes_unless_recent(self, ordered: CatalogTime) -> bool {
         self.includes(ordered.after(Now::TOLERANCE))
     }

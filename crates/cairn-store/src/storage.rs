@@ -71,7 +71,7 @@ impl Storage {
         self.0.change(call).await
     }
 
-    /// Runs either with retries, and keeps the catalog's error.
+    /// Runs a query or a command with retries, and returns the catalog's error unconverted.
     pub async fn with_retries<'a, T>(&'a self, call: impl FnMut(&'a Catalog) -> CatalogFuture<'a, T>) -> CatalogResult<T> {
         self.0.with_retries(call).await
     }

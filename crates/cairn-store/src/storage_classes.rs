@@ -65,7 +65,8 @@ impl ClassReport {
         now.since(CatalogTime(self.began))
     }
 
-    /// Whether it finds a class's shards on separate disks, although a drain or a repair has moved shards since.
+    /// Whether the report says that no shards of a class share a disk, although a drain or a repair has moved shards since the
+    /// scan began.
     async fn is_outdated(&self, core: &Core) -> PortResult<bool> {
         let is_spread = |usage: &ClassUsage| usage.shared_disk_bytes == 0 && usage.erasure_coded_bytes + usage.waiting_bytes > 0;
         Ok(self.usage.iter().any(is_spread) && core.replicator.shared_disks().await?.outdates(CatalogTime(self.began)))
@@ -80,14 +81,14 @@ pub struct CurrentReport {
     pub report: ClassReport,
     /// The time since it began.
     pub age: Duration,
-    /// Whether more shards may share a disk than it says.
+    /// Whether more shards may share a disk than the report says.
     pub is_outdated: bool,
 }
 
 /// What a store shares with its scan.
 #[derive(Default)]
 pub(crate) struct SharedClasses {
-    /// The first database, which holds the settings of all.
+    /// The first database, which holds the settings of all databases.
     first: OnceLock<Arc<Catalog>>,
     /// The layouts and the report as the job last read them.
     seen: Mutex<(Layouts, Option<ClassReport>)>,

@@ -41,7 +41,7 @@ pub struct StoreParts {
     pub config: StoreConfig,
 }
 
-/// Checks a bucket's configuration against what the store does not know, such as the remotes that it names (N6).
+/// Checks a bucket's configuration against things that the store does not know, such as the remotes that it refers to (N6).
 pub trait ConfigValidator: Send + Sync {
     /// Fails if the change must not be stored.
     fn validate<'a>(&'a self, bucket: BucketId, change: &'a BucketConfigChange) -> BoxFuture<'a, StoreResult<()>>;
@@ -250,7 +250,7 @@ impl Store {
     }
 }
 
-/// Invalidates the cache on drop, so also when a change's future is dropped: the change may have happened.
+/// Invalidates the cache on drop. This includes a change whose future is dropped, because that change may have been committed.
 pub(crate) struct InvalidateOnDrop<'a>(pub(crate) &'a SettingsCache);
 
 impl Drop for InvalidateOnDrop<'_> {

@@ -106,6 +106,7 @@ macro_rules! fields {
                 let mut all = Self { $($field: $crate::codec::Field::read(from)?,)* $($($added: Default::default(),)+)? $(..$rest)? };
                 $(if !from.is_empty() {
                     $(all.$added = $crate::codec::Field::read(from)?;)+
+                    // Added fields are never written if all have their defaults, so this would be a non-canonical encoding.
                     if $($crate::codec::is_default(&all.$added))&&+ {
                         return Err($crate::codec::Problem::Long);
                     }
@@ -120,12 +121,14 @@ pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
+/// Appends a record's last field, which a later store format has added. A default value is omitted, as in `fields!`.
 pub(crate) fn write_added<T: Field + Default + PartialEq>(value: &T, out: &mut Vec<u8>) {
     if !is_default(value) {
         value.write(out);
     }
 }
 
+/// The inverse of [`write_added`].
 pub(crate) fn read_added<T: Field + Default + PartialEq>(from: &mut Bytes) -> Result<T, Problem> {
     if from.is_empty() {
         return Ok(T::default());

@@ -5,9 +5,11 @@ use crate::ETag;
 /// The precondition of a write or delete, evaluated in its commit. A false one fails with `PreconditionFailed` unless its variant
 /// names another error.
 ///
-/// ETag conditions apply to the key's current version, even if a delete names another, and a delete marker counts as absent (AWS,
-/// "How to prevent object overwrites with conditional writes"). Size and time apply to the version or marker that a delete names,
-/// or else to the key's newest one, and hold if there is none (AWS, `DeleteObject`).
+/// ETag conditions apply to the key's current version, even if a delete names another version. A delete marker counts as absent
+/// (AWS, "How to prevent object overwrites with conditional writes").
+///
+/// Size and time conditions apply to the version or marker that a delete names, or else to the key's newest one. They are true if
+/// that version or marker does not exist (AWS, `DeleteObject`).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum WriteCondition {
     /// No condition.

@@ -101,8 +101,10 @@ impl FailoverRecord {
         self.0.entry(format!("{VOTE}{zone}")).and_modify(|vote| *vote = position.to_string());
     }
 
-    /// What the fence proves to the primary in this pod. Only the last vote's position is a limit, and the order of the votes is
-    /// unknown. One without a position, as from release 0.5.0, therefore leaves no proof.
+    /// What the fence proves to the new primary in the pod `successor`.
+    ///
+    /// Only the last vote's WAL position limits the acknowledged commits. The order of the votes is unknown, so this takes the
+    /// highest position. If any vote lacks a position, as a vote from release 0.5.0 does, there is no proof.
     pub fn handover(&self, successor: &str) -> Option<Handover> {
         if self.fence().is_none() || successor == self.pod() {
             return None;
@@ -133,7 +135,7 @@ pub struct ManagerReport {
     pub version: Option<String>,
     /// The number of zones in which that operator has a ready replica.
     pub zones: Option<usize>,
-    /// Whether a plugin keeps it from reconciling the Cluster, and so from failing over.
+    /// Whether a plugin keeps that operator from reconciling the Cluster, and so from failing over.
     pub is_blocked: Option<bool>,
 }
 
@@ -153,7 +155,9 @@ impl ManagerReport {
         let is_blocked = self.is_blocked.map(|is| is.to_string());
         for (key, value) in [(VERSION, self.version.clone()), (ZONES, zones), (BLOCKED, is_blocked)] {
             annotations.remove(key);
-            annotations.extend(value.map(|value| (key.to_owned(), value)));
+            if let Some(value) = value {
+                annotations.insert(key.to_owned(), value);
+            }
         }
     }
 
@@ -163,7 +167,7 @@ impl ManagerReport {
         let (release, suffix) = version.split_once('-').unwrap_or((version, ""));
         let numbers: Vec<u32> = release.split('.').map(|number| number.parse().ok()).collect::<Option<_>>()?;
         let numbers: [u32; 3] = numbers.try_into().ok()?;
-        // A candidate of the first fixed release of a branch may precede the fix.
+        // A release candidate of the first fixed release of a branch may precede the fix.
         let is_candidate = suffix.starts_with("rc") && QUORUM_FIXED.contains(&numbers);
         Some(numbers < QUORUM_FIXED[0] || is_candidate)
     }

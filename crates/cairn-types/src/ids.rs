@@ -88,7 +88,8 @@ pub struct ChunkId {
 impl BlobId {
     /// Bytes in the encoded form.
     pub const ENCODED_LENGTH: usize = 16;
-    /// The random bits in a session's first counter. With the bit above them, a counter takes seven bytes in a record.
+    /// The random bits in a session's first counter. The bit above them is always set, which marks the ID as unique. Such a
+    /// counter takes seven bytes in a record.
     const RANDOM_BITS: u32 = 48;
 
     /// The counter after which a session numbers its blobs (S8). A copied or restored catalog issues session IDs again, so only
@@ -99,7 +100,7 @@ impl BlobId {
     }
 
     /// Whether this ID names the same data in every history of the store (S8). Releases up to 0.6.0 count from 1, so another
-    /// history may have one of their IDs for other data.
+    /// history may use an ID from those releases for other data.
     #[must_use]
     pub fn is_unique(self) -> bool {
         self.original().counter >> Self::RANDOM_BITS != 0

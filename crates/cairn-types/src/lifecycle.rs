@@ -134,7 +134,7 @@ impl LifecycleRule {
     }
 }
 
-/// The position of a class in the order of transitions. Classes outside [`TRANSITION_CLASSES`] come first.
+/// The position of a class in the order of transitions. A class outside [`TRANSITION_CLASSES`] gets `None`, which sorts first.
 fn rank(class: StorageClass) -> Option<usize> {
     TRANSITION_CLASSES.iter().position(|known| *known == class)
 }
@@ -156,10 +156,12 @@ impl LifecycleRecord {
             VersionRow::Marker(_) => (0, [].as_slice(), None),
         };
         let is_due = |schedule: Schedule| moment.has_reached(schedule, row.created());
+        let is_marker = class.is_none();
+        // The last class in the order of transitions that the version has, or to which a transition is due.
         let mut furthest = class;
         for rule in self.rules_for(key).filter(|rule| rule.filter.accepts(length, tags)) {
             let target = match standing {
-                Standing::Current if class.is_none() => {
+                Standing::Current if is_marker => {
                     if rule.removes_markers == Some(true) || rule.expiration.is_some_and(is_due) {
                         return Some(Action::Remove);
                     }
@@ -202,7 +204,7 @@ impl LifecycleRecord {
         dates.min_by_key(|(date, _)| *date)
     }
 
-    /// The same for the abort of an incomplete upload.
+    /// The wall-clock time from which an incomplete upload is aborted, and the id of the rule that is first to abort it.
     #[must_use]
     pub fn abort_date(&self, key: &[u8], initiated: WallTime) -> Option<(WallTime, &str)> {
         self.abort_rule(key).map(|(days, id)| (WallTime(Day::REAL.after(initiated.0, days)), id))
@@ -266,6 +268,7 @@ impl LifecycleProgress {
         if day != Day::REAL {
             return started.after(day.length() / 10);
         }
+        // The first midnight after the start of the last pass.
         let midnight = CatalogTime(day.after(started.0.saturating_add(1), 0));
         if last.counts.skipped > 0 { midnight.min(started.after(day.length() / 4)) } else { midnight }
     }

@@ -14,7 +14,7 @@ impl CorsRecord {
     }
 }
 
-/// Splits a pattern after its scheme. `None` if it has no scheme, and no wildcard that can stand for the end of one.
+/// Splits a pattern after its scheme. `None` if it has no scheme, and no wildcard that can stand for the end of a scheme.
 fn scheme_and_authority(pattern: &str) -> Option<(&str, &str)> {
     if let Some(parts) = pattern.split_once("://") {
         return Some(parts);
@@ -28,6 +28,7 @@ fn scheme_and_authority(pattern: &str) -> Option<(&str, &str)> {
     Some(("*", authority))
 }
 
+/// How to correct a pattern that can never match. `None` if the pattern can match.
 fn advice(pattern: &str) -> Option<&'static str> {
     const NO_SCHEME: &str = "Start it with its scheme, such as https://";
     if pattern.contains([' ', ',', ';', '\t', '\n']) {

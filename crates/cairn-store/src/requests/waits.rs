@@ -77,7 +77,7 @@ thread_local! {
     static LIMIT: Cell<Option<Limit>> = const { Cell::new(None) };
 }
 
-/// Says what the running request is about to wait for. The first note of a poll counts, which is that of the innermost future.
+/// Says what the running request is about to wait for. Only the first note of a poll counts, so the innermost future decides.
 #[inline]
 pub fn note(wait: Wait) {
     WAIT.set(WAIT.get().or(Some(wait)));
@@ -110,7 +110,7 @@ impl Stopwatch {
     /// Polls the request once.
     pub fn poll<T>(&mut self, poll: impl FnOnce() -> Poll<T>) -> Poll<T> {
         self.stop();
-        // Other tasks on this thread leave their notes behind.
+        // Clear the notes that other tasks on this thread have left behind.
         WAIT.set(None);
         LIMIT.set(None);
         let polled = poll();

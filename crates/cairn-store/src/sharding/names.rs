@@ -1,6 +1,7 @@
 //! Keeps the first database's bucket names in agreement with the bodies in the additional databases (B18).
 //!
-//! The body decides. Every change commits the body first and the name second, so a crash or a restore can leave two states:
+//! A bucket's *body* is its record in its own database, and is authoritative. Every change commits the body first and the name
+//! second, so a crash or a restore can leave two kinds of mismatch:
 //!
 //! - A name without a live body belongs to a bucket that was deleted or moved to the trash, and is freed. A missing body is
 //!   trusted only if its database has lost no commits (P5).
@@ -25,12 +26,12 @@ use crate::databases::Databases;
 use crate::error::store_error;
 use crate::store::Store;
 
-/// Completes what a gateway left between the two commits of a bucket.
+/// The author of the commits that complete a change which a gateway left between its two commits.
 const RECONCILIATION: &Author = &Author::job("Reconciliation", "reconciliation");
 const NOTE: Note<BTreeMap<usize, Reconciliation>> = RECONCILED_NAMES.json();
 /// The interval of the passes that no restore has caused.
 const INTERVAL: Duration = Duration::from_hours(1);
-/// The same while the last pass has found an unreachable bucket, so that the report does not outlast its cause.
+/// The interval after a pass that has found an unreachable bucket. It is short, so that the report does not outlast its cause.
 const RECHECK_INTERVAL: Duration = Duration::from_mins(1);
 /// Lower than any generation of a catalog.
 const NO_GENERATION: i64 = -1;
@@ -106,7 +107,8 @@ struct Reconciliation {
     unreachable: Vec<UnreachableBucket>,
 }
 
-/// Whether the first database is not known to have lost commits since this pass. A store of an earlier release has none.
+/// Whether a recorded pass is still valid, which it is unless the first database may have lost commits since. A store of an
+/// earlier release has no recorded pass. Its names count as valid unless a loss awaits a review.
 fn covers(pass: Option<&Reconciliation>, first: Generations) -> bool {
     let Some(pass) = pass else { return !first.has_unreviewed_loss() };
     pass.generation == first.now && first.unattested.is_none_or(|timeline| pass.timeline == Some(timeline))
@@ -115,7 +117,9 @@ fn covers(pass: Option<&Reconciliation>, first: Generations) -> bool {
 /// This gateway's last pass over one additional database.
 #[derive(Clone, Copy)]
 struct ReconciliationPass {
+    /// The first database's generations before the pass.
     first: Generations,
+    /// The additional database's generations before the pass.
     own: Generations,
     ended: Instant,
     has_findings: bool,
@@ -152,7 +156,8 @@ fn is_unused(record: &BucketRecord, usage: &UsageRecord) -> bool {
     record.revision == 1 && *usage == UsageRecord::default()
 }
 
-/// A body in the trash has another tenant and name. A database that was rolled back may also have reused the ID.
+/// Whether a name belongs to the body with the same ID. It may not: a body in the trash has another tenant and name, and a
+/// database that was rolled back may have reused the ID.
 fn is_name_of(name: &BucketRecord, body: &BucketRecord) -> bool {
     name.tenant == body.tenant && name.name == body.name
 }
@@ -170,7 +175,8 @@ impl Databases {
         let mut reconciled = Reconciled::default();
         for (number, store) in self.all().iter().enumerate().skip(1) {
             if store.outage().is_none() {
-                let pass = self.reconcile_unless(number, |_| false).await?;
+                let is_never_current = |_: ReconciliationPass| false;
+                let pass = self.reconcile_unless(number, is_never_current).await?;
                 reconciled.freed += pass.freed;
                 reconciled.restored += pass.restored;
                 reconciled.unrestorable += pass.unrestorable;
@@ -195,8 +201,8 @@ impl Databases {
 
     /// Fails if a new bucket could take a name that the first database has lost.
     ///
-    /// A gateway cannot recognize every restore, so it reconciles once in any case. It does without an unavailable database only
-    /// if no loss is known since that database's last pass.
+    /// A gateway cannot recognize every restore, so it reconciles once in any case. If the pass over a database fails, the check
+    /// still succeeds unless the first database may have lost commits since the last pass over that database.
     pub(super) async fn check_names(&self) -> StoreResult<()> {
         if self.additional().is_empty() {
             return Ok(());
@@ -224,7 +230,8 @@ impl Databases {
         Ok((1..self.all().len()).filter(|number| !covers(recorded.get(number), first)).collect())
     }
 
-    /// Call it before the review of the first database, which would otherwise erase the evidence that names may be lost.
+    /// Records which databases are [unreconciled](Self::unreconciled). Call it before the review of the first database, which
+    /// would otherwise erase the evidence that names may be lost.
     pub async fn keep_unreconciled(&self) -> StoreResult<()> {
         for number in self.unreconciled().await? {
             let change = move |all: Option<BTreeMap<usize, Reconciliation>>| {
@@ -258,7 +265,7 @@ impl Databases {
         Ok(self.first().core.query(|catalog| NOTE.load(catalog)).await?.1.unwrap_or_default())
     }
 
-    /// Without `unreachable`, the earlier findings stay.
+    /// Records a pass over database `number` in the first database. Without `unreachable`, the earlier findings stay.
     async fn record(&self, number: usize, first: Generations, unreachable: Option<Vec<UnreachableBucket>>) -> StoreResult<()> {
         let change = |all: Option<BTreeMap<usize, Reconciliation>>| {
             let mut all = all.unwrap_or_default();
@@ -297,8 +304,10 @@ impl Databases {
 
     /// Updates the report after a change to a bucket of this database. If that fails, the job tries again.
     pub(super) async fn reconcile_again(&self, number: usize) {
+        // Forgetting the last pass makes the job retry. It also makes the next pass count as a first pass in `run_pass`.
         *self.names(number).last.lock() = None;
-        if let Err(error) = self.reconcile_unless(number, |_| false).await {
+        let is_never_current = |_: ReconciliationPass| false;
+        if let Err(error) = self.reconcile_unless(number, is_never_current).await {
             tracing::warn!(database = number, %error, "cannot reconcile the bucket names; retrying in the background");
         }
     }
@@ -316,7 +325,8 @@ impl Databases {
             tracing::error!(name = %record.name, database = number, %cause, "a bucket is unreachable; see `cairn status`");
             unreachable.push(UnreachableBucket { id, tenant: record.tenant, name: record.name.to_string(), cause });
         };
-        // Unless a loss is known, the first pass frees no name. The database may be a restored one that is not declared yet.
+        // Unless a loss is known, a gateway's first pass frees no name, because the database may be a restored one that is not
+        // declared yet. This also applies to the first pass after `reconcile_again`, which resets `last`.
         let is_first_pass = self.names(number).last.lock().is_none();
         if is_first_pass && !has_lost_names && !own.has_unreviewed_loss() {
             bodiless.clear();
@@ -329,13 +339,14 @@ impl Databases {
                 NameState::AwaitsReview => report(*id, name, Unreachable::NoContents),
             }
         }
-        // Of two buckets with one name, the newer one is the one that clients have used last.
+        // Newest first: if two bodies have the same name, the newer one gets it, because clients have used that one last.
         for body in nameless.iter().rev() {
             let is_unused = is_unused(&body.record, &body.usage);
             if is_unused && !has_lost_names {
                 continue;
             }
-            // A client could otherwise bring the bucket back with its old policy, by deleting the one that has its name.
+            // A bucket that was reported as nameless stays so. Otherwise a client could bring it back with its old policy, by
+            // deleting the bucket that has taken its name.
             let earlier = reported.iter().find(|found| found.id == body.id && found.cause.is_nameless());
             let outcome = match earlier {
                 Some(earlier) => Err(earlier.cause),
@@ -417,7 +428,7 @@ impl Databases {
             Ok(()) | Err(StoreError::NoSuchBucket) => {}
             Err(error) => return Err(error),
         }
-        // The bucket may have been restored from the trash meanwhile, so that this has removed its new name.
+        // If the bucket was restored from the trash meanwhile, the commit above may have removed its new name. Register it again.
         if let Some(body) = self.live_body(id).await? {
             let _ = self.register(&author.as_step(), &body).await?;
         }

@@ -18,7 +18,7 @@ use crate::entities::Refusal;
 use crate::outage::Access;
 use crate::store::InvalidateOnDrop;
 
-/// Only a store administrator can restore it (M6).
+/// Describes a bucket that has lost its name as an entry of the trash. Only a store administrator can restore it (M6).
 fn nameless(FoundBucket { id, record, .. }: FoundBucket) -> TrashedBucket {
     TrashedBucket {
         id,
@@ -66,7 +66,7 @@ impl Databases {
         with_nameless: bool,
     ) -> AdministrationResult<Page<TrashedBucket>> {
         let mut entries = Vec::new();
-        // Beyond the end of a truncated page, buckets of its database would be missing.
+        // The result ends where the earliest truncated page ends. Beyond that, buckets of that page's database would be missing.
         let mut ends = Vec::new();
         for store in self.all() {
             let Some(page) = store.read_unless_unavailable(store.trash(after.map(str::to_owned), limit)).await? else { continue };
@@ -102,7 +102,7 @@ impl Databases {
     ) -> AdministrationResult<Bucket> {
         let TrashedBucket { id, tenant, owner, is_nameless, .. } = *trashed;
         let name = name.unwrap_or_else(|| trashed.name.clone());
-        // A restored database has the bucket in its trash although the first one still has the name.
+        // The first database may still have the bucket's name, if a restored database has the bucket in its trash.
         let former = if id.database() == 0 { None } else { self.first().stored_bucket(id).await? };
         let has_name = former.as_ref().is_some_and(|former| former.record.tenant == tenant && former.record.name == name);
         if !has_name && !self.additional().is_empty() {
@@ -122,7 +122,7 @@ impl Databases {
         let named = self.rename(&author.as_step(), &restored).await;
         let is_name_refused = matches!(named, Ok(Err(_)));
         if is_name_refused && !is_nameless {
-            // It returns to the trash. Without a name it would neither expire nor count towards a quota (M6).
+            // Put the bucket back in the trash. Without a name it would neither expire nor count towards a quota (M6).
             let stay = store.core.query(|catalog| catalog.time()).await?.since(trashed.since.catalog);
             store.trash_bucket_for(&author.as_step(), id, trashed.period.saturating_sub(stay)).await?;
         }

@@ -1,7 +1,7 @@
 //! The bytes that each bucket has outside `STANDARD`, as the last scan found them.
 //!
-//! They are the entries of a note: one for a bucket's current versions, and one for its noncurrent ones. A bucket whose versions
-//! are all in `STANDARD` has none.
+//! The counts are stored as entries of a note: one entry for a bucket's current versions, and one for its noncurrent versions. A
+//! bucket whose versions are all in `STANDARD` has no entry.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,8 @@ use crate::store::Store;
 
 const PAGE: u32 = 2000;
 
-/// The counts of a scan that are not saved yet. A table's rows are ordered by bucket, so only the last bucket can have more.
+/// The counts of a scan that are not saved yet. A table's rows are ordered by bucket, so only the last bucket's counts can still
+/// grow.
 #[derive(Default, Clone, Serialize, Deserialize)]
 pub(super) struct BucketTally {
     /// The entries of the buckets up to this one are saved for the current table.
@@ -37,7 +38,8 @@ impl BucketTally {
         }
     }
 
-    /// Saves the entries of the buckets before `next`, or of all at the end of the table. Deletes the others in that range.
+    /// Saves the entries of the buckets before `next`, which is `None` at the end of the table. In that range, it deletes the
+    /// stored entries of the buckets that have no count now.
     pub async fn save(&mut self, core: &Core, is_noncurrent: bool, next: Option<u64>) -> CatalogResult<()> {
         let first = self.saved.map_or(0, |saved| saved + 1);
         if next.is_some_and(|next| next <= first) {
@@ -57,7 +59,7 @@ impl BucketTally {
         changes.retain(|key, value| stored.get(key) != value.as_ref());
         self.saved = next.and_then(|next| next.checked_sub(1));
         if !changes.is_empty() {
-            // A conflict means that another gateway scans too. Its entries are as good.
+            // A conflict means that another gateway scans too. Its entries are just as valid, so the conflict is ignored.
             BUCKET_CLASSES.save_entries(core.notes(), revision, &Bytes::new(), None, changes.into_iter().collect()).await?;
         }
         Ok(())

@@ -57,7 +57,7 @@ struct ClassProgress {
 }
 
 impl ClassProgress {
-    /// Records the end of a scan. A store without layouts and without erasure-coded data keeps only its times.
+    /// Records the end of a scan. A store without layouts and without erasure-coded data keeps only the scan's times.
     fn finish(&mut self, report: ClassReport, has_layout: bool) {
         self.running = None;
         self.is_all_replicated = !has_layout && report.usage.iter().all(|class| class.erasure_coded_bytes == 0);
@@ -147,7 +147,8 @@ impl ClassScan {
         if !self.context.has_lease().await? {
             return Ok(false);
         }
-        // Saved before the first task is queued, because the layout may come from an option that the next start lacks.
+        // Clear `is_all_replicated` in the note before any conversion is queued. The layout may come from an option that the next
+        // start lacks, and the scan would then skip the converted blobs.
         if has_layout && progress.is_all_replicated {
             progress.is_all_replicated = false;
             return Ok(self.checkpoint.save(core.notes(), &progress).await?);
@@ -208,7 +209,7 @@ impl ClassScan {
         if !is_finalized {
             return Err("erasure coding needs store format 3. Run `cairn admin upgrade finalize-format --apply`".into());
         }
-        // Cancels the tasks of other layouts at once.
+        // Queueing an empty list cancels the tasks of other layouts at once.
         self.core.replicator.queue_conversions(&[layouts.erasure_coded, layouts.shared_disks], &[]).await?;
         Ok(Some(ClassPosition { layouts, began: now.0, ..ClassPosition::default() }))
     }
@@ -222,6 +223,7 @@ impl ClassScan {
         now: CatalogTime,
     ) -> PortResult<bool> {
         let factor = match &progress.finished {
+            // An outdated report gets only the shortest pause.
             Some(report) if report.is_outdated(&self.core).await? => 0,
             _ => PAUSE_FACTOR,
         };
@@ -290,7 +292,9 @@ impl ClassScan {
             let blob_of = |(_, extent): &(_, Extent)| if let Extent::Blob { id, .. } = extent { Some(*id) } else { None };
             let ids: Vec<BlobId> = some.iter().filter_map(blob_of).collect::<BTreeSet<_>>().into_iter().collect();
             let blobs = if ids.is_empty() { Vec::new() } else { self.query(self.core.catalog.blobs(ids)).await? };
-            self.count(tally, some, &blobs.into_iter().flatten().collect(), 1);
+            // These versions have no manifest that other versions could share.
+            let sharers = 1;
+            self.count(tally, some, &blobs.into_iter().flatten().collect(), sharers);
         }
         Ok(())
     }

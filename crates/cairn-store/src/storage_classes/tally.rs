@@ -88,6 +88,7 @@ impl Tally {
                 self.tasks.entry(id).or_insert(task(!wanted.accepts_shared_disks));
             }
             (Layout::ThreeCopies, Layout::ErasureCoded) if length >= blob_bytes_min => {
+                // A blob is converted only once the scan has seen all of its references in erasure-coded classes.
                 let SharedBlob { seen, is_required } = self.shared.remove(&id).unwrap_or_default();
                 let seen = seen + WHOLE.div_ceil(sharers.max(1).into());
                 let is_required = is_required || !wanted.accepts_shared_disks;

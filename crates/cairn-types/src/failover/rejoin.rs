@@ -59,7 +59,7 @@ pub struct Handover {
 }
 
 impl Handover {
-    /// Reads that of the last fence that the operator has lifted.
+    /// Reads the handover of the last fence that the operator has lifted.
     pub fn read(annotations: &Annotations) -> Option<Self> {
         let [timeline, position, successor] = fields(annotations, LIFTED_FENCE)?;
         Some(Self { timeline: Timeline::parse(timeline)?, position: position.parse().ok()?, successor: successor.to_owned() })
@@ -98,7 +98,7 @@ pub struct RepairRequest {
     pub pod: String,
     /// The address at which the gateway examined it.
     pub address: IpAddr,
-    /// The name of the pod that has all its acknowledged commits.
+    /// The name of the primary's pod. That primary has all of the standby's acknowledged commits.
     pub primary: String,
     /// That primary's timeline.
     pub timeline: Timeline,

@@ -1,6 +1,7 @@
 //! Finds the rules that promise to keep data which another rule deletes earlier.
 //!
-//! A shorter expiry for a part of a rule's objects is the usual way to write an exception, so it is not reported.
+//! A second rule with a shorter expiry for a subset of a rule's objects is the usual way to write an exception, so it is not
+//! reported.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -8,7 +9,7 @@ use std::ops::Range;
 
 use crate::records::{LifecycleRecord, LifecycleRule, NoncurrentSchedule, Schedule};
 
-/// 1,000 rules could have 4,000 warnings of several kilobytes each.
+/// The most warnings that are reported. Without a limit, 1,000 rules could have 4,000 warnings of several kilobytes each.
 const WARNINGS_MAX: usize = 100;
 
 /// A rule's filter in a form that is cheap to compare, because each is compared with every other.
@@ -62,7 +63,7 @@ impl<'a> Filter<'a> {
         if overlaps { Some(shared) } else { None }
     }
 
-    /// `None` if the other rule has no version in common with this one, or is an exception to it.
+    /// Returns the other rule as a rival. `None` if it has no version in common with this rule, or is an exception to this rule.
     fn rival(&self, other: &Self) -> Option<Rival<'a>> {
         let shared = self.shared_tags(other)?;
         let covers = |wide: &Self, narrow: &Self| {
@@ -86,7 +87,7 @@ enum Due {
 }
 
 impl Due {
-    /// Whether it comes first for some versions.
+    /// Whether this action is due before `other` for at least some versions.
     fn can_precede(self, other: Self) -> bool {
         match (self, other) {
             (Self::Current(Schedule::Days(own)), Self::Current(Schedule::Days(other)))
@@ -100,7 +101,7 @@ impl Due {
         }
     }
 
-    /// The rule's deletion of the same kind of data.
+    /// When `rule` deletes the kind of data that this action applies to: current versions, noncurrent versions or uploads.
     fn deletion_in(self, rule: &LifecycleRule) -> Option<Self> {
         match self {
             Self::Current(_) => rule.expiration.map(Self::Current),
@@ -191,7 +192,8 @@ impl LifecycleRecord {
     }
 }
 
-/// Warns of the rival whose deletion overrides an action. It prefers one that overrides it for all versions, then the earliest.
+/// Returns a warning if a rival's deletion overrides the action of `rule` that is `due`. Among several rivals, it prefers one
+/// that overrides the action for all versions (`is_total`), and then the one that deletes earliest.
 fn overridden(rule: &LifecycleRule, due: Due, is_transition: bool, rivals: &[Rival<'_>]) -> Option<LifecycleOverride> {
     let is_total = |other: &Rival<'_>, deletion| other.covers && !due.can_precede(deletion);
     let deletions = rivals.iter().filter_map(|other| Some((other, due.deletion_in(other.rule)?)));
@@ -218,7 +220,7 @@ fn overridden(rule: &LifecycleRule, due: Due, is_transition: bool, rivals: &[Riv
     })
 }
 
-/// Clients generate IDs that say nothing, so the prefix is named too.
+/// A rule's name in a warning. It includes the prefix, because clients often generate meaningless IDs.
 fn name(rule: &LifecycleRule) -> String {
     match rule.filter.prefix.as_deref().filter(|prefix| !rule.id.contains(prefix)) {
         Some(prefix) => format!("{:?} (prefix {prefix:?})", rule.id),

@@ -9,7 +9,8 @@ use crate::object::AccountId;
 pub struct PolicyRecord {
     /// The JSON document as its owner sent it.
     pub text: String,
-    /// `None` if the policy names no principal, or was set before store format 5. Code that rewrites the text must keep it.
+    /// `None` if the policy names no principal, or was set before store format 5. Code that rewrites the text must keep the
+    /// binding.
     pub binding: Option<PolicyBinding>,
 }
 
@@ -18,9 +19,10 @@ pub struct PolicyRecord {
 pub struct PolicyBinding {
     /// The reading of the tenant's name clock; see [`super::ReleasedNamesRecord`].
     pub tick: u64,
-    /// The names that the replaced policy denied too, sorted and in lower case, each with the earlier tick at which that began.
+    /// The names that both this policy and the policy that it replaced deny, sorted and in lower case. Each name has the earlier
+    /// tick since which the bucket's policies have denied it.
     pub denied_since: Vec<(String, u64)>,
-    /// Whether the tenant's name stands for all its accounts. It does not if one of them had that name.
+    /// Whether the tenant's name stands for all its accounts. It does not if an account had the tenant's name.
     pub names_whole_tenant: bool,
 }
 

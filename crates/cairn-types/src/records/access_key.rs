@@ -41,9 +41,9 @@ pub struct KeyOrigin {
 /// The user or the person that a key belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyOwner {
-    /// The key has no grants, and what this user's policies allow.
+    /// The key has no grants of its own. It may do what this user's policies allow.
     User(EntityId),
-    /// The key never does more than the role of the person with this ID.
+    /// The key may never do more than the role of the person with this ID allows.
     Person(String),
 }
 

@@ -160,8 +160,8 @@ pub struct BlobRecord {
     pub references: u64,
     /// Set permanently when the last reference is dropped (B5).
     pub pending_deletion: Option<PendingDeletion>,
-    /// The zones that lacked a chunk when this record was last written, which is its key in the index of under-replicated blobs.
-    /// A zone may have lost data since; [`BlobContent::missing`] gives the current state.
+    /// The zones that lacked a chunk when this record was last written. The index of under-replicated blobs lists the blob under
+    /// this set. A zone may have lost data since; [`BlobContent::missing`] gives the current state.
     pub indexed_missing: ZoneSet,
     /// Its chunks.
     pub content: BlobContent,

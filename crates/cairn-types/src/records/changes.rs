@@ -51,7 +51,7 @@ events! {
 }
 
 impl Event {
-    /// The event's member of a set of events.
+    /// The event's bit in a set of events, which is a bit mask.
     #[must_use]
     pub const fn bit(self) -> u32 {
         1 << self as u32
@@ -93,9 +93,9 @@ pub struct NotificationRule {
     pub remote: String,
     /// The names of the event types.
     pub events: Vec<String>,
-    /// The start of the keys.
+    /// The prefix that a key must have.
     pub prefix: Option<String>,
-    /// The end of the keys.
+    /// The suffix that a key must have.
     pub suffix: Option<String>,
 }
 
@@ -116,9 +116,9 @@ pub struct Subscription {
     pub queue: u64,
     /// A set of [`Event::bit`].
     pub events: u32,
-    /// The start of the keys.
+    /// The prefix that a key must have.
     pub prefix: Bytes,
-    /// The end of the keys.
+    /// The suffix that a key must have.
     pub suffix: Bytes,
 }
 
@@ -169,7 +169,7 @@ pub struct Requester {
     pub access_key_id: Option<String>,
 }
 
-/// Precedes the changes of one key that are set aside (N7).
+/// Describes the changes of one key that are set aside (N7). Its row sorts before the rows of those changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RejectionRecord {
     /// The lowest sequence number among them.
@@ -178,7 +178,7 @@ pub struct RejectionRecord {
     pub cause: String,
 }
 
-/// The version of a change. The first three numbers are those of [`super::Versioning`].
+/// The version that a change applies to. The first three variants have the same stored numbers as those of [`super::Versioning`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangedVersion {
     /// The bucket was never versioned.
@@ -223,7 +223,7 @@ pub enum Purpose {
     Discarded,
 }
 
-/// The progress of a queue's delivery.
+/// The progress of a queue's delivery. A *comparison* is a scan that finds and sends the versions that the destination lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct QueueState {
     /// The number of changes when the job last counted them.
@@ -296,7 +296,7 @@ pub struct Coverage {
     pub locks_checked: u64,
     /// Those of them that lack a lock (N10).
     pub unlocked: u64,
-    /// The destination's default retention. `None` if the remote's key may not read that, or the locks.
+    /// The destination's default retention. `None` if the remote's access key may not read that setting or the replicas' locks.
     pub locks: Option<LockConfiguration>,
 }
 

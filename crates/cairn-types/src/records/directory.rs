@@ -188,7 +188,8 @@ pub struct Trashed {
 pub struct TrashRecord {
     /// Whether a store administrator has deleted the bucket.
     pub is_withheld: bool,
-    /// When the bucket will have been out of the trash for as long as it was in it. What remains shortens its next stay.
+    /// When the bucket will have been out of the trash for as long as it was in it. If it is deleted again before then, the
+    /// remaining time is subtracted from the period in which its tenant can restore it.
     pub settled: CatalogTime,
 }
 
@@ -255,8 +256,8 @@ pub struct UsageRecord {
     pub parts: u64,
     /// Their bytes.
     pub part_bytes: u64,
-    /// The keys and the [`Size::attributes`] of all versions, delete markers and uploads. Commits maintain it from store format 4
-    /// on. Removing an older row subtracts what was never added, so it is a lower bound.
+    /// The bytes of the keys and the [`Size::attributes`] of all versions, delete markers and uploads. Commits maintain the count
+    /// from store format 4 on. Removing an older row subtracts bytes that were never added, so the count is a lower bound.
     pub text_bytes: u64,
 }
 

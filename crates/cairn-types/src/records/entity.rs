@@ -22,7 +22,7 @@ pub enum EntityKind {
 }
 
 impl EntityKind {
-    /// Each kind, before those that can link to it.
+    /// All kinds. Each comes before the kinds that can link to it.
     pub const ALL: [Self; 3] = [Self::Policy, Self::Group, Self::User];
 
     /// Its name in messages and ARNs.
@@ -176,9 +176,10 @@ pub struct PersonRecord {
     pub is_store_administrator: bool,
     /// In the record for the store: the person's tenants, each with their ID there.
     pub tenants: Vec<(TenantId, String)>,
-    /// When the person was last removed. A sign-on since then has given them a role again.
+    /// When the person was last removed. The removal clears `last_sign_on`. If that is set, a later sign-on has given the
+    /// person a role again.
     pub removed: Option<WallTime>,
-    /// The latest sign-on. Changing only this keeps the settings epoch.
+    /// The latest sign-on. A change of only this field does not advance the settings epoch (R3).
     pub last_sign_on: Option<WallTime>,
 }
 

@@ -79,7 +79,8 @@ fn shared_length(previous: &str, next: &str) -> usize {
     previous.bytes().zip(next.bytes()).take_while(|(one, other)| one == other).count()
 }
 
-/// Writes only what follows the start that a text shares with its predecessor. The keys of a bulk deletion share most bytes.
+/// Writes `next` with prefix compression: the length of the prefix that it shares with `previous`, and then the rest. The keys of
+/// a bulk deletion share most bytes.
 fn write_after(previous: &str, next: &str, out: &mut Vec<u8>) {
     let shared = shared_length(previous, next);
     (shared as u64).write(out);
@@ -106,7 +107,8 @@ impl Field for HistoryRecord {
         (self.entries.len() as u64).write(out);
         let mut previous = None;
         for entry in &self.entries {
-            let (request_id, key) = texts_of(previous.replace(entry));
+            let (request_id, key) = texts_of(previous);
+            previous = Some(entry);
             entry.time.write(out);
             write_after(request_id, &entry.request_id, out);
             write_after(key, &entry.key, out);

@@ -60,7 +60,8 @@ pub struct ImportedKeyRecord {
     pub is_settled: bool,
     /// The digest of the source's listing of the key, once the copy is complete.
     pub digest: Option<[u8; 16]>,
-    /// The digest of the listed `null` version that the key has a copy of. Any other id identifies its data.
+    /// The digest of the listed `null` version that the key has a copy of. Other versions need no digest, because their ids
+    /// identify their data.
     pub null_digest: Option<[u8; 16]>,
     /// Whether a version was copied without a checksum or an ETag that verifies it.
     pub is_unverified: bool,

@@ -32,13 +32,14 @@ impl Layout {
         }
     }
 
-    /// The layout that has this stored ordinal, and the ordinal of the chunk that it stores.
+    /// Splits a *stored ordinal*, which is the ordinal in the chunk ID of a copy or a shard. Returns the layout that it belongs
+    /// to, and the ordinal of the chunk whose data it stores.
     #[must_use]
     pub fn of_stored(ordinal: u32) -> (Self, u32) {
         ordinal.checked_sub(FIRST_SHARD).map_or((Self::ThreeCopies, ordinal), |shard| (Self::ErasureCoded, shard / SHARDS as u32))
     }
 
-    /// The stored ordinal and the zone of each copy or shard of a chunk. Shards are in the order of the code.
+    /// The stored ordinal and the zone of each copy or shard of a chunk. Shards are in the order of the erasure code.
     #[must_use]
     pub fn slots(self, chunk: u32) -> Vec<(u32, ZoneIndex)> {
         match self {
@@ -123,7 +124,7 @@ impl BlobContent {
         self.chunks.iter().map(|chunk| u64::from(chunk.data_length)).sum()
     }
 
-    /// The chunks that hold `length` bytes from `offset` on, each with the range of its data that does.
+    /// The chunks that hold `length` bytes from `offset` on, each with the range of those bytes within the chunk's data.
     pub fn chunks_within(&self, offset: u64, length: u64) -> impl Iterator<Item = (u32, std::ops::Range<usize>)> {
         let mut end = 0;
         (0..).zip(&self.chunks).filter_map(move |(chunk, record)| {
@@ -145,7 +146,7 @@ impl BlobContent {
         self.stored().map(|(_, stored)| length(stored)).sum()
     }
 
-    /// What the zones store, with the ordinals in its chunk IDs: the chunks or the shards.
+    /// The chunks or the shards, whichever the zones store, each with its stored ordinal.
     pub fn stored(&self) -> impl Iterator<Item = (u32, &ChunkRecord)> {
         match self.layout {
             Layout::ThreeCopies => (0..).zip(&self.chunks),
@@ -168,7 +169,7 @@ impl BlobContent {
         self.stored_at(ordinal)?.replicas.get(zone.get())?.as_ref()
     }
 
-    /// The place of that locator. `None` if the layout stores no such copy or shard in the zone.
+    /// The slot for the locator of a stored ordinal in a zone. `None` if the layout stores no such copy or shard in the zone.
     pub fn slot_mut(&mut self, ordinal: u32, zone: ZoneIndex) -> Option<&mut Option<Replica>> {
         let stored = match self.layout {
             Layout::ThreeCopies => self.chunks.get_mut(ordinal as usize)?,
@@ -214,7 +215,7 @@ impl BlobContent {
         (self.layout.slots(chunk).len() - self.vacant(chunk, incarnations).len()).checked_sub(self.layout.needed())
     }
 
-    /// The lowest margin of any chunk.
+    /// The lowest margin of any chunk. `None` if a chunk cannot be read.
     #[must_use]
     pub fn least_margin(&self, incarnations: &[Incarnation; ZONE_COUNT]) -> Option<usize> {
         self.ordinals().map(|chunk| self.margin(chunk, incarnations)).min().flatten()
@@ -258,6 +259,7 @@ impl Field for BlobContent {
         if layout == Layout::ThreeCopies {
             return Ok(listed);
         }
+        // Every shard takes at least one byte. Check that before allocating the shards.
         if listed.chunks.len() * SHARDS > from.len() {
             return Err(Problem::Short);
         }

@@ -63,7 +63,7 @@ pub struct TenantLimitsRecord {
     pub size: Option<u64>,
     /// Set while the tenant is suspended. It needs store format 4, like the following fields.
     pub suspension: Option<Suspension>,
-    /// Whether the quota also bounds [`Size::metadata`]. One from an earlier format does not.
+    /// Whether the quota also bounds [`Size::metadata`]. A quota from an earlier store format does not.
     pub counts_metadata: bool,
     /// The longest retention that the tenant may set, in days.
     pub retention_days_max: Option<u32>,
@@ -87,14 +87,14 @@ pub struct Termination {
 /// The bucket configuration that makes its size quota also bound [`Size::metadata`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MetadataQuotaRecord {
-    /// Whether it does.
+    /// Whether the quota counts metadata.
     pub counts_metadata: bool,
 }
 
 /// What a suspended tenant has lost (M4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suspension {
-    /// Every change but one that takes access away.
+    /// The right to make changes, except for changes that revoke access.
     ReadOnly,
     /// All access.
     Full,
