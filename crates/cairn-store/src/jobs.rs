@@ -233,8 +233,8 @@ impl Jobs {
         Ok(is_changed)
     }
 
-    /// Sets a job's rate on all gateways, or returns it to their options. Returns whether that changed anything. Call it on the
-    /// first database. The caller checks that the job has a rate.
+    /// Sets a job's rate on all gateways. With `None`, each gateway uses its configured rate again. Returns whether that changed
+    /// anything. Call it on the first database. The caller checks that the job has a rate.
     pub async fn set_rate(&self, author: &Author, name: &str, per_second: Option<u64>) -> StoreResult<bool> {
         let is_changed = Rates(&self.core).entries().await?.get(name).copied() != per_second;
         if is_changed {
@@ -255,7 +255,8 @@ impl Jobs {
         let first = if self.core.config.database == 0 { None } else { self.core.first().map(|first| Arc::clone(&first.core)) };
         let first = first.as_ref().unwrap_or(&self.core);
         let _refreshing = self.refreshing.lock().await;
-        // The jobs start once the pauses are known. They should have their rates by then, but must run without them too.
+        // The jobs start once the pauses are known, so the rates are applied first. A failure to read the rates is returned last,
+        // because the jobs must run without their rates too.
         let rates_applied = Rates(first).entries().await.map(|rates| self.runner.set_rates(rates));
         let pauses = Pauses(first).entries().await?;
         self.runner.set_paused(pauses.into_keys().collect());
@@ -266,7 +267,7 @@ impl Jobs {
     pub(crate) async fn follow(&self) -> Result<(), JobError> {
         let own = &*self.core;
         let first = own.first().ok_or("the first catalog database is not open")?;
-        // A database whose standbys serve reads could not store the copy either.
+        // During an outage, this database cannot store the copy, even if its standbys serve reads. The settings are only applied.
         if own.catalog.outage().is_some() && self.is_following.load(Ordering::Acquire) {
             return Ok(self.refresh().await?);
         }

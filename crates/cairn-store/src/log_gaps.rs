@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const GAPS_MAX: usize = 1000;
 /// How long a gap is kept after its last loss.
 const KEPT_FOR: Duration = Duration::from_hours(30 * 24);
-/// The same while the lines still wait. Each refused attempt renews it.
+/// How long a *delay* is kept, which is a gap whose lines still wait to be written. Each refused attempt renews it.
 const DELAY_KEPT_FOR: Duration = Duration::from_secs(30);
 
 /// Why lines were not written.
@@ -52,7 +52,8 @@ pub struct Gap {
 }
 
 impl Gap {
-    /// The time since its end. A clock that was far ahead must not keep it for ever, so the future counts like the past.
+    /// The time since its end. A clock that was far ahead must not keep the gap for ever, so an end in the future counts
+    /// like one equally far in the past.
     #[must_use]
     pub fn age(&self, now: WallTime) -> Duration {
         Duration::from_millis(now.0.abs_diff(self.to_ms))
@@ -64,7 +65,8 @@ impl Gap {
 pub struct Gaps(pub Vec<Gap>);
 
 impl Gaps {
-    /// Above the limit, the tenant with the most gaps loses its oldest.
+    /// Adds a gap, or merges it into the matching one. If the list then exceeds its limit, the tenant with the most gaps loses
+    /// its oldest.
     pub fn add(&mut self, new: Gap) {
         let is_same = |gap: &&mut Gap| gap.bucket == new.bucket && gap.cause == new.cause && (gap.lines == 0) == (new.lines == 0);
         if let Some(gap) = self.0.iter_mut().find(is_same) {

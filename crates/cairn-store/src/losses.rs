@@ -1,6 +1,6 @@
 //! Finds the object versions and open uploads that need unreadable data. It reads their rows, and no data.
 //!
-//! A blob does not record the versions that reference it, so there is no shorter way.
+//! A blob does not record the versions that reference it, so all rows must be scanned.
 
 pub(crate) mod census;
 mod proof;
@@ -39,7 +39,8 @@ use crate::store::Store;
 const PAGE: u32 = 500;
 /// The most blobs or parts in one query.
 const BATCH: usize = 64;
-/// How long an acceptance waits for a zone, which may be away for a copy of the catalog that fails at the lost row (L11).
+/// How long an acceptance of losses waits for an offline zone. The zone may be offline to receive a copy of the catalog, and that
+/// copy fails at the lost row (L11).
 const REJOIN_WAIT: Duration = Duration::from_secs(5);
 
 /// The tables that the scan reads, in its order.
@@ -304,7 +305,7 @@ impl Store {
         let mut deletions = Vec::new();
         let deadline = Instant::now() + REJOIN_WAIT;
         for (id, body) in replicator.lost_rows().await.map_err(unavailable)?.bodies {
-            // The note may be out of date, and the deletion below is final.
+            // The body is read again, because the note of lost rows may be out of date, and the deletion below is final.
             let is_corrupt = match read_inline_body(core, InlineId(id), deadline).await {
                 Ok(InlineBody::Intact(_) | InlineBody::Unreachable) => continue,
                 Ok(InlineBody::Absent) => false,
@@ -316,7 +317,7 @@ impl Store {
                 amount.bytes += u64::from(body.bytes);
                 accepted.push((InlineId(id), LostBody { condition: Condition::Accepted, ..body }));
             }
-            // An embedded zone cannot be rebuilt from catalogs that all have this row (L11).
+            // The corrupt row is deleted, because an embedded zone cannot be rebuilt from catalogs that all have it (L11).
             if is_corrupt && !core.catalog.is_shared() {
                 deletions.push(ImportedRow::Plain { table: INLINE, key: inline_key(InlineId(id)), value: None });
             }

@@ -1,7 +1,8 @@
-//! Ends the console's sessions where a credential stops working only for a time, so that they do not return with it (K4).
+//! Ends the console sessions of a credential that stops working only temporarily, such as a disabled key. The sessions would
+//! otherwise work again when the credential does (K4).
 //!
-//! The console owns the records. Their removal is here because a gateway without a console must do it too. It precedes the
-//! commit that makes the credential work again, so a failure or a crash leaves nothing to catch up on.
+//! The console owns the session records. They are removed here because a gateway without a console must remove them too. The
+//! removal precedes the commit that makes the credential work again, so a failure or a crash leaves nothing to catch up on.
 
 use std::ops::Range;
 
@@ -16,8 +17,8 @@ use crate::store::Store;
 const NOTE: Note<Vec<Value>> = CONSOLE_SESSIONS.json();
 /// The notes with the sessions of access keys.
 pub const KEY_SHARDS: Range<u8> = 0..64;
-/// The notes with the sessions of people and of tenants' tokens. They cannot crowd out a store administrator's session, and older
-/// gateways, which would discard a note with such a record, never read them.
+/// The notes with the sessions of people and of tenants' tokens. They are separate so that these sessions cannot crowd out a
+/// store administrator's session. Older gateways, which would discard a note with such a record, never read these notes.
 pub const PEOPLE_SHARDS: Range<u8> = 66..130;
 const CONCURRENT_NOTES: usize = 8;
 
@@ -69,7 +70,8 @@ impl Store {
             records.retain(|record| !ends(record));
             if records.len() < count { Some(records) } else { None }
         };
-        // A repetition is harmless, so an unknown outcome counts as a failure, as that of a query does.
+        // This change runs through `query`, which reports an unknown outcome as a plain failure. That is safe, because repeating
+        // the removal is harmless.
         self.core.query(|catalog| NOTE.of(shard).update(catalog, remove)).await
     }
 }

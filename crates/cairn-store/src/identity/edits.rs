@@ -67,7 +67,7 @@ impl Entities<'_> {
             if matches!(edit, Edit::PutInline(..)) {
                 new_bytes += record.documents.last().map_or(0, |added| added.text.len());
             }
-            // No later edit can make them fit, so the remaining policies are not parsed.
+            // The new inline policies alone exceed the limit. Failing now avoids parsing the remaining policies.
             if new_bytes > DOCUMENT_BYTES_MAX {
                 return Err(exceeds(record.kind, DOCUMENT_BYTES_MAX, POLICY_TEXT));
             }
@@ -202,11 +202,13 @@ pub fn check_limits(record: &EntityRecord) -> AdministrationResult<()> {
     kind.check_name(name).map_err(|why| Refusal::Invalid.because(why))?;
     let is_managed = *kind == EntityKind::Policy;
     let is_path = path.starts_with('/') && path.ends_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic());
+    // The kinds are ordered policy, group, user. An entity may link only to an earlier kind.
+    let has_invalid_link = links.iter().any(|(target, _)| target >= kind);
     let invalid = if !is_path || path.len() > PATH_BYTES_MAX {
         Some(format!("A path must start and end with /, and have at most {PATH_BYTES_MAX} visible ASCII characters."))
     } else if description.chars().count() > DESCRIPTION_CHARACTERS_MAX {
         Some(format!("A description can have {DESCRIPTION_CHARACTERS_MAX} characters."))
-    } else if links.iter().any(|(target, _)| target >= kind) {
+    } else if has_invalid_link {
         Some("Only a user can be in a group, and only a user or a group can have a policy attached.".to_owned())
     } else if is_managed && record.in_effect().count() != 1 {
         Some("A policy needs a document.".to_owned())

@@ -162,7 +162,8 @@ impl Entities<'_> {
         self.commit(author, Some(old), new).await?.map(drop).ok_or_else(|| changing(old.record.kind, &old.record.name))
     }
 
-    /// Returns `None` if the entity or the target of a link has changed.
+    /// Creates, replaces or deletes an entity, and returns its ID. Returns `None` if the entity or the target of a link has
+    /// changed since it was read.
     async fn commit(
         &self,
         author: &Author,
@@ -227,7 +228,8 @@ impl Entities<'_> {
         Ok((self.store.import_access_key(author, key, &credentials).await?, credentials))
     }
 
-    /// Returns a key that signs nothing, and for which every decision is that for a key of this user, while it is enabled.
+    /// Returns a stand-in for the keys of a user. It signs nothing. It gets the same access decisions as a real key of that user
+    /// gets while the user is enabled.
     pub async fn key_like_those_of(&self, name: &str) -> AdministrationResult<AccessKey> {
         let mut all = vec![self.find(EntityKind::User, name).await?];
         all[0].record.enabled = true;

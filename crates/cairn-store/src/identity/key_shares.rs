@@ -200,7 +200,7 @@ pub fn removable(shares: &[KeyShare], key: MasterKeyId) -> BTreeSet<u64> {
         *zones = zones.with(share.zone);
     }
     let newest = generations.iter().rev().find(|(_, zones)| zones.len() >= THRESHOLD).map(|(generation, _)| *generation);
-    shares.iter().map(|share| share.generation).filter(|generation| Some(*generation) < newest).collect()
+    shares.iter().map(|share| share.generation).filter(|generation| newest.is_some_and(|newest| *generation < newest)).collect()
 }
 
 // -- files ----------------------------------------------------------------------------------------------------------------------

@@ -28,7 +28,7 @@ impl ParsedPolicies {
         if let Some(policy) = self.0.lock().get(&hash) {
             return Ok(Arc::clone(policy));
         }
-        // It may have held a Deny, so the key becomes unusable (A1).
+        // A policy that cannot be parsed may have held a Deny, so it makes the key unusable (A1).
         let policy = Policy::parse(text, PolicyKind::Identity);
         let policy = Arc::new(policy.map_err(|error| StoreError::Internal(format!("a policy of the key's user: {error}")))?);
         self.0.lock().insert(hash, Arc::clone(&policy));

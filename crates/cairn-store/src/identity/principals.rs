@@ -46,7 +46,8 @@ impl Entities<'_> {
         if self.store.known_format().await? < kind.since {
             return Ok(policy);
         }
-        // The cache may not have the release of a name whose new user the client has just created.
+        // The name clock is read from the catalog. The client may just have given a released name to a new user, and the cache
+        // may not have that release yet.
         let name = StoreSettingName { kind: kind.number, name: ReleasedNamesRecord::name(self.tenant) };
         let stored = self.store.core.query(|catalog| catalog.store_setting(name.clone())).await?;
         let tick = stored.as_ref().map(ReleasedNamesRecord::decode).transpose()?.unwrap_or_default().tick();

@@ -58,7 +58,7 @@ impl Store {
         let sealed_secret = Some(keys.seal(&secret, access_key_id, &*self.core.random)?);
         let request = catalog::UpdateAccessKey { sealed_secret, ..catalog::UpdateAccessKey::derived_from(&found) };
         match self.change_key(Author::SETUP, &request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await {
-            // Revoked meanwhile.
+            // A missing key was revoked meanwhile, so nothing is left to re-encrypt.
             Ok(_) | Err(AdministrationError::Refused(Refusal::Missing, _)) => Ok(Some(ResealOutcome::Resealed)),
             Err(AdministrationError::Store(StoreError::PreconditionFailed)) => Ok(None),
             Err(error) => Err(error),

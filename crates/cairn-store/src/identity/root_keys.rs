@@ -12,7 +12,8 @@ use crate::Store;
 use crate::administration::{AdministrationResult, Credentials};
 use crate::batches::SCAN_PAGE;
 
-/// The stored description of a root key that a gateway has registered. Up to release 0.5.0, it is the only mark of one.
+/// The stored description of a root key that a gateway has registered. Up to release 0.5.0, only this description marks such a
+/// key.
 pub(super) const DESCRIPTION: &str = "root";
 
 fn is_root(grants: &[Grant]) -> bool {
@@ -20,7 +21,8 @@ fn is_root(grants: &[Grant]) -> bool {
 }
 
 impl Store {
-    /// Records that a gateway is configured with this key, and returns the IDs of all root keys that one was configured with.
+    /// Records that a gateway is configured with this key, and returns the IDs of all root keys that any gateway was
+    /// configured with.
     pub async fn configured_root_keys(&self, own: &Credentials) -> AdministrationResult<BTreeSet<String>> {
         let (_, recorded) = self.core.query(|catalog| notes::CONFIGURED_ROOT_KEYS.load(catalog)).await?;
         let mut all = recorded.unwrap_or_default();

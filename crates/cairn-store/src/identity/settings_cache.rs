@@ -78,7 +78,7 @@ struct CachedSettings {
     access_keys: Cache<Box<str>, Entry<CachedKey>>,
     /// Buckets by tenant and name.
     buckets: Cache<(TenantId, Box<str>), Entry<Arc<Bucket>>>,
-    /// Buckets whose names are in another database.
+    /// Buckets of an additional database, whose names are in the first database. See [`SettingsCache::bucket_body`].
     bodies: Cache<BucketId, Entry<Arc<Bucket>>>,
     buckets_by_id: Cache<BucketId, Entry<Arc<Bucket>>>,
     store_settings: Cache<StoreSettingName, Entry<Bytes>>,
@@ -100,7 +100,7 @@ impl CachedSettings {
     }
 }
 
-/// Invalidates a subject on drop, so also when a change's future is dropped: the change may have happened.
+/// Invalidates a subject when it is dropped. That also covers a change whose future is dropped, and which may have committed.
 pub(crate) struct Changing<'a>(&'a SettingsCache, Subject<'a>);
 
 impl Drop for Changing<'_> {
@@ -258,7 +258,7 @@ impl SettingsCache {
             Err(local) => local,
         };
         let name = AccessKeyName { access_key_id: access_key_id.to_owned() };
-        // Read after the epoch. If the value is newer than that, the only cost is one extra read later.
+        // The key is read after the epoch. If the key is newer than that epoch, the only cost is one extra read later.
         let found = core.query(|catalog| catalog.access_key(name.clone())).await?;
         let ended = found.as_ref().map(if_unusable);
         let Some(cached) = self.usable(core, found).await? else {
@@ -331,7 +331,7 @@ impl SettingsCache {
         let bucket = Arc::new(Bucket::from(found));
         let entry = Entry { epoch: confirmed.epoch, local, value: Arc::clone(&bucket) };
         let mut state = self.state.lock();
-        // A write looks its limits up by the ID.
+        // The bucket is also cached by ID, because a write looks its limits up by the ID.
         state.buckets_by_id.insert(bucket.id, entry.clone());
         state.buckets.insert(key, entry);
         Ok(Some(bucket))
@@ -372,6 +372,7 @@ impl SettingsCache {
         let mut state = self.state.lock();
         if let Some(value) = found.clone() {
             state.missing_settings.remove(&name);
+            // No `Subject` covers a store setting, so its `local` is never read.
             state.store_settings.insert(name, Entry { epoch, local: 0, value });
         } else {
             state.store_settings.remove(&name);

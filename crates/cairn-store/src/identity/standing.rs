@@ -97,6 +97,7 @@ impl Store {
             let reduces = match part {
                 BucketSetting::PublicAccessBlock(new) => {
                     let new = new.unwrap_or(PublicAccessBlock::NONE);
+                    // The new setting must keep every flag that is set now.
                     new.union(block) == new
                 }
                 BucketSetting::Config(change) => {
@@ -108,7 +109,8 @@ impl Store {
             };
             check(suspension, !reduces)?;
         }
-        // Otherwise the change could bring back what a concurrent one has taken away.
+        // The commit requires the revision that was checked. Otherwise the change could bring back access that a concurrent
+        // change has taken away.
         Ok(BucketSetting::AtRevision { revision: bucket.revision, settings })
     }
 
@@ -175,7 +177,8 @@ fn policy_reduces(old: &BucketConfig, new: &BucketConfig, block: PublicAccessBlo
     // An unreadable policy denies requests (A1).
     let Some(old) = bucket_policies(old) else { return false };
     let Some(new) = bucket_policies(new) else { return false };
-    // One public statement makes the block disable the other ones too.
+    // With `RestrictPublicBuckets`, one public statement disables the policy's other statements too. Removing the last public
+    // statement enables them again, so the new policy must then give no more access than no policy does.
     let ends_restriction =
         block.restrict_public_buckets && old.iter().any(Policy::is_public) && !new.iter().any(Policy::is_public);
     only_reduces(&old, &new) && (!ends_restriction || only_reduces(&[], &new))
@@ -240,7 +243,8 @@ impl Entities<'_> {
             EntityKind::User => new.enabled && self.keys(found.id).await?.iter().any(|key| key.enabled),
             EntityKind::Group | EntityKind::Policy => found.incoming_links > 0,
         };
-        // The IAM API deletes only an entity without policies, so one that is unused must be able to lose a Deny.
+        // The IAM API deletes only an entity without policies. Removing any policy from an unused entity is therefore allowed,
+        // even a policy with a Deny.
         if only_removes && !is_in_use {
             return Ok(true);
         }

@@ -132,7 +132,7 @@ struct OpenedToken {
 
 /// The state of a gateway's [`CredentialService`].
 pub(crate) struct CredentialState {
-    /// Only authentic tokens enter, so a client without credentials cannot evict any.
+    /// Opened tokens, by their sealed form. Only authentic tokens are cached, so a client without credentials cannot evict any.
     tokens: Mutex<Cache<Box<[u8]>, Arc<OpenedToken>>>,
     /// Whether the store is known to have the current format. A format never falls (U1).
     is_finalized: AtomicBool,
@@ -194,7 +194,8 @@ impl Store {
     }
 
     fn open_token(&self, access_key_id: &str, sealed: &[u8]) -> Option<Arc<OpenedToken>> {
-        // Authenticated on every request, so that a cached token is bound to its id and ends with its master key.
+        // Even a cached token is authenticated on every request. It therefore works only with its own access key id, and only
+        // while the ring has its master key.
         let plaintext = self.settings.key_ring().open_token(sealed, access_key_id).ok()?;
         let tokens = &self.settings.credentials.tokens;
         if let Some(opened) = tokens.lock().get(sealed).cloned() {

@@ -13,7 +13,7 @@ use crate::core::Core;
 use crate::error::store_error;
 use crate::following::{Entries, Setting};
 
-/// More than there are jobs.
+/// The page size. It exceeds the number of jobs, so one page has all settings of a kind.
 const SETTINGS_MAX: u32 = 1000;
 
 /// The names of the paused jobs.

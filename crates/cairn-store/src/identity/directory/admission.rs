@@ -21,7 +21,7 @@ pub enum Demand {
     Read,
     /// A change that ends some access, whatever its inputs are. The holder of a leaked key cannot delay it by using up the limit.
     Revocation,
-    /// A change that may take access away. The store refuses it for a read-only tenant if it would give some.
+    /// A change that may take access away. For a read-only tenant, the store refuses it if it would give any access.
     Reduction,
     /// Any other change.
     Change,
@@ -42,7 +42,8 @@ impl Directory {
         }
         self.metering.check_suspension(tenant.id, demand == Demand::Change).await?;
         if matches!(demand, Demand::Reduction | Demand::Change) {
-            let throttle = self.metering.throttle(tenant.id, None, false).await?;
+            let is_anonymous = false;
+            let throttle = self.metering.throttle(tenant.id, None, is_anonymous).await?;
             let deadline = Instant::now() + WAIT_MAX;
             while !throttle.admit_request() {
                 if Instant::now() >= deadline {

@@ -1,4 +1,5 @@
-//! Which of the tenants, buckets and users of manifests have existed, so that a starting gateway revives none (K6).
+//! Records which tenants, buckets and users from manifests have ever existed, so that a starting gateway does not recreate one
+//! that was deleted (K6).
 
 use cairn_types::BucketName;
 use cairn_types::records::{DeclaredBucketRecord, TenantName};
@@ -8,9 +9,9 @@ use crate::administration::AdministrationResult;
 use crate::api::{Author, StoreError};
 use crate::entities::Refusal;
 
-/// The limit of one request. A manifest has 64 users and the default user, and removed users can still have keys.
+/// The limit on the users in one request. A manifest has 64 users and the default user, and removed users can still have keys.
 const NEW_USERS_MAX: usize = 256;
-/// Beyond this, the record forgets the users that have left the manifests first.
+/// The limit on the users in a record. Above it, the record drops the users that left the manifests longest ago.
 const USERS_MAX: usize = 512;
 const USER_BYTES_MAX: usize = 63;
 
@@ -28,7 +29,7 @@ fn setting_name(tenant: &TenantName, bucket: &BucketName) -> String {
 }
 
 impl Directory {
-    /// Neither the tenant nor the bucket needs to exist.
+    /// Returns what has existed of a declared bucket. Neither the tenant nor the bucket needs to exist now.
     pub async fn declared_bucket(&self, tenant: &TenantName, bucket: &BucketName) -> AdministrationResult<DeclaredBucket> {
         let found = self.store.current_setting::<DeclaredBucketRecord>(&setting_name(tenant, bucket)).await?;
         let had_tenant = found.is_some() || self.store.encoded_setting::<DeclaredBucketRecord>(tenant.as_str()).await?.is_some();

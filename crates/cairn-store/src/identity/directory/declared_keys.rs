@@ -46,7 +46,8 @@ impl Directory {
         if found.key.is_some() && !found.has_secret {
             return Err(Refusal::Exists.because(format!("the key {id} exists with another secret. Nothing was changed.")));
         }
-        // The record precedes the key, so no revocation can come between them. Only its writer may create the key.
+        // The record is written before the key is created, so the key cannot be revoked while it has no record. Only the request
+        // that writes the record may create the key.
         let record = if found.has_secret { DeclaredKeyRecord::ADOPTED } else { DeclaredKeyRecord { since: self.wall_time() } };
         let is_first = !found.was_declared
             && unless_conflict(self.store.put_setting(author, &id, &record, SettingCondition::Absent).await)?.is_some();
@@ -57,6 +58,7 @@ impl Directory {
             return Err(Refusal::InUse.because(format!("the key {id} was deleted, and a manifest cannot create it again")));
         }
         let Err(error) = self.create_key(author, request, actor).await else { return Ok(()) };
+        // No key was created, so the record is deleted. Keeping it would make a later attempt fail.
         if changed_nothing(&error) {
             self.store.delete_setting::<DeclaredKeyRecord>(author, &id, SettingCondition::None).await?;
         }

@@ -99,7 +99,8 @@ pub(super) fn is_root(key: &AccessKeyInfo) -> bool {
     key.grants.iter().any(|grant| grant.scope == GrantScope::Store)
 }
 
-/// A root key belongs to the store. Of their account's keys, a member has only those that no one else is known to have made (K4).
+/// Whether the actor may see a key (K4). A root key belongs to the store, so only a store administrator sees it. A member
+/// ([`Reach::OwnKeys`]) sees only the keys that belong to them, and those without a recorded creator.
 fn is_visible(key: &AccessKeyInfo, actor: &Actor) -> bool {
     let origin = &key.details.origin;
     if actor.is_confined() && is_root(key) {
@@ -148,7 +149,7 @@ impl Directory {
     /// Lists roles by ID.
     pub async fn list_roles(&self, filter: &KeyFilter, after: Option<&str>, limit: u32) -> AdministrationResult<KeyPage> {
         let selection = Selection::new(&self.store, filter).await?;
-        // Keys are ordered by ID, so the roles are adjacent.
+        // Keys are ordered by ID, and every role's ID has the same prefix. The listing therefore starts at that prefix or later.
         let after = after.unwrap_or_default().max(ROLE_ID_PREFIX).to_owned();
         let mut page = self.store.list_access_keys(keys_of(selection.tenant), Some(after), limit).await?;
         let next = page.next_after().map(AccessKeyInfo::cursor).filter(|last| last.starts_with(ROLE_ID_PREFIX));
@@ -232,7 +233,7 @@ impl Directory {
         self.store.entities_of(found.tenant).set_key_state(author, &found, enabled, actor.reach == Reach::OwnKeys).await
     }
 
-    /// Revokes a key. If the name has no owner, it can be the ID of a role too.
+    /// Revokes a key. If `name` gives neither a tenant nor an account, its ID can be that of a role too.
     pub async fn revoke_key(&self, author: &Author, name: KeyName<'_>, actor: &Actor) -> AdministrationResult<()> {
         if name.tenant.is_some() || name.account.is_some() {
             self.find_key(name, actor).await?;
@@ -284,7 +285,7 @@ impl Directory {
         derive: impl Fn(&AccessKeyInfo) -> AdministrationResult<AccessKeyChange>,
     ) -> AdministrationResult<AccessKeyInfo> {
         let id = &found.access_key_id;
-        // The caller was not authorized for a key that has been imported under the same ID since.
+        // Another key may have been imported under the same ID since `found` was read. The caller is not authorized for that key.
         let is_same = |key: &AccessKeyInfo| key.account == found.account && key.created_ms == found.created_ms;
         let derive_if_same = |key: &AccessKeyInfo| if is_same(key) { derive(key) } else { Err(no_such_key(id)) };
         match self.store.derive_access_key(author, id, derive_if_same).await {

@@ -119,7 +119,7 @@ impl Directory {
     pub async fn terminate(&self, author: &Author, tenant: &Tenant, order: TerminationOrder) -> AdministrationResult<()> {
         check_not_default(tenant)?;
         self.check_format_4("a tenant cannot be terminated").await?;
-        // The gateway that deletes the tenant may have another token file.
+        // The tokens are retired now, because the gateway that later deletes the tenant may have another token file.
         self.retire_tokens(author, tenant).await?;
         let now = self.now().await?;
         let change = |limits: TenantLimitsRecord| {
@@ -183,7 +183,8 @@ impl Directory {
             self.store.end_sessions_of_tenant(tenant.name.as_str()).await?;
         }
         self.change_limits(author, tenant.id, change).await?;
-        // This comes last, because the tenant's sign-ins can delay it. The suspension already refuses the sessions' requests.
+        // When a full suspension begins, the sessions are ended after the commit, because the tenant's sign-ins can delay their
+        // removal. The suspension already refuses the sessions' requests.
         if is_full
             && !was_full
             && let Err(error) = self.store.end_sessions_of_tenant(tenant.name.as_str()).await

@@ -24,7 +24,7 @@ pub const GRANTS_MAX: usize = 100;
 /// The number of an account's keys at which only a store administrator can add more.
 const CONFINED_KEYS_MAX: usize = 1000;
 const DESCRIPTION_LENGTH_MAX: usize = 256;
-/// The limit of an object key.
+/// The limit on a prefix, which is the maximum length of an object key.
 const PREFIX_BYTES_MAX: usize = 1024;
 /// As on AWS.
 const ROLE_NAME_LENGTH_MAX: usize = 64;
@@ -96,7 +96,7 @@ pub struct CreatedKey {
 pub(super) struct ResolvedGrants {
     pub grants: Vec<Grant>,
     buckets: BTreeMap<BucketId, String>,
-    /// The owner of the first bucket.
+    /// The owner of the first bucket that is not owned by a person's account.
     owner: Option<AccountId>,
 }
 
@@ -250,7 +250,7 @@ pub(super) fn creation_error(error: AdministrationError, credentials: &Credentia
     }
 }
 
-/// The keys of users have their own limit, and do not count.
+/// Fails if the account has reached [`CONFINED_KEYS_MAX`]. The keys of users have their own limit, and do not count.
 pub(super) async fn check_key_count(store: &Store, account: AccountId) -> AdministrationResult<()> {
     let mut count = 0;
     let mut pages = Pages::new(AccessKeyInfo::cursor, |after| store.list_access_keys(KeysOf::Account(account), after, PAGE));
@@ -275,7 +275,7 @@ fn check_kind(key: &KeyRequest) -> AdministrationResult<()> {
     let problem = if key.user.is_some() && (has_own_permissions || key.account.is_some()) {
         "a user's key has the permissions and the account of its user, and no others"
     } else if key.own_buckets && (key.account.is_none() || has_grants) {
-        // The default account owns every bucket that the root key has created.
+        // Such a key must not fall back to the default account, which owns every bucket that the root key has created.
         "a key with its own buckets needs an account, and cannot have grants"
     } else if is_root && has_scope {
         "a root key cannot have a scope; create a key for the whole tenant instead"
@@ -312,7 +312,8 @@ async fn person_of(
     if !is_own_account || origin.creator.is_none() {
         return Ok(None);
     }
-    // Only a recorded sign-on lets a later one find this tenant.
+    // The person needs a recorded sign-on in this tenant. Otherwise a later sign-on would not find the tenant to update their
+    // role there.
     match people::read(store, &PersonRecord::name(Some(tenant.id), &id)).await? {
         Some(person) if person.last_sign_on.is_some() => Ok(Some(id)),
         _ => Err(Refusal::Forbidden.because("the store was upgraded during your session; sign out and in again")),
@@ -333,7 +334,8 @@ pub(super) async fn resolve_grants(
         let scope = match &grant.scope {
             NamedScope::Bucket(name) => {
                 let bucket = find_bucket(store, tenant, name).await?;
-                // The person who once created the bucket must not get another's key.
+                // A person's account is never the default for a new key. The person who created the bucket would otherwise get
+                // someone else's key.
                 if resolved.owner.is_none() && !is_person(&bucket.owner_name) {
                     resolved.owner = Some(bucket.owner);
                 }
@@ -414,7 +416,7 @@ fn check_role_name(name: &str) -> AdministrationResult<()> {
         return Err(Refusal::Invalid
             .because(format!("a role's name must have 1 to {ROLE_NAME_LENGTH_MAX} letters, digits or characters of +=,.@_-")));
     }
-    // A URL path cannot address the last two.
+    // STS uses `self` for a key's own permissions. A URL path cannot address `.` or `..`.
     if ["self", ".", ".."].contains(&name) {
         return Err(Refusal::Invalid.because(format!("the role name {name:?} is reserved; choose another")));
     }

@@ -81,7 +81,8 @@ async fn find(store: &Store, wanted: &str, only: Option<TenantId>) -> Administra
     let is_wanted =
         |record: &PersonRecord| record.id == wanted || record.id.rsplit_once('~').is_some_and(|(name, _)| name == wanted);
     let matching: BTreeSet<_> = candidates.iter().filter(|(_, record)| is_wanted(record)).map(|(name, _)| name.clone()).collect();
-    // The largest group that has a match is the whole person. A match outside it is another person.
+    // Each record forms a group with the records that it links to. The largest group that contains a match has all of the
+    // person's records. A match outside that group is another person.
     let groups = candidates.iter().map(|(name, record)| linked_names(name, record));
     let Some(own_names) = groups.filter(|group| !group.is_disjoint(&matching)).max_by_key(BTreeSet::len) else {
         return Err(Refusal::Missing.because(format!("there is no person {wanted:?}; see `cairn admin person list`")));
@@ -142,7 +143,7 @@ impl Directory {
         if is_confined && own.iter().any(|(_, record)| record.is_store_administrator) {
             return Err(Refusal::Forbidden.because("only a store administrator may remove a store administrator"));
         }
-        // This ends all their sessions and keys at once (K4).
+        // Clearing the role ends all of the person's sessions and keys at once (K4).
         for (name, _) in &own {
             let cleared =
                 |old| PersonRecord { access: None, is_store_administrator: false, removed: Some(now), last_sign_on: None, ..old };
@@ -185,7 +186,8 @@ impl Directory {
         Ok(removed)
     }
 
-    /// Gives a record to each person who has only an account. It scans the accounts once in the life of a store.
+    /// Gives a record to each person from before store format 4, who has only an account. It scans the accounts once in the
+    /// life of a store.
     pub(super) async fn record_older_people(&self) -> AdministrationResult<()> {
         let store = &self.store;
         if store.setting::<PeopleRecordedRecord>("").await?.is_some() {

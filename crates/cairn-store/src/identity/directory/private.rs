@@ -11,7 +11,7 @@ use crate::api::{
 };
 
 impl Directory {
-    /// Leaves nothing that admits an anonymous client, in one commit.
+    /// Removes or blocks, in one commit, every setting of the bucket that admits an anonymous client.
     pub async fn make_private(&self, author: &Author, bucket: BucketId) -> StoreResult<()> {
         update_bucket(author, &*self.objects, bucket, |current| async move { Ok(private_settings(&current.config)) })
             .await
@@ -38,11 +38,12 @@ fn private_settings(config: &BucketConfig) -> Vec<BucketSetting> {
     if !matches!(config.get::<PublicPrefixesRecord>(), Ok(None)) {
         changes.push(BucketConfigChange::delete::<PublicPrefixesRecord>());
     }
-    // A website's redirects need no permission.
+    // The website configuration is deleted, because its redirects need no permission.
     if !matches!(config.get::<WebsiteRecord>(), Ok(None)) {
         changes.push(BucketConfigChange::delete::<WebsiteRecord>());
     }
-    // A statement for everyone in one network is not public by AWS's definition, so no block disables it.
+    // A statement for everyone in one network is not public by AWS's definition, so Block Public Access does not disable it.
+    // Such statements are removed instead.
     if !is_policy_public && let Ok(Some(record)) = config.get::<PolicyRecord>() {
         changes.extend(without_allows_for_everyone(record));
     }

@@ -15,7 +15,8 @@ use crate::administration::{AccessKeyInfo, AdministrationError, AdministrationRe
 use crate::api::Author;
 use crate::entities::Refusal;
 
-/// The descriptions of the keys that Cairn issues start with these texts. Their issuer would keep using the old key.
+/// The descriptions of the keys that Cairn issues start with these texts. Such a key cannot be rotated here, because its issuer
+/// would keep using the old key. Each text comes with the advice for the error message.
 const ISSUERS: [(&str, &str); 3] = [
     ("Manifest (", "A manifest has issued it: see docs/how-to/manifests.md"),
     ("Kubernetes ", "The operator has issued it: see docs/reference/bucket-resource.md"),
@@ -25,7 +26,7 @@ const ISSUERS: [(&str, &str); 3] = [
 /// The condition keys whose values have the ID of a key without a user.
 const ID_CONDITIONS: [&str; 3] = ["aws:principalarn", "aws:userid", "aws:username"];
 
-/// A new key does not inherit an earlier expiry, which may be the end of a previous rotation's overlap.
+/// The shortest remaining lifetime that a new key may inherit. An earlier expiry may be the end of a previous rotation's overlap.
 const INHERITED_LIFETIME_MIN: Duration = Duration::from_hours(30 * 24);
 
 /// How a key is rotated.
@@ -88,7 +89,7 @@ impl Directory {
             Ok(_) => "the key was narrowed at the same time".to_owned(),
             Err(error) => error.to_string(),
         };
-        // The new secret is never shown, so a key that remains gives no access.
+        // A failed revocation is ignored. The new secret is never shown, so the new key gives no access even if it remains.
         let _ = self.ensure_revoked(author, &key.access_key_id).await;
         Err(Refusal::OutcomeUnknown.because(format!(
             "there is no new key, and the old key may expire after the overlap: {cause}. Check it with `cairn admin key list`, and \
@@ -146,7 +147,8 @@ fn check(old: &AccessKeyInfo, Rotation { overlap, expires }: Rotation, now: Now)
     Ok(())
 }
 
-/// A statement that depends on the old key's ID would not apply to the new key, which could then do more.
+/// Fails if a policy may depend on the old key's ID. Such a statement would not apply to the new key, which could then do
+/// more.
 fn check_policies(old: &AccessKeyInfo, buckets: &BTreeMap<BucketId, FoundBucket>) -> AdministrationResult<()> {
     let id = old.access_key_id.to_ascii_lowercase();
     let depends_on_id = |text: &str| {

@@ -60,7 +60,8 @@ impl Directory {
         Ok((record.id, record.removed))
     }
 
-    /// Writes the person's role to their record for each tenant in which they have or had one. Returns that for the store.
+    /// Writes the person's role to their record for each tenant in which they have or had one. Returns their record for
+    /// the store.
     async fn record_roles(&self, author: &Author, sign_on: &SignOn<'_>) -> AdministrationResult<Option<PersonRecord>> {
         let store = &self.store;
         let now = self.wall_time();
@@ -79,7 +80,7 @@ impl Directory {
             let ids: Vec<_> = old.tenants.into_iter().map(|(_, id)| id).chain([old.id]).collect();
             store.end_sessions_as_store_administrator(&ids).await?;
         }
-        // This comes first, so that a later sign-on finds every tenant even if this one is interrupted.
+        // The record for the store is written first, so that a later sign-on finds every tenant even if this one is interrupted.
         let of_store = people::change(author, store, &PersonRecord::name(None, &id), |old| {
             if old.is_none() && !is_store_administrator && roles.is_empty() {
                 return None;
@@ -127,8 +128,8 @@ impl Directory {
         .await
     }
 
-    /// Revokes a person's session key if it allows more than `access`, because one from before format 4 has no cap. A disabled
-    /// key must stay, or the next sign-on would replace it.
+    /// Revokes a person's session key if it allows more than `access`, because a key from before format 4 is not capped at the
+    /// person's role. A disabled key must stay, or the next sign-on would replace it.
     async fn revoke_session_key_above(
         &self,
         author: &Author,
@@ -136,7 +137,7 @@ impl Directory {
         id: &str,
         access: Option<Access>,
     ) -> AdministrationResult<()> {
-        let exceeds = |grant: &Grant| Some(grant.access) > access;
+        let exceeds = |grant: &Grant| access.is_none_or(|allowed| grant.access > allowed);
         let session_key = self.store.access_key_info(id).await?;
         if session_key.is_some_and(|key| key.tenant == tenant && key.enabled && key.grants.iter().any(exceeds)) {
             self.ensure_revoked(author, id).await?;
@@ -166,7 +167,7 @@ impl Directory {
             return Ok(());
         }
         let _guard = self.lock().await;
-        // Another sign-in of the same person can make each change first.
+        // A concurrent sign-in of the same person can make each of the following changes first, so each step tolerates that.
         if existing.is_some() {
             self.ensure_revoked(author, id).await?;
         }

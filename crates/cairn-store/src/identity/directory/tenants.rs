@@ -164,7 +164,8 @@ impl Directory {
         store.adopt_tenant(author, found.id, Some(uid)).await
     }
 
-    /// Deletes a tenant that owns nothing but accounts. They go with it, because keys and buckets create them implicitly.
+    /// Deletes a tenant that owns nothing but accounts. The accounts are deleted too, because they are created implicitly
+    /// with keys and buckets.
     pub async fn delete_tenant(&self, author: &Author, name: &str) -> AdministrationResult<()> {
         self.remove_tenant(author, &find_tenant(&self.store, Some(name)).await?).await
     }
@@ -178,7 +179,8 @@ impl Directory {
         if let Some(possession) = self.first_possession(found, &accounts).await? {
             return Err(in_use(&format!("still has {possession}. Nothing was changed.")));
         }
-        // Afterwards, a crash would leave tokens for the next tenant of this name.
+        // The tokens are retired before the deletion. In the other order, a crash would leave them valid for the next tenant of
+        // this name.
         self.retire_tokens(author, found).await?;
         let deletion = async {
             for account in &accounts {
@@ -236,7 +238,7 @@ impl Directory {
                 return Ok(Some(format!("the {kind} {name}; delete it first, with {delete}")));
             }
         }
-        // Its objects may need the tenant's encryption keys.
+        // A bucket that has lost its name also blocks the deletion, because its objects may need the tenant's encryption keys.
         let unreachable = self.databases.unreachable_buckets().await?;
         if let Some(bucket) = unreachable.iter().find(|bucket| bucket.tenant == tenant && bucket.cause.is_nameless()) {
             let id = super::trash_id(bucket.id);

@@ -27,7 +27,7 @@ use crate::start_delay::{Delayed, StartDelay};
 use crate::store::Store;
 
 const NAME: &str = "tenant-deletion";
-/// After an attempt that has left locked versions, the job waits this many times as long, up to the maximum.
+/// After an attempt that has left locked versions, the job waits this many times the attempt's duration, up to the maximum.
 const LOCKED_WAIT_FACTOR: u32 = 50;
 const LOCKED_WAIT_MAX: Duration = Duration::from_hours(1);
 
@@ -53,12 +53,12 @@ struct Deletion {
 
 /// One pass over a tenant's buckets, which may take many rounds.
 struct Attempt {
-    /// A new order starts a new attempt.
+    /// When the termination was ordered. A new order starts a new attempt.
     ordered: CatalogTime,
     began: Instant,
     /// Where each bucket continues, or `None` for one that has failed or has only locked versions left.
     positions: BTreeMap<BucketId, Option<VersionPosition>>,
-    /// Set when it has ended with locked versions.
+    /// When to start the next attempt. It is set once this attempt has ended with buckets left.
     repeat_at: Option<Instant>,
 }
 
@@ -153,7 +153,7 @@ async fn begin_deletion(
 ) -> AdministrationResult<()> {
     let termination = Some(Termination { has_begun: true, ..order });
     let begun = TenantLimitsRecord { suspension: Some(Suspension::Full), termination, ..limits };
-    // Either this or a resumption succeeds.
+    // The condition ensures that this commit and a concurrent resumption of the tenant cannot both succeed.
     let condition = if holds(Rule::M7Begin) { SettingCondition::Equals(limits.encode()) } else { SettingCondition::None };
     match directory.store.put_setting(Author::TERMINATION, &TenantLimitsRecord::name(id), &begun, condition).await {
         Ok(()) | Err(StoreError::PreconditionFailed) => Ok(()),
@@ -202,7 +202,8 @@ async fn delete_buckets(
     Ok(positions.is_empty())
 }
 
-/// One turn of a bucket, which is the first if it has no position. [`Purged::All`] means that the bucket is gone too.
+/// Purges a bucket for one turn. `after` is `None` in the bucket's first turn. [`Purged::All`] means that the bucket itself is
+/// deleted too.
 async fn purge_turn(
     directory: &Directory,
     context: &Context,
@@ -222,7 +223,7 @@ async fn purge_turn(
     Ok(purged)
 }
 
-/// Returns all of a tenant's buckets in the trash, which then cannot be restored.
+/// Expires all of a tenant's buckets in the trash, so that they cannot be restored, and returns their IDs.
 async fn expire_trash(directory: &Directory, tenant: TenantId) -> AdministrationResult<Vec<BucketId>> {
     let mut found = Vec::new();
     for store in directory.databases.all() {
@@ -249,7 +250,8 @@ async fn expire_trash_in(store: &Store, tenant: TenantId) -> AdministrationResul
     Ok(found)
 }
 
-/// Keeps the deletions from reaching the customer's subscribers and replicas.
+/// Deletes the bucket's notification and replication configurations, so that the deletions do not reach the customer's
+/// subscribers and replicas. Fails while the bucket is being imported.
 async fn disconnect(directory: &Directory, bucket: BucketId) -> AdministrationResult<()> {
     let config = directory.objects.bucket_config(bucket).await?;
     if config.get::<ImportRecord>().map_err(StoreError::from)?.is_some_and(|import| import.phase.is_active()) {
@@ -305,7 +307,7 @@ async fn delete_identities(directory: &Directory, tenant: &Tenant) -> Administra
     Ok(())
 }
 
-/// Deletes the settings of a tenant that is gone, so that no object needs its encryption keys.
+/// Deletes a tenant's settings, including its encryption keys. The tenant is already gone, so no object needs those keys.
 async fn delete_settings(directory: &Directory, tenant: TenantId) -> AdministrationResult<()> {
     let store = &directory.store;
     directory.forget_tenant(Author::TERMINATION, tenant).await?;

@@ -22,7 +22,7 @@ impl Directory {
         let tenant = self.store.tenant_by_name(name).await?;
         if let Some(hash) = token
             && let Some(retired) = self.store.setting::<RetiredTokenRecord>(&setting_name(hash)).await?
-            // The deletion may have failed.
+            // A retired token still works for its own tenant, whose deletion may have failed.
             && Some(retired.tenant) != tenant.as_ref().map(|tenant| tenant.id)
         {
             return Err(

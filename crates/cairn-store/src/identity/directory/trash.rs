@@ -24,7 +24,7 @@ const CONFINED_BUCKETS_MAX: usize = 1000;
 pub enum DeletedBy {
     /// One of its tenant's administrators.
     Tenant,
-    /// The Kubernetes operator. It acts for the tenant if a namespace owns that, and otherwise as a store administrator.
+    /// The Kubernetes operator. It acts for the tenant if a namespace owns the tenant, and otherwise as a store administrator.
     Operator,
     /// A store administrator.
     StoreAdministrator,
@@ -80,7 +80,8 @@ impl Directory {
         let only = selected_tenant(&self.store, tenant).await?.map(|tenant| tenant.id);
         let read_limit = if only.is_some() { PAGE } else { limit };
         let with_nameless = !actor.is_confined();
-        // The next page must not start at the ID of another tenant's bucket.
+        // Pages without a bucket of this tenant are skipped, because the caller's next page must not start at the ID of another
+        // tenant's bucket.
         loop {
             let mut page = self.databases.trash(after.as_deref(), read_limit, with_nameless).await?;
             after = page.entries.last().map(|last| trash_id(last.id));
@@ -123,7 +124,8 @@ impl Directory {
             DeletedBy::Operator => self.store.tenant(bucket.tenant).await?.is_none_or(|tenant| tenant.uid.is_none()),
             DeletedBy::StoreAdministrator => true,
         };
-        // The terms come first, so that the tenant has no moment in which to restore it (M6).
+        // The *terms* limit the tenant's right to restore the bucket. They are stored first, so that the tenant has no moment in
+        // which to restore it (M6).
         if is_withheld {
             self.set_terms(author, bucket.id, TrashRecord { is_withheld, ..TrashRecord::default() }).await?;
         }
@@ -235,7 +237,8 @@ impl Directory {
         Ok(())
     }
 
-    /// The history is kept by name, so the entry under each of two names points to the other.
+    /// Commits the restore and records it in the history. The history is kept by bucket name, so a restore under a new name gets
+    /// an entry under each name, which points to the other name.
     async fn commit_restore(
         &self,
         author: &Author,
@@ -264,7 +267,8 @@ impl Directory {
         self.databases.trashed_bucket(bucket).await?.ok_or_else(|| unknown(id))
     }
 
-    /// Before format 4, a tenant's right to restore has no limits.
+    /// Stores the limits on the tenant's right to restore the bucket. Before format 4 that right has no limits, so nothing is
+    /// stored.
     async fn set_terms(&self, author: &Author, bucket: BucketId, terms: TrashRecord) -> AdministrationResult<()> {
         // The terms only prepare a change that may yet fail, so the history leaves them out.
         match self.objects.change_bucket_config(&author.as_step(), bucket, change_to(terms)).await {
@@ -273,7 +277,8 @@ impl Directory {
         }
     }
 
-    /// A store administrator may be deleting the bucket again, so one that has changed since its restore stays withheld (R4).
+    /// Stores the terms of a bucket that was just restored. A store administrator may be deleting the bucket again. If it has
+    /// changed since its restore and is withheld from the tenant, it therefore stays withheld (R4).
     async fn set_restored_terms(&self, author: &Author, restored: &Bucket, terms: TrashRecord) -> AdministrationResult<()> {
         let settings = |Bucket { config, revision, .. }| {
             let stored = config.get::<TrashRecord>().ok().flatten();
@@ -302,7 +307,8 @@ impl Directory {
         Ok(TrashRecord { is_withheld: false, settled: now.after(this_stay + earlier_stays) })
     }
 
-    /// The trash does not count towards a quota. Without a bound of its own, a tenant could fill the store through it.
+    /// Fails if the tenant's trash has no room for the bucket. The trash does not count towards a quota. If it had no limit of
+    /// its own, a tenant could fill the store through it.
     async fn check_trash_size(&self, tenant: TenantId, bucket: BucketId) -> AdministrationResult<()> {
         let full = |why: &str| {
             let advice = "Empty the bucket and delete it, or wait until older buckets are purged. Nothing was changed.";
@@ -332,7 +338,8 @@ impl Directory {
         Ok(())
     }
 
-    /// A tenant could otherwise exceed its quota by refilling the space of a bucket in the trash, and then restoring that bucket.
+    /// Fails if the bucket does not fit in the tenant's size quota. A tenant could otherwise exceed its quota by refilling the
+    /// space of a bucket in the trash, and then restoring that bucket.
     async fn check_size_quota(&self, tenant: &Tenant, bucket: BucketId) -> AdministrationResult<()> {
         let Some(quota) = SizeLimit::of_tenant(tenant.id, &self.metering.tenant_limits(tenant.id).await?) else { return Ok(()) };
         let returning = self.databases.get(bucket.database())?.usage(bucket).await?.size();
