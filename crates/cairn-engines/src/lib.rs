@@ -1,4 +1,4 @@
-//! Opens and supervises the catalog and the three zones of each deployment mode. This crate takes settings, not options.
+//! Opens and supervises the catalog and the three zones of each deployment mode. It takes typed settings, and parses no options.
 //!
 //! [`embedded`] and [`master_key`] work on any [`Environment`](cairn_disk::Environment), so that tests can run a whole store on a
 //! simulated machine.

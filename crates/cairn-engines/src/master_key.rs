@@ -74,6 +74,8 @@ pub async fn load_with_file(engines: &Engines, file: &FileKeys) -> Result<KeyRin
         }
     }
 
+    // The current key is the first of these that exists: a key that the catalog uses, the file's first key, the newest key that
+    // the shares yield, or a new key. If the catalog uses no key, the newest key counts only if all three zones hold its share.
     let current = if let Some(used) = keys.iter().find(|key| in_use.contains_key(&key.id())) {
         used.clone()
     } else if let Some(first_in_file) = file.keys().next() {
@@ -192,7 +194,7 @@ impl ShareSupervisor {
     }
 
     /// Reports that the store has started, which proves that the ring has every key that it needs. Until then, no wrapped key
-    /// loses its shares or its copy.
+    /// loses its shares or its ciphertext in the zones.
     pub fn store_started(&self, store: &Arc<Store>) {
         self.store.get_or_init(|| Arc::downgrade(store));
     }
@@ -249,6 +251,7 @@ impl ShareSupervisor {
         Ok(())
     }
 
+    /// Whether the zone holds Vault's ciphertext of this key.
     async fn has_copy(&self, directory: &ZoneDirectory, id: MasterKeyId) -> bool {
         read_copy(&*self.environment.disk, directory.path()).await.is_ok_and(|copy| copy_has(&copy, id))
     }
@@ -263,6 +266,7 @@ impl ShareSupervisor {
         self.update_copies(file, &directories).await
     }
 
+    /// Makes each zone's copy of the wrapped keys match the file. It tries all zones, and returns the first error.
     async fn update_copies(&self, file: &FileKeys, directories: &Directories) -> Result<(), ServeError> {
         let mut result = Ok(());
         for directory in directories.iter().flatten() {

@@ -1,4 +1,4 @@
-//! Recognizes a catalog that is opened in another place than where it was last served. It may be a copy (P5, ADR 104).
+//! Recognizes a catalog that is opened somewhere other than where it was last served. It may be a copy (P5, ADR 104).
 //!
 //! The catalog records its *origin* in a note, which a copy inherits. Each mode says how it names a place: an embedded catalog by
 //! its zones' directories, and a PostgreSQL catalog by the names of its servers.
@@ -56,8 +56,8 @@ pub(crate) async fn pause_deletions(catalog: &Catalog, evidence: &str) -> Catalo
     catalog.note_restored().await
 }
 
-/// Continues an existing catalog's sequence numbers at a random distance (S8). Any start may be that of a rolled-back catalog
-/// that nothing can distinguish from the original, and version IDs are derived from these numbers.
+/// Advances an existing catalog's sequence numbers by a random amount (S8), so that version IDs, which are derived from them, are
+/// not reused. Every start does this, because a rolled-back catalog can be indistinguishable from the original.
 pub(crate) async fn skip_numbers(catalog: &Catalog, random: &dyn Random) -> CatalogResult<()> {
     if !holds(Rule::S8) || catalog.assigned_numbers().await?.session == 0 {
         return Ok(());

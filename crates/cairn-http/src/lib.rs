@@ -83,7 +83,7 @@ pub struct Client {
     pool: Arc<Pool>,
 }
 
-/// Idle connections and when each was last used. A TLS handshake takes longer than most requests.
+/// Idle connections and when each was last used. They are reused because a TLS handshake takes longer than most requests.
 #[derive(Default)]
 struct Pool(Mutex<Vec<(Sender, Instant)>>);
 

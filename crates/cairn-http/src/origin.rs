@@ -49,7 +49,7 @@ impl Origin {
         if authority.as_str().contains('@') {
             return Err(OriginError::UserInfo);
         }
-        // `Uri` treats an invalid port as absent.
+        // The port is parsed here, because `Uri` treats an invalid port as absent.
         let port = match authority.as_str().strip_prefix(authority.host()) {
             Some("") => default_port,
             rest => rest.and_then(|rest| rest.strip_prefix(':')?.parse().ok()).ok_or(OriginError::Port)?,

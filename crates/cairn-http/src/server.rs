@@ -62,7 +62,7 @@ impl Server {
         Self::tcp_through(origin, tls, None)
     }
 
-    /// Like [`Self::tcp`], through a tunnel. If the proxy gives none, the client connects directly.
+    /// Like [`Self::tcp`], through a tunnel. If the proxy cannot open one, the client connects directly.
     pub fn tcp_through(origin: &Origin, tls: Option<Arc<ClientConfig>>, proxy: Option<Proxy>) -> Self {
         Self(Transport::Tcp(origin.clone(), tls, proxy.map(Box::new)))
     }

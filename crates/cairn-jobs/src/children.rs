@@ -10,7 +10,7 @@ use crate::{Context, OwnedTask, catch_panic, spawn_essential};
 
 /// A job's child tasks, at most one for each key. They are cancelled when this is dropped, and when the job should stop.
 ///
-/// A child that panics restarts alone, with backoff. Its panic counts as one of the job, which is failing until the restart.
+/// A child that panics restarts alone, with backoff. The panic is counted for the job, whose state is failing until the restart.
 pub struct Children<K> {
     context: Arc<Context>,
     tasks: BTreeMap<K, OwnedTask<()>>,

@@ -46,7 +46,7 @@ pub struct Context {
     pub(crate) control: Mutex<Control>,
     control_changed: Notify,
     activity: Mutex<Activity>,
-    /// Each task that waits for its restart holds a clone.
+    /// Each task that waits for its restart holds a clone, so a reference count above 1 means that the job is failing.
     restarting: Arc<()>,
 }
 
@@ -63,7 +63,7 @@ pub(crate) struct Control {
 struct Activity {
     state: JobState,
     counters: BTreeMap<&'static str, u64>,
-    /// The last progress of a job that has work.
+    /// When the job last made progress or began to work. `None` once a round has ended without an error.
     stalled_since: Option<Instant>,
     errors: u64,
     panics: u64,

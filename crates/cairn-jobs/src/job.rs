@@ -101,7 +101,7 @@ impl Registration {
     }
 
     /// Like [`Registration::local_lease`], for a job that waits for the rotation of sessions. While the job is active, a remote
-    /// gateway keeps the lease across a rotation. Otherwise it would start again each time.
+    /// gateway keeps the lease across a rotation. Otherwise the job would start again after each rotation.
     #[must_use]
     pub fn sticky_local_lease(mut self, name: &'static str) -> Self {
         self.settings.lease = Some(LeaseName { name, prefers_local: true, is_sticky: true });
@@ -151,6 +151,7 @@ impl Registration {
     }
 
     pub(crate) fn create(&self, context: &Arc<Context>) -> Box<dyn Job> {
+        // A job that has no instance for each zone ignores the zone, so any zone serves as a placeholder.
         (self.create)(Arc::clone(context), context.zone.unwrap_or(ZoneIndex::ALL[0]))
     }
 }

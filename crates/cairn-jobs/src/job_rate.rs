@@ -74,6 +74,7 @@ impl Throttle {
                 // Even a timer of zero waits for the next millisecond, which would limit the job to 1,000 operations a second.
                 return tokio::task::yield_now().await;
             }
+            // A timeout means that the delay has passed. If a new rate is assigned first, the loop asks the new limiter.
             if tokio::time::timeout(delay, assigned.changed()).await.is_err() {
                 return;
             }

@@ -100,7 +100,8 @@ impl Lease {
         self.check(holder, None).await.map(drop)
     }
 
-    /// Whether `session` holds the lease. Acquires or confirms it if the last check is too old.
+    /// Whether `session` holds the lease. Acquires or confirms it if the last check is too old. Without a session, it releases
+    /// the lease.
     async fn check(&self, holder: &dyn Leaseholder, session: Option<SessionId>) -> LeaseResult<bool> {
         let before = *self.last.lock();
         let now = Instant::now();

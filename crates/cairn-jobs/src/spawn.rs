@@ -40,11 +40,12 @@ pub fn spawn_essential<T: Send + 'static>(name: &'static str, work: impl Future<
 pub fn spawn_essential_thread(name: &str, work: impl FnOnce() + Send + 'static) -> std::io::Result<std::thread::JoinHandle<()>> {
     let name = name.to_owned();
     let runtime = tokio::runtime::Handle::try_current();
-    // Linux allows 15 bytes.
+    // Linux allows 15 bytes in a thread's name.
     std::thread::Builder::new().name(name.chars().take(15).collect()).spawn(move || {
         let Err(panic) = catch_unwind(AssertUnwindSafe(work)).map_err(|payload| describe_panic(&*payload)) else { return };
         match runtime {
-            // Timers panic once their runtime has shut down. It then drops this task, so a normal exit keeps its status.
+            // The process is ended from a task, because the thread's timers also panic once their runtime has shut down. Such a
+            // runtime drops the task, so a normal exit keeps its exit status.
             Ok(runtime) => drop(runtime.spawn(async move { end_process(&name, &panic) })),
             Err(_) => end_process(&name, &panic),
         }

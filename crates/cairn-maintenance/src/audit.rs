@@ -5,7 +5,7 @@
 //! 3. Every copy that a zone lists is referenced by a record, or belongs to a write in progress.
 //! 4. Suspected problems are checked again after a delay, because clients keep writing meanwhile.
 //! 5. Every version's bytes are compared with its digests (B13). This scan names the versions that are wrong or need a lost
-//!    chunk, and replaces the wrong ones among copies that differ.
+//!    chunk. Where the copies of a chunk differ, it replaces the wrong copies.
 //!
 //! An audit of one bucket reads only the chunks of its versions, and skips step 3.
 //!
@@ -225,7 +225,7 @@ impl Audits {
         }
     }
 
-    /// The number of versions that audits have found to be wrong, until a later audit of their bucket no longer does. If the
+    /// The number of versions that audits have found to be wrong, and that no later audit of their bucket has cleared. If the
     /// catalog does not respond within `timeout`, it repeats this gateway's last result.
     pub async fn wrong_versions(&self, timeout: Duration) -> u64 {
         if let Ok(Ok(count)) = tokio::time::timeout(timeout, self.notes().wrong_versions()).await {

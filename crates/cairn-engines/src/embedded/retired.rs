@@ -44,7 +44,7 @@ pub(super) struct RetiredContents {
     pub statuses: [watch::Receiver<ZoneStatus>; ZONE_COUNT],
     pub slot: Arc<ZoneSlot>,
     pub chunks: Arc<Retired>,
-    /// Nothing is deleted before a store serves from the engines.
+    /// Unset until a store serves from the engines. Nothing is deleted before then.
     pub replicator: Arc<Mutex<Weak<Replicator>>>,
     /// The free bytes that the zone needs in order to grow.
     pub free_bytes_min: u64,
@@ -77,7 +77,7 @@ impl Job for Check {
 }
 
 impl RetiredContents {
-    /// Makes the zone's present contents readable, and returns the retired ones, oldest first.
+    /// Makes the chunks in the zone's retired and diverged directories readable. Returns the retired directories, oldest first.
     pub(super) async fn load(&self) -> io::Result<Vec<RetiredDirectory>> {
         let disk = self.environment.disk.clone();
         let path = self.path.clone();
@@ -137,6 +137,7 @@ impl RetiredContents {
         } else if !is_healthy {
             return Ok(());
         }
+        // Files may have been deleted, so the list of readable contents is loaded again.
         Ok(self.load().await.map(drop)?)
     }
 
@@ -151,6 +152,7 @@ impl RetiredContents {
         let to_verify = if holds(Rule::B14Verified) { retired } else { &[] };
         for directory in to_verify {
             for file in self.chunks.files(&self.path.join(&directory.name)) {
+                // `None` means that the segment may hold chunks that cannot be listed. All chunks of the store are then verified.
                 match self.chunks.chunks(&file).await {
                     None => has_unlisted = true,
                     Some(chunks) if replicator.are_intact(&chunks, context).await? => {

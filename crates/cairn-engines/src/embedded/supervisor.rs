@@ -25,7 +25,7 @@ use super::{Supervision, blocking};
 
 /// The pause between two checks for changed segment files is at least this long, and a hundred times as long as a check.
 const FILE_CHECK_PAUSE_MIN: Duration = Duration::from_secs(5);
-/// The zone's position is not recorded during such a check.
+/// Limits a check for changed segment files, because the zone's position is not recorded while it runs.
 const FILE_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often an opening zone logs its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -85,7 +85,7 @@ impl Supervisor {
         if let Err(error) = self.reporting(&progress, self.retired.load()).await {
             tracing::warn!(zone = %self.name, %error, "cannot read the zone's retired contents");
         }
-        // Before the zone is online, so that no verdict in between is healthy.
+        // The changed files are verified before the zone goes online. Otherwise the verdict could be healthy in between.
         self.context.unless_stopped(self.verify_changed(&chunks, incarnation)).await;
         self.slot.fill(chunks.clone());
         let reason = self.context.unless_stopped(self.watch(&chunks, &directory, incarnation, &mut status)).await;
@@ -114,7 +114,8 @@ impl Supervisor {
         }
     }
 
-    /// Logs the progress of the check that continues while the zone serves. `due` is `None` once it has ended.
+    /// Logs the progress of the check of the segments, which continues while the zone serves. `due` is the time of the next log
+    /// line, and is `None` once the check has ended.
     fn report_check(&self, chunks: &EmbeddedZone, due: &mut Option<Instant>) {
         let Some(at) = *due else { return };
         match chunks.opening() {
@@ -157,7 +158,8 @@ impl Supervisor {
         blocking(&self.environment, async move { Ok(directory.access().await) }).await.unwrap_or(Access::Unknown)
     }
 
-    /// Reports the corrupt chunks of the changed files. Opening finds only those that an index no longer lists (B16).
+    /// Reports the corrupt chunks of the changed files. Opening the chunk store is not enough, because it finds only the chunks
+    /// that an index no longer lists (B16).
     async fn verify_changed(&self, chunks: &EmbeddedZone, incarnation: Incarnation) {
         let changed = std::mem::take(&mut *self.changed.lock());
         let Some(replicator) = self.retired.replicator.lock().upgrade() else { return };
@@ -200,6 +202,7 @@ impl Supervisor {
         match EmbeddedZone::open_with(opening, progress).await.map_err(|error| error.to_string())? {
             Opened::Ready { zone, corruption } => {
                 for found in corruption {
+                    // A mutation switch: only without the rule does a loss of the last recorded writes end the incarnation here.
                     if !holds(Rule::L7Chunks) && found.missing.as_ref().is_some_and(|missing| *missing.end() == recorded) {
                         self.log.retire(self.zone, incarnation).await.map_err(|error| error.to_string())?;
                     }

@@ -77,7 +77,8 @@ impl FileKeys {
         self.wrapped().next().is_some()
     }
 
-    /// Records whether Vault has just failed to unwrap a key. Shares then stay, because they may be its last copy on a disk.
+    /// Records whether Vault has just failed to unwrap a key. The shares of wrapped keys are then not removed, because they may
+    /// be that key's last copy on a disk.
     pub fn set_doubted(&self, is_doubted: bool) {
         self.is_doubted.store(is_doubted, Ordering::Relaxed);
     }
@@ -112,7 +113,7 @@ impl FileKeys {
             disk.remove_file(&path).await?;
         } else {
             let temporary = path.with_extension("new");
-            // A crash may have left one. If it cannot be removed, creating it fails.
+            // A crash may have left the temporary file. An error is ignored here, because creating the file then fails too.
             let _ = disk.remove_file(&temporary).await;
             let file = disk.open(&temporary, OpenMode::CreateNew).await?;
             file.write_at(0, &[Bytes::from(text)]).await?;

@@ -64,7 +64,7 @@ impl ShareSupervisor {
             let zones = match holders(&found, key) {
                 Ok(zones) => zones,
                 Err(zones) if zones.len() == 1 => zones,
-                // Their shares do not fit together.
+                // Several zones have shares that do not fit together, or no zone has one.
                 Err(_) => ZoneSet::EMPTY,
             };
             for zone in read.difference(zones).iter() {

@@ -18,7 +18,8 @@ use crate::embedded::with_timeout;
 
 /// Startup continues without the shares of a zone that does not respond for this long.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// No store reaches this generation. Counting on from a file with such a name could overflow.
+/// No store reaches this generation. Files with this or a higher generation are ignored when the next one is chosen, because
+/// incrementing their number could overflow.
 pub(super) const GENERATION_MAX: u64 = u64::MAX / 2;
 
 /// The generation and the contents of each share file of a zone.
@@ -40,7 +41,7 @@ fn has_unreadable(files: &ShareFiles) -> bool {
 async fn search_zone(disk: &dyn Disk, path: &Path, search: Search) -> io::Result<ShareFiles> {
     let mut files = read_shares(disk, path).await?;
     if search == Search::Everywhere {
-        // The zone's supervisor may be moving the shares there at this moment, so they are read second.
+        // The retired and diverged directories are read second, because the zone's supervisor may be moving shares into them.
         let mut names = zone_directory::retired(disk, path).await.unwrap_or_default();
         names.extend(zone_directory::diverged(disk, path).await.unwrap_or_default());
         for name in names {
@@ -146,8 +147,8 @@ impl ShareSupervisor {
         Ok(found)
     }
 
-    /// Issues a new generation of a key's shares. If it reaches no more zones than an earlier one, it is removed again, so that a
-    /// failing zone does not make shares pile up.
+    /// Issues a new generation of a key's shares. After a failure, the new generation is removed again unless it has reached more
+    /// zones than the earlier shares. A failing zone therefore does not make shares pile up.
     pub(super) async fn reissue(&self, key: &MasterKey, directories: &Directories) -> Result<(), ServeError> {
         let generation = self.unused_generation(directories).await?;
         let issued = self.issue(key, generation, directories).await;
@@ -162,7 +163,7 @@ impl ShareSupervisor {
         if holders(&new) <= holders(&old) {
             for directory in directories.iter().flatten() {
                 if directory.check_present().await.is_ok() {
-                    // What remains becomes obsolete with the first complete generation.
+                    // An error is ignored, because a share that remains becomes obsolete with the first complete generation.
                     let _ = remove_share(&*self.environment.disk, directory.path(), generation).await;
                 }
             }

@@ -78,7 +78,9 @@ impl MissingShares {
         let is_in_zones = |id: MasterKeyId| copy_has(&wrapped, id) || recover(&shares_of(&found, id)).is_ok();
         let chosen_shares = found.iter().filter(|share| chosen.contains(&zones[share.zone.get()].name));
         let with_share: BTreeSet<MasterKeyId> = chosen_shares.map(|share| share.key_id).collect();
-        // The store ran without a key of which it has no share, and it can start without one that no record names.
+        // A key is needed if the catalog names it and the chosen zones have a share of it. The store has already run without any
+        // key of which it has no share, and it can start without a key that no record names. If no key meets both conditions, the
+        // keys in use are needed, or else the keys with a share.
         let in_use_with_share: BTreeSet<MasterKeyId> = with_share.intersection(in_use).copied().collect();
         let needed = if !in_use_with_share.is_empty() {
             &in_use_with_share

@@ -1,7 +1,8 @@
 //! Compares one body, which is a whole object or a part, with the digests that it was stored with (B13).
 //!
-//! It reads one copy of each chunk, because the audit has already compared the copies with each other. If they differ, or the
-//! proof fails, it tries each of their contents, and replaces the copies that differ from the proved one.
+//! It reads one copy of each chunk, because the audit has already compared the copies with each other. A body is *proved* if its
+//! bytes match its digests or pass authentication. If the copies differ or the proof fails, it tries each *variant*, which is one
+//! of the contents that a chunk's copies give. It then replaces the copies that differ from the proved variant.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -30,7 +31,7 @@ const SHARED_EXTENTS_MAX: usize = 4;
 /// The bytes that are hashed before other tasks get a turn.
 const HASH_STEP: usize = 1 << 20;
 
-/// What the audit has found for a body. A version has the last of its bodies' findings in this order.
+/// What the audit has found for a body. The order matters: a version's finding is the greatest of its bodies' findings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Finding {
     Right,
@@ -113,8 +114,9 @@ impl Body<'_> {
         matches!(self.key, Ok(Some(_))) || (is_single && self.has_md5) || checksum.is_some_and(covers_bytes)
     }
 
-    /// Whether this evidence is older than any wrong copy. A copy by reference computes the digests of a part, or a new checksum,
-    /// from what it reads, which may be a wrong copy. Its source may have been deleted since.
+    /// Whether this evidence is older than any wrong copy, and so shows which copies are right. A checksum or a part's ETag may
+    /// be newer: an S3 copy by reference computes those from the data that it reads, which may come from a wrong copy. The source
+    /// of that S3 copy may have been deleted since.
     fn may_replace_copies(&self, evidence: Evidence) -> bool {
         evidence == Evidence::Authentication || (evidence == Evidence::ETag && self.part.is_none())
     }
@@ -239,6 +241,7 @@ impl Comparer<'_> {
             }
         }
         let finding = self.choose(body, &pieces, &differing).await?;
+        // `max` keeps a finding that is already worse.
         Ok(if is_incomplete { finding.max(Finding::Unreadable) } else { finding })
     }
 

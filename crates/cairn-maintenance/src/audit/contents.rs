@@ -78,14 +78,14 @@ pub(super) enum Purpose {
     Compare,
 }
 
-/// One part of a scan.
+/// One part of a scan, which is a few seconds of work. It is unrelated to the parts of a multipart version.
 pub(super) struct DataScan<'a> {
     pub scan: &'a VersionScan<'a>,
     pub comparer: Comparer<'a>,
     pub purpose: Purpose,
     /// The start of the audit in both clocks. Later versions are not read, because clients may write faster than the audit reads.
     pub started: Now,
-    /// The size of the versions that a gateway reads in a few seconds.
+    /// How many bytes of versions a gateway reads in a few seconds.
     pub part_bytes: u64,
     /// Limits the versions whose chunks or parts are being read.
     pub readers: Semaphore,
@@ -249,6 +249,7 @@ impl DataScan<'_> {
             None => FoundExtents::default(),
             Some(FoundContent::Extents(extents)) => extents,
             Some(FoundContent::Inline(bytes)) => {
+                // The catalog has returned the bytes, so the extent's ID is only a placeholder.
                 let extents = vec![Extent::Inline { id: InlineId(0), length: bytes.len() as u64 }];
                 FoundExtents { extents, blobs: Vec::new(), inline: vec![bytes] }
             }

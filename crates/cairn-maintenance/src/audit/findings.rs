@@ -41,7 +41,11 @@ impl WrongVersions {
 
     /// Forgets one bucket, or all.
     pub(super) fn forget(&mut self, only: Option<BucketId>) {
-        self.0.retain(|bucket, _| only.is_some_and(|only| only != *bucket));
+        if let Some(bucket) = only {
+            self.0.remove(&bucket);
+        } else {
+            self.0.clear();
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! The job `audit`, which does this gateway's share of the running audit.
 //!
-//! It works in parts of a few seconds, and saves each part's outcome. Anomalies are never saved: a part that has some stays in
-//! memory until they are rechecked, while the job continues with the next. A crash therefore repeats only the recent parts.
+//! It works in parts of a few seconds, and saves each part's outcome. A part may find *anomalies*, which are suspected
+//! problems. Those are never saved: such a part stays in memory until they are rechecked, while the job continues with the next
+//! part. A crash therefore repeats only the recent parts.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -53,7 +54,7 @@ pub(crate) fn job(audits: &Arc<Audits>) -> Registration {
 struct Auditor {
     context: Arc<Context>,
     audits: Arc<Audits>,
-    /// Set until the job has seen that no audit runs.
+    /// Until when the job waits for zones that are still opening. It is cleared once the job has seen that no audit runs.
     opening_until: Option<Instant>,
     share: Option<Share>,
     /// The last count for which the chunk cache was emptied.
@@ -72,10 +73,10 @@ struct Share {
     run: u64,
     worker: u64,
     config: AuditConfig,
-    /// The template of the parts, which has their rate limit.
+    /// Each part's own `Audit` is derived from this one, which has the rate limit of all parts.
     reader: Arc<Audit>,
     shared_bodies: SharedBodies,
-    /// Whether the audit compares contents, which one that release 0.6.0 has started does not.
+    /// Whether the audit compares contents. An audit that release 0.6.0 has started does not.
     compares: bool,
     /// The task in progress, with the work that follows its last part.
     current: Option<(u64, Work)>,
@@ -160,7 +161,8 @@ impl Job for Auditor {
             }
             self.share.take_if(|share| share.run != run.id);
             let share = self.share.get_or_insert_with(|| Share::new(&self.audits, &run));
-            // A restart would forget the failures, and the audit would run for ever.
+            // A panic is caught here and counted as a failure. If the runner restarted the job instead, the job would forget its
+            // failures, and the audit would run for ever.
             match catch_panic(share.step(&self.audits, &self.context, &run, now)).await {
                 Ok(result) => result,
                 Err(panic) => {
@@ -207,7 +209,7 @@ impl Share {
         }
     }
 
-    /// The tasks of which something is in memory.
+    /// The tasks that are in progress, or that have unsaved parts.
     fn busy(&self) -> BTreeSet<u64> {
         self.parts.iter().map(|part| part.task).chain(self.current.as_ref().map(|(task, _)| *task)).collect()
     }
@@ -269,7 +271,8 @@ impl Share {
         result
     }
 
-    /// Counts a failure, unless the catalog is unavailable. The failed work is repeated from its saved position.
+    /// Drops all unsaved work and releases the claims, so that the work is repeated from its saved position. It also counts a
+    /// failure, unless the catalog is unavailable.
     async fn fail(&mut self, audits: &Audits, cause: String) -> Result<(), JobError> {
         self.keep_only(|_| false);
         let id = self.run;

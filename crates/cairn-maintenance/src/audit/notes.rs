@@ -1,7 +1,8 @@
 //! The catalog notes of the audit.
 //!
-//! Every gateway polls the first note, so the two long lists have their own. A gateway extends a list before it adds the outcome
-//! that counts those entries. Lists are sets, so repeating that does no harm.
+//! Every gateway polls the note with the audit's state, so the long lists of lost chunks and damaged versions have their own
+//! notes. A gateway extends a list before it adds the outcome that counts those entries. Lists are sets, so repeating that does
+//! no harm.
 
 use std::collections::BTreeSet;
 
@@ -67,8 +68,8 @@ impl Notes<'_> {
         }
     }
 
-    /// Changes the running audit, and returns the result of `change`. It is called again if another gateway was faster, and not
-    /// at all if no audit is running.
+    /// Changes the running audit, and returns the result of `change`. `change` is called again if another gateway was faster,
+    /// and not at all if no audit is running.
     pub async fn update<T>(&self, mut change: impl FnMut(&mut Run, CatalogTime) -> T) -> CatalogResult<Option<T>> {
         loop {
             let (revision, latest) = self.load().await?;

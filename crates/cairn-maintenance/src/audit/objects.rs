@@ -88,7 +88,8 @@ pub(super) struct VersionScan<'a> {
     pub config: &'a AuditConfig,
     /// The only bucket to scan.
     pub only: Option<BucketId>,
-    /// If it is empty, [`VersionScan::run`] checks and counts the versions. Otherwise it finds those that need these chunks.
+    /// Empty in the first scan, in which [`VersionScan::run`] checks and counts the versions. A second scan has the lost chunks
+    /// here, and finds the versions that need them.
     pub lost: &'a LostChunks,
     pub findings: Mutex<Scanned>,
 }
@@ -261,12 +262,13 @@ impl VersionScan<'_> {
         if let Body::Inline(id) = found.version.details.body
             && !self.storage.catalog().is_shared()
         {
-            // The catalog notes the corrupt copies in the zones that serve no reads, and replaces them (L11).
+            // Only the side effect of this query matters: the catalog notes the corrupt copies in the zones that serve no reads,
+            // and replaces them (L11).
             let _ = self.query(|catalog| catalog.inline_body(id)).await;
         }
         let length = found.version.summary.length;
         let is_plaintext = found.version.details.metadata.attributes.get::<ObjectEncryptionRecord>() == Ok(None);
-        // A manifest's parts are compared with their ciphertext one by one.
+        // `Self::manifest` checks the encrypted length of each part itself, and returns the plaintext length.
         let has_manifest = matches!(found.content, Some(FoundContent::Manifest(..)));
         let expected = if is_plaintext || has_manifest { length } else { encrypted_length(length) };
         let mut loss = None;

@@ -103,13 +103,14 @@ pub(super) struct Run {
     date_ms: u64,
     /// In catalog time.
     started_ms: u64,
-    /// With the duration.
+    /// How the audit ended, and how long it took.
     end: Option<(RunEnd, Duration)>,
     tasks: Vec<Task>,
     /// The number of tasks that were ever created.
     task_count: u64,
-    /// Only in an audit that release 0.6.0 has started. That release cannot decode the others, and ignores them (U1). It would
-    /// skip their comparisons, and report wrong versions or one bucket as a healthy store.
+    /// Whether [`Work::Naming`] has begun. Only an audit that release 0.6.0 has started has this field. That release cannot
+    /// decode an audit without it, and so ignores newer audits (U1). Otherwise it would skip their comparisons, and report a
+    /// healthy store in spite of wrong versions, or after an audit of one bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     has_named: Option<bool>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -179,7 +180,7 @@ impl Run {
         self.comparing.as_ref().map(|comparing| &comparing.findings)
     }
 
-    /// The wrong versions that this audit and the earlier ones have found, and that no later one has missed.
+    /// The wrong versions that this audit and the earlier ones have found, and that no later audit has cleared.
     pub fn wrong_versions(&self) -> WrongVersions {
         let united = |comparing: &Comparing| comparing.earlier.clone().united(&comparing.findings.wrong);
         self.comparing.as_ref().map_or_default(united)

@@ -94,7 +94,7 @@ pub struct BackupProgress {
     pub preserved: Vec<NamedObject>,
 }
 
-/// Why a run could not save some data, the worst last.
+/// Why a run could not save some data. The order matters: a greater variant is worse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Gap {
     /// Its loss is accepted, or the store no longer needs it.
@@ -163,7 +163,8 @@ impl BackupRun {
         let taken_ms = self.environment.clock.wall().as_millis() as u64;
         let keys = store.key_ring();
         let WrittenRows { mut manifest, keys: mut needed, mut shortfall } = self.write_catalog(store, snapshot, taken_ms).await?;
-        // A key that the store has lost cannot be exported, and must not prevent a restore. A rotation may just have added one.
+        // The manifest lists only keys that the store holds, because a lost key cannot be exported and must not prevent a
+        // restore. The ring is read a second time, because a rotation may just have added a key.
         let held: Vec<MasterKeyId> = keys.ids().chain(store.key_ring().ids()).collect();
         needed.insert(keys.current().id());
         manifest.master_keys = needed.iter().filter(|id| held.contains(id)).map(MasterKeyId::to_string).collect();
@@ -206,7 +207,7 @@ impl BackupRun {
         }
         // The last run may have ended before its manifest was durable.
         self.directory.sync("").await?;
-        // Otherwise each failed run would leave its rows behind, and a full disk would stay full.
+        // The catalog files of failed runs are removed now. Otherwise they would pile up, and a full disk would stay full.
         match self.directory.read_document::<Manifest>(MANIFEST).await {
             Ok(previous) => self.remove_catalogs_except(previous.map(|previous| previous.run)).await?,
             Err(BackupError::Damaged(..)) => {}
@@ -284,7 +285,8 @@ impl BackupRun {
             lacking_objects: 0,
             erasure_coded_classes: Some(erasure_coded_classes(store)),
         };
-        // After the snapshot, and before any of its data is in the directory (S7). Each snapshot therefore has its own note.
+        // The run's note must be written after the snapshot is taken, and before any of its data is in the directory (S7). Each
+        // snapshot therefore has its own note.
         let run = self.environment.random.next_u64();
         let generation = generation_text(store.storage().query(|catalog| catalog.generations()).await?.now);
         store.storage().change(|catalog| run_note(run).save(catalog, 0, &generation)).await?;
@@ -296,7 +298,7 @@ impl BackupRun {
     async fn account_for(&self, Shortfall { gaps, kept }: Shortfall, manifest: &mut Manifest, hold: &Hold) -> BackupResult<()> {
         let needs = objects_needing(&self.directory, manifest, gaps.keys().copied().chain(kept).collect()).await?;
         let worst = |need: &Need| need.data.iter().filter_map(|data| gaps.get(data).copied()).max();
-        let refused: Vec<&Need> = needs.iter().filter(|need| worst(need) > Some(Gap::Accepted)).collect();
+        let refused: Vec<&Need> = needs.iter().filter(|need| worst(need).is_some_and(|gap| gap != Gap::Accepted)).collect();
         let has_unaccepted_gap = !refused.is_empty() && holds(Rule::S5Accepted);
         if has_unaccepted_gap || (!gaps.is_empty() && !holds(Rule::S5Gaps)) {
             let step = if refused.iter().all(|need| worst(need) == Some(Gap::Lost)) {
@@ -342,7 +344,9 @@ impl BackupRun {
                 let content = BlobRecord::decode(&value)?.content;
                 blobs.push(id);
                 let found = directory.disk.metadata(&directory.path.join(blob_name(id))).await;
-                // A file with a gap is shorter, so each run tries its chunks again. A file that may be the last copy is verified.
+                // An existing file is reused unread if it has the full length and the store has lost none of the blob. A file
+                // with a gap is shorter, so each run tries its chunks again. After a loss, the file may be the last copy, so it
+                // is verified.
                 if found.is_ok_and(|found| found.length == blob_file_length(&content)) && !copier.has_loss(id) {
                     self.progress.lock().bytes_reused += content.length();
                     continue;
@@ -469,10 +473,12 @@ impl Copier<'_> {
                     is_copied = true;
                 }
                 Err(gap) => {
-                    // The file that cannot be read now may have the last copy.
+                    // If the earlier file could not be read, it may have the last copy. The run then fails instead of replacing
+                    // it.
                     if let Some(error) = earlier.io_error.take() {
                         return Err(error);
                     }
+                    // An empty record marks the gap.
                     writer.append(Vec::new()).await?;
                     self.shortfall.gaps.insert(Data::Chunk(id), gap);
                 }
@@ -494,7 +500,7 @@ impl Copier<'_> {
             }
             self.may_retry = self.may_retry && retries.pause().await;
             if !self.may_retry {
-                // Without the catalog, no other chunk can be read either.
+                // This query fails the run if the catalog is unavailable, because no other chunk could be read either.
                 storage.query(|catalog| catalog.time()).await?;
                 return Ok(Err(Gap::Unavailable));
             }

@@ -39,7 +39,7 @@ const HEADER_BYTES: usize = 12;
 /// More than a chunk or a page of rows. It limits what a corrupt length can allocate.
 const PAYLOAD_BYTES_MAX: usize = 64 << 20;
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
-/// How each row of inline bodies starts.
+/// Each row of inline bodies starts with these bytes, which encode the length of its key.
 const INLINE_KEY_LENGTH: [u8; 4] = 8_u32.to_le_bytes();
 const CORRUPT: &str = "is corrupt";
 
@@ -132,7 +132,8 @@ fn field(rows: &mut Bytes) -> Option<Bytes> {
     (length <= rows.len()).then(|| rows.split_to(length))
 }
 
-/// What may be the bodies in a corrupt page. A row is found by its key's length, so a corrupt length costs only its own row.
+/// Extracts candidates for inline bodies from a corrupt page. Rows are found by searching for [`INLINE_KEY_LENGTH`] instead of by
+/// following the lengths, so a corrupt length loses only its own row.
 fn possible_bodies(page: &Bytes) -> impl Iterator<Item = Bytes> {
     let rows = page.windows(INLINE_KEY_LENGTH.len()).enumerate().filter(|(_, found)| *found == INLINE_KEY_LENGTH);
     rows.filter_map(|(start, _)| {
@@ -225,6 +226,7 @@ impl Directory {
 
     /// Replaces a JSON file atomically and durably.
     pub async fn write_document(&self, name: &str, document: &impl Serialize) -> BackupResult<()> {
+        // A JSON file has no records, so the seed of their checksums is unused.
         let writer = self.create(name, 0).await?;
         let json = serde_json::to_string_pretty(document).map_err(|error| at(&writer.path)(error.into()))?;
         writer.file.write_at(0, &[with_checksum(&json).into()]).await.map_err(at(&writer.path))?;
@@ -305,8 +307,8 @@ fn header_of(length: usize, hasher: &Xxh3) -> Bytes {
     [&(length as u32).to_le_bytes()[..], &hasher.digest().to_le_bytes()].concat().into()
 }
 
-/// Whether a header that may be corrupt confirms the payload that `expected` was computed from. Half of the checksum is as strong
-/// as the checksums in a zone.
+/// Whether a header that may be corrupt confirms the payload that `expected` was computed from. Either half of the checksum is
+/// enough, because 32 bits are as strong as the checksums in a zone.
 fn confirms(header: &[u8], expected: &[u8]) -> bool {
     header.len() == HEADER_BYTES && (header[4..8] == expected[4..8] || header[8..] == expected[8..])
 }
@@ -386,7 +388,8 @@ impl Records {
 
     /// Reads a record that must have this length, or be empty, which gives `None`. The caller can continue after an error.
     ///
-    /// An unreadable record may have been a chunk or a gap, so the next one is sought after both. Its checksum tells which.
+    /// An unreadable record may have been a chunk or a gap, so the next record has two possible offsets. Both are tried, and the
+    /// checksum shows which is right.
     pub async fn next_chunk(&mut self, length: u32) -> BackupResult<Option<Bytes>> {
         let mut offsets = std::mem::take(&mut self.other_offsets);
         offsets.insert(self.offset);

@@ -50,7 +50,7 @@ impl fmt::Display for NamedObject {
 /// Finds the inline bodies that rows reference and that a catalog file lacks. It takes the pages in the file's order.
 #[derive(Default)]
 pub(super) struct Bodies {
-    /// The bodies that precede the references, in ascending order.
+    /// The bodies that the file has before any row references them, in ascending order.
     present: Vec<InlineId>,
     /// The length of each missing body.
     pub absent: BTreeMap<InlineId, u64>,
@@ -137,7 +137,7 @@ pub(super) async fn objects_needing(directory: &Directory, manifest: &Manifest, 
 struct Search {
     data: BTreeSet<Data>,
     tenants: BTreeMap<u64, String>,
-    /// An object without a key for each bucket.
+    /// For each bucket, a template that has only the names of its tenant and of the bucket.
     buckets: BTreeMap<u64, NamedObject>,
     /// The blobs that have some of the data.
     blobs: BTreeMap<BlobId, BlobContent>,
