@@ -50,7 +50,7 @@ fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {
     if hold.is_zero() || hold > HOLD_MAX {
         return Err(ApiError::invalid("the hold must be from 1 second to 7 days"));
     }
-    // Admin requests that change something run one at a time, so no other backup can start after this check.
+    // This request holds `Lock::Directory`, so no other backup can start after this check.
     if let Some(running) = admin.backups.latest().filter(|latest| latest.state == BackupState::Running) {
         let message = format!("a backup to {} is already running; see `cairn backup status`", running.directory);
         return Err(ApiError::new(FailureCode::Exists, message));

@@ -217,7 +217,7 @@ impl Core {
     /// Sends a request to a volume server, and records whether it responded.
     pub async fn send(&self, server: &Server, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let began = Instant::now();
-        // The sender of a write reports the outcome to `health` itself.
+        // A failed write is not reported to `health` here, because the writer of chunks has its own timers.
         let is_timed_by_caller = request.method == Method::PUT;
         let response = self.http.send(request).await;
         if response.is_err() && !is_timed_by_caller {
