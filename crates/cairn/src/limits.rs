@@ -146,7 +146,8 @@ pub struct LimitOptions {
 }
 
 impl LimitOptions {
-    /// The length of the kernel's accept queue, where the connections wait that a small budget does not allow.
+    /// The length of the kernel's accept queue. It does not follow the memory budget, because the connections that a small budget
+    /// does not allow must wait in that queue.
     pub fn backlog(&self) -> u32 {
         self.max_connections.unwrap_or_else(|| Limits::default().connections_max as u32)
     }

@@ -49,7 +49,7 @@ static STREAMS: OnceLock<Streams> = OnceLock::new();
 pub fn write(log: Log, line: Vec<u8>) {
     let Some(Streams { stderr, .. }) = STREAMS.get() else { return drop(io::stderr().write_all(&line)) };
     stderr.push(log, line);
-    // With a working log, a crash after the response must not lose the line.
+    // Wait for an audit line to be written, so that a crash after the response does not lose it while the log works.
     if log == Log::Audit {
         stderr.flush_briefly();
     }
@@ -115,7 +115,7 @@ struct Events {
 
 impl Write for Events {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        // A line of text can have colours, so `EscapedFields` has escaped it.
+        // A line of text can have colours, which must stay, so `EscapedFields` has already escaped its fields.
         let is_json = self.format == LogFormat::Json;
         write(self.log, if is_json { escape::json(&String::from_utf8_lossy(line)).as_bytes().to_vec() } else { line.to_vec() });
         Ok(line.len())
@@ -150,14 +150,15 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
     }
 }
 
-/// A log that reaches `ulimit -f` must only fail its write. Tokio's handler stays installed after its runtime.
+/// Handles SIGXFSZ, so that a log file that reaches `ulimit -f` fails the write instead of killing the process. Tokio's handler
+/// stays installed after the temporary runtime is dropped.
 fn ignore_file_size_signal() -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let _entered = runtime.enter();
     signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw())).map(drop)
 }
 
-/// A quieter log level keeps the audit log, unless the filter names it.
+/// Adds the audit log to a filter that does not name it, so that a quieter log level does not turn the audit log off.
 fn with_audit_log(filter: &str) -> String {
     if filter.contains(AUDIT_LOG) { filter.to_owned() } else { format!("{filter},{AUDIT_LOG}=info") }
 }
@@ -199,7 +200,7 @@ impl LogFormat {
         }
     }
 
-    /// From now on, no output can block the process.
+    /// Starts the threads that write standard output and standard error. From now on, no output can block the process.
     pub fn start_queues(self) -> io::Result<()> {
         let notice = move |[access, general, audit]: queue::Counts| {
             let counts = format!("{audit} audit, {general} general, {access} access");
@@ -242,7 +243,7 @@ impl LogFormat {
         write(Log::General, (self.line("ERROR", "cairn: ", message) + "\n").into());
     }
 
-    /// A JSON line has the same fields as the log's other lines.
+    /// Formats a message that bypasses the subscriber. A JSON line has the same fields as the log's other lines.
     fn line(self, level: &str, text_prefix: &str, message: &str) -> String {
         let message = cairn_config::command::complete(message);
         if self == Self::Text {

@@ -9,6 +9,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     cairn_config::tls::select_provider();
-    // With a macro here, a new commit recompiles only this file. A build script would recompile the library and its tests too.
+    // A macro reads the commit ID here, so that a new commit recompiles only this file.
+    // A build script would recompile the library and its tests too.
     cairn::run(git_version::git_version!(args = ["--always", "--abbrev=12", "--exclude=*"], fallback = "unknown"))
 }

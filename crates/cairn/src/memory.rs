@@ -47,6 +47,7 @@ impl Budget {
     }
 
     fn new(configured: Option<u64>, cgroup: Option<u64>, machine: Option<u64>) -> Self {
+        // The lower of the limits that are known.
         let limit = cgroup.into_iter().chain(machine).min();
         match (configured, limit) {
             (Some(bytes), _) => Self { bytes, source: Source::Option, limit },

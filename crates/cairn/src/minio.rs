@@ -52,7 +52,8 @@ const EQUIVALENTS: [Equivalent; 9] = [
     },
 ];
 
-/// Warns of each variable whose equivalent is not set. A gateway may share its environment with a MinIO server, so it starts.
+/// Warns of each MinIO variable whose equivalent in Cairn is not set. This is not an error, because a gateway may share its
+/// environment with a MinIO server.
 pub fn warn_of_variables(options: &ServeOptions) {
     let warn = |mut names: Vec<String>, step: &str| {
         names.retain(|name| variable(name).is_some());
@@ -137,7 +138,7 @@ pub fn explain(mut error: clap::Error, arguments: &[OsString]) -> clap::Error {
 /// hold a password.
 fn translate(words: &[&str]) -> Option<String> {
     let (["minio", "server", rest @ ..] | ["server" | "serve", rest @ ..]) = words else { return None };
-    // MinIO listens on every address by default. With `serve`, the user has not asked for that.
+    // MinIO listens on every address by default. A user who typed `cairn serve` has not asked for that.
     let mut listen = if words[0] == "serve" { None } else { Some(":9000") };
     let mut console = None;
     let mut drives = Vec::new();
@@ -148,6 +149,7 @@ fn translate(words: &[&str]) -> Option<String> {
         match flag {
             "--address" => listen = value(),
             "--console-address" => console = value(),
+            // These flags have no translation. Skip their value, so that it does not count as a drive.
             "--certs-dir" | "-S" | "--config-dir" | "-C" | "--ftp" | "--sftp" => _ = value(),
             "--quiet" | "--anonymous" | "--json" => {}
             _ if flag.starts_with('-') => return None,
@@ -157,7 +159,7 @@ fn translate(words: &[&str]) -> Option<String> {
     let data = match drives[..] {
         [] => return None,
         [drive] if drive.contains('/') && !drive.contains(['{', ':']) => quoted(drive),
-        // Such a word after `serve` is more likely a mistaken subcommand than a directory.
+        // After `serve`, anything but one local path is more likely a mistaken subcommand than a directory.
         _ if words[0] == "serve" => return None,
         _ => "DIR".to_owned(),
     };

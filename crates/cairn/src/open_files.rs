@@ -25,6 +25,7 @@ pub fn raise() -> u64 {
 
 /// How many of `wanted` connections fit within `limit` descriptors.
 pub fn connections_within(limit: u64, wanted: usize) -> usize {
+    // Connections get what is left after the reserve, but at least a quarter of a very low limit.
     let within = limit.saturating_sub(OTHERS).max(limit / 4).max(1);
     wanted.min(usize::try_from(within).unwrap_or(usize::MAX))
 }

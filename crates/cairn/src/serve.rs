@@ -247,8 +247,8 @@ fn s3_limits(options: &ServeOptions, open_files_max: u64) -> Limits {
     }
 }
 
-/// Waits for `delay` or a second signal. A load balancer sends new connections until its health check fails, which takes longer
-/// than an SDK's retries.
+/// Waits for `delay` or a second signal, while the gateway keeps serving. A load balancer sends new connections until its health
+/// check fails, and that takes longer than an SDK would retry a refused connection.
 async fn delay_shutdown(delay: Duration, log_format: LogFormat) {
     if delay.is_zero() {
         return;
@@ -315,8 +315,8 @@ fn endpoints(options: &ServeOptions, address: SocketAddr, is_tls: bool) -> Endpo
     Endpoints { url, region: options.region.clone(), domains, website_domains, sees_only_proxies: sees_only_proxies(options) }
 }
 
-/// Whether clients come through a proxy that cannot name them. A clustered store needs a load balancer, and a public URL is that
-/// of a proxy.
+/// Whether clients come through a proxy that cannot pass on their addresses. A proxy is assumed for a clustered store, which
+/// needs a load balancer, and for a gateway that has a public URL.
 fn sees_only_proxies(options: &ServeOptions) -> bool {
     let has_proxy = options.postgresql.connection.is_some() || options.public_url.is_some();
     has_proxy && options.trusted_proxies.is_empty() && options.proxy_protocol_listen.is_none()
@@ -334,7 +334,8 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     let mut config = engines.store_config(Budget::of_process());
     let databases = 1 + engines.additional().len();
     config.has_history = true;
-    // Reads and writes that wait for additional databases each get a quarter of the gateway's requests.
+    // Reads that wait for additional databases may take a quarter of the gateway's requests, and writes another quarter. The
+    // additional databases divide each quarter equally.
     let requests_max = options.limits.limits(Budget::of_process()).requests_max;
     let additional_databases = engines.additional().len().max(1);
     config.waiting_requests_max = (requests_max / 4 / additional_databases).max(1);
@@ -426,6 +427,7 @@ async fn creates_root_key(store: &Store, catalog: &Catalog) -> Result<bool, Admi
     if store.has_root().await? {
         return Ok(false);
     }
+    // The gateways race to create an empty note. The winner creates the key, and the others wait for that key.
     if notes::ROOT_KEY.save(catalog, 0, &bytes::Bytes::new()).await.is_ok_and(|is_first| is_first) {
         return Ok(true);
     }

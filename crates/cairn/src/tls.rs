@@ -1,7 +1,7 @@
 //! TLS certificates for S3 and the admin API, reloaded when their files change.
 //!
 //! Invalid files replace nothing: the last valid certificates stay in use, and the log and a metric report the failure. All files
-//! are checked every few seconds and on SIGHUP ([`reload_job`]), and the admin API's also for each connection.
+//! are checked every few seconds and on SIGHUP ([`reload_job`]), and the admin API's files also for each connection.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -107,7 +107,7 @@ pub struct CertificateStatus {
     pub is_stale: bool,
     /// When the certificate in use expires, in Unix seconds.
     pub not_after_seconds: Option<u64>,
-    /// When it became valid.
+    /// When the certificate in use became valid, in Unix seconds.
     pub not_before_seconds: Option<u64>,
 }
 
@@ -207,6 +207,7 @@ impl Certificates {
 
 impl ClientCas for Certificates {
     fn fingerprints(&self) -> Vec<String> {
+        // Pick up any change to the CA file first.
         self.reload(false);
         self.state.lock().client_cas.iter().map(fingerprint).collect()
     }
@@ -223,7 +224,8 @@ impl ClientCas for Certificates {
             verifier.is_ok_and(|verifier| verifier.verify_client_cert(own, intermediates, now).is_ok())
         };
         let ca = cas.iter().find(verifies)?;
-        // An issuer that has expired already was not needed for the verification.
+        // Find when the chain next expires. Issuers that have already expired are skipped, because the verification succeeded
+        // without them.
         let expiries = client.chain.iter().filter_map(|der| Some(certificate::validity(der)?.not_after));
         let next_expiry = expiries.filter(|expiry| *expiry >= now.as_secs()).min();
         Some((fingerprint(ca), next_expiry.unwrap_or(u64::MAX)))

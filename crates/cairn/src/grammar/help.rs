@@ -7,7 +7,8 @@ use clap::{Arg, Command};
 
 use super::{invoked, visible};
 
-/// One example on each line. A group of commands shows its first ones.
+/// One example on each line. The help of a command shows at most the first [`EXAMPLES_OF_GROUP_MAX`] examples of that command
+/// and its subcommands.
 pub(super) const EXAMPLES: &str = include_str!("examples.txt");
 const EXAMPLES_OF_GROUP_MAX: usize = 8;
 
@@ -42,7 +43,7 @@ pub(super) fn examples(path: &str) -> impl Iterator<Item = &'static str> {
 fn append(command: Command, text: &str) -> Command {
     let short = command.get_after_help().map_or_else(|| text.to_owned(), |before| format!("{before}\n\n{text}"));
     match command.get_after_long_help().map(|before| format!("{before}\n\n{text}")) {
-        // Such a command has a long list of options, and keeps `-h` short.
+        // A command with separate text for `--help` has a long list of options. Append only there, to keep `-h` short.
         Some(long) => command.after_long_help(long),
         None => command.after_help(short),
     }
@@ -66,6 +67,8 @@ pub fn decorate(root: Command, words: &[OsString]) -> Command {
     lay_out(with_examples(root, ""), "", &target)
 }
 
+/// Descends to the command whose path is `target`, and hides the shared options of the commands above it. The target gets either
+/// a pointer to the help that lists those options, or headings for its subcommands.
 fn lay_out(mut command: Command, parent: &str, target: &str) -> Command {
     let path = path_of(&command, parent);
     if path != target || path == "cairn status" {

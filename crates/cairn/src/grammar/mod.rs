@@ -12,7 +12,7 @@ use std::ffi::OsString;
 use cairn_admin_client::arguments;
 use clap::{Arg, ArgMatches, Command};
 
-/// The other words that each verb accepts, unless a sibling has taken them.
+/// The aliases of each verb. An alias is omitted if another subcommand of the same command already has that name.
 const SYNONYMS: [(&str, &[&str]); 7] = [
     ("create", &["add", "new"]),
     ("list", &["ls"]),
@@ -23,8 +23,8 @@ const SYNONYMS: [(&str, &[&str]); 7] = [
     ("stop", &["cancel"]),
 ];
 
-/// Completes the commands that the arguments name, and reduces the others to their names, because the tree is large and every
-/// start of the binary copies it several times.
+/// Adds the synonyms and the parser of bucket names to the commands that the arguments name. Every other command is reduced to
+/// its name and summary, because the tree is large and every start of the binary copies it several times.
 pub fn for_arguments(command: Command, words: &[OsString]) -> Command {
     let mut taken: Vec<String> = command.get_subcommands().flat_map(names).map(str::to_owned).collect();
     let mut command = command.mut_args(|arg| if kind(&arg) == "BUCKET" { arg.value_parser(arguments::bucket) } else { arg });

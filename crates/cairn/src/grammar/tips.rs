@@ -10,7 +10,7 @@ use super::{invoked, visible};
 
 const PHRASES: &str = include_str!("phrases.txt");
 
-/// Options of other tools, after the option that does the same here.
+/// Each pair is one of Cairn's options, and the options that other tools have for the same purpose.
 const OPTIONS: [(&str, &str); 13] = [
     ("apply", "--yes -y --force -f --execute --commit"),
     ("dry-run", "-n --preview --plan --fake"),
@@ -39,7 +39,8 @@ pub fn improve(mut error: Error, root: &Command, words: &[OsString]) -> Error {
     let example = examples(&path).next().map(as_example);
     let tips: Vec<String> = match error.kind() {
         ErrorKind::MissingSubcommand | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            // With options or their defaults, clap would only list the names, and every synonym among them.
+            // Show the command's help instead. If the command has options or their defaults, clap's own error only lists the
+            // names of the subcommands, including every synonym.
             let bare = help::decorate(root.clone(), words).try_get_matches_from(path.split(' ').chain(["-h"]));
             let Err(help) = bare else { return error };
             return Error::raw(ErrorKind::MissingSubcommand, format!("name a command\n\n{help}"));
@@ -75,7 +76,7 @@ fn as_example(line: &str) -> String {
     format!("for example: {line}")
 }
 
-/// Leaves out the words that other products do not have in the same place.
+/// The words of a command line without the leading `cairn` and `admin`, which other products do not have in the same place.
 fn essential(line: &str) -> Vec<&str> {
     line.split(' ').skip_while(|word| ["cairn", "admin"].contains(word)).collect()
 }
@@ -86,6 +87,9 @@ fn matching_words(line: &str, typed: &[&str]) -> usize {
     essential(line).into_iter().zip(typed.iter().copied()).take_while(|&(word, typed)| is_same(word, typed)).count()
 }
 
+/// The tip for an unknown subcommand. It is the first that exists of: the advice for another product's phrase, an example that
+/// starts with the typed words, a subcommand with a similar name, and the list of subcommands.
+///
 /// `rest` starts with the word that `command` does not know.
 fn for_command(command: &Command, path: &str, rest: &str) -> String {
     let line = format!("{path} {rest}");
@@ -99,7 +103,7 @@ fn for_command(command: &Command, path: &str, rest: &str) -> String {
     {
         return examples(advice).next().map_or_else(|| advice.to_owned(), as_example);
     }
-    // The command exists with or without `admin`, or in the singular.
+    // The command may exist with or without `admin`, or in the singular. `rev` makes the first example win a tie.
     let closest_example = EXAMPLES.lines().rev().max_by_key(|example| matching(example));
     if let Some(example) = closest_example
         && matching(example) > known

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// A pipe takes a write of this size whole, so the lines of another stream or process cannot split a line.
+/// A write to a pipe is atomic up to this size, so the lines of another stream or process cannot split a line.
 const BATCH_BYTES: usize = 4096;
 /// Above this backlog, the more important lines overtake the others.
 const IN_ORDER_BYTES: usize = 64 << 10;
@@ -37,7 +37,7 @@ pub struct Line {
 }
 
 impl Line {
-    /// A deque can have twice the capacity that it needs.
+    /// The memory that the line occupies. Its slot counts twice, because a deque can have twice the capacity that it needs.
     fn memory(&self) -> usize {
         self.text.capacity() + 2 * size_of::<Self>()
     }
@@ -76,6 +76,7 @@ impl Queue {
         self.lines.iter().filter_map(VecDeque::front).min_by_key(|line| line.number)
     }
 
+    /// The line to write next: the oldest or, under a large backlog, the oldest of the most important log.
     fn next(&self) -> Option<&Line> {
         if self.bytes > IN_ORDER_BYTES { self.lines.iter().rev().find_map(VecDeque::front) } else { self.oldest() }
     }
@@ -97,7 +98,8 @@ impl Queue {
         batch
     }
 
-    /// After a failed write, only the audit log's lines are kept for a retry.
+    /// Handles a failed write. Puts the `unwritten` lines back, and then drops every queued line except those of the audit log,
+    /// which are kept for a retry.
     pub fn fail(&mut self, unwritten: Vec<Line>) {
         for line in unwritten.into_iter().rev() {
             self.bytes += line.memory();

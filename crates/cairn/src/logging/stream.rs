@@ -12,6 +12,7 @@ use super::queue::{Counts, Line, Log, Queue};
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a full pipe in non-blocking mode is tried.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The longest wait of [`Stream::flush_briefly`], and the full allowance that its callers share.
 const BRIEF_WAIT: Duration = Duration::from_millis(100);
 /// In the long run, all brief waits together take one part in this many of the time.
 const BRIEF_WAIT_SHARE: u32 = 100;
@@ -28,12 +29,12 @@ struct StreamState {
     queue: Queue,
     /// The lowest line number in the running write.
     writing: Option<u64>,
-    /// Since when lines wait and none was written.
+    /// When the current write, or the first of a series of failed writes, began. `None` after a successful write.
     waiting_since: Option<Instant>,
     /// Why the last write failed.
     error: Option<String>,
     failures: u64,
-    /// The time until which the allowance for brief waits is spent.
+    /// The time at which the allowance for brief waits will be full again.
     spent_until: Instant,
 }
 
@@ -101,7 +102,10 @@ impl Stream {
     fn wait(&self, state: &mut MutexGuard<'_, StreamState>, at_most: Duration) {
         let last = state.queue.last_number;
         let failures = state.failures;
-        if state.error.is_some() || state.stalled_for() < at_most {
+        // Waiting for a write that has hung for `at_most` is pointless. A failing stream is worth waiting for, because its next
+        // retry either succeeds or ends the wait.
+        let is_hung = state.error.is_none() && state.stalled_for() >= at_most;
+        if !is_hung {
             self.written.wait_while_for(state, |state| state.failures == failures && state.has_lines_up_to(last), at_most);
         }
     }
@@ -157,7 +161,7 @@ struct Output<W> {
 }
 
 impl<W: Write> Output<W> {
-    /// Removes the lines that it has written completely.
+    /// Writes `lines`, and removes those that were written completely. After an error, the others remain.
     fn write_lines(&mut self, lines: &mut Vec<Line>) -> io::Result<()> {
         if self.is_torn {
             self.write(&mut &b"\n"[..])?;

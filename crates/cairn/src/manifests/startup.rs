@@ -18,7 +18,7 @@ use super::{CHECKS, credentials_directory};
 use crate::cli::ServeOptions;
 use crate::logging::LogFormat;
 
-/// The gateway starts without its buckets if none has succeeded for this long.
+/// The gateway stops waiting for the manifests' buckets, and starts without them, if no bucket has succeeded for this long.
 const STALL_MAX: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -31,10 +31,12 @@ pub fn failed_buckets() -> u64 {
 
 /// The manifests of a gateway.
 pub struct Startup {
-    /// Those that have failed, or that lack something which was deleted. A retry notices when an administrator has restored it.
+    /// The manifests that the next attempt applies. After the first attempt, these are the ones that have failed, or that declare
+    /// something which was deleted. A retry notices when an administrator has restored the deleted item.
     pending: Vec<Manifest>,
-    /// The errors in the files that do not end the start, and how many buckets they concern.
+    /// The errors in the files that do not stop the gateway from starting.
     refusals: Vec<String>,
+    /// The number of buckets that `refusals` concern.
     refused: usize,
     directory: Option<PathBuf>,
     log_format: LogFormat,
@@ -72,7 +74,7 @@ impl AttemptResults {
 }
 
 impl Startup {
-    /// Reads the files before the store opens. A file that no release has accepted ends the start.
+    /// Reads the files before the store opens. An error in a file fails the start, unless an earlier release accepted it.
     pub fn read(options: &ServeOptions) -> Result<Option<Self>, ServeError> {
         if options.test_backup {
             return Ok(None);
@@ -107,7 +109,8 @@ impl Startup {
         }))
     }
 
-    /// Returns after the first attempt, or when that makes no progress. The attempts end when all succeed or `stop` is true.
+    /// Starts a task that applies the manifests, and retries until all succeed or `stop` is true. Returns once the first attempt
+    /// has ended, or has made no progress for [`STALL_MAX`].
     pub async fn create_missing(mut self, admin: Arc<Admin>, data: &Path, mut stop: watch::Receiver<bool>) {
         let gateway = Gateway::without_probes(Client::of_data(data));
         let directory = self.directory.take().unwrap_or_else(|| credentials_directory(data));
@@ -131,6 +134,7 @@ impl Startup {
         loop {
             match tokio::time::timeout(STALL_MAX, progressed.changed()).await {
                 Ok(Ok(())) => {}
+                // The sender was dropped, so the first attempt has ended.
                 Ok(Err(_)) => return,
                 Err(_) => return tracing::warn!("the store takes no changes, so the manifests' buckets are created later"),
             }

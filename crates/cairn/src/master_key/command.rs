@@ -73,7 +73,8 @@ async fn add(path: &Path, vault: Vault) -> Result<String, String> {
         return Ok(format!("Created {shown} with the new master key {id}. Back the file up, and set it as master_key_file.\n"));
     }
     let file = KeyFile::read(path, Some(vault))?;
-    // Proves that the same transit key wraps the other lines. Otherwise no gateway could start with the file.
+    // Unwrap the existing keys only to prove that the same transit key wraps them. Otherwise no gateway could start with the
+    // file.
     file.keys().await?;
     append(path, &wrapped_lines(file.vault()?, [&key]).await?).map_err(|error| format!("cannot append to {shown}: {error}"))?;
     Ok(format!(
@@ -125,7 +126,7 @@ async fn wrapped_lines(vault: &Vault, keys: impl IntoIterator<Item = &MasterKey>
     Ok(text)
 }
 
-/// Writes a new file durably. An existing one may hold the only copy of a key.
+/// Writes a new file durably. Fails if the file exists, because it may hold the only copy of a key.
 fn create(path: &Path, text: &str) -> Result<(), String> {
     let failed = |error: io::Error| format!("cannot write {}: {error}. Name a new file in a writable directory", path.display());
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(failed)?;
@@ -152,7 +153,7 @@ fn append(path: &Path, line: &str) -> io::Result<()> {
     }
     let separator = if before.ends_with(b"\n") { "" } else { "\n" };
     let mut file = OpenOptions::new().append(true).open(path)?;
-    // No gateway starts with a partial line.
+    // After an error, truncate the file to its old length, because no gateway starts with a partial line.
     let appended = file.write_all(format!("{separator}{line}").as_bytes()).and_then(|()| file.sync_all());
     appended.inspect_err(|_| drop(file.set_len(before.len() as u64)))
 }

@@ -41,8 +41,8 @@ pub fn is_key(text: &str) -> bool {
 }
 
 impl KeyFile {
-    /// Reads the file. Later lines that are not keys were always ignored, so they only cause a warning in a
-    /// file without wrapped keys.
+    /// Reads the file. A line that is not a key is an error if it precedes the first key, or if the file has wrapped keys.
+    /// Otherwise it only causes a warning, because earlier releases ignored such lines.
     pub fn read(path: &Path, vault: Option<Vault>) -> Result<Self, String> {
         let text = read_secret(path, Kind::OrPipe).map_err(|error| format!("the master key {error}"))?;
         let mut lines = Vec::new();
@@ -70,7 +70,7 @@ impl KeyFile {
             return Err(format!("the master key {file} is empty"));
         }
         let read = Self { path: path.to_owned(), lines, ignored, vault };
-        // The zones would drop their copy of a wrapped key whose line is damaged (C5).
+        // With wrapped keys, no line may be ignored: the zones would drop their copy of a key whose line is damaged (C5).
         if read.wrapped_count() > 0 { read.whole() } else { Ok(read) }
     }
 

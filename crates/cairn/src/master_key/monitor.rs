@@ -60,8 +60,9 @@ impl Job for Check {
 }
 
 impl Monitor {
+    /// Unwraps all keys with the saved `token`. Logs in and tries again if there is no such token, or if it does not work.
     async fn attempt(&self, token: &mut Option<HeaderValue>) -> Result<(), Problem> {
-        // A failed login says nothing about the transit key.
+        // A failed login is `Unavailable` and not `Rejected`, because it says nothing about the transit key.
         let unavailable = |message| (VaultState::Unavailable, message);
         let vault = self.options.client().and_then(|vault| vault.ok_or_else(|| NO_VAULT.to_owned())).map_err(unavailable)?;
         if let Some(session) = token.clone().and_then(|token| vault.resume(token)) {
@@ -95,7 +96,7 @@ impl Monitor {
         let mut last = self.last.lock();
         let before = state(&last.problem);
         let now = state(&problem);
-        // An outage does not bring the key back, so it must not end the alert.
+        // An outage of Vault does not bring a lost transit key back, so it must not replace `Rejected` and end that alert.
         if before == Some(VaultState::Rejected) && now == Some(VaultState::Unavailable) {
             return;
         }
@@ -131,7 +132,8 @@ impl KeyVault for Monitor {
 
     fn rewrap(&self, request: RewrapMasterKeys) -> BoxFuture<'_, Result<Vec<ExportedMasterKey>, String>> {
         Box::pin(async move {
-            // Another server receives the keys, which the gateway's Vault would neither permit nor log.
+            // Refuse another Vault while the gateway's own still works. The other server would receive the keys, and the
+            // gateway's Vault would neither authorize nor log that.
             if request.vault_address.is_some() && self.check().await.state == VaultState::Unwraps {
                 let message = "the gateway's Vault still unwraps the keys. To move them to another one, use `cairn master-key-file \
                                unwrap` and `cairn master-key-file wrap`";

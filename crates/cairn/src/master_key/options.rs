@@ -174,7 +174,7 @@ fn parse_name(text: &str) -> Result<String, &'static str> {
     Ok(name.to_owned())
 }
 
-/// Vault's own listings end a path with a slash.
+/// Parses a path of names. Outer slashes are removed, because Vault's own listings end a path with a slash.
 fn parse_path(text: &str) -> Result<String, &'static str> {
     let names: Result<Vec<String>, _> = text.trim().trim_matches('/').split('/').map(parse_name).collect();
     Ok(names?.join("/"))

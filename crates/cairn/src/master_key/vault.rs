@@ -83,7 +83,8 @@ impl Vault {
             }
             Login::Given(token) => token.clone(),
             Login::Kubernetes { mount, role, jwt_file } => {
-                // Kubernetes mounts its default token readable by all users of the pod.
+                // This file is not read as a secret, whose permissions would be checked. Kubernetes mounts its default token
+                // readable by all users of the pod.
                 let jwt = read_text(jwt_file, JWT_BYTES_MAX)
                     .map_err(|error| VaultError::temporary(format!("the service account token {error}")))?;
                 let body = json!({ "role": role, "jwt": jwt.trim() });
@@ -96,7 +97,8 @@ impl Vault {
         Ok(Session { vault: self, token })
     }
 
-    /// Continues a session that began with a login. A token file is read again instead.
+    /// Continues a session that began with a Kubernetes login. Returns `None` for other logins, so that the caller reads a token
+    /// file again.
     pub(super) fn resume(&self, token: HeaderValue) -> Option<Session<'_>> {
         matches!(self.login, Login::Kubernetes { .. }).then_some(Session { vault: self, token })
     }

@@ -1,4 +1,4 @@
-//! Adapts mimalloc to the budget. Its own environment variables keep their effect.
+//! Adapts mimalloc to the budget. A `MIMALLOC_*` variable that is set takes precedence.
 //!
 //! Transparent huge pages save the page faults of a growing cache (ADR 21). They also make each thread's partly used blocks
 //! resident, which multiplies the size of a small process.
@@ -13,7 +13,7 @@ use super::{MIB, limit};
 
 /// A smaller budget gets no huge pages, and returns free memory to the kernel sooner.
 const AMPLE_BUDGET: u64 = 2048 * MIB;
-/// The anonymous memory from which a process with an ample budget uses huge pages.
+/// A process with an ample budget starts to use huge pages once it has this much anonymous memory.
 const LARGE_HEAP: u64 = 64 * MIB;
 
 fn is_default(variable: &str) -> bool {

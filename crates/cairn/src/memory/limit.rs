@@ -36,7 +36,7 @@ fn of_hierarchy(root: &Path, line: &str) -> Option<u64> {
     if !controllers.split(',').any(|name| name == "memory") {
         return None;
     }
-    // A container cannot see the groups above its own. Only `memory.stat` has their limit.
+    // This is cgroup v1. A container cannot see the groups above its own, and only `memory.stat` has their limit.
     let files = [("memory.limit_in_bytes", ""), ("memory.stat", "hierarchical_memory_limit ")];
     files.into_iter().filter_map(|(file, label)| lowest(&root.join("memory"), own, file, label)).min()
 }

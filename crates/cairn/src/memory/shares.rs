@@ -23,16 +23,19 @@ impl Budget {
         least.min(standard) + full_increase * mib_above_minimum / mib_up_to_standard
     }
 
-    /// Like [`Budget::between`], and in proportion to a larger budget that belongs to this process alone.
+    /// Like [`Budget::between`], but above the standard budget the size keeps growing in proportion. It does not grow if the
+    /// budget is the machine's memory, which other programs may need too.
     fn growing(self, least: u64, standard: u64) -> u64 {
         let own = if self.source == Source::Machine { STANDARD } else { self.bytes.clamp(STANDARD, LARGEST) };
         self.between(least, standard) * (own / MIB) / (STANDARD / MIB)
     }
 
+    /// Replaces a default size with its value from [`Budget::between`].
     fn shrink(self, default: &mut usize, least: u64) {
         *default = self.between(least, *default as u64) as usize;
     }
 
+    /// Replaces a default size with its value from [`Budget::growing`].
     fn scale(self, default: &mut usize, least: u64) {
         *default = self.growing(least, *default as u64) as usize;
     }
@@ -43,7 +46,7 @@ impl Budget {
         if self.bytes < STANDARD && workers < cores { Some(workers) } else { None }
     }
 
-    /// More than the three zones can occupy, so that a hung disk starves no other.
+    /// The runtime's blocking threads. There are more than the three zones can occupy, so that a hung disk starves no other disk.
     pub(super) fn blocking_threads(self) -> usize {
         self.between(160, 512) as usize
     }
@@ -96,7 +99,7 @@ impl Budget {
         self.scale(&mut config.zones.write_bytes_max, 32 * MIB);
         self.scale(&mut config.zones.straggler_bytes_max, 16 * MIB);
         self.scale(&mut config.replicator.download_memory, 24 * MIB);
-        // The least that decodes a whole chunk.
+        // 12 MiB is the least memory in which a whole chunk can be decoded.
         self.scale(&mut config.replicator.read_memory, 12 * MIB);
         self.scale(&mut config.repair.memory_max, 16 * MIB);
         self.shrink(&mut config.repair.blobs_at_once, 2);

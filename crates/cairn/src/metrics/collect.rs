@@ -33,7 +33,7 @@ use crate::tls::Certificates;
 const OTHER_BUCKETS: &str = "_other";
 /// Histograms record microseconds.
 const MICROSECONDS: u32 = 1_000_000;
-/// The deadline for querying the usage of all buckets.
+/// The deadline for querying the usage of all buckets. Most other catalog queries of a scrape use it too.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The deadline for the names of the tenants whose commits wait.
 const TENANT_NAMES_TIMEOUT: Duration = Duration::from_secs(1);
@@ -183,7 +183,8 @@ fn tls(text: &mut Exposition, certificates: &[Arc<Certificates>]) {
     }
 }
 
-/// The scrape must succeed without a catalog primary, in order to report that.
+/// Reads the tenants' names, or returns none after an error or at the deadline. The scrape must succeed without a catalog
+/// primary, so that it can report that there is none.
 async fn tenant_names(database: &Database, tenants: Vec<TenantId>, until: Instant) -> TenantNames {
     let names = tokio::time::timeout_at(until, TenantNames::read(&database.store, tenants)).await;
     names.ok().and_then(Result::ok).unwrap_or_default()
@@ -427,12 +428,13 @@ async fn load(text: &mut Exposition, first: &Database) {
     }
 }
 
+/// Reports whether any catalog database needs a review. "No" is reported only if every database has responded.
 async fn review(text: &mut Exposition, first: &Database) {
     let queries: Vec<_> = with_primary(first).map(|database| database.catalog.generations()).collect();
     if let Ok(Ok(all)) = tokio::time::timeout(USAGE_TIMEOUT, futures::future::try_join_all(queries)).await {
         let differs = with_primary(first).any(|database| database.backend.differs_from_catalog());
         let is_needed = differs || all.iter().any(cairn_catalog::Generations::has_unreviewed_loss);
-        let is_complete = all.len() > first.additional.len();
+        let is_complete = all.len() == first.databases().count();
         if is_needed || is_complete {
             text.single(&CATALOG_NEEDS_REVIEW, u8::from(is_needed));
         }
@@ -479,7 +481,7 @@ async fn backups(text: &mut Exposition, admin: &Admin, database: &Database) {
 async fn postgres_backups(text: &mut Exposition, first: &Database) {
     let queries: Vec<_> = with_primary(first).map(|database| database.backend.backup_report()).collect();
     let Ok(Ok(reports)) = tokio::time::timeout(USAGE_TIMEOUT, futures::future::try_join_all(queries)).await else { return };
-    let is_complete = reports.len() > first.additional.len();
+    let is_complete = reports.len() == first.databases().count();
     if is_complete {
         // `None` sorts first, so one database without a backup makes this 0.
         let points = reports.iter().map(|report| report.as_ref().and_then(|report| report.restorable_to));

@@ -31,7 +31,7 @@ use crate::tls::Certificates;
 const BUCKETS_PATH: &str = "/metrics/buckets";
 /// The maximum number of concurrent connections.
 const CONNECTIONS_MAX: usize = 16;
-/// How long a result is cached, because collecting queries every zone and the catalog.
+/// How long a result is cached, because each collection queries every zone and the catalog.
 const CACHE_TTL: Duration = Duration::from_millis(500);
 /// The deadline for collecting, just below Prometheus's default scrape timeout of 10 s.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(9);
@@ -43,6 +43,7 @@ pub struct Metrics {
     sign_ons: Arc<SignOnCounts>,
     service: OnceLock<S3Service>,
     placement: OnceLock<Arc<PlacementCheck>>,
+    /// The cached text of `/metrics`, and when it was collected.
     last: tokio::sync::Mutex<Option<(Instant, String)>>,
 }
 

@@ -35,7 +35,7 @@ impl Process {
     fn parse(stat: &str, boot: &str, page_bytes: u64) -> Option<Self> {
         // The second field is the program's name in parentheses, and may itself contain parentheses and spaces.
         let fields: Vec<&str> = stat.get(stat.rfind(')')? + 1..)?.split_ascii_whitespace().collect();
-        // Numbered from 3, as in proc_pid_stat(5).
+        // `field` takes the numbers of proc_pid_stat(5), in which the first field after the name is number 3.
         let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
         let booted = boot.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse::<u64>().ok()?;
         Some(Self {

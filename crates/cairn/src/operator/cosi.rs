@@ -54,6 +54,7 @@ pub struct CosiOptions {
 /// Validates a driver name, which COSI limits to a domain name of 63 characters. The sidecar ignores its case.
 fn driver_name(text: &str) -> Result<String, String> {
     let name = text.trim().to_ascii_lowercase();
+    // The suffix lets the parser of API groups, which requires a dot, accept a name with a single label.
     let is_name = name.len() <= 63 && format!("{name}.a").parse::<ApiGroup>().is_ok();
     if is_name { Ok(name) } else { Err("expected a domain name of at most 63 characters".to_owned()) }
 }

@@ -148,7 +148,7 @@ fn cluster_name(text: &str) -> Result<String, String> {
 /// Validates a namespace name, which is a DNS label (RFC 1123).
 pub fn namespace(text: &str) -> Result<String, String> {
     let text = text.trim();
-    // An API group consists of two or more such labels.
+    // Reuse the parser of API groups. An API group consists of two or more DNS labels, so append a second one.
     let is_name = text.len() <= 63 && !text.contains('.') && format!("{text}.a").parse::<ApiGroup>().is_ok();
     if is_name { Ok(text.to_owned()) } else { Err("expected a namespace name".to_owned()) }
 }

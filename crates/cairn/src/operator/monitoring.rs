@@ -67,7 +67,8 @@ fn respond(metrics: &impl Monitored, method: &Method, path: &str) -> HttpRespons
 }
 
 impl Monitored for Metrics {
-    /// A standby is healthy, and a leader that loses its Lease exits. Scripts may match these two bodies.
+    /// The check never fails, because a standby is healthy and a leader that loses its Lease exits. Scripts may match these two
+    /// bodies.
     fn health(&self) -> &'static str {
         if self.is_leader.get() == 1 { "works\n" } else { "waits\n" }
     }

@@ -1,4 +1,4 @@
-//! Reports the places whose loss would stop more than one part of a group. No I/O.
+//! Reports the places whose loss would stop more than one [`Part`] of a [`Group`]. A *place* is a host or a datacentre. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ pub struct Part {
     pub name: String,
     /// The servers that hold its data.
     pub servers: Vec<Location>,
-    /// Servers of which it needs only a majority: a zone's masters.
+    /// The servers of which the part needs only a majority. These are a zone's masters.
     pub voters: Vec<Location>,
 }
 
@@ -35,12 +35,12 @@ pub struct Group {
 type PlaceOf = fn(&Location) -> Option<&str>;
 
 impl Part {
-    /// The places without which it does not work.
+    /// The places without which this part does not work.
     fn needed(&self, place_of: PlaceOf) -> BTreeSet<&str> {
         let votes: Vec<&str> = self.voters.iter().filter_map(place_of).collect();
         let mut needed: BTreeSet<&str> = self.servers.iter().filter_map(place_of).collect();
         for &place in &votes {
-            // Without a place that has half of the voters, the others are no majority.
+            // If a place has at least half of the voters, the remaining voters are not a majority.
             let votes_here = votes.iter().filter(|vote| **vote == place).count();
             if 2 * votes_here >= self.voters.len() {
                 needed.insert(place);

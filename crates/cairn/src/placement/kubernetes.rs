@@ -1,7 +1,7 @@
 //! Finds the node and the datacentre of pods.
 //!
-//! An EndpointSlice has the node of each pod and that node's zone. Reading Nodes would need a cluster-wide right, and reading
-//! Pods would show their environment.
+//! The gateway reads EndpointSlices, which have the node of each pod and that node's zone. Reading Nodes instead would need a
+//! cluster-wide permission, and reading Pods would expose their environment variables.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -55,7 +55,7 @@ pub struct Pod {
 
 pub type Pods = BTreeMap<IpAddr, Pod>;
 
-/// Where to ask. Whatever is missing makes the placement unknown, and does not stop the gateway.
+/// The namespace and the API server to query. A missing setting makes the placement unknown, and does not stop the gateway.
 pub struct Namespace {
     options: KubernetesOptions,
     api_server: Option<String>,
@@ -81,7 +81,7 @@ impl Namespace {
         let mut request = Request::get(format!("/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices"));
         let mut tls = None;
         if origin.is_https {
-            // The kubelet rotates the token.
+            // Read the token for each request, because the kubelet rotates it.
             let directory = self.options.credentials.clone();
             let reading = tokio::task::spawn_blocking(move || credentials(&directory));
             let (config, authorization) = reading.await.map_err(|error| error.to_string())??;
@@ -146,8 +146,9 @@ struct Target {
 fn parse(body: &[u8]) -> serde_json::Result<Pods> {
     let list: SliceList = serde_json::from_slice(body)?;
     let mut endpoints: Vec<Endpoint> = list.items.into_iter().filter_map(|slice| slice.endpoints).flatten().collect();
-    // The last entry of an address wins. A new pod can have the address of a terminating one, and a slice that has not changed
-    // since its node was labelled lacks the zone.
+    // The last entry of an address wins below, so sort the best entries last: pods that are not terminating, and among those the
+    // entries with a zone. A new pod can have the address of a terminating one, and a slice that has not changed since its node
+    // was labelled lacks the zone.
     endpoints.sort_by_key(|endpoint| {
         let is_terminating = endpoint.conditions.as_ref().is_some_and(|conditions| conditions.terminating == Some(true));
         (!is_terminating, endpoint.zone.is_some())

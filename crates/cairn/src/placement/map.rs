@@ -22,11 +22,12 @@ impl From<IpAddr> for Address {
 }
 
 impl Address {
+    /// An address that is unknown because of `cause`.
     pub fn hidden(cause: &str) -> Self {
         Self { ips: Err(cause.to_owned()), label: None }
     }
 
-    /// Two names of one host must compare as equal.
+    /// Resolves a host name. The addresses are canonical and sorted, so that two names of one host compare as equal.
     pub async fn resolve(host: &str) -> Self {
         let found = tokio::net::lookup_host((host, 0)).await.into_iter().flatten();
         let mut ips: Vec<IpAddr> = found.map(|address| address.ip().to_canonical()).collect();

@@ -35,7 +35,7 @@ const RESULT_AGE_MAX: Duration = Duration::from_secs(300);
 pub struct PlacementCheck {
     zones: Vec<(ZoneName, Cluster)>,
     databases: Vec<PostgresSettings>,
-    /// `None` on hosts.
+    /// `None` if the store does not run on Kubernetes.
     namespace: Option<Namespace>,
     last: parking_lot::Mutex<Option<(Instant, Placement)>>,
 }
@@ -114,6 +114,7 @@ impl PlacementCheck {
         if standbys.len() + 1 < ZONE_COUNT && self.databases[number].replication == Replication::Required {
             placement.unknown.push(format!("A PostgreSQL server{owner} is not connected, so its place is unknown."));
         }
+        // A single server cannot share a place with another.
         if standbys.is_empty() {
             return;
         }
@@ -131,7 +132,7 @@ impl PlacementCheck {
     }
 }
 
-/// `None` for a standby that uses the primary's Unix socket.
+/// The address of a standby that connects to the primary from `client`. Returns `None` if it uses the primary's Unix socket.
 fn standby_address(client: Option<IpAddr>, primary: Option<IpAddr>) -> Option<Address> {
     let client = client?.to_canonical();
     // A service mesh or a tunnel connects from a loopback address for all standbys.
@@ -154,7 +155,7 @@ async fn zone_servers(cluster: &Cluster) -> Result<ZoneServers, String> {
         return Err("its master lists none".to_owned());
     }
     listed.sort_by(|one, other| one.address.cmp(&other.address));
-    // A host has a volume server for each disk.
+    // Resolve each host name only once, because a host has a volume server for each disk.
     let mut hosts = BTreeMap::new();
     for address in listed.iter().map(|server| &server.address).chain(&cluster.masters) {
         hosts.entry(host_of(address)).or_insert_with(|| Address::resolve(host_of(address)));
