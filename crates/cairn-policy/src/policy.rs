@@ -75,7 +75,7 @@ pub struct MalformedPolicy(String);
 #[derive(Debug, Clone, PartialEq)]
 pub struct Policy {
     statements: Vec<Statement>,
-    /// The actions of all statements with each [`Effect`].
+    /// The union of the action sets of all `Allow` statements, and that of all `Deny` statements. [`Effect`] is the index.
     actions: [u128; 2],
     is_public: bool,
     depends_on_bucket_name: bool,
@@ -318,7 +318,8 @@ impl Policy {
     }
 }
 
-/// Searches all policies of a user, at the cost of one. The result has the indexes of the policy and of its statement.
+/// Searches all policies of a user. They share one [`Budget`], so the cost limit is that of a single policy. The result has the
+/// indexes of the policy and of its statement.
 pub(crate) fn search_user(user: &User, effect: Effect, input: &Input<'_>) -> Search<(usize, usize)> {
     let budget = Budget::new();
     let mut result = Search::NotFound;
@@ -340,6 +341,7 @@ fn is_public(statements: &[Statement]) -> bool {
         if statement.effect == Effect::Deny || !statement.principals.values.contains(&Principal::Anyone) {
             continue;
         }
+        // All conditions must hold, so the narrowest one limits the statement's audience.
         let audiences = statement.conditions.iter().map(Condition::audience);
         match audiences.min_by_key(Audience::breadth).unwrap_or(Audience::Public) {
             Audience::Fixed => {}

@@ -23,7 +23,7 @@ pub enum Reason {
     AllowStatement(usize),
     /// Allowed by one of the user's policies. The values are the indexes of the policy and of its statement.
     UserAllow(usize, usize),
-    /// Denied by one of the user's policies, with the same values.
+    /// Denied by one of the user's policies. The values are the indexes of the policy and of its statement.
     UserDeny(usize, usize),
     /// Denied because no policy allows it to the key's user.
     NotInUserPolicies,

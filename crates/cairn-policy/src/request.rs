@@ -62,7 +62,7 @@ pub struct KeyFacts<'a> {
     pub authority: Authority,
     /// Set if the authority is [`Authority::User`].
     pub user: Option<&'a User>,
-    /// What narrows them.
+    /// The restrictions that narrow the key's permissions.
     pub scope: &'a Scope,
     /// Set for temporary credentials.
     pub session: Option<&'a Session>,

@@ -27,10 +27,11 @@ enum Outcome {
     Pending(String),
 }
 
-/// The error is a clause with the reason for the refusal.
+/// Retries until this member is approved or refused, or until Patroni's `ttl` has passed. The error is a clause with the reason
+/// for the refusal.
 pub async fn run(member: &Member) -> Result<(), String> {
     let start = Instant::now();
-    let mut hook = Hook { member, lock: None, patience: Cluster::default().ttl() };
+    let mut hook = Hook { member, lock: None, timeout: Cluster::default().ttl() };
     let mut logged = String::new();
     loop {
         let reason = match hook.attempt().await {
@@ -38,7 +39,7 @@ pub async fn run(member: &Member) -> Result<(), String> {
             Ok(Outcome::Refused(reason)) => return Err(reason),
             Ok(Outcome::Pending(reason)) | Err(reason) => reason,
         };
-        if start.elapsed() >= hook.patience {
+        if start.elapsed() >= hook.timeout {
             return Err(reason);
         }
         if reason != logged {
@@ -53,8 +54,9 @@ struct Hook<'a> {
     member: &'a Member,
     /// The revision of this member's leader key, and when the hook first saw it.
     lock: Option<(i64, Instant)>,
-    /// Patroni's `ttl`. A refusal keeps the member out of the leader race for that long.
-    patience: Duration,
+    /// How long the hook retries. This is Patroni's `ttl`, because a refusal keeps the member out of the leader race for that
+    /// long.
+    timeout: Duration,
 }
 
 impl Hook<'_> {
@@ -62,7 +64,7 @@ impl Hook<'_> {
         let Member { name, keys, .. } = self.member;
         let asked = Instant::now();
         let cluster = keys.read().await?;
-        self.patience = cluster.ttl();
+        self.timeout = cluster.ttl();
         if cluster.leader() != Some(name) {
             return Ok(Outcome::Refused(format!("{} holds the leader lock", cluster.leader().unwrap_or("no member"))));
         }
@@ -74,6 +76,8 @@ impl Hook<'_> {
         if let Err(reason) = cluster.check_size() {
             return Ok(Outcome::Refused(reason));
         }
+        // Every lease on the old primary has ended one lease length after this member got the lock. If the leader key has
+        // changed, that wait starts again.
         self.lock.take_if(|(revision, _)| *revision != cluster.revision(LEADER));
         let (_, seen) = *self.lock.get_or_insert((cluster.revision(LEADER), Instant::now()));
         if asked < seen + LEASE && !leases_ended_with_lock(&cluster, &record) {
@@ -125,8 +129,9 @@ impl Hook<'_> {
             Refusal::Silent(_) | Refusal::NoSecondServer | Refusal::NotFenced => Outcome::Pending(reason),
             Refusal::WrongTimeline(_) if may_catch_up => Outcome::Pending(reason),
             Refusal::Behind(_) | Refusal::WrongTimeline(_) | Refusal::Unapproved(_) => {
-                // With this key, Patroni would shut the server down before it releases the lock. That never ends while a server
-                // with more WAL streams from this one. The watchers propose a server once the lock is free.
+                // Delete Patroni's failover key. While it exists, Patroni would shut this server down before it releases the
+                // lock, and that shutdown never ends while a server with more WAL streams from this one. The watchers propose a
+                // server once the lock is free.
                 if cluster.entry(FAILOVER).is_some() && !cluster.is_paused() {
                     keys.transact(cluster, &[LEADER], &[Change::Delete(FAILOVER.to_owned())]).await?;
                 }
@@ -136,8 +141,11 @@ impl Hook<'_> {
     }
 }
 
-/// Whether no lease has outlasted the previous leader lock. Gateways that release a lock early have proven that (P7). So has a
-/// Patroni that reports its server as demoted: it has stopped that server, and needs a new approval to promote it again.
+/// Whether no lease has outlasted the previous leader lock. Either of two events after the last approval proves that:
+///
+/// - Gateways have released the lock early (P7).
+/// - The approved server's Patroni reports that server as demoted. It has then stopped the server, and needs a new approval to
+///   promote it again.
 fn leases_ended_with_lock(cluster: &Cluster, record: &Record<String>) -> bool {
     let is_after_approval = |key: &str| cluster.revision(key) > cluster.revision(RECORD_KEY);
     let server = &record.approved.server;

@@ -10,7 +10,7 @@ use serde_json::Value;
 pub const LEADER: &str = "leader";
 pub const CONFIG: &str = "config";
 pub const FAILOVER: &str = "failover";
-/// Two servers have each commit (P3). Only among three does every pair include one of them.
+/// The gate needs exactly three servers. Each commit is on two servers (P3), so among three, every pair includes one that has it.
 pub const SERVERS: usize = 3;
 const DEFAULT_TTL_SECONDS: u64 = 30;
 

@@ -10,7 +10,8 @@ use self::document::Document;
 use crate::address::{decode, split_port};
 use crate::tls::{Tls, Verification};
 
-/// Patroni deletes these variables before it starts the hook. A watcher that obeyed them would turn on a gate whose hook fails.
+/// The prefixes of the environment variables that Patroni deletes before it starts the hook. They are rejected, because a watcher
+/// that used them would turn on a gate whose hook then fails without them.
 const VARIABLES: [&str; 10] = [
     "PATRONI_CONFIGURATION",
     "PATRONI_NAME",
@@ -24,7 +25,7 @@ const VARIABLES: [&str; 10] = [
     "PATRONI_CTL_",
 ];
 
-/// It has passwords, and therefore no `Debug`.
+/// The settings from Patroni's configuration. They include passwords, so this type does not derive `Debug`.
 pub struct PatroniConfig {
     pub name: String,
     /// The prefix of Patroni's keys in etcd.
@@ -176,7 +177,7 @@ fn listed_hosts(document: &Document, has_port_key: bool) -> Result<Vec<String>, 
         return Ok(hosts);
     }
     let single = single.ok_or("etcd3.hosts is missing. List etcd's members there: the gate does not look up SRV records")?;
-    // With `host`, the key `port` takes precedence.
+    // The key `port` takes precedence over a port in `host`, so drop the latter. The brackets keep an IPv6 address intact.
     Ok(vec![if has_port_key { format!("[{}]", split_port(&single).0) } else { single }])
 }
 

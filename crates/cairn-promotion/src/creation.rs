@@ -1,4 +1,5 @@
-//! Creates the record, which turns the gate on. The first approval has no proof, so the cluster must be healthy and undisputed.
+//! Creates the record of approvals, which turns the gate on (P14). The first approval has no proof, so the cluster must be
+//! healthy, and its primary undisputed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,9 +15,9 @@ use crate::keys::Change;
 use crate::member::Member;
 use crate::survey::Survey;
 
-/// A review can be pending for days.
+/// The delay before a failed creation is tried again. The obstacle can last for days, as a pending review does.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// How many starts of a cycle each member must show. See [`Creation::cycles`].
+/// How many cycles of its main loop each member's Patroni must be seen to start. See [`Creation::cycles`].
 const CYCLE_STARTS: usize = 3;
 
 const STREAMING: &str = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'";
@@ -30,7 +31,8 @@ const SCHEMAS: &str = "SELECT quote_ident(nspname), bool_or(relname = 'holds') \
 /// With these settings, Patroni deletes the data that the wrapper has refused to rewind.
 const REMOVALS: [&str; 2] = ["remove_data_directory_on_rewind_failure", "remove_data_directory_on_diverged_timelines"];
 
-/// The progress since this member first saw the current leader key, with every member tagged.
+/// The progress towards creating the record. It is reset when the leader key changes, and while a condition of [`ready_leader`]
+/// fails, for example because a member lacks the gate's tag.
 #[derive(Default)]
 pub struct Creation {
     leader_revision: i64,
@@ -151,7 +153,7 @@ async fn check_catalogs(member: &Member, cluster: &Cluster, primary: &WalReport<
         let [schema, has_holds] = row.as_slice() else { return Err(format!("cannot list the schemas of {database}")) };
         let is_held =
             if has_holds == "t" { &format!("EXISTS (SELECT FROM {schema}.holds WHERE NOT is_accepted)") } else { "false" };
-        // A hold or a review arises only when a gateway first uses a primary.
+        // Require that a gateway has used this primary, because a hold or a review arises only when a gateway first uses it.
         let objection = format!(
             "SELECT CASE WHEN {is_held} THEN 'the primary is held' \
             WHEN NOT bool_or(system = {system} AND timeline = {timeline}) THEN 'no gateway has used the primary yet' \

@@ -10,7 +10,8 @@ use crate::cluster::{CONFIG, Cluster, Entry, FAILOVER, LEADER};
 use crate::config::PatroniConfig;
 use crate::tls::Tls;
 
-/// The client's advice names a gateway's settings. Each is paired with Patroni's.
+/// The etcd client's error messages name a gateway's settings. Each pair has such a name, and the Patroni settings that replace
+/// it.
 const SETTINGS: [(&str, &str); 3] = [
     ("patroni.etcd_cert", "etcd3.cacert, etcd3.cert"),
     ("patroni.etcd_user", "etcd3.username"),
@@ -54,7 +55,7 @@ impl Keys {
 
     /// A linearizable read.
     pub async fn read(&self) -> Result<Cluster, String> {
-        // '0' is the character after '/'.
+        // The range covers every key with the prefix. The prefix ends with '/', and '0' is the next character.
         let end = encode(format!("{}0", &self.prefix[..self.prefix.len() - 1]));
         let response = self.post("/v3/kv/range", json!({ "key": self.key(""), "range_end": end })).await?;
         let mut cluster = Cluster::default();
@@ -97,7 +98,8 @@ impl Keys {
     /// Asks Patroni for a failover to this member. Returns whether that is a new request.
     pub async fn propose(&self, cluster: &Cluster, name: &str) -> Result<bool, String> {
         let request = json!({ "member": name });
-        // Patroni would shut a standby with the lock down, and that never ends while a server with more WAL streams from it.
+        // Make no request while a standby holds the lock. Patroni would shut that standby down, and the shutdown never ends while
+        // a server with more WAL streams from it.
         if cluster.json(FAILOVER) == request || cluster.leader().is_some_and(|name| cluster.member(name)["role"] == "replica") {
             return Ok(false);
         }

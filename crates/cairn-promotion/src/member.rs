@@ -26,7 +26,7 @@ pub struct Member {
     pub name: String,
     pub config: PatroniConfig,
     pub keys: Keys,
-    /// The logins lack the address.
+    /// Both logins have an empty host and port, which [`connect`] fills in.
     superuser: ServerLogin,
     replication: Option<ServerLogin>,
 }
@@ -55,7 +55,8 @@ impl Member {
         })
     }
 
-    /// Falls back to the replication role, because the members' superuser passwords differ while an administrator rotates them.
+    /// Queries a server for its WAL report. If that fails as the superuser, it tries the replication role, because the members'
+    /// superuser passwords differ while an administrator rotates them.
     pub async fn report(&self, cluster: &Cluster, name: &str) -> Result<WalReport<String>, String> {
         let query = async |login: &ServerLogin| connect(cluster, name, login.clone()).await?.report(name.to_owned()).await;
         in_time(async {

@@ -15,8 +15,8 @@ use crate::member::Member;
 use crate::survey::Survey;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The holder of the leader lock during an override. It is no member, so gateways get no lease, Patroni holds no election, and it
-/// restarts a primary as a standby.
+/// The holder of the leader lock during an override. No member has this name, so gateways get no lease, Patroni holds no
+/// election, and Patroni restarts a primary as a standby.
 const FENCE: &str = "cairn-override";
 
 pub async fn round(member: &Member, cluster: &Cluster) -> Result<(), String> {
@@ -30,12 +30,13 @@ pub async fn round(member: &Member, cluster: &Cluster) -> Result<(), String> {
     take_lock(member, cluster).await
 }
 
-/// Ends when the request does. The fence has the request's lease, so it cannot outlast the request.
+/// Takes the leader lock as a fence, waits until the gateways' leases have ended, and then approves this member. Also returns if
+/// the request is refused, changed or removed. The fence has the request's etcd lease, so it cannot outlast the request.
 async fn execute(member: &Member, entry: &Entry, request: &Request) -> Result<(), String> {
     let mut fenced_at: Option<Instant> = None;
     loop {
         let cluster = member.keys.read().await?;
-        if cluster.entry(REQUEST_KEY).is_none_or(|now| now.revision != entry.revision) {
+        if cluster.entry(REQUEST_KEY).is_none_or(|current| current.revision != entry.revision) {
             return Ok(());
         }
         if cluster.leader() != Some(FENCE) {
@@ -90,8 +91,9 @@ fn check(cluster: &Cluster, request: &Request, reports: &[gate::WalReport<String
     }
 }
 
-/// While both others are excluded, no other member can be approved. Patroni would not take the lock by itself on an earlier
-/// timeline, or for a `ttl` after a refusal. The hook still decides whether the server is promoted.
+/// Takes the free leader lock for this member if it is approved and both others are excluded. In that state, no other member can
+/// be approved. Patroni would not take the lock by itself on an earlier timeline, or for a `ttl` after a refusal. The hook still
+/// decides whether the server is promoted.
 async fn take_lock(member: &Member, cluster: &Cluster) -> Result<(), String> {
     let Some(record) = cluster.record()? else { return Ok(()) };
     let is_alone = record.approved.server == member.name && record.excluded.iter().all(Option::is_some);

@@ -17,7 +17,8 @@ use crate::cluster::Cluster;
 use crate::keys::Change;
 use crate::member::Member;
 
-/// Names the member whose turn it is. It has the lease of that member's Patroni, so a lost member delays no other.
+/// The etcd key that names the member whose turn it is to copy the primary. The key has the lease of that member's Patroni, so a
+/// lost member delays no other.
 const TURN_KEY: &str = "cairn-readmission";
 
 pub async fn round(member: &Member, cluster: &Cluster) -> Result<(), String> {
@@ -34,6 +35,7 @@ pub async fn round(member: &Member, cluster: &Cluster) -> Result<(), String> {
         format!("this member needs a new copy, but {data} cannot be moved to {aside}: {error}. Stop Patroni, and empty {data}")
     };
     if is_empty(data).map_err(failed)? {
+        // There is no old data to move. The empty directory only marks that any later data is a new copy.
         return fs::create_dir(&aside).map_err(failed);
     }
     // The copy would replace the link, and so be on another disk.
@@ -51,7 +53,8 @@ pub async fn round(member: &Member, cluster: &Cluster) -> Result<(), String> {
     Ok(())
 }
 
-/// The name differs for each approval, because a copy proves nothing under another one.
+/// The path to which the old data directory is moved. It differs for each approval, because a copy that was made under one
+/// approval proves nothing under another.
 fn aside(data: &Path, record: &Record<String>) -> PathBuf {
     let incarnation = if let Permit::Only(incarnation) = record.approved.permit { incarnation } else { 0 };
     let name = data.file_name().unwrap_or_default().to_string_lossy();
@@ -65,7 +68,7 @@ fn is_empty(directory: &Path) -> io::Result<bool> {
     }
 }
 
-/// Whether Patroni can copy the permitted primary now, and no other member is doing so.
+/// Takes the turn if Patroni can copy the permitted primary now, and no other member is doing so. Returns whether it was taken.
 async fn take_turn(member: &Member, cluster: &Cluster, record: &Record<String>) -> Result<bool, String> {
     let source = &record.approved.server;
     let own = cluster.entry(&format!("members/{}", member.name));
@@ -111,8 +114,11 @@ async fn readmit(
     Ok(())
 }
 
-/// The old server can outlive a Patroni that has crashed, and a disk with the old data can be mounted late. Either may have the
-/// approved timeline's number. PostgreSQL keeps the label of a base backup when it first starts on it.
+/// Whether the running server started on a base backup that was made after `aside` was created. PostgreSQL keeps the label of a
+/// base backup as `backup_label.old` when it first starts on it.
+///
+/// The timeline is no proof. The old server can outlive a Patroni that has crashed, and a disk with the old data can be mounted
+/// late. Either may have the approved timeline's number.
 fn runs_new_copy(data: &Path, aside: &Path, started_us: Incarnation) -> bool {
     let Ok(copied) = fs::metadata(data.join("backup_label.old")).and_then(|label| label.modified()) else { return false };
     // Not every file system records when a directory was created.

@@ -58,7 +58,7 @@ impl Survey {
     fn note(&mut self, name: &str, result: Result<WalReport<String>, String>) {
         self.reports.retain(|report| report.server != name);
         self.silent.remove(name);
-        // A server must not be its own second server.
+        // Detect two names that lead to one server. It must not count as the second server that proves its own approval (P14).
         let result = result.and_then(|new| match self.reports.iter().find(|report| report.incarnation == new.incarnation) {
             Some(twin) => Err(format!("its postgresql.connect_address leads to the same server as that of {}", twin.server)),
             None => Ok(new),
@@ -73,7 +73,8 @@ impl Survey {
         self.reports.iter().find(|report| report.server == name)
     }
 
-    /// Assumes a fence. Only a caller that had one before the queries may write an approval.
+    /// Decides about the candidate as if a fence were in place. The caller may write an approval only if it had a fence before
+    /// the queries began.
     pub fn decide(&self, record: &Record<String>, candidate: &str) -> Decision<String> {
         let candidate = &candidate.to_owned();
         decide(record, &Observation { candidate, is_fenced: true, has_standing_permits: false, reports: &self.reports })

@@ -1,5 +1,6 @@
-//! The process that runs on each member all the time. It does what no hook can, and publishes what it sees. It approves no
-//! candidate: Patroni runs no hook for a primary that resumes, nor while no member wants the leader lock.
+//! The *watcher*, which runs on each member all the time. It does what no hook can: Patroni runs no hook for a primary that
+//! resumes, nor while no member wants the leader lock. The watcher also publishes what it sees to etcd, as its *view*. It
+//! approves no candidate.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,8 +22,10 @@ use crate::{overriding, readmission};
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the watcher rereads its files, and queries the servers of a healthy cluster.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a published view stays in etcd.
 const VIEW_SECONDS: u64 = 30;
-/// Patroni's own election comes first. A `failover` key would slow it down.
+/// How long the watcher waits without a leader before it proposes a candidate. Patroni's own election comes first, and a
+/// `failover` key would slow it down.
 const ELECTION_TIME: Duration = Duration::from_secs(5);
 
 pub async fn run(path: &Path) -> Result<(), String> {
@@ -144,8 +147,8 @@ impl Watcher {
         Ok(())
     }
 
-    /// Returns whether the record and the leader are unchanged. Otherwise it drops the view, because a successful promotion would
-    /// look like an unapproved one.
+    /// Publishes this member's view if the record and the leader are unchanged, and returns whether they are. An outdated view is
+    /// dropped, because it would make a successful promotion look like an unapproved one.
     async fn publish(
         &mut self,
         member: &Member,

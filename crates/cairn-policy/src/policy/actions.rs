@@ -98,8 +98,8 @@ pub(super) fn without_control(set: u128) -> u128 {
     CONTROL.iter().fold(set, |set, (action, _)| set & !action.bit())
 }
 
-/// Keeps an action of S3 Control in an `Allow` only if the statement names it or allows its equivalent. Otherwise a stored
-/// wildcard or `NotAction` would open tags that it withheld.
+/// Keeps an action of S3 Control in an `Allow` only if the statement names it or allows its equivalent. Otherwise a wildcard or a
+/// `NotAction` in a stored policy would give access to tags that the policy was written to withhold.
 pub(super) fn limit_allowed(set: u128, names: &[&str]) -> u128 {
     let is_named = |action: Action| names.iter().any(|name| name.eq_ignore_ascii_case(action.name()));
     let withheld = CONTROL.iter().filter(|(action, equivalent)| set & equivalent.bit() == 0 && !is_named(*action));
@@ -123,7 +123,8 @@ pub(super) fn other_service(action: &str) -> Option<&str> {
 /// and a restriction that looks like an S3 action with the wrong prefix.
 pub(super) fn check_other(text: &str, kind: PolicyKind, effect: Effect, is_negated: bool) -> Result<(), String> {
     let lower = text.to_ascii_lowercase();
-    // Services such as `s3express` have actions with S3's names, and many services have the tagging actions.
+    // An S3 action's name after another prefix is probably a mistake, with two exceptions. Services such as `s3express` have
+    // actions with S3's names, and many services have the tagging actions of S3 Control.
     let of_s3 = lower.rsplit(':').next().and_then(Action::parse).filter(|action| without_control(action.bit()) != 0);
     let restricts = (effect == Effect::Deny) != is_negated;
     if restricts
@@ -140,7 +141,7 @@ pub(super) fn check_other(text: &str, kind: PolicyKind, effect: Effect, is_negat
             quote(text)
         ));
     }
-    // Temporary credentials cannot get others anyway.
+    // A session policy may deny these, because temporary credentials cannot request further credentials anyway.
     if kind != PolicyKind::Session && denies(["sts:assumerole", "sts:getfederationtoken", "sts:getsessiontoken"]) {
         return Err(format!("Cairn cannot deny {}; remove it, because this policy also binds the key's sessions", quote(text)));
     }

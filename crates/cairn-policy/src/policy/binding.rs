@@ -30,19 +30,20 @@ impl Policy {
         Ok(Self { binding: record.binding.clone(), ..Self::parse(&record.text, PolicyKind::Bucket)? })
     }
 
-    /// What its principals name.
+    /// What the policy's principals name.
     pub fn named(&self) -> impl Iterator<Item = Named<'_>> {
         self.statements.iter().flat_map(|statement| &statement.principals.values).filter_map(Principal::named)
     }
 
-    /// Whether a binding can change its meaning.
+    /// Whether a binding can change the policy's meaning.
     pub fn needs_binding(&self) -> bool {
         let mut conditions = self.statements.iter().flat_map(|statement| &statement.conditions);
         self.named().next().is_some() || conditions.any(Condition::has_principal_arn)
     }
 
-    /// Binds it at this tick of the tenant's name clock. A name that the `replaced` policy denies too keeps its earlier tick.
-    /// Clients change a policy by reading its text and setting it again, and that must not free a user who has been renamed.
+    /// Binds the policy at this tick of the tenant's name clock. If the `replaced` policy also has a Deny of a name, that name
+    /// keeps its earlier tick. Clients change a policy by reading its text and setting it again, and that must not lift the Deny
+    /// from a user who has been renamed.
     #[must_use]
     pub fn bound(self, tick: u64, names_whole_tenant: bool, replaced: Option<&Self>) -> Self {
         let before = replaced.map_or_default(Self::denied_names);
@@ -51,13 +52,14 @@ impl Policy {
         Self { binding: Some(PolicyBinding { tick, denied_since, names_whole_tenant }), ..self }
     }
 
-    /// Gives it the binding of the policy that it replaces.
+    /// Gives the policy the binding of the policy that it replaces.
     #[must_use]
     pub fn bound_like(self, replaced: &Self) -> Self {
         Self { binding: replaced.binding.clone(), ..self }
     }
 
-    /// The names of users that it denies something, in lower case, each with the tick since which it does.
+    /// The user names in the policy's `Deny` principals, in lower case. Each maps to the tick since which that name has been
+    /// denied.
     fn denied_names(&self) -> BTreeMap<String, u64> {
         let denials = self.statements.iter().filter(|statement| statement.denies_to_principals());
         let names = denials.flat_map(|statement| &statement.principals.values).filter_map(|principal| match principal.named() {

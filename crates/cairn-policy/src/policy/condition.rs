@@ -160,6 +160,7 @@ fn parse_test(operator: Operator, key: &Key, values: &Json, patterns: &mut Patte
         let mut parsed = Vec::new();
         for text in &texts {
             // The part that normalization removes must be valid too, because an older gateway parses it (U1).
+            // A clone of the parser checks the original text, so that no variable counts twice against the policy's limit.
             PatternParser::clone(patterns).parse(text, wildcards)?;
             parsed.push(patterns.parse(&key.normalize(text), wildcards)?);
         }
@@ -220,7 +221,7 @@ impl Condition {
         (effect == Effect::Deny) != self.is_negated
     }
 
-    /// Whether a value is an ARN that may have the tenant's name.
+    /// Whether the condition compares `aws:PrincipalArn` with an ARN, whose account part may be the tenant's name (A7).
     pub fn has_principal_arn(&self) -> bool {
         !self.arn_accounts.is_empty()
     }
@@ -229,7 +230,7 @@ impl Condition {
         self.key == Key::SourceIp
     }
 
-    /// Whether it needs a value that no request has.
+    /// Whether the condition requires a value for a key that is absent from every request.
     pub fn never_holds(&self) -> bool {
         if !matches!(self.key, Key::AwsOrigin | Key::Absent) {
             return false;

@@ -12,6 +12,7 @@ const POINTERS: [&str; 5] = ["/Policy", "/PolicyVersion/Document", "/PolicyDocum
 
 /// Parses JSON, and rejects an object that has the same key twice.
 pub fn parse_json(text: &str) -> serde_json::Result<Value> {
+    // `Json` rejects duplicate keys, whereas `Value` would keep the last one.
     serde_json::from_str::<Json>(text)?;
     serde_json::from_str(text)
 }

@@ -94,7 +94,8 @@ fn statement_starts(text: &str) -> Vec<usize> {
     starts
 }
 
-/// The line of a mistake in the statement with this index: that of the text which `problem` quotes, or else its first.
+/// The line of a mistake in the statement with this index. It is the line of the text that `problem` quotes, or else the
+/// statement's first line.
 pub(super) fn line_of(text: &str, statement: usize, problem: &str) -> Option<usize> {
     let starts = statement_starts(text);
     let start = *starts.get(statement)?;

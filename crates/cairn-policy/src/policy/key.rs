@@ -224,8 +224,8 @@ impl Key {
         matches!(self, Self::PrincipalArn | Self::PrincipalAccount | Self::ResourceAccount)
     }
 
-    /// Whether the text is the value that a user's key would have without its user. Only a literal counts, because a pattern
-    /// for names could match a key's ID by chance.
+    /// Whether the client has a user's key, and `text` names that key by its access key ID or its own ARN instead of naming the
+    /// user. Pass only literals, because a pattern for user names could match a key's ID by chance.
     pub fn names_key_of_user(&self, text: &str, input: &Input<'_>) -> bool {
         let Some(key) = input.principal.filter(|key| key.user.is_some()) else { return false };
         match self {
@@ -237,8 +237,12 @@ impl Key {
         }
     }
 
-    /// Returns a second spelling of the value. A federated user also has the ID and the type that AWS gives it. Credentials from
-    /// `GetSessionToken` also have those of an assumed role, because stored policies deny them by these.
+    /// Returns a second spelling of the value, which a condition can match too:
+    ///
+    /// - A federated user also has the user ID and the principal type that AWS gives it.
+    /// - Credentials from `GetSessionToken` also have the user ID and the principal type of an assumed role, because stored
+    ///   policies use those to deny such credentials.
+    /// - An account's canonical ID can also be written as the account's number.
     pub fn other_spelling(&self, value: &str, input: &Input<'_>) -> Option<String> {
         let federated = input.principal.and_then(|key| Some((key, key.session.filter(|session| session.is_federated)?)));
         let keeps_identity = input.principal.and_then(|key| key.session).is_some_and(Session::keeps_identity);

@@ -23,7 +23,8 @@ impl OwnKeyAction {
     }
 }
 
-/// Other `iam:` actions are accepted without effect, so a misspelt Deny would deny nothing.
+/// Rejects an action that looks like a misspelling of one of [`NAMES`]. Other `iam:` actions are accepted without effect, so a
+/// misspelt Deny would deny nothing.
 fn check_spelling(text: &str) -> Result<(), String> {
     let lower = text.to_ascii_lowercase();
     let Some(name) = lower.strip_prefix("iam:").filter(|name| !name.contains(['*', '?'])) else { return Ok(()) };
@@ -40,6 +41,7 @@ fn may_name_user(resource: &str) -> bool {
 /// What a statement says about these actions.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct OwnKeys {
+    /// A bit set, with one bit for each of [`NAMES`].
     actions: u8,
     /// Patterns for the user's ARN.
     users: Selection<Pattern>,

@@ -236,7 +236,7 @@ fn matches(segments: &[Vec<Piece<'_>>], text: &Text<'_>) -> Result<bool, Uncompu
 }
 
 impl Piece<'_> {
-    /// Its part of the pattern of [`Text::find_end`]. Variables have been substituted.
+    /// The piece as [`Text::find_end`] expects it: its text, or `None` for `?`. Variables must have been substituted.
     fn literal(&self) -> Option<&str> {
         if let Self::Text(literal) = self { Some(literal) } else { None }
     }

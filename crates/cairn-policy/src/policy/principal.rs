@@ -103,8 +103,8 @@ impl Principal {
         Some(Self::Account { text: text.into(), account: Account::parse(account)?, credentials })
     }
 
-    /// `is_denied_to_it` says that a match takes access away, so that the principal is read broadly (A7). As on AWS, only then
-    /// does an account stand for its users.
+    /// Whether the principal matches the client, which is anonymous if `key` is `None`. `is_denied_to_it` says that a match takes
+    /// access away, so that the principal is read broadly (A7). As on AWS, only then does an account stand for its users.
     pub fn matches(&self, key: Option<&KeyFacts<'_>>, is_denied_to_it: bool, binding: Option<&PolicyBinding>) -> bool {
         let (Self::Account { account, credentials, .. }, Some(key)) = (self, key) else { return matches!(self, Self::Anyone) };
         let is_account = match account {
@@ -112,7 +112,8 @@ impl Principal {
             Account::NumberOrName(number, name) => *number == key.account.number() || name == key.account_name,
             Account::Name(name) => name == key.account_name,
         };
-        // In a policy without a binding, the tenant's name matched nothing when the policy was set.
+        // Decide whether the tenant's name stands for any of its accounts. A policy without a binding was set when that name had
+        // no such meaning, so there the meaning must not widen access (A7).
         let takes_tenant_name = match credentials {
             Credentials::All => binding.is_some_and(|binding| binding.names_whole_tenant),
             Credentials::Key(_) | Credentials::Role(..) => is_denied_to_it || binding.is_some(),
@@ -139,7 +140,8 @@ fn names_key_or_user(id: &str, key: &KeyFacts<'_>, is_denied_to_it: bool, bindin
     if is_denied_to_it {
         return is_key_id || user.names.has_had(&user.name, name, denied_since(binding, name));
     }
-    // An imported key can have its user's name as its ID, and must not inherit by that.
+    // An imported key can have its user's name as its ID. Such a key must not match by its ID, or it would inherit the access of
+    // an earlier user with that name.
     let has_had_id = || user.name == id || user.names.former().any(|former| former == id);
     (is_key_id && !has_had_id()) || user.names.is_first_with(&user.name, name, binding.map_or(0, |binding| binding.tick))
 }

@@ -1,4 +1,5 @@
-//! Which requests a policy may apply to. No request is at hand, so conditions count as true and a doubt gives `true`.
+//! Estimates which requests a policy may apply to. Without a request to evaluate, every condition counts as true, and the result
+//! is `true` in case of doubt.
 
 use super::principal::{Credentials, Principal};
 use super::resource::Resource;

@@ -28,7 +28,8 @@ impl<T: PartialEq> Selection<T> {
 impl Statement {
     /// Whether it applies to every request that `other` applies to.
     fn covers(&self, other: &Self) -> bool {
-        other.actions & !self.actions == 0
+        let has_all_actions = other.actions & !self.actions == 0;
+        has_all_actions
             && self.principals.covers(&other.principals)
             && self.resources.covers(&other.resources)
             && (other.own_keys.is_none() || other.own_keys == self.own_keys)

@@ -32,7 +32,7 @@ pub(super) fn split_arn(text: &str) -> Option<[&str; 4]> {
 pub(super) fn is_lacking(text: &str) -> bool {
     const TYPES: [&str; 6] = ["access-grants", "accesspoint", "async-request", "job", "storage-lens", "storage-lens-group"];
     let Some(["s3", region, account, resource]) = split_arn(text) else { return false };
-    // With wildcards for both, the text also names a bucket.
+    // Require a real region or account. If both are empty or `*`, the text is also a valid ARN of objects in a bucket.
     [region, account].iter().any(|part| !matches!(*part, "" | "*"))
         && resource.split_once('/').is_some_and(|(kind, _)| TYPES.contains(&kind))
 }

@@ -29,7 +29,7 @@ pub(super) fn of_pattern<'a>(header: &str, text: &'a str) -> Cow<'a, str> {
         return text.into();
     }
     let (masked, variables) = mask_variables(text);
-    // An ARN has five colons before its resource.
+    // An ARN has five colons before its resource. A pattern that ends earlier, such as `arn:aws:kms:*`, matches every KMS key.
     let is_cut_short = masked.starts_with("arn:") && !masked.contains('/') && masked.matches(':').count() < 5;
     if header == KMS_KEY && is_cut_short && masked.ends_with('*') {
         return "*".into();

@@ -39,11 +39,13 @@ pub(super) struct Text<'a> {
 /// Rows of bits, with one bit for each position in the text and one for its end.
 struct Index {
     blocks: usize,
-    /// The row of each byte value, or [`ABSENT`]. UTF-8 has 243 byte values, so a row's number fits.
+    /// The number of the row that marks the positions of each byte value, or [`ABSENT`]. UTF-8 has 243 byte values, so a row's
+    /// number fits.
     row_of: [u8; 256],
     rows: Vec<u128>,
 }
 
+/// The row of all byte values that the text lacks. It has no bit set.
 const ABSENT: u8 = 0;
 /// The row of the first bytes of characters.
 const FIRST_BYTES: u8 = 1;
@@ -129,7 +131,8 @@ impl<'a> Text<'a> {
                 ends = (matched << 1) | step.shifted_out;
                 step.shifted_out = matched >> (BLOCK_BYTES - 1);
                 if step.row == FIRST_BYTES && (later_bytes != 0 || step.overflowed) {
-                    // The carries of an addition move each bit past the rest of its character.
+                    // A `?` matches a whole character, but so far only its first byte is consumed. Adding `later_bytes` makes the
+                    // carry move each bit past the character's other bytes.
                     let (sum, overflowed) = ends.overflowing_add(later_bytes);
                     ends = sum.wrapping_add(step.overflowed.into()) & !later_bytes;
                     step.overflowed = overflowed;

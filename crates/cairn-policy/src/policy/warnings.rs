@@ -48,7 +48,7 @@ impl Policy {
 
     fn problem_of(&self, principal: &Principal, is_denied_to_it: bool, clients: &[KeyFacts<'_>]) -> Option<String> {
         let mut principal = principal.clone();
-        // Clients choose the names of their sessions.
+        // Ignore a role's session name. Clients choose those names, so any of them can occur.
         if let Principal::Account { credentials: Credentials::Role(_, session), .. } = &mut principal {
             *session = None;
         }

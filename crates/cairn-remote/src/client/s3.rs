@@ -80,7 +80,7 @@ pub struct S3Client {
     tls: Option<Arc<ClientConfig>>,
     is_virtual_hosted: bool,
     network: Arc<dyn Network>,
-    /// By the bucket in their name.
+    /// The key is the bucket in the host name, or `None` if the host name has no bucket.
     hosts: Mutex<HashMap<Option<String>, Arc<Host>>>,
     /// The last list, and when it was requested.
     buckets: tokio::sync::Mutex<Option<(Instant, BucketList)>>,
@@ -91,7 +91,7 @@ pub struct S3Client {
 }
 
 impl S3Client {
-    /// `key` is the access key ID and its secret.
+    /// Validates the settings and creates a client. It sends no request.
     pub fn new(
         url: &str,
         region: &str,
@@ -169,7 +169,7 @@ impl S3Client {
             let known = all.len();
             for bucket in root.children_named("Buckets").flat_map(|buckets| buckets.children_named("Bucket")) {
                 let field = |name| bucket.child_text(name).unwrap_or_default().to_owned();
-                // AWS changes this date with a bucket's configuration.
+                // AWS changes the creation date when a bucket's configuration changes, so its dates are left empty.
                 let is_stable = headers.get("server").is_none_or(|server| server != "AmazonS3");
                 all.insert(field("Name"), if is_stable { field("CreationDate") } else { String::new() });
             }
@@ -203,7 +203,8 @@ impl S3Client {
         }
     }
 
-    /// Gives a request its body. Hashing a large one would block the tasks that serve clients.
+    /// Gives a request its body. A large body is hashed on another thread, so that it does not block the tasks that serve
+    /// clients.
     pub async fn with_body(&self, request: Request, body: Bytes) -> RemoteResult<Request> {
         if body.len() <= INLINE_HASH_BYTES_MAX {
             return Ok(request.body(body));

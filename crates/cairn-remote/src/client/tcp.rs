@@ -21,7 +21,7 @@ impl Network for TcpNetwork {
         if is_proxied && let Some(url) = variable("HTTPS_PROXY") {
             proxy = parse_proxy(&url);
             if proxy.is_none() {
-                // The value can hold a password.
+                // The value is not logged, because it can hold a password.
                 tracing::warn!("HTTPS_PROXY is ignored, because it does not have the form http://[USER:PASSWORD@]HOST:PORT");
             }
         }

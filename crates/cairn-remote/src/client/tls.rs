@@ -47,7 +47,8 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         match self.standard.verify_server_cert(own, intermediates, name, ocsp, now) {
-            // rustls has no variant for this error. It checks the dates before it, and the name after it.
+            // rustls has no variant for this error, so its text is matched. At this point rustls has checked the certificate's
+            // dates, but not yet the server's name.
             Err(Error::InvalidCertificate(CertificateError::Other(cause)))
                 if cause.to_string().contains("CaUsedAsEndEntity") && self.trusted.iter().any(|trusted| **trusted == **own) =>
             {

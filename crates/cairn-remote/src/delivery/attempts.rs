@@ -16,7 +16,8 @@ use crate::RemoteError;
 pub const BACKOFF: Backoff = Backoff { min: Duration::from_millis(200), max: Duration::from_secs(10) };
 /// How many refusals with evidence precede a change's final attempt.
 const REFUSALS_MAX: u32 = 2;
-/// The same for timeouts and server errors, which also happen by chance. These attempts take about 45 s.
+/// Like [`REFUSALS_MAX`], for timeouts and server errors. It is higher, because those also happen by chance. These attempts take
+/// about 45 s.
 const ERRORS_MAX: u32 = 10;
 /// Server errors for so few keys are more likely caused by their changes than by an outage.
 const FEW_KEYS: usize = 4;
@@ -27,7 +28,8 @@ pub enum Turn {
     First,
     /// The last attempt has failed, but may have had an effect.
     Retry,
-    /// The change with this sequence number has kept failing, with errors of this [`strikes_max`].
+    /// The last attempt before a change that has kept failing is rejected. The values are the change's sequence number, and the
+    /// [`strikes_max`] of its errors, which identifies their kind.
     Final(u64, u32),
 }
 
@@ -84,6 +86,11 @@ impl Pace {
     }
 }
 
+/// Whether an event has happened, at `time` or later.
+fn happened_since(event: Option<Instant>, time: Instant) -> bool {
+    event.is_some_and(|event| event >= time)
+}
+
 /// The failures of one queue.
 #[derive(Default)]
 pub struct Attempts {
@@ -126,15 +133,17 @@ impl Attempts {
     }
 
     fn has_evidence(&self, failing: &Failing) -> bool {
-        self.accepted >= Some(failing.failed) || (self.probed >= Some(failing.failed) && self.trusts_probe(failing))
+        happened_since(self.accepted, failing.failed)
+            || (happened_since(self.probed, failing.failed) && self.trusts_probe(failing))
     }
 
-    /// A doubtful probe counts only if the remote has also accepted a real change since the failing one was first sent. If many
-    /// keys get server errors, that must be a later one: an outage can start while both are sent.
+    /// Whether a successful probe is evidence against this change. With `doubts_probes`, the remote must also have accepted a
+    /// real change since the failing one was first sent. If many keys get server errors, that real change must have been sent
+    /// after the first failure, because an outage can start while both changes are in flight.
     fn trusts_probe(&self, failing: &Failing) -> bool {
         let may_be_outage = matches!(failing.stalled.error, RemoteError::Unavailable(_)) && self.failing.len() > FEW_KEYS;
         let since = if may_be_outage { failing.first_failed } else { failing.first_started };
-        !self.doubts_probes || self.accepted >= Some(since)
+        !self.doubts_probes || happened_since(self.accepted, since)
     }
 
     /// The one key that is tried now without evidence.
@@ -149,7 +158,7 @@ impl Attempts {
         let Some(failing) = self.failing.get(key) else { return Some(Turn::First) };
         let is_due = now >= failing.failed + failing.delay;
         if !is_due || !self.has_evidence(failing) {
-            let may_retry = trial == Some(key) || (is_due && self.recovered >= Some(failing.failed));
+            let may_retry = trial == Some(key) || (is_due && happened_since(self.recovered, failing.failed));
             return may_retry.then_some(Turn::Retry);
         }
         let failing = self.failing.get_mut(key)?;

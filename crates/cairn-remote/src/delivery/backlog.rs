@@ -95,7 +95,7 @@ impl Worker {
         let mut pages = VecDeque::new();
         loop {
             tokio::time::sleep(self.backlogs.stretched(INTERVAL)).await;
-            // The delivery reports the errors of the catalog.
+            // Errors are ignored here, because the delivery reports the errors of the catalog.
             while self.apply_limit(&mut pages, error).await.unwrap_or(false) {}
         }
     }
@@ -135,12 +135,13 @@ impl Worker {
         if let Some(last) = head.changes.get(PAGE as usize - 1) {
             length += self.count_after(last.sequence, pages).await?;
         }
-        // A remote that does not exist will receive nothing.
+        // A remote that does not exist will receive nothing, so its limit is a single page.
         let limit =
             self.remotes.objects.setting::<RemoteRecord>(&queue.remote).await?.map_or(u64::from(PAGE), |one| one.backlog_max);
         let first = head.changes.first().map(|change| change.record.time);
         let is_replication = queue.purpose == Purpose::Replication;
-        // A comparison would find a dropped delete marker again, and set it aside again.
+        // The set-aside changes of a replication queue do not count towards the limit. If one were dropped, a comparison would
+        // find its delete marker again, and set it aside again.
         let set_aside = if is_replication { 0 } else { queue.state.checks.set_aside };
         let backlog = Backlog { remote: queue.remote, limit, length: length + set_aside, is_replication, oldest };
         let excess = self.backlogs.excess(self.queue, backlog);

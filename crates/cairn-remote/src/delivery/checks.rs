@@ -21,13 +21,14 @@ use crate::RemoteResult;
 /// How often all queues are read. The interval grows with their number.
 const INTERVAL: Duration = Duration::from_secs(2);
 const INTERVAL_PER_QUEUE: Duration = Duration::from_millis(10);
-/// How often an idle destination is asked for the sample, and a verification that has failed is started again.
+/// How often an idle destination is checked for its sample, and how soon a failed verification is started again.
 const REMOTE_INTERVAL: Duration = Duration::from_secs(30);
 const PAGE_FAILURES_MAX: u32 = 10;
 const VERIFICATIONS_AT_ONCE: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
+    /// Checks that the destination still has the *sample*, a replica whose absence shows that the destination has lost data.
     Sample,
     Verify,
 }
@@ -98,7 +99,8 @@ impl Checks {
             if buckets.get(&queue.bucket).is_none_or(|bucket| bucket.record.trashed.is_some()) {
                 continue;
             }
-            // A verification by a clock that was ahead has an unknown age, so the next one is due.
+            // If the last verification is dated in the future, the clock was ahead and its age is unknown. The next one is then
+            // due.
             let dated = checks.verified.filter(|verified| !verified.time.is_ahead_of(now));
             let since_last = now.since(dated.map_or(template.since, |verified| verified.time)).as_secs();
             totals.rejected += queue.state.failed + checks.set_aside;
@@ -140,7 +142,7 @@ impl Checks {
 
 async fn run(worker: Worker, bucket: BucketId, task: Task, verifications: Arc<Semaphore>) {
     if task == Task::Sample {
-        // The queue's worker reports a destination that is down, once it has a change.
+        // This check does not report a destination that is down. The queue's worker does, as soon as it has a change to send.
         return Sender::new(&worker).check_sample(bucket).await;
     }
     let _permit = verifications.acquire().await;
@@ -153,7 +155,7 @@ async fn run(worker: Worker, bucket: BucketId, task: Task, verifications: Arc<Se
                 failures = 0;
             }
             Ok(_) => return,
-            // One timeout must not make a large bucket start again.
+            // Retry the page, because one timeout must not restart the verification of a large bucket.
             Err(_) if after.is_some() && failures < PAGE_FAILURES_MAX => {
                 failures += 1;
                 tokio::time::sleep(REMOTE_INTERVAL).await;

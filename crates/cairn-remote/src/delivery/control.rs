@@ -1,4 +1,4 @@
-//! Shows the queues to administrators, and has their operations on replication and on the queues of a remote.
+//! Reports the status of queues, and implements the administrators' operations on replication and on the queues of a remote.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -172,7 +172,7 @@ impl Remotes {
         self.queues_where(|queue| queue.remote == remote && !queue.is_closed).await
     }
 
-    /// Describes each bucket that uses a remote, and that only its old record allows.
+    /// Describes each bucket that uses a remote, and that the remote's `old` record allows but its `new` record does not.
     pub(crate) async fn lost_grants(&self, remote: &str, old: &RemoteRecord, new: &RemoteRecord) -> RemoteResult<Vec<String>> {
         let mut lost = Vec::new();
         for (_, queue) in self.queues_of(remote).await? {

@@ -77,7 +77,8 @@ impl<'a> Notifier<'a> {
         Ok(Self { worker, queue: queue.clone(), bucket, opening, rules, group_length })
     }
 
-    /// Divides the work among tasks. A key that has failed is sent alone, because it may have failed for another in its batch.
+    /// Divides the work among tasks. A key that has failed is sent alone, because another key in its batch may have caused the
+    /// failure.
     pub fn groups(&self, all: Vec<Work>) -> Vec<Vec<Work>> {
         let mut groups = Vec::<Vec<Work>>::new();
         let mut room = 0;
@@ -140,7 +141,7 @@ impl<'a> Notifier<'a> {
             let _permit = remote.requests.acquire().await;
             let result = match &remote.client {
                 Client::Webhook(webhook) => webhook.send(message(&events)).await,
-                // Kafka does not judge single events.
+                // Kafka does not reject single events, so every error becomes `Busy`, which counts against no change.
                 Client::Kafka(kafka) => {
                     kafka.send(lane, lane_count, &events).await.map_err(|error| RemoteError::Busy(error.to_string()))
                 }

@@ -59,7 +59,7 @@ impl Remotes {
     /// Starts the job in each database. `region` is the store's, which events name.
     pub fn start_delivery(self: &Arc<Self>, region: &str) {
         for (database, store) in self.databases.all().iter().enumerate() {
-            // The remotes own the store, which owns the job.
+            // A weak reference avoids a cycle: the remotes own the store, which owns the job.
             let remotes = Arc::downgrade(self);
             let region = Arc::<str>::from(region);
             let create = move |context: Arc<Context>| Delivery {
@@ -96,8 +96,8 @@ struct Delivery {
     /// When this gateway took the job over.
     since: Option<WallTime>,
     next_check: Instant,
-    /// The generation of the catalog for which the replication queues were prepared. Two restores of one backup reach the same
-    /// generation, so its review counts as a change too.
+    /// The generations of the catalog for which the replication queues were prepared. Two restores of one backup reach the same
+    /// generation, so a review of the catalog counts as a change too.
     generation: Option<Generations>,
 }
 
@@ -125,6 +125,7 @@ impl Job for Delivery {
             let backlogs = self.backlogs.clone();
             let region = self.region.clone();
             let since = *self.since.get_or_insert_with(|| remotes.now());
+            // Each copy of the template replaces the placeholder 0 with its queue's ID.
             let template = Worker { remotes, store: store.clone(), context, backlogs, region, queue: 0, since };
             if is_due {
                 self.checks.run(&template).await?;
