@@ -58,6 +58,7 @@ pub(super) fn slice(pieces: Vec<Bytes>, range: &Range<u64>) -> impl Iterator<Ite
 }
 
 impl<'a> ShardRead<'a> {
+    /// The data length of the chunk, and the length of each of its shards.
     fn lengths(self) -> Result<(u64, u64), ReadError> {
         let length = self.blob.content.chunks.get(self.chunk as usize).ok_or(ReadError::Lost(self.chunk))?.data_length;
         Ok((length.into(), cairn_erasure::shard_length(length).into()))
@@ -114,7 +115,8 @@ impl<'a> ShardRead<'a> {
         Layout::ErasureCoded.slots(self.chunk).into_iter().enumerate().filter_map(source).collect()
     }
 
-    /// Shards of retired incarnations (B2) and on slow disks come last.
+    /// Whether a shard is among the first to be tried. Shards in a zone that serves no reads, of a retired incarnation (B2) or on
+    /// a slow disk come last.
     fn is_healthy(self, source: &StoredShard<'_>) -> bool {
         self.replicator.zones.serves_reads(source.zone)
             && !self.replicator.is_retired(source.zone, source.replica)

@@ -75,14 +75,16 @@ pub struct Delivered {
 pub struct PaceMeter {
     /// The current estimate.
     pub pace: Pace,
-    /// The bytes taken since a piece last waited too long.
+    /// The bytes that the client has taken since a piece last waited too long.
     prompt_bytes: u64,
-    /// The next pieces that say nothing about the pace, because they wait for the end of an earlier part.
+    /// How many of the next pieces are not measured. They wait for the end of an earlier part, so they say nothing about the
+    /// pace.
     early_pieces: u8,
 }
 
 impl PaceMeter {
-    /// More than a proxy's socket buffers hold for a client that reads nothing, with the defaults of Linux.
+    /// A client counts as fast once it has taken this many bytes promptly. With the defaults of Linux, that is more than a
+    /// proxy's socket buffers hold for a client that reads nothing.
     const PROOF_BYTES: u64 = 6 << 20;
     const WAIT_PER_MIB_MAX: Duration = Duration::from_millis(250);
 
@@ -120,7 +122,8 @@ impl PaceMeter {
 }
 
 /// How much of a wanted piece a reader gets while `used` bytes of the memory for downloads are taken. Slower clients stop at a
-/// lower level, so they cannot take the memory of faster ones. `None` means one frame, which counts as part of its request.
+/// lower level of use, so they cannot take the memory of faster ones. With `None`, the reader takes one frame, which counts as
+/// part of its request's own memory.
 #[must_use]
 pub fn granted_length(memory: usize, used: usize, wanted: usize, pace: Pace) -> Option<usize> {
     let within = |bytes: usize, sixteenths: usize| (used + bytes <= memory / 16 * sixteenths).then_some(bytes);

@@ -148,8 +148,8 @@ impl Job for Discard {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
             let Some(replicator) = self.replicator.upgrade() else { return Ok(false) };
-            // Copies of an earlier incarnation were lost with it, and their locators may now refer to new copies of the same
-            // chunks.
+            // Skip the copies of an earlier incarnation. They were lost with it, and their locators may now refer to new copies
+            // of the same chunks.
             let incarnation = replicator.zones.incarnation(self.zone);
             let present = self.batch.drain(..).filter(|(replica, _)| Some(replica.incarnation) == incarnation);
             let present: Vec<(Locator, ChunkId)> = present.map(|(replica, id)| (replica.locator, id)).collect();

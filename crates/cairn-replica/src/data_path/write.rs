@@ -183,7 +183,7 @@ impl BlobWriter {
 
     /// Completes when other uploads wait for memory and this writer holds a partial chunk that it may send. A caller that waits
     /// for the client should also wait for this, and then call [`BlobWriter::flush`]. Never completes while the chunk is below
-    /// its minimum size or there is none. Meanwhile it notices a slow client.
+    /// its minimum size or there is none. While it waits, it marks the upload as slow if the client is late.
     pub async fn wait_for_pressure(&self) {
         if let Some(upload) = &self.upload {
             tokio::select! {
@@ -244,7 +244,7 @@ impl BlobWriter {
         }
     }
 
-    async fn begin_chunk(&mut self, first: usize) -> Result<(), WriteError> {
+    async fn begin_chunk(&mut self, first_bytes: usize) -> Result<(), WriteError> {
         let Ok(slot) = Arc::clone(&self.in_flight).acquire_owned().await else {
             return Err(WriteError::Unavailable);
         };
@@ -253,7 +253,7 @@ impl BlobWriter {
         let stored_max = self.replicator.zones.chunk_bytes_wanted().min(CHUNK_STORED_LENGTH_MAX);
         // If the share exceeds the zones' chunk size, the body needs too many chunks and the commit rejects it.
         let least = sizing::least_data_length(self.remaining, chunks_left).min(KIND.data_length_within(stored_max).max(1));
-        let memory = self.replicator.budget.acquire(first.max(least)).await;
+        let memory = self.replicator.budget.acquire(first_bytes.max(least)).await;
         let budget = &self.replicator.budget;
         let uploads = self.upload.as_ref().map_or(1, UploadGuard::competitors);
         let length = sizing::chunk_data_length(KIND, budget.size(), uploads, self.remaining, stored_max).max(least);
@@ -413,7 +413,8 @@ async fn write_chunk(
     let mut writes: PendingWrites<'_> = FuturesUnordered::new();
     loop {
         let mut step = placement.step(zones.now());
-        // Only an administrator can make them writable, so the client does not wait for the deadline (L14).
+        // Fail at once if two zones are read-only (L14). Only an administrator can make them writable, so waiting for the
+        // deadline would not help.
         if step.verdict == Verdict::Open && zones.are_two_read_only() {
             step.verdict = Verdict::TimedOut;
         }

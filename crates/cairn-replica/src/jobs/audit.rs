@@ -340,7 +340,8 @@ impl Audit {
         Ok((page.blobs, rest))
     }
 
-    /// Divides a range so that the first result has about this many stored bytes. Returns `None` if the range has no more.
+    /// Divides a range in two, so that the first part has about `bytes` stored bytes. Returns `None` if the whole range fits into
+    /// one part.
     pub async fn split(&self, range: Blobs, bytes: u64) -> PortResult<Option<(Blobs, Blobs)>> {
         let mut rest = Some(range);
         let mut first_blobs = 0;
@@ -458,9 +459,10 @@ impl Audit {
             CopyError::Unavailable(_) => CopyCheck::Unread,
             CopyError::Record(_) => CopyCheck::Corrupt,
             CopyError::Corrupt(_) => {
-                let is_referenced = self.replicator.report_corruption_unless_moved(blob.report(ordinal, zone, replica)).await;
-                // A copy that was moved, repaired or deleted counts as absent until the recheck.
-                if is_referenced { CopyCheck::Corrupt } else { CopyCheck::Absent }
+                let was_reported = self.replicator.report_corruption_unless_moved(blob.report(ordinal, zone, replica)).await;
+                // The copy is not reported if it was moved, repaired or deleted, or if the catalog query failed. In all these
+                // cases, this check counts it as absent.
+                if was_reported { CopyCheck::Corrupt } else { CopyCheck::Absent }
             }
         }
     }
@@ -561,7 +563,8 @@ impl Audit {
                 });
                 let unreferenced = self.filter_unreferenced(zone, copies.collect()).await?;
                 self.unreferenced.lock().extend(unreferenced);
-                // A review may have become due, or have been given, during the query.
+                // Check the views from before and after the query, because the catalog may have begun or ceased to await a review
+                // meanwhile.
                 let view_after = self.with_retries(|| self.replicator.catalog.sessions()).await?;
                 self.findings.lock().awaits_review |= view.awaits_review() || view_after.awaits_review();
                 view = view_after;

@@ -224,7 +224,7 @@ impl Collector {
         let port = &replicator.catalog;
         let view = port.close_dead_sessions().await?;
         let now = replicator.zones.now();
-        // Other gateways read the start of a full sweep, so they need a common clock.
+        // In a shared catalog, other gateways read the start time of a full sweep, so that time must be catalog time.
         let time = if port.is_shared() {
             let catalog_time = with_timeout(port.deadline, port.catalog.time()).await?;
             catalog_time.since(CatalogTime(0))
@@ -254,7 +254,8 @@ impl Collector {
                 zone.incremental = zone.swept.incremental(&aged).map(start);
             }
             for sweep in zone.incremental.iter_mut().chain(&mut zone.full) {
-                // A sweep would pass over all garbage while collection is suspended (P5), or while no view is old enough.
+                // Pause the sweep while collection is suspended (P5), or while no view is old enough. It would otherwise skip all
+                // garbage.
                 sweep.paused = is_suspended || aged.awaits_review();
             }
         }
@@ -274,6 +275,7 @@ impl Collector {
         let from = sweep.position.from.clone().map(Bytes::from);
         let page = match zones.enumerate(zone, sweep.scope.since, from, self.config.page).await {
             Ok(page) if zones.incarnation(zone) == Some(incarnation) => page,
+            // The incarnation changed during the listing. The next page starts over in the new one.
             Ok(_) => return Ok(PageOutcome::More),
             Err(error) => {
                 tracing::debug!(%zone, %error, "cannot list the zone for garbage collection");

@@ -279,7 +279,8 @@ impl Compaction {
         if let Ok(found) = catalog.blobs_by_id(ids.clone()).await {
             return Ok((found.into_iter().flatten().map(|blob| (blob.id, blob)).collect(), None));
         }
-        // One unreadable record must not block the chunks after it in every scan.
+        // Read the records one by one, so that one unreadable record does not block the chunks after it in every scan. The next
+        // request fails first if the whole catalog is unavailable.
         self.replicator.refresh_incarnations().await?;
         let mut records = BTreeMap::new();
         let mut unreadable = None;
@@ -310,7 +311,7 @@ impl Compaction {
             Ok(pieces) => pieces,
             Err(CopyError::Corrupt(_)) => {
                 let report = CorruptionReport { id, zone, incarnation: from.incarnation, locator: from.locator };
-                // Otherwise every scan would report and recheck a chunk that is corrupt in all zones.
+                // Report each copy only once. Otherwise every scan would report and recheck a chunk that is corrupt in all zones.
                 if !self.replicator.corruption.lock().knows(&report) {
                     self.replicator.report_corruption_unless_moved(report).await;
                 }
@@ -461,7 +462,8 @@ impl Compaction {
                 deleted += 1;
                 continue;
             }
-            // Retry an offline or full zone indefinitely. A zone that cannot determine what it holds may never recover.
+            // Retry an offline or full zone indefinitely. Other errors are retried only a few times, because a zone that cannot
+            // determine what it holds may never recover.
             if !matches!(response, Err(ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_) | ZoneError::Full(_))) {
                 old.refused += 1;
             }

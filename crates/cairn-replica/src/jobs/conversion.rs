@@ -57,12 +57,13 @@ pub struct Task {
     pub layout: Layout,
     /// The placement of new shards.
     pub spread: Spread,
-    /// The reference count that the scan saw. A blob with another count may be shared with another class.
+    /// The reference count that the scan saw. If the count has changed, a version of another storage class may share the blob.
     pub references: u64,
 }
 
 impl Task {
-    /// An entry is the two choices, the count in 8 bytes, and the settings under which the task was made.
+    /// An entry has one byte each for the layout and the spread, 8 bytes for the reference count, and then the settings under
+    /// which the task was made.
     fn encode(self, settings: &[u8]) -> Bytes {
         let choices = [u8::from(self.layout == Layout::ErasureCoded), u8::from(self.spread == Spread::Required)];
         [&choices[..], &self.references.to_be_bytes(), settings].concat().into()
@@ -183,7 +184,8 @@ impl Conversion {
         let outcomes: Vec<_> = stream::iter(own).map(run).buffer_unordered(self.config.blobs_at_once.max(1)).collect().await;
         let mut wait = None;
         if outcomes.is_empty() {
-            // Administrators see the lease holder's status, even if the tasks belong to other gateways.
+            // This gateway has no task, but reports a lack of space anyway, because administrators see only the lease holder's
+            // status. Reserving 0 bytes only checks the space.
             wait = self.space.reserve(&self.replicator.zones, 0).await.err();
         }
         let mut done = Vec::new();
@@ -237,7 +239,8 @@ impl Conversion {
         }
         let Some(source) = catalog.blob(id).await.map_err(|error| error.to_string())? else { return Ok(None) };
         let Some(target) = self.plan(&source, task) else { return Ok(None) };
-        // The record for the replaced form is taken if an earlier conversion's form still awaits deletion (B10).
+        // The replaced form gets a record of its own. Skip the blob if an earlier conversion's form still occupies that record
+        // and awaits deletion (B10).
         let superseded = catalog.blob(id.superseded(source.content.layout)).await.map_err(|error| error.to_string())?;
         if superseded.is_some() {
             return Ok(None);

@@ -152,7 +152,7 @@ impl Recorder {
     async fn save(&self) -> PortResult<()> {
         let replicator = &self.replicator;
         let unsaved = replicator.corruption.lock().unsaved();
-        // The survey finds a missing copy again by itself.
+        // Reports of missing copies are not stored, because the survey finds those copies again by itself.
         let (missing, corrupt): (Vec<_>, Vec<_>) =
             unsaved.into_iter().partition(|report| replicator.copy_state(report.zone, &report.replica()) == CopyState::Missing);
         replicator.corruption.lock().saved(&missing);

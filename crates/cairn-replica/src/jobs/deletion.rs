@@ -148,7 +148,8 @@ impl Deletion {
         let generation = catalog.generation().await?;
         let has_resumed = self.from.is_some();
         let DuePage { page, overdue } = catalog.deletions_due(self.zone, self.from.take(), self.config.page).await?;
-        // Checked after the listing. A later hold does not cover these blobs, because they are no longer live (S5).
+        // Check for a backup's hold after the listing. A hold that starts later does not cover the listed blobs, because they are
+        // no longer live (S5).
         if self.replicator.is_held() {
             self.context.set(DELETION_OVERDUE_SECONDS, 0);
             return Ok(false);
@@ -235,8 +236,8 @@ impl Deletion {
             count = usize::try_from(self.limiter.per_second(waited) / BATCHES_PER_SECOND).unwrap_or(count).clamp(1, count);
             self.context.sleep(self.limiter.take(now, waited, count as u64)).await;
         }
-        let may_go_on =
-            !self.context.should_stop() && self.replicator.catalog.generation().await.is_ok_and(|now| now == listed.generation);
+        let may_go_on = !self.context.should_stop()
+            && self.replicator.catalog.generation().await.is_ok_and(|current| current == listed.generation);
         may_go_on.then_some(count)
     }
 }

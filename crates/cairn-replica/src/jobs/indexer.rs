@@ -125,7 +125,8 @@ impl Indexer {
     /// Commits one page. Returns whether there was one.
     async fn step(&self) -> PortResult<bool> {
         let catalog = &self.catalog;
-        // Taken before everything else, so that its generation covers all reads (P5) and its closed sessions add no blob (S2).
+        // Take the view first. Its generation then covers all later reads (P5), and the sessions that it shows as closed can add
+        // no blob after those reads (S2).
         let view = catalog.close_dead_sessions().await?;
         let found = NOTE.entries(catalog.notes(), &[], &[], 0).await?;
         if !found.is_supported || view.awaits_review() {

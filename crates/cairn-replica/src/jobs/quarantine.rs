@@ -285,7 +285,8 @@ impl Quarantine {
             return Ok(false);
         }
         match copy::verify_stored(zones, zone, replica, blob, ordinal, chunk).await {
-            // The volume has just returned. Its release would abandon this copy.
+            // The copy is readable, so its lost volume has just returned. Count it as unread, because a release of the volume
+            // would abandon the copy.
             Ok(()) if tracker.task(volume) == Some(VolumeTask::Replace) => tracker.found(volume, ScanResult::Unread),
             Ok(()) => self.context.advance(QUARANTINED_COPIES_GOOD, 1),
             Err(CopyError::Corrupt(_)) => {
@@ -318,7 +319,7 @@ impl Quarantine {
     async fn release(&self, tracker: &mut Tracker, zone: ZoneIndex, volume: u32) {
         let zones = &self.replicator.zones;
         let task = tracker.task(volume);
-        // The releases before this one take time.
+        // The volume's task may have changed while earlier volumes were released.
         if task != Some(zones.volume_task(zone, volume)) {
             return;
         }

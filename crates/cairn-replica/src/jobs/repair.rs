@@ -296,7 +296,7 @@ impl Repair {
             {
                 batch.push(copy);
             }
-            // Concurrent commits then lock their rows in the same order.
+            // Sort the batch, so that concurrent commits lock their rows in the same order.
             batch.sort_by_key(|copy| copy.id);
             registered += self.register_copies(session, batch).await;
         }
@@ -406,7 +406,8 @@ impl Repair {
             shards.map(|shards| slots.iter().zip(shards).map(|(slot, data)| frame(blob.chunk_id(slot.0), shape, data)).collect())
         };
         for report in faults {
-            // Otherwise the copies of a chunk that is corrupt in all zones would trigger each other's checks forever.
+            // `except` is set during the check of a reported copy. Such a check reports only new faults. Otherwise the copies of
+            // a chunk that is corrupt in all zones would trigger each other's checks forever.
             if except.is_empty() || !self.replicator.corruption.lock().knows(&report) {
                 self.replicator.report_corruption_unless_moved(report).await;
             }
@@ -421,7 +422,7 @@ impl Repair {
         let Ok(data) = replicator.combine_frames(blob, chunk, blob.whole(chunk), ReadError::Unavailable).await else {
             return self.record_if_lost(blob.chunk_id(chunk)).await.map(|()| 0);
         };
-        // The commit would be refused, and nothing would collect what was written for it (P5).
+        // While the catalog awaits a review, it would refuse the commit, and nothing would collect the new copies (P5).
         if replicator.catalog.awaits_review().await? {
             return Ok(0);
         }
@@ -432,7 +433,8 @@ impl Repair {
         Ok(count)
     }
 
-    /// A retired copy may be found only by its locator, so the new copy that takes its slot must pass a read first (B14).
+    /// Whether a new copy may take its slot. If the slot has a readable retired copy, the new copy must pass a read first,
+    /// because the retired copy may be impossible to find without its locator (B14).
     async fn may_replace_retired(&self, blob: &Blob, ordinal: u32, zone: ZoneIndex, new: &Replica) -> bool {
         let is_readable = blob.content.replica(ordinal, zone).is_some_and(|old| self.replicator.is_source(zone, old));
         if !is_readable {
@@ -528,7 +530,8 @@ impl Repair {
         let reports = self.replicator.corruption.lock().first(self.config.reports_per_round);
         for report in reports {
             let result = self.check_reported_copy(&report, session).await;
-            // Dequeue it even after an error, so that an unreadable row blocks nothing. Its saved report returns it (B15).
+            // Dequeue the report even after an error, so that an unreadable row blocks nothing. The report is also saved in the
+            // catalog, from where it is queued again (B15).
             self.replicator.corruption.lock().done(&report);
             result?;
             if self.context.should_stop() {
@@ -586,7 +589,8 @@ impl Repair {
         let replica = report.replica();
         let zone = report.zone;
         let id = blob.chunk_id(Layout::of_stored(report.id.ordinal).1);
-        // The blob is incomplete if the copy is retired, and its repair records a loss.
+        // Ignore a copy that was replaced or is retired. A retired copy makes its blob incomplete, and the repair of that blob
+        // records any loss.
         if chunk.replica(zone, &self.replicator.incarnations()) != Some(&replica) {
             return Ok(());
         }

@@ -78,7 +78,7 @@ impl Salvage {
                 self.0.lock().remove(&id);
                 recovered += 1;
             } else if !is_proved {
-                // The job `recovery` looks only for the versions that need a known loss.
+                // Record the loss, because the job `recovery` examines only the versions whose chunks are known losses.
                 replicator.record_if_lost(id).await?;
             }
         }
@@ -138,7 +138,7 @@ pub(super) async fn may_delete_replaced(
             continue;
         }
         if replicator.forget_if_settled(id).await? {
-            // It would not survive another loss, so the old form stays until repair has caught up.
+            // The chunk is readable, but would not survive another loss. So the old form stays until repair has caught up.
             may_delete = false;
             continue;
         }
@@ -175,6 +175,7 @@ async fn verified(replicator: &Replicator, blob: &Blob, chunk: u32) -> Option<Bl
         let stored = blob.chunk(ordinal)?;
         let read = match blob.content.replica(ordinal, zone).filter(|replica| replicator.is_source(zone, replica)) {
             Some(replica) => copy::read_stored(&replicator.zones, zone, replica, blob, ordinal, stored).await,
+            // A slot without a usable copy is cleared like a corrupt one.
             None => Err(CopyError::Corrupt(String::new())),
         };
         match read {

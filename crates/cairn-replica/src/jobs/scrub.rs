@@ -178,7 +178,8 @@ impl Scrub {
         (u128::from(total) * u128::from(self.rate) / u128::from(self.total_rate)) as u64
     }
 
-    /// Startup opens the zones after this job. An earlier scan would skip everything, and the next one is a day later.
+    /// Waits for the zones to open, which happens after this job has started. A scan before that would skip every copy, and the
+    /// next scan is a day later.
     async fn wait_for_zones(&self) {
         let zones = &self.replicator.zones;
         let opening = async {
@@ -193,8 +194,8 @@ impl Scrub {
     async fn scrub_skipped(&mut self) -> PortResult<bool> {
         let zones = Arc::clone(&self.replicator.zones);
         // Ignore the circuit breaker, because the scrub's own reads may have tripped it.
-        let there: ZoneSet = ZoneIndex::ALL.into_iter().filter(|zone| zones.incarnation(*zone).is_some()).collect();
-        let Some((zone, range)) = self.skipped.due(there, zones.now()) else {
+        let online: ZoneSet = ZoneIndex::ALL.into_iter().filter(|zone| zones.incarnation(*zone).is_some()).collect();
+        let Some((zone, range)) = self.skipped.due(online, zones.now()) else {
             return Ok(false);
         };
         self.replicator.refresh_incarnations().await?;
@@ -245,7 +246,8 @@ impl Scrub {
             }
         }
         let Some(scan) = &mut plan.scan else { return Ok(false) };
-        // Another gateway may have taken the claim meanwhile, because this one has rotated its session.
+        // Match the finished claim by its zones and range, not by its session. If this gateway has rotated its session, another
+        // gateway may have taken the claim meanwhile.
         if let Some(done) = self.done {
             scan.claims.retain(|claim| claim.zones() != done.zones() || claim.range != done.range);
         }
@@ -272,7 +274,7 @@ impl Scrub {
         Ok(true)
     }
 
-    /// The last known size of all zones. A zone that does not respond is as large as the others.
+    /// The last known size of all zones together. Every zone counts as being as large as the largest one that responds.
     async fn stored_bytes(&mut self) -> u64 {
         let zones = &self.replicator.zones;
         if self.stored_bytes.is_none_or(|(_, at)| zones.now() >= at + SIZE_AGE_MAX) {

@@ -22,7 +22,7 @@ use crate::writer_session::WriterSession;
 
 /// A session with this many blobs is rotated early. Until it closes, the scan of any volume must read them all (B8).
 pub(crate) const BUSY_BLOBS: u64 = 50_000;
-/// The lowest age for that, because each rotation moves the leases.
+/// A busy session is not rotated before this age, because each rotation moves the leases.
 const BUSY_AGE_MIN: Duration = Duration::from_mins(5);
 
 /// Timing of heartbeats and session rotation.
@@ -72,10 +72,11 @@ struct HeldSessions {
     quarantined_volumes: BTreeMap<(ZoneIndex, u32, VolumeTask), Instant>,
 }
 
-/// When a quarantine that was first seen at `met` rotates a session. The release may record the newest session much later, after
-/// a review (P5) or when its lease has moved. Rotation therefore repeats, at intervals that double.
-fn rotation_time(met: Instant, opened: Instant, delay: Duration) -> Instant {
-    if opened < met + delay { met + delay } else { opened + (opened - met) }
+/// When to rotate a session that was `opened` at this time, because of a quarantine that was `first_seen` at that time. The
+/// quarantine job may record the newest session much later, after a review (P5) or when its lease has moved. Rotation therefore
+/// repeats, at intervals that double.
+fn rotation_time(first_seen: Instant, opened: Instant, delay: Duration) -> Instant {
+    if opened < first_seen + delay { first_seen + delay } else { opened + (opened - first_seen) }
 }
 
 /// Opens, renews and rotates the session of one gateway.
@@ -206,7 +207,8 @@ impl SessionSupervisor {
         *quarantined_volumes = quarantined_now;
         let Some(kept) = current else { return true };
         let after = self.config.replace_after_quarantine;
-        let may_have_written = quarantined_volumes.values().any(|met| Instant::now() >= rotation_time(*met, kept.opened, after));
+        let may_have_written =
+            quarantined_volumes.values().any(|first_seen| Instant::now() >= rotation_time(*first_seen, kept.opened, after));
         let is_busy =
             self.replicator.has_volumes() && kept.session.blobs() >= BUSY_BLOBS && kept.opened.elapsed() >= BUSY_AGE_MIN;
         may_have_written || is_busy || kept.opened.elapsed() >= self.config.replace_after

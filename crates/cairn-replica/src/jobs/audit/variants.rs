@@ -70,9 +70,14 @@ impl Comparison {
         Ok(())
     }
 
+    /// The mask of all intact slots.
+    fn intact(&self) -> u32 {
+        self.matching(|_, _| true)
+    }
+
     /// Every smallest set of intact slots that gives the chunk, as a mask of their positions.
     fn sources(&self) -> impl Iterator<Item = u32> + use<> {
-        let intact = self.matching(|_, _| true);
+        let intact = self.intact();
         let needed = self.layout.needed();
         (1..=intact).filter(move |mask| mask & !intact == 0 && mask.count_ones() as usize == needed)
     }
@@ -115,7 +120,7 @@ pub struct Variant {
 }
 
 impl Variant {
-    /// Whether no intact copy or shard in this zone differs from it.
+    /// Whether all intact copies or shards in this zone agree with this variant.
     #[must_use]
     pub fn suits(&self, zone: ZoneIndex) -> bool {
         self.differing.iter().all(|slot| slot.1 != zone)
@@ -172,19 +177,21 @@ impl Audit {
                 is_incomplete |= matches!(read, Err(CopyError::Unavailable(_)));
             }
         }
+        // Each group is the mask of the intact slots that agree on one content.
         let mut groups: Vec<u32> = Vec::new();
         for source in comparison.sources() {
-            if groups.iter().any(|group| group & source == source) {
+            let is_within_known_group = groups.iter().any(|group| group & source == source);
+            if is_within_known_group {
                 continue;
             }
             if let Some(expected) = comparison.expected(source) {
                 groups.push(comparison.matching(|index, digest| expected.get(index) == Some(&digest)));
             }
-            // Shards that differ are decoded in up to 126 ways.
+            // Let other tasks run, because shards that differ are decoded in up to 126 ways.
             tokio::task::yield_now().await;
         }
-        groups.sort_by_key(|group| group.count_zeros());
-        let intact = comparison.matching(|_, _| true);
+        groups.sort_by_key(|group| std::cmp::Reverse(group.count_ones()));
+        let intact = comparison.intact();
         let slots_in = |mask: u32| (0..slots.len()).filter(|index| mask & (1 << index) != 0).map(|index| slots[index]).collect();
         let variant = |group: u32| Variant {
             blob: Arc::clone(&blob),
@@ -217,7 +224,7 @@ impl Audit {
     /// Replaces the copies or shards that differ from a variant that the caller has proved. Returns their number, or `None` if
     /// they cannot be replaced now.
     pub async fn replace_differing(&self, proved: &Variant) -> PortResult<Option<u64>> {
-        // The commit would be refused, and nothing would collect what was written for it (P5).
+        // While the catalog awaits a review, it would refuse the commit, and nothing would collect the new copies (P5).
         if self.with_retries(|| self.replicator.catalog.awaits_review()).await? {
             return Ok(None);
         }

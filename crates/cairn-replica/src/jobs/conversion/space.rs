@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::zones::Zones;
 
-/// How long a measurement counts.
+/// How long a measurement of the zones' usage stays valid.
 const MEASURED_FOR: Duration = Duration::from_secs(1);
 /// Clients keep at least one byte of free space for this many stored bytes.
 const STORED_PER_FREE_BYTE: u64 = 20;

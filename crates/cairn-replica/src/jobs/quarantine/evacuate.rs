@@ -38,7 +38,8 @@ impl Quarantine {
             self.move_copies(tracker, some).await?;
         }
         let closed = ZoneIndex::ALL.map(|zone| self.replicator.zones.quarantined_volumes(zone));
-        // Unless the others survive one more loss, repair must read them before the record forgets where this one was.
+        // Clear a lost copy without a read only if the chunk's other copies would survive one more loss. Otherwise repair must
+        // read them before the record forgets the lost copy's locator.
         let may_clear = |copy: &FoundCopy| {
             tracker.task(copy.volume) == Some(VolumeTask::Replace) && self.others_survive_a_loss(copy, &closed)
         };
@@ -117,7 +118,8 @@ impl Quarantine {
         for (MoveLocator { zone, to, chunk, .. }, _) in moves.into_iter().zip(results).filter(|(_, is_moved)| !is_moved) {
             self.replicator.queue_delete(zone, to, chunk);
         }
-        // A closed session has moved nothing, although the old copies are still referenced.
+        // A rejected move normally means that the old copy is no longer referenced. But a closed session's moves are rejected
+        // too, so check that the session is still open.
         if !self.replicator.catalog.heartbeat(session.id()).await? {
             return Err(PortError("the gateway's session was closed".to_owned()));
         }

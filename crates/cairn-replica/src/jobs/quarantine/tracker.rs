@@ -142,7 +142,8 @@ impl Tracker {
         }
     }
 
-    /// Updates the tasks. What a scan has found for another task does not count, so such a volume is scanned again at once.
+    /// Updates each volume's task. If the task has changed, the volume's scan results no longer count, and it is scanned again at
+    /// once.
     pub(super) fn assign(&mut self, task_of: impl Fn(u32) -> VolumeTask) {
         for (volume, state) in &mut self.known {
             let task = task_of(*volume);

@@ -54,7 +54,8 @@ impl ClientOperation {
 struct Class {
     baseline: Latency,
     while_raised: Latency,
-    /// Set while the rate is raised. It is zero without a baseline, so that repair returns to its floor and one is measured.
+    /// The latency from which an operation counts as slow. It is set only while the rate is raised. Without a baseline it is
+    /// zero, so that repair returns to its floor and a baseline is measured.
     slow_from: Option<Duration>,
     operations: u64,
     slow: u64,
@@ -128,7 +129,8 @@ impl ClientLatency {
         self.classes[operation.class()].lock().record(took);
     }
 
-    /// The pressure in the last interval. The job of each catalog database gets the same result during the next one.
+    /// The pressure in the last interval. Each catalog database has its own job, and all of them get the same result during the
+    /// next interval.
     pub(super) fn pressure(&self, now: Instant, interval: Duration) -> Pressure {
         let mut last = self.last.lock();
         if last.at.is_none_or(|at| now >= at + interval) {
@@ -142,8 +144,9 @@ impl ClientLatency {
     pub(super) fn begin_interval(&self, now: Instant, raised_until: Option<Instant>) {
         let mut last = self.last.lock();
         last.raised_until = last.raised_until.max(raised_until);
+        let is_raised = last.raised_until.is_some_and(|until| until > now);
         for class in &self.classes {
-            class.lock().set_raised(last.raised_until > Some(now));
+            class.lock().set_raised(is_raised);
         }
     }
 }

@@ -38,7 +38,7 @@ pub(super) fn next_limit(limit: u64, used: u64, floor: u64, pressure: Pressure) 
         Pressure::Recovering => limit,
         Pressure::Slowed => limit.min(used) / 2,
     };
-    // Clients have not been tested against a limit that repair does not reach.
+    // Cap the limit at twice the rate that repair has used, because the effect of a higher rate on clients is unknown.
     wanted.min(used.saturating_mul(2)).max(floor)
 }
 

@@ -90,15 +90,19 @@ impl Job for Pace {
             let own = self.replicator.clients.pressure(Instant::now(), INTERVAL);
             let signals =
                 Signals { raised: self.is_raised(), recovering: own == Pressure::Recovering, slowed: own == Pressure::Slowed };
-            // Without the catalog, the latency at other gateways is unknown. Other jobs report the outage.
+            // Without the catalog, the latency at other gateways is unknown, so it counts as too high. Other jobs report the
+            // outage.
             let exchanged = tokio::time::timeout(INTERVAL, self.exchange(signals)).await;
             let others = exchanged.ok().and_then(Result::ok).unwrap_or(Signals { slowed: true, ..Signals::default() });
             let now = Instant::now();
             if others.recovering || others.slowed {
                 self.held_until = Some(now + SIGNAL_LIFETIME);
             }
-            let held = if self.held_until > Some(now) { Pressure::Recovering } else { Pressure::None };
-            self.adapt(if others.slowed { Pressure::Slowed } else { own.max(held) });
+            let is_held = self.held_until.is_some_and(|until| until > now);
+            let held = if is_held { Pressure::Recovering } else { Pressure::None };
+            // `Pressure` is ordered from best to worst.
+            let worst = if others.slowed { Pressure::Slowed } else { own.max(held) };
+            self.adapt(worst);
             let raised_until = if others.raised || self.is_raised() { Some(now + SIGNAL_LIFETIME) } else { None };
             self.replicator.clients.begin_interval(now, raised_until);
             Ok(false)
@@ -145,20 +149,20 @@ impl Pace {
     }
 
     fn measure(&mut self, counts: &Counts) -> Rates {
-        let now = Sample { at: Instant::now(), read: counts[BYTES_READ], repaired: counts[BYTES_REPAIRED] };
-        let first = self.samples.front().copied().unwrap_or(now);
-        let last = self.samples.back().copied().unwrap_or(now);
-        if first.repaired == now.repaired {
+        let current = Sample { at: Instant::now(), read: counts[BYTES_READ], repaired: counts[BYTES_REPAIRED] };
+        let first = self.samples.front().copied().unwrap_or(current);
+        let last = self.samples.back().copied().unwrap_or(current);
+        if first.repaired == current.repaired {
             // The idle time before a repair is no part of its rate.
             self.samples.clear();
         } else if self.samples.len() >= RATE_INTERVALS {
             self.samples.pop_front();
         }
-        self.samples.push_back(now);
-        let per_second = |bytes: u64, since: Instant| bytes * 1000 / ((now.at - since).as_millis() as u64).max(1);
+        self.samples.push_back(current);
+        let per_second = |bytes: u64, since: Instant| bytes * 1000 / ((current.at - since).as_millis() as u64).max(1);
         Rates {
-            read: per_second(now.read.saturating_sub(last.read), last.at),
-            repaired: per_second(now.repaired.saturating_sub(first.repaired), first.at),
+            read: per_second(current.read.saturating_sub(last.read), last.at),
+            repaired: per_second(current.repaired.saturating_sub(first.repaired), first.at),
         }
     }
 }

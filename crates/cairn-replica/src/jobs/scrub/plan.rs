@@ -12,7 +12,7 @@ use super::skipped::BlobRange;
 use crate::catalog_port::ZoneSet;
 
 pub(super) const PLAN_NOTE: Note<ScrubPlan> = SCRUB.json();
-/// The rate of a small store, in bytes per second.
+/// The lowest rate that is derived from the period, in bytes per second. It applies to a small store.
 pub const RATE_MIN: u64 = 16 << 20;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,7 +70,7 @@ impl ScrubScan {
         }
     }
 
-    /// Continues the scan that 0.2.0 has saved in this text, if there is one.
+    /// Continues the scan whose position release 0.2.0 has saved in `bookmark`. Returns `None` if the bookmark has no position.
     pub fn resume(&mut self, bookmark: &[u8]) -> Option<()> {
         let mut numbers = std::str::from_utf8(bookmark).ok()?.split(' ').map_while(|number| number.parse().ok());
         let after = BlobId { session: SessionId(numbers.next()?), counter: numbers.next()? };
