@@ -67,7 +67,8 @@ impl Entities<'_> {
             if matches!(edit, Edit::PutInline(..)) {
                 new_bytes += record.documents.last().map_or(0, |added| added.text.len());
             }
-            // The new inline policies alone exceed the limit. Failing now avoids parsing the remaining policies.
+            // The new inline policies alone exceed the limit, and no later edit can make them fit. Failing now avoids parsing the
+            // remaining policies.
             if new_bytes > DOCUMENT_BYTES_MAX {
                 return Err(exceeds(record.kind, DOCUMENT_BYTES_MAX, POLICY_TEXT));
             }
