@@ -25,11 +25,11 @@ pub struct Now {
     pub wall: WallTime,
 }
 
-/// Catalog time gains at most one part in this many on real time.
+/// While it catches up, catalog time runs faster than real time by at most 1/`SLEW`.
 const SLEW: u32 = 24;
 
 impl WallTime {
-    /// Whether this stored time is further after `now` than correct clocks differ. No job may wait for such a time (ADR 90).
+    /// Whether this stored time is too far after `now` to come from a correct clock. No job may wait for such a time (ADR 90).
     #[must_use]
     pub fn is_ahead_of(self, now: Self) -> bool {
         self.since(now) > Duration::from_mins(15)
@@ -74,6 +74,7 @@ impl Now {
         if remaining.is_zero() || self.lag().max(self.lead()) <= Self::TOLERANCE {
             return WallTime(deadline.0);
         }
+        // Catalog time converges on the wall clock meanwhile. These are the differences that remain at the deadline.
         let lag_left = self.lag().saturating_sub(remaining / (SLEW + 1));
         let lead_left = self.lead().saturating_sub(remaining / (SLEW - 1));
         WallTime(deadline.0).after(lag_left).before(lead_left)

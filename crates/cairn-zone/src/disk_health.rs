@@ -10,20 +10,22 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// By default, no faster write is late. A hard disk needs less for a chunk and its syncs.
+/// By default, a write that takes less time is never late. A hard disk needs less than this for a chunk and its syncs.
 pub const SLOW_AFTER: Duration = Duration::from_millis(250);
-/// A late request takes this many times as long as on the median peer.
+/// A request is late only if it takes more than this many times as long as on the median peer.
 const SLOWER_TIMES: u32 = 5;
-/// A request's time is divided by the disk's pending work in this unit, so that a long queue does not count as a slow disk.
+/// A request's time is divided by the number of these units that are pending on the disk, so that a long queue does not count as
+/// a slow disk.
 const WORK_UNIT_BYTES: usize = 4 << 20;
 /// Requests up to this size are compared only with each other.
 const SMALL_BYTES_MAX: usize = 256 << 10;
-/// A disk is avoided from this score until its score is 0. A late request adds 1 or 2, and a timely one subtracts 1.
+/// A disk is avoided once its score reaches this value, and until the score is 0 again. A late request adds 1 to the score, or 2
+/// if it took more than twice the limit (it is *overdue*). A timely request subtracts 1.
 const AVOIDED_FROM: u8 = 2;
 const SCORE_MAX: u8 = 4;
 /// A report needs this many late requests, with a timely request of any disk before each.
 const CONFIRMATIONS: u32 = 3;
-/// It also needs a disk that has been late for this long.
+/// A report also needs the disk to have been late for this long.
 const REPORTED_AFTER: Duration = Duration::from_secs(10);
 /// A disk without a request for this long is unknown again. It may have been removed.
 const KNOWN_FOR: Duration = Duration::from_secs(60);
@@ -31,7 +33,8 @@ const KNOWN_FOR: Duration = Duration::from_secs(60);
 const TEST_INTERVAL_MIN: Duration = Duration::from_secs(2);
 /// The pause between tests of a disk that stays slow. Each test leaves garbage.
 const TEST_INTERVAL_MAX: Duration = Duration::from_secs(20);
-/// The pause between trial reads. It is below [`TEST_INTERVAL_MIN`], because a test may read from the page cache.
+/// The pause between [trial reads](DiskHealth::claim_trial_read). It is below [`TEST_INTERVAL_MIN`], because a [`DiskTest`] may
+/// read from the page cache.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A kind of request. Each is timed separately.

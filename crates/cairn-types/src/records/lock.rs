@@ -12,7 +12,7 @@ const DAY: Duration = Duration::from_hours(24);
 /// A wall clock that is further behind catalog time than this was probably reset, and no client shares it.
 const RESET_CLOCK_LEAD: Duration = Duration::from_hours(30 * 24);
 
-/// A lag of more than this comes from a clock that was ahead, and not from downtime.
+/// If catalog time lags further than this behind the wall clock, the cause is a wall clock that was ahead, and not downtime.
 const DOWNTIME_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// How strictly a version is retained.
@@ -58,23 +58,27 @@ fn is_whole_days(period: Duration) -> bool {
 }
 
 impl Retention {
-    /// The catalog time at which the period from `start` to the retain-until date has passed, if catalog time gains nothing.
+    /// The catalog time at which the period from `start` to the retain-until date has passed. It does not allow for catalog time
+    /// that catches up; [`Self::deadline`] does.
     fn period_end(self, start: Now) -> CatalogTime {
         let period = self.until.since(start.wall);
-        // Measured from a reset clock, a date that a client chose by a correct clock could lock the version for decades. A
-        // default retention is a number of days, whatever the clock showed.
+        // The wall clock was reset at `start`. Measured from it, a date that a client chose by a correct clock could lock the
+        // version for decades, so the date itself is the end. A period of whole days is exempt, because a default retention is
+        // a number of days, whatever the clock showed.
         if start.lead() > RESET_CLOCK_LEAD && self.until.0 > start.catalog.0 && !is_whole_days(period) {
             return CatalogTime(self.until.0);
         }
-        // The clock was far ahead at the write, and the date was chosen by a correct one.
+        // The wall clock was far ahead at `start`, and the date was chosen by a correct clock. Again the date itself is the end.
         if start.lag() > DOWNTIME_MAX && period.is_zero() {
             return CatalogTime(self.until.0);
         }
         start.catalog.after(period)
     }
 
-    /// The catalog time at which the retention of a version that was `written` then ends. Catalog time that was behind then, or
-    /// is behind now, may have been catching up for the whole period.
+    /// The catalog time at which the retention ends, for a version that was created at `written`.
+    ///
+    /// If catalog time was behind the wall clock at `written`, or is behind now, it may have run fast for the whole period in
+    /// order to catch up. The deadline is later by the time that it can have gained.
     #[must_use]
     pub fn deadline(self, written: Now, now: Now) -> CatalogTime {
         let end = self.period_end(written);
@@ -82,7 +86,7 @@ impl Retention {
         end.after(written.gain(period).max(now.gain(period)))
     }
 
-    /// Checks that the retention of a version that was `written` then has ended by both clocks (K3).
+    /// Checks that the retention has ended by both clocks (K3), for a version that was created at `written`.
     fn check_ended(self, written: Now, now: Now) -> Result<(), LockRefusal> {
         if now.wall < self.until {
             return Err(LockRefusal::Locked { until: Some(self.until) });
@@ -222,7 +226,7 @@ pub enum LockRefusal {
 }
 
 impl ObjectLock {
-    /// Checks that a version that was `written` then may be deleted now (K3). Errors: [`LockRefusal::Locked`],
+    /// Checks that a version that was created at `written` may be deleted now (K3). Errors: [`LockRefusal::Locked`],
     /// [`LockRefusal::PeriodNotOver`].
     pub fn check_removal(self, written: Now, now: Now, bypasses_governance: bool) -> Result<(), LockRefusal> {
         if self.legal_hold == LegalHold::On {
@@ -264,6 +268,7 @@ impl ObjectLock {
         match change {
             VersionChange::Tags(_) | VersionChange::Attribute(_) => {}
             VersionChange::LegalHold(is_on) => {
+                // With an empty lock, this only checks that the bucket has Object Lock enabled.
                 Self::check_new(Some(Self::default()), bucket, now.wall)?;
                 lock.legal_hold = if *is_on { LegalHold::On } else { LegalHold::Off };
             }

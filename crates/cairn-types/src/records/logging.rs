@@ -21,9 +21,9 @@ pub struct LoggingRecord {
 pub enum LogKeyFormat {
     /// A time and a unique string.
     Simple,
-    /// The same below the account, the region, the bucket and the day of the requests.
+    /// A path of the account, the region, the bucket and the day of the requests, followed by a time and a unique string.
     PartitionedByEventTime,
-    /// The same with the day of the delivery.
+    /// Like [`Self::PartitionedByEventTime`], but with the day of the delivery.
     PartitionedByDeliveryTime,
 }
 

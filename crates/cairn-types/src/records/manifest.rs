@@ -13,7 +13,7 @@ pub struct AppliedFieldsRecord {
 fields!(AppliedFieldsRecord { entries });
 record!(AppliedFieldsRecord, "applied fields");
 
-/// A manifest has declared the access key ID that the setting is named after. The record outlives the key.
+/// Records that a manifest has declared an access key. The setting's name is the access key ID. The record outlives the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeclaredKeyRecord {
     /// When the key was first declared, or zero in [`Self::ADOPTED`].
@@ -28,7 +28,8 @@ impl DeclaredKeyRecord {
 fields!(DeclaredKeyRecord { since });
 record!(DeclaredKeyRecord, "declared key");
 
-/// The bucket `TENANT/BUCKET` or the tenant `TENANT` has existed while a manifest declared it. The record outlives both.
+/// Records that a bucket or a tenant has existed while a manifest declared it. The setting's name is `TENANT/BUCKET` or `TENANT`.
+/// The record outlives the bucket and the tenant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeclaredBucketRecord {
     /// The bucket's users who have had a key, the most recently recorded last. The default user has the empty name.

@@ -100,7 +100,7 @@ impl std::ops::AddAssign for Traffic {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct ByClass(pub [u64; StorageClass::ALL.len()]);
 
-/// One bit for each class that is not zero, and then their numbers.
+/// The encoding is a bitmap of the classes whose number is not zero, followed by those numbers.
 impl Field for ByClass {
     fn write(&self, out: &mut Vec<u8>) {
         let mut bits = 0_u8;
@@ -123,7 +123,7 @@ impl Field for ByClass {
                 continue;
             }
             *number = u64::read(from)?;
-            // A class with zero has no bit.
+            // A zero is never written, so it would be a non-canonical encoding.
             if *number == 0 {
                 return Err(Problem::Value("a storage class"));
             }
@@ -186,7 +186,8 @@ impl MeterRecord {
         &mut self.periods[index].1
     }
 
-    /// What store format 4 has added: to each period, unless all have nothing, and to the sample.
+    /// The fields that store format 4 has added to each period, and those that it has added to the sample. The list for the
+    /// periods is empty if all of its values would be zero.
     fn added(&self) -> (Vec<(u64, OtherBytes)>, OtherBytes) {
         let periods = self.periods.iter().map(|(_, meter)| (meter.traffic.bytes_replicated, meter.other_byte_hours));
         let mut periods: Vec<_> = periods.collect();

@@ -11,7 +11,7 @@ use crate::codec::{fields, numbered, record};
 pub struct RemoteRecord {
     /// What kind of service it is, and where.
     pub service: RemoteService,
-    /// The CA certificates that verify it, in PEM. Without them, the gateway's system store does.
+    /// The CA certificates that verify it, in PEM. Without them, the gateway uses its system's CA certificates.
     pub ca: Option<String>,
     /// The secret that authenticates Cairn to it.
     pub secret: SealedSecret,
@@ -33,7 +33,7 @@ pub struct RemoteGrant {
 }
 
 impl RemoteRecord {
-    /// Whether a tenant may use the remote: to replicate to this bucket, or without one for notifications (N6).
+    /// Whether a tenant may use the remote (N6). `bucket` is the destination of a replication, or `None` for notifications.
     #[must_use]
     pub fn allows(&self, tenant: TenantId, bucket: Option<&str>) -> bool {
         let mut grants = self.grants.iter().filter(|grant| grant.tenant.is_none_or(|granted| granted == tenant));

@@ -141,7 +141,7 @@ impl<'a> Candidate<'a> {
         xxh3_64(&bytes)
     }
 
-    /// The attribute. A corrupt one reads as absent, so that the version is sent again.
+    /// The version's [`ReplicaRecord`]. A corrupt one reads as absent, so that the version is sent again.
     #[must_use]
     pub fn replica(&self) -> Option<&'a ReplicaRecord> {
         self.attributes.get().ok().flatten()
@@ -151,7 +151,8 @@ impl<'a> Candidate<'a> {
     #[must_use]
     pub fn status(&self, rules: Option<&ReplicationRecord>) -> Option<ReplicationStatus> {
         let rules = rules.filter(|rules| rules.rule_for(self).is_some());
-        let is_sent_on = rules.is_some_and(|rules| rules.received_through >= Some(self.sequence));
+        // A received version is replicated further only if an administrator's request covers it (N12).
+        let is_sent_on = rules.and_then(|rules| rules.received_through).is_some_and(|through| self.sequence <= through);
         if self.replica() == Some(&ReplicaRecord::Received) && !is_sent_on {
             return Some(ReplicationStatus::Replica);
         }

@@ -146,6 +146,7 @@ impl ManifestRecord {
         })
     }
 
+    /// The parts in order. `skip` gets each run with its offset in the object, and returns how many of its first parts to omit.
     fn spans_where(&self, mut skip: impl FnMut(u64, &PartRun) -> u32) -> impl Iterator<Item = PartSpan> {
         let mut ordinal: u32 = 0;
         let mut offset: u64 = 0;

@@ -11,7 +11,8 @@ use crate::codec::{fields, record};
 pub struct ReleasedNamesRecord {
     /// The latest release of each name, oldest first.
     names: Vec<(String, u64)>,
-    /// The tick of the newest release that `names` has dropped. Any other name may have been released then.
+    /// The tick of the newest release that `names` has dropped. A name that is not in `names` may have been released as late as
+    /// this tick.
     forgotten: u64,
 }
 
@@ -48,8 +49,8 @@ impl ReleasedNamesRecord {
         self.names.last().map_or(0, |(_, tick)| *tick)
     }
 
-    /// Records that a user releases its current name. `generation` is the catalog's. The clock jumps with it, because policies in
-    /// other catalog databases may hold ticks that this one has lost (P5).
+    /// Records that a user releases its current name. The clock jumps ahead when the catalog's `generation` rises, because
+    /// policies in other catalog databases may hold ticks that this database has lost (P5).
     pub fn release(&mut self, user: &mut UserNamesRecord, name: &str, generation: u64) {
         let until = (self.tick() + 1).max(generation << 32);
         user.former.push(FormerName { name: name.to_owned(), since: user.since, until });

@@ -419,18 +419,19 @@ impl VersionRecord {
 
     /// Stores a lock that the caller has validated.
     ///
-    /// A retention is measured from the version's creation. If the clock was ahead then or is behind now, that period would end
-    /// too soon, so the creation moves to a later catalog time.
+    /// A retention is measured from the version's creation. If the wall clock was ahead at the creation or is behind now, that
+    /// period would end too soon. In that case this moves the version's creation to a later catalog time.
     pub fn set_lock(&mut self, lock: Option<ObjectLock>, now: Now) {
         let before = self.lock().and_then(|lock| lock.retention);
         self.details.lock = lock;
         let Some(retention) = lock.and_then(|lock| lock.retention) else { return };
-        let with_gain = |start: Now| retention.deadline(start, start);
-        if before != Some(retention) && with_gain(now).since(with_gain(self.written())) > Now::TOLERANCE {
-            let created = with_gain(now).before(retention.until.since(self.summary.last_modified));
+        let deadline_from = |start: Now| retention.deadline(start, start);
+        if before != Some(retention) && deadline_from(now).since(deadline_from(self.written())) > Now::TOLERANCE {
+            let created = deadline_from(now).before(retention.until.since(self.summary.last_modified));
             self.summary.created = self.summary.created.max(created);
         }
-        // A correct date must not have the form of a wrong one by chance.
+        // By chance, the date can look like a wrong one from an old release, which `lock` would correct. Moving the creation by
+        // 1 ms prevents that.
         if retention.corrected_date(self.written()).is_some() {
             self.summary.created = self.summary.created.after(Duration::from_millis(1));
         }

@@ -1,7 +1,7 @@
 //! Notices segment files that another process has removed, replaced, truncated or overwritten (B16).
 //!
-//! An open descriptor and the index in memory hide all of that from the verdict. The check reads only headers, so a change within
-//! a chunk or in the middle of a sealed file is left to the scrub.
+//! An open descriptor and the index in memory would hide such changes from the verdict. The check reads only headers, so a change
+//! within a chunk or in the middle of a sealed file is left to the scrub.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -82,8 +82,8 @@ async fn is_unchanged(shared: &Shared, segment: &Segment) -> io::Result<bool> {
         return Ok(false);
     }
     let header = SegmentHeader::parse_block(&file.read_at(0, BLOCK_BYTES as usize).await?);
-    let is_its = header.is_ok_and(|header| segment.has_header(&header));
-    Ok(is_its && expected.is_met(segment, &*file).await?)
+    let is_same_segment = header.is_ok_and(|header| segment.has_header(&header));
+    Ok(is_same_segment && expected.is_met(segment, &*file).await?)
 }
 
 /// Compares a checked segment with its file. A difference must show twice, because the zone's own workers may have sealed or
@@ -95,8 +95,9 @@ async fn differs_twice(shared: &Shared, segment: &Segment) -> bool {
     matches!(is_unchanged(shared, segment).await, Ok(false)) && matches!(is_unchanged(shared, segment).await, Ok(false))
 }
 
-/// Checks that all files exist, and compares some with their segments: the unsealed ones, and the sealed ones from `from` on.
-/// Returns the changed files, and where the next check starts. Without `compares`, it only lists the directory.
+/// Checks that all files exist, and compares some with their segments: the unsealed ones, and up to [`SEALED_MAX`] sealed ones
+/// from the generation `from` on. Returns the changed files, and the generation at which the next check starts. Without
+/// `compares`, it only lists the directory.
 pub(super) async fn find(shared: Arc<Shared>, from: u64, compares: bool) -> io::Result<(Vec<ChangedFile>, u64)> {
     let segments: Vec<Arc<Segment>> = shared.table.read().segments.values().cloned().collect();
     let names: BTreeSet<String> = shared.environment.disk.read_directory(&shared.directory).await?.into_iter().collect();

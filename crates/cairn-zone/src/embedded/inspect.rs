@@ -17,7 +17,7 @@ use super::segment::{Check, Live, count_live};
 use super::shared::{Owner, file_name, run_blocking, slot_of};
 use super::{OpenError, Opening, Progress, index_file};
 
-/// The result of inspecting one file.
+/// The result of inspecting one file. The first `u32` of a variant is the file's *slot*, which is the number in its name.
 pub(super) enum Inspected {
     /// Its creation was interrupted, and it never held data.
     Leftover(u32),

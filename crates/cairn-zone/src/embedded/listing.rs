@@ -51,7 +51,8 @@ pub(super) async fn enumerate(
     from: Option<Bytes>,
     count_max: usize,
 ) -> Result<Page, ZoneError> {
-    page(&shared, since, from, count_max, |_| true, OnCorruption::Fail).await
+    let every_segment = |_: &Segment| true;
+    page(&shared, since, from, count_max, every_segment, OnCorruption::Fail).await
 }
 
 /// Lists one page of the live chunks in sparse segments. The newest segment is excluded because it cannot be retired.
@@ -60,7 +61,7 @@ pub(super) async fn sparse(shared: Arc<Shared>, from: Option<Bytes>, count_max: 
     let free = shared.free_bytes().await?;
     let available = free.saturating_sub(settings.keep_free_bytes);
     // Without space for a whole segment, a new segment may hold a single record, and so be sparse itself. In that case, offer
-    // only segments that free more than they need, and only as many as fit.
+    // only segments whose compaction frees more space than it needs, and only as many as fit in the free space.
     let is_short = available < settings.segment_bytes;
     let mut space_left = free.saturating_sub(settings.keep_free_always()).saturating_add(allocated_free_bytes(&shared));
     let newest = shared.table.read().newest();
@@ -126,6 +127,7 @@ async fn page(
     let mut page = Page::default();
     for (at, segment) in segments.iter().enumerate() {
         let after = if segment.generation == start.generation { start.offset } else { 0 };
+        // The segment beyond the limit is not read. It only shows where the next page starts.
         if at == SEGMENTS_MAX {
             page.next = Some(Cursor { generation: segment.generation, offset: after }.encode());
             return Ok(page);

@@ -150,7 +150,7 @@ impl Maintenance {
         }
     }
 
-    /// Checks the next few segments. After the last, it takes the zone offline if any needs recovery.
+    /// Checks the next few segments. After the last one, it takes the zone offline if any segment has failed its check.
     async fn check_some(&mut self) {
         for _ in 0..CHECKS_MAX {
             if !self.shared.is_closing()
@@ -210,6 +210,7 @@ impl Maintenance {
     async fn recheck_deleted(&mut self) -> io::Result<()> {
         let mut recheck = match (self.recheck.take(), self.unpunched.pop_front()) {
             (Some(recheck), next) => {
+                // The current segment is not finished, so the popped one returns to the end of the queue.
                 self.unpunched.extend(next);
                 recheck
             }
@@ -231,9 +232,11 @@ impl Maintenance {
             self.recheck = Some(recheck);
         }
         let targets = self.unpunched_of(&segment, &some).await?;
+        // No caller waits for the results of these deletions.
+        let mut ignore_errors = |_: usize, _: usize, _: Result<(), ZoneError>| {};
         if !targets.is_empty()
             && let Ok(Some(MarkedSegment { segment, file, marks })) =
-                self.delete_in(segment.generation, &targets, &mut |_, _, _| {}).await
+                self.delete_in(segment.generation, &targets, &mut ignore_errors).await
         {
             self.punch_payloads(&segment, &*file, &marks).await;
         }
@@ -261,6 +264,7 @@ impl Maintenance {
             let last_block_offset = start + length - BLOCK_BYTES;
             // A payload may start with zeros but does not end with them, because its last checksum is there.
             if has_bytes(first_block) || has_bytes(&file.read_at(last_block_offset, BLOCK).await?) {
+                // `call` and `at` are placeholders, because a recheck has no response.
                 found.push(DeletionTarget {
                     call: 0,
                     at: found.len(),
@@ -343,7 +347,7 @@ impl Maintenance {
             }
         };
         let file = self.shared.file(segment).await?;
-        // An index would hide from the next opening that another process has truncated the file (B16).
+        // If another process has truncated the file, do not seal it. An index would hide that from the next opening (B16).
         let length = file.metadata().await?.length;
         if entries.iter().any(|entry| entry.state != RecordState::Dead && entry.payload_end() > length) {
             return Err(io::Error::other("its file ends before its last chunk"));
@@ -354,8 +358,8 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Retires a generation without live records. Returns false if it must wait, because the newest generation holds the zone's
-    /// position.
+    /// Retires a generation without live records. Returns false if it is the newest generation, which must wait because it
+    /// records the zone's position. Returns true if the segment was retired, or if it must not be retired.
     async fn retire(&self, segment: &Segment) -> io::Result<bool> {
         if self.shared.table.read().newest().is_none_or(|newest| newest <= segment.generation) {
             return Ok(false);
@@ -561,7 +565,7 @@ async fn mark(
 
 /// Punches holes for the marked payloads. Returns false if a retry could reclaim more.
 async fn punch_payloads(shared: &Shared, file: &dyn File, marks: &Marks) -> bool {
-    let mut all = true;
+    let mut has_punched_all = true;
     let mut failures = 0;
     for (offset, payload_length) in &marks.marked {
         let (start, length) = punchable(*offset, *payload_length);
@@ -577,7 +581,7 @@ async fn punch_payloads(shared: &Shared, file: &dyn File, marks: &Marks) -> bool
             }
             Err(error) => {
                 tracing::debug!(%error, "hole punching failed");
-                all = false;
+                has_punched_all = false;
                 failures += 1;
                 if failures == FAILURES_MAX {
                     return false;
@@ -585,5 +589,5 @@ async fn punch_payloads(shared: &Shared, file: &dyn File, marks: &Marks) -> bool
             }
         }
     }
-    all
+    has_punched_all
 }

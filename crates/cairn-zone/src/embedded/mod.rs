@@ -105,7 +105,8 @@ pub enum Opened {
 /// directory must not be reopened before the workers have stopped, and only `close` waits for that.
 pub struct EmbeddedZone {
     shared: Arc<Shared>,
-    /// Random, because any file may have vanished before this opening (B16).
+    /// The base of [`Zone::fault_signature`]. It is random, so that each opening counts as a new fault: any file may have
+    /// vanished before this opening (B16).
     fault_signature: OnceLock<u64>,
     /// The generation at which the next search for changed files starts.
     next_compared: AtomicU64,
@@ -206,13 +207,14 @@ impl EmbeddedZone {
         self.shared.watch_position()
     }
 
-    /// The segment files that have vanished since the zone was opened and, if it `compares`, some that have changed. Each call
-    /// compares other files. The zone must then be reopened.
+    /// Returns the segment files that have vanished since the zone was opened. With `compares`, it also compares some files with
+    /// their segments, and returns those that have changed. Each call compares the next sealed files. If any file is returned,
+    /// the zone must be reopened.
     pub async fn changed_files(&self, compares: bool) -> Vec<ChangedFile> {
         let search = changes::find(self.shared.clone(), self.next_compared.load(Ordering::Relaxed), compares);
         let Ok(Ok((changed, next))) = self.shared.blocking(search).await else { return Vec::new() };
         self.next_compared.store(next, Ordering::Relaxed);
-        // The summary must not hide them from the next opening (B17).
+        // Mark the segments as failed, so that the summary does not hide them from the next opening (B17).
         for segment in changed.iter().filter_map(|file| self.shared.segment(file.generation)) {
             segment.inner.lock().check = Check::Failed;
         }
@@ -231,6 +233,7 @@ impl EmbeddedZone {
         self.shared.pool_changed.notify_one();
     }
 
+    /// The workers' queues. Fails if the zone is read-only, offline or closed, so some callers use it only as that check.
     fn senders(&self) -> Result<Senders, ZoneError> {
         if self.is_read_only() {
             return Err(ZoneError::Offline(READ_ONLY.to_owned()));
@@ -290,7 +293,7 @@ impl EmbeddedZone {
         receiver.await.map_err(|_| closed())
     }
 
-    /// The check of the segment that has this locator's record. `None` if no segment has it.
+    /// The [`Check`] state of the segment that has this locator's record. `None` if no segment has it.
     fn check_of_holder(&self, locator: &Locator) -> Option<Check> {
         let address = RecordAddress::decode(locator)?;
         let segment = self.shared.segment(address.generation)?;

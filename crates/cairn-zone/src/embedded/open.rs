@@ -24,7 +24,8 @@ use super::settings::Settings;
 use super::shared::{DirectoryId, Owner, Pool, Presence, Shared, directory_id, file_name, is_full};
 use super::{Corruption, OpenError, Progress, index_file, summary};
 
-/// No real zone reaches this count. A higher value was not written by Cairn, and counting on from it could wrap to 0.
+/// No real zone reaches this generation or position. A higher value was not written by Cairn, and counting on from it could wrap
+/// to 0.
 const COUNT_MAX: u64 = u64::MAX / 2;
 /// The same limit for file numbers.
 const SLOT_MAX: u32 = u32::MAX / 2;
@@ -169,12 +170,12 @@ pub(super) async fn open(opening: Opening, progress: Arc<Progress>) -> Result<Re
     let summary = summary::load(&*opening.environment.disk, &opening.directory, &names, owner).await;
     let mut decision = decide(&opening, &names, summary, &progress).await?;
     if decision.guard.is_some() && decision.recovered.lost_records > 0 {
-        // B17: only the files themselves can show that records are lost.
+        // B17: only the files themselves can show that records are lost, so decide again without the summary.
         decision = decide(&opening, &names, None, &progress).await?;
     }
     let Decision { candidates, leftovers, unreadable, retired, pool, slot_max, generation_max, guard, recovered } = decision;
     let Opening { environment, directory, presence, settings, .. } = opening;
-    // L6, L7: a directory that was moved away also shows no files, but has lost nothing.
+    // L6, L7: a directory that was moved away also shows no files, but has lost nothing. Rule that out before reporting a loss.
     presence.check().await?;
     if directory_found(&environment, &directory).await? != found {
         return Err(replaced(&directory));
@@ -262,7 +263,8 @@ async fn prepare_directory(environment: &Environment, directory: &Path) -> Resul
     Ok(())
 }
 
-/// After a failed sync the header may exist only in the page cache, and deletions are acknowledged based on it.
+/// Writes and syncs a retired file's header again. After a failed sync the header may exist only in the page cache, but the zone
+/// relies on it to acknowledge deletions of the file's chunks.
 async fn rewrite_retired_header(shared: &Shared, slot: u32, header: SegmentHeader) -> Result<(), OpenError> {
     let file = shared.file_if(slot, |found| found.generation == header.generation).await?;
     file.write_at(0, &[Bytes::from(header.encode_block())]).await?;
@@ -278,6 +280,7 @@ async fn adopt(shared: &Shared, candidate: &Candidate, kept: Option<Kept>) -> Re
         (Content::Scanned(..), None) => return Err(OpenError::Refused("recovery skipped a scanned segment".to_owned())),
         (Content::Indexed(index, live), _) => {
             if candidate.header_lost {
+                // The header on disk is unreadable, so it cannot identify the file.
                 let file = shared.file_if(candidate.slot, |_| true).await?;
                 file.write_at(0, &[Bytes::from(header.encode_block())]).await?;
                 shared.sync(&*file).await?;

@@ -45,6 +45,7 @@ pub(super) async fn read(
         Ok(bytes) => bytes?,
         Err(error) => return Err(read_failed(&shared, &segment, error).await),
     };
+    // The epoch advances with each deletion in the segment, so a change means that a deletion raced with the read.
     if segment.epoch() != epoch {
         match lookup::record(&shared, &segment, &*file, address.offset).await {
             Ok(Some(record)) => check(&record, address, id)?,
@@ -115,8 +116,8 @@ async fn read_verified(
     }
     shared.headers.lock().insert(key, (epoch, record));
     let start = RECORD_HEADER_BYTES as u64 + offset;
-    // A chunk that was written past the page cache is not in it before its first read. One that was just written is
-    // likely to be read again.
+    // The first read of a large range bypasses the page cache. Such a chunk was written past the cache too, so it is not cached
+    // yet. A recently written chunk is exempt, because it is likely to be read again.
     let is_direct = length > ONE_READ_BYTES_MAX
         && record.payload_length >= DIRECT_CHUNK_BYTES_MIN
         && !shared.is_recent(address.generation)

@@ -1,6 +1,6 @@
 //! Remembers which ranges of large chunks were read, so that only a repeated read fills the page cache.
 //!
-//! A forgotten range costs one read from the disk. Asking the kernel instead would start its read-ahead.
+//! A forgotten range costs one more read from the disk. Asking the kernel whether a range is cached would start its read-ahead.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
@@ -28,7 +28,7 @@ impl RecentReads {
 
     fn insert(&self, generation: u64, offset: u64, step: u64) -> bool {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((generation, offset, step));
-        // 0 marks an empty slot.
+        // Setting the lowest bit keeps a fingerprint from being 0, which marks an empty slot.
         let mark = (hash >> 32) as u32 | 1;
         let mut slots = self.0.lock();
         let Some(slot) = slots.get_mut(hash as usize % SLOTS) else { return false };

@@ -68,7 +68,7 @@ pub(super) async fn recover(
     {
         let missing = found.saturating_add(1)..=recorded;
         corruption.push(last.corruption(last.length, "the records that followed it are missing", Some(missing)));
-        // Its tail may hold what is left of them.
+        // The last file's tail may hold remains of the missing records. Marking the segment as corrupt keeps the tail intact.
         if let Some(Some(kept)) = kept.last_mut() {
             kept.is_corrupt = true;
         }

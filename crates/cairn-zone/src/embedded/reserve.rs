@@ -63,18 +63,20 @@ async fn step(shared: &Shared, zeros: &Bytes) -> io::Result<bool> {
         let mut pool = shared.pool.lock();
         let held: u64 = pool.ready.iter().map(|(_, length)| length).sum();
         // A zone without any write since opening is idle, and spares would only use up its disk.
-        let pays = pool.bytes_per_sync.is_some_and(|bytes| bytes <= BYTES_PER_SYNC_MAX);
+        let prewriting_pays_off = pool.bytes_per_sync.is_some_and(|bytes| bytes <= BYTES_PER_SYNC_MAX);
         if preallocation.is_short(free) {
             let spares = std::mem::take(&mut pool.ready);
             pool.retired.extend(spares.into_iter().map(|(slot, _)| slot));
         }
         let lacks_spares = held < shared.settings.reserve_bytes;
-        let wanted = pays && has_grown && has_space && lacks_spares;
+        let wanted = prewriting_pays_off && has_grown && has_space && lacks_spares;
         (pool.retired.pop_front(), wanted)
     };
+    // Either remove a retired file, or prepare a spare from a retired file or a new one.
     let (slot, file) = match retired {
         // A zone with a summary reuses no file (B17).
         Some(slot) if !wanted || shared.summary_guard.get().is_some() => {
+            // Opening the file verifies that it is this zone's and unused.
             shared.file_if(slot, is_unused).await?;
             shared.remove_file(slot).await?;
             return Ok(true);

@@ -27,7 +27,7 @@ use crate::{CopyState, RetiredContents, RetiredCopy, ZoneError};
 /// The delay before a search lists a segment again after an error. A failing disk must not slow every search.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Some directories with a zone's old contents. Each has its chunks in `segments`.
+/// A set of directories with a zone's old contents. Each has its chunks in a subdirectory `segments`.
 pub struct Retired {
     environment: Environment,
     store: StoreId,
@@ -53,7 +53,7 @@ struct Index {
     records: Vec<Record>,
     /// The segments whose records are not in it yet.
     unlisted: Vec<Arc<Segment>>,
-    /// When to list those, on the monotonic clock.
+    /// When to list the `unlisted` segments, on the monotonic clock.
     due: Duration,
 }
 
@@ -93,7 +93,7 @@ impl Retired {
         Self { environment, store, zone, loaded: RwLock::default(), loading: tokio::sync::Mutex::default() }
     }
 
-    /// Makes these directories the contents. It inspects only the files that it does not know yet.
+    /// Replaces the set of directories with `directories`. It inspects only the files that it does not know yet.
     pub async fn load(&self, directories: Vec<PathBuf>) -> io::Result<()> {
         let _loading = self.loading.lock().await;
         let environment = self.environment.clone();
@@ -128,7 +128,7 @@ impl Retired {
         }
     }
 
-    /// A segment's live records, and whether it has no others.
+    /// A segment's live records, and whether that list is complete.
     async fn entries(&self, segment: &Arc<Segment>) -> Result<(Vec<Entry>, bool), OpenError> {
         let disk = self.environment.disk.clone();
         let segment = Arc::clone(segment);
@@ -231,6 +231,7 @@ async fn inspect_file(
 ) -> Result<RetiredFile, OpenError> {
     let file = environment.disk.open(path, OpenMode::Read).await?;
     let header = SegmentHeader::parse_block(&file.read_at(0, BLOCK_BYTES as usize).await?);
+    // A file of any incarnation is accepted, so the expected incarnation is the file's own.
     let owner = Owner { store, zone, incarnation: header.map_or(Incarnation(0), |header| header.incarnation) };
     Ok(match inspect(slot, file, owner).await? {
         Inspected::Leftover(_) | Inspected::Spare(..) | Inspected::Retired(..) => RetiredFile::Empty,
@@ -254,9 +255,11 @@ async fn read(
     offset: u64,
     length: usize,
 ) -> Result<Bytes, ZoneError> {
+    // Verification only chooses among several files. If no file passes it, the last readable range is returned.
+    let verifies = holders.len() > 1;
     let mut result = Err(ZoneError::NotFound);
     for segment in &holders {
-        match read_copy(&environment, segment, address, offset, length, holders.len() > 1).await {
+        match read_copy(&environment, segment, address, offset, length, verifies).await {
             Ok(Some(CopyRange { bytes, is_verified: true })) => return Ok(bytes),
             Ok(Some(CopyRange { bytes, is_verified: false })) => result = Ok(bytes),
             Err(error) if result.is_err() => result = Err(ZoneError::Corrupt(format!("{}: {error}", segment.path.display()))),
@@ -327,6 +330,7 @@ impl RetiredContents for Retired {
             let copy = |Record { segment, offset, sequence, .. }: &Record| {
                 let SegmentHeader { incarnation, generation, .. } = segment.header;
                 let address = RecordAddress { incarnation, tag: segment.tag(), generation, offset: *offset, sequence: *sequence };
+                // The path ends in `CONTENTS/segments/FILE`.
                 let contents = segment.path.ancestors().nth(2).and_then(Path::file_name).unwrap_or_default();
                 RetiredCopy { contents: contents.to_string_lossy().into_owned(), locator: address.encode() }
             };

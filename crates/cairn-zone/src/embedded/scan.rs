@@ -26,8 +26,8 @@ pub(super) struct SegmentScan {
     pub(super) gaps: Vec<Gap>,
     /// End offset of the last valid record.
     pub(super) end: u64,
-    /// The highest position that the records prove was durable. Each record stores one (L5). A deleted record also proves its
-    /// own, because only acknowledged records are deleted.
+    /// The highest position that the records prove was durable. Each record stores the position that was durable when it was
+    /// written (L5). A deleted record also proves its own position, because only acknowledged records are deleted.
     pub(super) durable: u64,
     /// A valid index header follows the records, so the segment was sealed here.
     pub(super) sealed: bool,
@@ -57,7 +57,7 @@ pub(super) async fn scan(file: &dyn File, header: &SegmentHeader, length: u64) -
     let mut expected = header.base_position.saturating_add(1);
     let mut offset = BLOCK_BYTES;
     loop {
-        let block = file.read_at(offset, RECORD_HEADER_BYTES.max(512)).await?;
+        let block = file.read_at(offset, RECORD_HEADER_BYTES.max(super::format::index::INDEX_HEADER_BYTES)).await?;
         let (entry, durable_position) = match classify_block(&block, header, offset, expected)? {
             Block::Record(entry, durable_position) if entry.sequence == expected => (entry, durable_position),
             Block::IndexHeader(_) => {
@@ -135,7 +135,7 @@ async fn resynchronise(
             let block = window.slice_ref(block);
             match classify_block(&block, header, offset, expected)? {
                 Block::Neither => {}
-                step => return Ok(Some(step)),
+                found => return Ok(Some(found)),
             }
         }
         start += WINDOW_BYTES as u64;

@@ -40,7 +40,7 @@ pub(super) struct SegmentStatus {
     pub(super) active: bool,
     /// Some records are unreadable. The file is left unchanged, so that every open reports it again.
     pub(super) is_corrupt: bool,
-    /// The offset of the record within which the file ends.
+    /// If the file is truncated in the middle of a record, the offset of that record.
     pub(super) cut_record: Option<u64>,
     /// The segment was retired. A reader that still holds it finds nothing.
     pub(super) retired: bool,

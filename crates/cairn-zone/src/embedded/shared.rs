@@ -81,10 +81,12 @@ pub(super) struct Shared {
     pub(super) progress: Arc<Progress>,
     /// Set once the zone may have a summary. No file is reused from then on (B17).
     pub(super) summary_guard: OnceLock<u32>,
+    /// The number of live chunks. `bytes` is their total payload length.
     pub(super) chunks: AtomicU64,
     pub(super) bytes: AtomicU64,
     /// Whether the file system supports hole punching. Assumed until it refuses.
     pub(super) can_punch: AtomicBool,
+    /// The verified record headers, by generation and offset.
     pub(super) headers: Mutex<Cache<(u64, u64), Verified>>,
     pub(super) recent_reads: RecentReads,
     files: Mutex<Cache<u32, Arc<dyn File>>>,
@@ -180,7 +182,7 @@ impl Shared {
 
     /// L6 for a new file: checks that a restart would find it by name in the directory that was opened.
     async fn check_linked(&self, slot: u32, file: &dyn File) -> io::Result<()> {
-        // `check_present` covers the device.
+        // Comparing the inodes is enough, because `check_present` compares the device.
         let found = self.environment.disk.metadata(&self.path(slot)).await?;
         let made = file.metadata().await?;
         if found.inode != made.inode {
@@ -200,6 +202,7 @@ impl Shared {
 
     /// Gives a file a spare's header, and syncs the file and its name.
     pub(super) async fn make_spare(&self, slot: u32, file: &dyn File) -> io::Result<()> {
+        // A spare has no generation, nonce or base position yet.
         let header = self.owner.header(SegmentState::Spare, 0, 0, 0);
         file.write_at(0, &[Bytes::from(header.encode_block())]).await?;
         self.sync(file).await?;

@@ -1,8 +1,8 @@
 //! Loads and saves the summary of the sealed segments, and checks its entries against their files (B17).
 //!
 //! A summary may be old, but must not hide a newer generation in a file that it lists. A zone with a summary therefore reuses
-//! neither files nor their numbers. Releases up to 0.5.0 do, but first delete every empty segment file. One such file, the
-//! *guard*, proves that none of them has opened the zone since.
+//! neither files nor their numbers. Releases up to 0.5.0 do reuse them, but they first delete every empty segment file. The
+//! zone therefore keeps one empty file, the *guard*. While it exists, no such release has opened the zone since the summary.
 
 use std::io;
 use std::path::Path;
@@ -21,7 +21,8 @@ const NAME: &str = "summary";
 const NEW_NAME: &str = "summary.new";
 /// Bounds the memory for a corrupt file. This many segments hold 256 TiB.
 const SEGMENTS_MAX: usize = 1 << 22;
-/// The summary is saved again when it lacks one in this many segments. An opening after a crash reads those.
+/// The summary is saved again when it lacks more than one in this many segments. After a crash, the opening must read the
+/// segments that the summary lacks.
 const UNLISTED_ONE_IN: usize = 32;
 
 /// The zone's summary, if it has a valid one.
@@ -86,7 +87,7 @@ async fn live_chunks(shared: &Shared, segment: &Segment) -> Result<Live, OpenErr
     live.ok_or_else(|| OpenError::Refused("the file's header or index has changed".to_owned()))
 }
 
-/// Whether to save a summary, if the last one lacks this many segments.
+/// Whether to save a new summary. `unlisted` is the number of segments that the last summary lacks.
 pub(super) fn is_due(shared: &Shared, unlisted: usize) -> bool {
     let total = shared.table.read().segments.len();
     total >= shared.settings.summary_segments_min && unlisted > total / UNLISTED_ONE_IN

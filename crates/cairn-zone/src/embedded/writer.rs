@@ -104,10 +104,11 @@ impl Writer {
             }
             self.write_some(&mut waiting).await;
         }
-        self.retire_active();
+        self.finish_active();
     }
 
-    /// Takes queued requests without waiting, and drops those that were cancelled. Repair would write those chunks again.
+    /// Takes queued requests without waiting, and drops those that were cancelled. If such a chunk is still needed, repair
+    /// writes it again.
     fn gather(&mut self, waiting: &mut VecDeque<Request>) {
         let settings = &self.shared.settings;
         waiting.retain(|request| !request.response.is_closed());
@@ -145,7 +146,7 @@ impl Writer {
             }
             Err(error) => {
                 if matches!(error, ZoneError::Full(_)) {
-                    self.retire_active();
+                    self.finish_active();
                 }
                 for request in batch {
                     let _ = request.response.send(Err(error.clone()));
@@ -162,13 +163,13 @@ impl Writer {
         {
             return Ok(());
         }
-        self.retire_active();
+        self.finish_active();
         self.active = Some(self.begin_segment(record, purpose).await?);
         Ok(())
     }
 
     /// Hands the active segment to the maintenance worker for sealing.
-    fn retire_active(&mut self) {
+    fn finish_active(&mut self) {
         let Some(active) = self.active.take() else { return };
         {
             let mut inner = active.segment.inner.lock();
@@ -226,8 +227,9 @@ impl Writer {
         let available = free.saturating_sub(shared.settings.keep_free_bytes);
         let capacity = capacity_for(shared, 0, needed, free);
         // Compaction may use the reserved space. Its file fits exactly one record, so normal writes get none of that space.
-        let is_compaction = purpose == Purpose::Compaction && capacity <= free.saturating_sub(shared.settings.keep_free_always());
-        if capacity > available && !is_compaction {
+        let may_use_reserve =
+            purpose == Purpose::Compaction && capacity <= free.saturating_sub(shared.settings.keep_free_always());
+        if capacity > available && !may_use_reserve {
             return Err(ZoneError::Full(format!(
                 "{free} bytes are free, {} of them are reserved, and {needed} are needed",
                 shared.settings.keep_free_bytes
@@ -240,6 +242,7 @@ impl Writer {
                 Ok((slot, capacity))
             }
             Err(error) => {
+                // Remove the incomplete file, unless it existed before and so was not created here.
                 if error.kind() != io::ErrorKind::AlreadyExists {
                     let _ = shared.remove_file(slot).await;
                 }
@@ -265,7 +268,9 @@ fn take_batch(shared: &Shared, active: &Active, waiting: &mut VecDeque<Request>)
         if is_segment_full || is_batch_full {
             break;
         }
-        batch.extend(waiting.pop_front());
+        if let Some(request) = waiting.pop_front() {
+            batch.push(request);
+        }
     }
     batch
 }

@@ -4,8 +4,8 @@
 //! generation, the offset in blocks and the sequence, each as minimal LEB128.
 //!
 //! The sequence makes a locator unique within an incarnation, even when a file is reused. A new incarnation counts from 1 again,
-//! so the locator includes the incarnation (B2, B7). The nonce separates two histories of one incarnation. Those arise when an
-//! older copy of a directory is restored that is not behind any recorded position (L7).
+//! so the locator includes the incarnation (B2, B7). The nonce separates two histories of one incarnation. Two histories arise
+//! when a directory is restored from an older copy, and that copy is not behind any recorded position (L7).
 
 use bytes::Bytes;
 use cairn_types::{Incarnation, Locator};

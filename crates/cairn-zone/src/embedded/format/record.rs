@@ -172,8 +172,9 @@ pub const fn punchable(offset: u64, payload_length: u32) -> (u64, u64) {
     (offset + BLOCK_BYTES, record_bytes(payload_length as u64) - BLOCK_BYTES)
 }
 
-/// Whether corrupt bytes are recognisably a record of this generation. A single corrupt spot cannot hide two of the magic, the
-/// generation and the nonce. At the end of a segment, this distinguishes corruption from a record that was never written.
+/// Whether corrupt bytes are recognisably a record of this generation. Two of three fields must match: the magic, the
+/// generation and the nonce. A single corrupt spot is assumed to spoil only one of them. At the end of a segment, this
+/// distinguishes corruption from a record that was never written.
 #[must_use]
 pub fn looks_like_record_of(bytes: &[u8], generation: u64, nonce: u64) -> bool {
     let field = |range: std::ops::Range<usize>| bytes.get(range).unwrap_or_default();
@@ -181,6 +182,7 @@ pub fn looks_like_record_of(bytes: &[u8], generation: u64, nonce: u64) -> bool {
     agreeing.into_iter().filter(|agrees| *agrees).count() >= 2
 }
 
+/// The checksum of a header. It omits the state word, which a deletion overwrites.
 fn header_crc(bytes: &[u8; RECORD_HEADER_BYTES]) -> u32 {
     let (body, _) = bytes.split_at(RECORD_HEADER_BYTES - 4);
     let (magic, rest) = body.split_at(8);

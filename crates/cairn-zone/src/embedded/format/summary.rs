@@ -84,6 +84,7 @@ impl Summary {
             out.put_u64_le(*live_bytes);
             out.put_u64_le(*live_record_bytes);
         }
+        // Make room for the checksum.
         out.put_u32_le(0);
         seal_with_crc(&mut out);
         out
