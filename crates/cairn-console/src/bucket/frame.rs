@@ -82,7 +82,7 @@ struct Managers {
     has_manifest: bool,
     /// The operator's Bucket resource, which only an administrator can learn.
     resource: Option<String>,
-    /// Whether the tenant has an external identity, as a namespace's tenant does, so that the operator may have such a resource.
+    /// Whether the operator may have such a resource.
     is_namespace: bool,
 }
 
@@ -169,6 +169,7 @@ impl BucketPage<'_> {
             || directory.declared_bucket(&tenant.name, &bucket.name).await?.users.is_some();
         Ok(match &self.admin {
             Some(admin) => Managers { has_manifest, resource: admin.resource().await?, is_namespace: false },
+            // A namespace's tenant has an external identity.
             None => Managers { has_manifest, resource: None, is_namespace: tenant.uid.is_some() },
         })
     }
