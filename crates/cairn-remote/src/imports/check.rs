@@ -94,7 +94,7 @@ impl Import {
             if self.is_unchanged(&known) && known.versions.is_some() {
                 return Ok(None);
             }
-            // If the key already has a record, the first half of the pass has counted it as unverified. Do not count it twice.
+            // The first half of the pass has counted every unverified key that had a record. Do not count such a key twice.
             let is_new = known.record.is_none();
             let (mut known, is_imported) = self.import_or_report(known).await?;
             if let Some(record) = &mut known.record {

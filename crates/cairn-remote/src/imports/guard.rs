@@ -78,7 +78,7 @@ impl Import {
     /// Runs before a copy is removed or hidden. A client's request can get here before the job has counted the source.
     pub(super) async fn check_before_loss(&self) -> RemoteResult<()> {
         self.check_identity(Duration::ZERO).await?;
-        // Only the job's `Import` has a pacer.
+        // Only the job's `Import` has a pacer. The request of an administrator counts as that of a client.
         let is_client_request = self.pacer.is_none();
         if is_client_request {
             self.check_not_empty().await?;

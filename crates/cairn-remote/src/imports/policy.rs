@@ -43,7 +43,7 @@ pub fn translate(
     let statements = match source.get("Statement") {
         Some(Value::Array(statements)) => statements.clone(),
         Some(statement) => vec![statement.clone()],
-        // A policy that cannot be read may deny anything. The code below turns this invalid statement into a Deny.
+        // A policy that cannot be read may deny anything. The code below treats this invalid statement as an unreadable Deny.
         None => vec![Value::Null],
     };
     let arn = format!("arn:aws:s3:::{bucket}");
