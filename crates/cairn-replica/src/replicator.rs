@@ -230,6 +230,16 @@ const HEDGE_COST: i64 = 100;
 /// The maximum burst of hedged reads.
 const HEDGES_SAVED: i64 = 16;
 
+/// The result of [`Replicator::report_corruption_unless_moved`].
+#[derive(Clone, Copy)]
+pub(crate) enum ReportOutcome {
+    Reported,
+    /// The catalog no longer references the copy, which was moved, repaired or deleted.
+    Moved,
+    /// Nothing was reported, so repair learns of the copy only when it is read again.
+    CatalogUnavailable,
+}
+
 impl Replicator {
     /// Creates the shared state. The caller starts the jobs that drain the queues.
     pub(crate) fn new(zones: Arc<Zones>, catalog: Arc<BlobCatalog>, config: ReplicatorConfig) -> (Arc<Self>, Queues) {
@@ -426,11 +436,10 @@ impl Replicator {
         self.corruption_found.notify_one();
     }
 
-    /// Reports an unreadable copy unless it has since been moved or repaired. If the catalog is unavailable, nothing is reported
-    /// and a later read finds the copy again. Returns whether it was reported.
-    pub(crate) async fn report_corruption_unless_moved(&self, report: CorruptionReport) -> bool {
-        let fresh = self.catalog.blob(report.id.blob).await;
-        fresh.is_ok_and(|fresh| self.report_if_referenced(fresh.as_deref(), vec![report]))
+    /// Reports an unreadable copy unless it has since been moved or repaired.
+    pub(crate) async fn report_corruption_unless_moved(&self, report: CorruptionReport) -> ReportOutcome {
+        let Ok(fresh) = self.catalog.blob(report.id.blob).await else { return ReportOutcome::CatalogUnavailable };
+        if self.report_if_referenced(fresh.as_deref(), vec![report]) { ReportOutcome::Reported } else { ReportOutcome::Moved }
     }
 
     /// Reports those copies that `fresh`, a record read after the failure, still references. Returns whether any was reported.

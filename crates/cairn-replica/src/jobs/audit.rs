@@ -30,7 +30,7 @@ pub use self::variants::{ChunkData, Variant, Variants};
 use crate::catalog_port::{Blob, Layout, PerZone, PortResult, Replica, SessionView};
 use crate::data_path::copy::CopyError;
 use crate::data_path::read::ReadError;
-use crate::replicator::Replicator;
+use crate::replicator::{Replicator, ReportOutcome};
 
 /// Limits and timing of an audit.
 #[derive(Debug, Clone)]
@@ -459,10 +459,11 @@ impl Audit {
             CopyError::Unavailable(_) => CopyCheck::Unread,
             CopyError::Record(_) => CopyCheck::Corrupt,
             CopyError::Corrupt(_) => {
-                let was_reported = self.replicator.report_corruption_unless_moved(blob.report(ordinal, zone, replica)).await;
-                // The copy is not reported if it was moved, repaired or deleted, or if the catalog query failed. In all these
-                // cases, this check counts it as absent.
-                if was_reported { CopyCheck::Corrupt } else { CopyCheck::Absent }
+                match self.replicator.report_corruption_unless_moved(blob.report(ordinal, zone, replica)).await {
+                    // Without a newer record, the one that the audit has read decides.
+                    ReportOutcome::Reported | ReportOutcome::CatalogUnavailable => CopyCheck::Corrupt,
+                    ReportOutcome::Moved => CopyCheck::Absent,
+                }
             }
         }
     }

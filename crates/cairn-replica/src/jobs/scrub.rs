@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use crate::catalog_port::{Blob, PortResult, ZoneSet};
 use crate::data_path::copy::{self, CopyError};
 use crate::jobs::corruption_queue::CorruptionReport;
-use crate::replicator::Replicator;
+use crate::replicator::{Replicator, ReportOutcome};
 pub use plan::RATE_MIN;
 use plan::{Claim, PLAN_NOTE, ScrubScan};
 use skipped::{BlobRange, Skipped};
@@ -60,7 +60,7 @@ pub const BLOBS_CHECKED: Counter = Counter("blobs_checked");
 pub const COPIES_GOOD: Counter = Counter("copies_good");
 /// Copies that were reported as corrupt.
 pub const COPIES_CORRUPT: Counter = Counter("copies_corrupt");
-/// Copies that could not be read. They are checked when their zone returns.
+/// Copies that could not be checked. They are checked when their zone or the catalog returns.
 pub const COPIES_SKIPPED: Counter = Counter("copies_skipped");
 /// Stored bytes that were read.
 pub const BYTES_SCRUBBED: Counter = Counter("bytes_scrubbed");
@@ -369,7 +369,7 @@ impl Scrub {
         }
     }
 
-    /// Scrubs a chunk's copy in one zone. Returns `false` if it should be read again when the zone is back.
+    /// Scrubs a chunk's copy in one zone. Returns `false` if it should be read again when the zone or the catalog is back.
     async fn scrub_copy(&self, blob: &Blob, ordinal: u32, zone: ZoneIndex) -> bool {
         let zones = &self.replicator.zones;
         if self.context.should_stop() {
@@ -394,8 +394,13 @@ impl Scrub {
                 let locator = replica.locator.clone();
                 let report = CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
                 // The record may be minutes old. The repair job also checks again.
-                if self.replicator.report_corruption_unless_moved(report).await {
-                    self.context.advance(COPIES_CORRUPT, 1);
+                match self.replicator.report_corruption_unless_moved(report).await {
+                    ReportOutcome::Reported => self.context.advance(COPIES_CORRUPT, 1),
+                    ReportOutcome::Moved => {}
+                    ReportOutcome::CatalogUnavailable => {
+                        self.context.advance(COPIES_SKIPPED, 1);
+                        return false;
+                    }
                 }
             }
             Err(error) => {

@@ -91,6 +91,21 @@ async fn missing_corrupt_and_unreadable_copies_are_reported_per_zone() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_corrupt_copy_counts_as_corrupt_while_the_catalog_is_unavailable() {
+    let fixture = Fixture::with_object(1_900).await;
+    let second = ZoneIndex::ALL[1];
+    let blob = fixture.blobs(1).await.remove(0);
+    fixture.replicator.refresh_incarnations().await.unwrap();
+    fixture.corrupt_copies(second);
+    fixture.catalog.conditions.lock().is_down = true;
+    // Without a recheck, the first result is final.
+    let audit = audit(&fixture, AuditConfig { anomalies_max: 0, ..AuditConfig::default() });
+    audit.read_copies_of(&blob, 0).await;
+    let zone = audit.findings().zones[second.get()];
+    assert_eq!((zone.damaged, zone.absent), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn copies_repaired_during_the_audit_count_as_replaced() {
     let fixture = Fixture::filled(4, 1_900).await;
     let [chunks, ..] = fixture.stored();
