@@ -1,7 +1,7 @@
 //! The job `losses`, which finds out which unreadable data the catalog's rows still need (B15).
 //!
 //! One run of the job is a *census*. It finds the inline bodies and other rows that are lost, and the lost chunks that no version
-//! or upload needs. A census runs only while there is a loss, or after a read has met a corrupt row. Each such read counts as a
+//! or upload needs. A census runs only while there is a loss, or after a read has met a corrupt row. Such a read raises a
 //! *suspicion*, which a census settles by checking all rows.
 //!
 //! A scan is not a snapshot, and misses a row that moves behind its cursor. A census therefore scans twice, and reads the blobs'

@@ -45,7 +45,7 @@ pub(super) async fn read(
         Ok(bytes) => bytes?,
         Err(error) => return Err(read_failed(&shared, &segment, error).await),
     };
-    // The epoch advances with each deletion in the segment, so a change means that a deletion raced with the read.
+    // A changed epoch means that a deletion in the segment, or its retirement, raced with the read.
     if segment.epoch() != epoch {
         match lookup::record(&shared, &segment, &*file, address.offset).await {
             Ok(Some(record)) => check(&record, address, id)?,
