@@ -100,7 +100,8 @@ impl Node {
 pub struct SyntaxError {
     pub line: u64,
     pub message: String,
-    /// Whether the parser of 0.6.0 may have accepted it.
+    /// Whether Cairn 0.6.0, which had a more lenient YAML parser, may have accepted the text. A starting gateway then skips the
+    /// document instead of failing, so that an upgrade stops no gateway.
     pub was_accepted: bool,
 }
 
@@ -132,6 +133,8 @@ pub fn parse(text: &str) -> impl Iterator<Item = Result<Node, SyntaxError>> {
     serde_saphyr::iter_from_str_with_options::<Node>(text, options).map(move |document| {
         document.map_err(|error| {
             let mut error = syntax_error(&error);
+            // Blame the no-break space only for a plain syntax error, which Cairn 0.6.0 rejected too. The errors with
+            // `was_accepted`, such as an exceeded limit or a tag, have other causes and keep their own message.
             if !error.was_accepted
                 && let Some((line, _)) = no_break
             {
@@ -156,6 +159,8 @@ fn syntax_error(error: &Error) -> SyntaxError {
         _ => rendered.rsplit_once(" at line ").map_or(&*rendered, |(cause, _)| cause),
     };
     let was_accepted = match cause {
+        // Of the parser's own errors, only an unexpected character, such as a control character, counts as accepted. The
+        // exceptions are the three characters that YAML reserves at the start of a token, which Cairn 0.6.0 rejected too.
         Error::ExternalMessage { source, .. } => matches!(&**source, ExternalMessageSource::Parser(found)
             if matches!(found.kind(), ErrorKind::UnexpectedCharacter { character } if !matches!(character, '%' | '@' | '`'))),
         Error::DuplicateMappingKey { .. } | Error::UnknownAnchor { .. } | Error::Eof { .. } => false,

@@ -77,7 +77,10 @@ pub fn from_minio_bucket_policy(originals: &[Value], bucket: &str, may_be_other:
     if keeps_text { originals.to_vec() } else { translated }
 }
 
-/// Groups the data actions of a statement by the requests that they apply to. `denied` receives what clients may lose.
+/// Groups the data actions of a statement by the requests that they apply to.
+///
+/// `denied` collects, for a note to the administrator, the access that MinIO may allow but the translation does not. Each entry
+/// is the name of a data action, or one phrase that stands for all other actions.
 ///
 /// With `is_literal`, an `Allow` keeps only the actions that it would also cover on AWS.
 fn group_actions(
@@ -91,6 +94,7 @@ fn group_actions(
     let mut groups = BTreeMap::<Extent, BTreeSet<&'static str>>::new();
     for &action in Action::ALL {
         let name = action.name();
+        // Whether the statement applies to this action as MinIO reads it.
         let is_covered = parsed.covers(action, effect);
         if !is_data_action(name) {
             if effect == Effect::Allow && is_covered {
@@ -98,14 +102,19 @@ fn group_actions(
             }
             continue;
         }
+        // Whether the statement applies to this action as AWS and Cairn read it.
         let is_named = parsed.names_literally(name);
         let applies = match effect {
             Effect::Deny => is_covered || is_named,
+            // MinIO lets `s3:DeleteObject` delete a version too, which is permanent. Even without `is_literal`, the translation
+            // allows that only if the statement also grants `s3:DeleteObjectVersion`.
             Effect::Allow if is_literal || action == Action::DeleteObjectVersion => is_covered && is_named,
             Effect::Allow => is_covered,
         };
-        // MinIO falls back to `s3:ListBucket` for a listing of versions, and ignores the actions for a version.
+        // MinIO also allows a listing of versions if the statement grants only `s3:ListBucket`.
         let has_fallback = action == Action::ListBucketVersions && parsed.names("ListBucket");
+        // Whether the translation may refuse requests that MinIO allows. A Deny of an action for versions can do so, because
+        // MinIO may ignore that action, whereas Cairn enforces it.
         let is_narrower = match effect {
             Effect::Allow => !applies && (is_covered || has_fallback),
             Effect::Deny => is_named && name.contains("Version"),

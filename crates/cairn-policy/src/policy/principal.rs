@@ -103,8 +103,10 @@ impl Principal {
         Some(Self::Account { text: text.into(), account: Account::parse(account)?, credentials })
     }
 
-    /// Whether the principal matches the client, which is anonymous if `key` is `None`. `is_denied_to_it` says that a match takes
-    /// access away, so that the principal is read broadly (A7). As on AWS, only then does an account stand for its users.
+    /// Whether the principal matches the client, which is anonymous if `key` is `None`.
+    ///
+    /// `is_denied_to_it` is true if the principal is in the `Principal` of a Deny, where a match takes access away from the
+    /// client. The principal is then read broadly (A7). As on AWS, only then does an account stand for its users.
     pub fn matches(&self, key: Option<&KeyFacts<'_>>, is_denied_to_it: bool, binding: Option<&PolicyBinding>) -> bool {
         let (Self::Account { account, credentials, .. }, Some(key)) = (self, key) else { return matches!(self, Self::Anyone) };
         let is_account = match account {
@@ -112,8 +114,9 @@ impl Principal {
             Account::NumberOrName(number, name) => *number == key.account.number() || name == key.account_name,
             Account::Name(name) => name == key.account_name,
         };
-        // Decide whether the tenant's name stands for any of its accounts. A policy without a binding was set when that name had
-        // no such meaning, so there the meaning must not widen access (A7).
+        // A principal can have the tenant's name in place of an account, to mean any account of the tenant. Decide whether that
+        // reading applies here. A policy without a binding was set before Cairn had that reading, and an upgrade must not widen
+        // its access. Such a policy therefore gets the reading only where it denies access to a key, a user or a role (A7).
         let takes_tenant_name = match credentials {
             Credentials::All => binding.is_some_and(|binding| binding.names_whole_tenant),
             Credentials::Key(_) | Credentials::Role(..) => is_denied_to_it || binding.is_some(),

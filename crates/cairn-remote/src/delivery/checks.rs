@@ -99,9 +99,10 @@ impl Checks {
             if buckets.get(&queue.bucket).is_none_or(|bucket| bucket.record.trashed.is_some()) {
                 continue;
             }
-            // If the last verification is dated in the future, the clock was ahead and its age is unknown. The next one is then
-            // due.
+            // `dated` is the last verification, if its date is usable. A date in the future is not usable: the clock was ahead,
+            // so the verification's age is unknown.
             let dated = checks.verified.filter(|verified| !verified.time.is_ahead_of(now));
+            // The seconds since that verification or, if `dated` is `None`, since this gateway took over the job.
             let since_last = now.since(dated.map_or(template.since, |verified| verified.time)).as_secs();
             totals.rejected += queue.state.failed + checks.set_aside;
             let checked_locks = checks.verified.and_then(|verified| verified.coverage?.locks);
@@ -110,7 +111,8 @@ impl Checks {
                 totals.differences += verified.differences;
                 totals.verify_age = totals.verify_age.max(since_last);
             }
-            // `None` unless a verification is due. Without a dated one, it is due at once.
+            // `late` is `Some` if a verification is due, and holds the seconds for which it has been due, which can be 0. If
+            // `dated` is `None`, a scheduled verification is due at once.
             let late = match checks.verify_every {
                 Some(every) if dated.is_some() => since_last.checked_sub(every),
                 Some(_) => Some(since_last),

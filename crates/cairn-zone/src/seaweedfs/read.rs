@@ -143,7 +143,11 @@ impl Core {
         // SeaweedFS does not support empty ranges, so an empty read only checks that the chunk exists.
         let method = if length == 0 { Method::HEAD } else { Method::GET };
         let mut request = self.needle_read(method, server, address.fid, "");
-        // Recent versions read a needle twice for a partial range (trap 25), so a whole chunk is requested with its header.
+        // A needle holds Cairn's header and then the chunk. The requested range depends on what the caller wants:
+        // - For a part of the chunk, the range is only that part, and starts at `HEADER_BYTES + offset`.
+        // - For the whole chunk, the range is the whole needle from byte 0, and the header is dropped from the response. Recent
+        //   SeaweedFS versions would read the needle twice if the range left the header out (trap 25).
+        // `header_bytes` is the number of header bytes in the range.
         let header_bytes = if length > 0 && length == address.length as usize { HEADER_BYTES } else { 0 };
         let first = offset + (HEADER_BYTES - header_bytes) as u64;
         let length = length + header_bytes;

@@ -8,13 +8,22 @@ use crate::postgres::failure::Failure;
 use crate::postgres::pool::Pool;
 use crate::postgres::settings::{PostgresSettings, Primary, ServerInstance};
 
-/// Starts a review if the catalog has had no heartbeat since the chain of approvals began on timeline `$2`. Nothing has then
-/// proved that the catalog kept its commits until that timeline. After an override (`$4`), such a heartbeat may come from an
-/// older gateway, so any earlier timeline starts the review. `has_forgotten` deletes the earlier timelines, so the review starts
-/// only once.
+/// Starts a review if the chain of approvals is broken. `$1` is the system identifier, `$2` the timeline on which the chain
+/// began, `$3` the advisory lock for new sessions, and `$4` whether an override began the chain.
+///
+/// The table `timelines` has a row for each timeline that has had a heartbeat. The review starts in two cases:
+///
+/// - All rows are earlier than `$2`. Nothing has then proved that the catalog kept its commits until that timeline.
+/// - After an override, any row is earlier than `$2`. A row for `$2` or later proves nothing here, because its heartbeat may have
+///   come from an older gateway, which ignores the record of approvals.
+///
+/// Despite its name, the SQL function `has_forgotten` changes the catalog. It starts the review, and deletes the rows of all
+/// timelines but the current one, so the review starts only once.
 const NOTE_BREAK: &str =
     "SELECT has_forgotten($3) FROM timelines WHERE system = $1 HAVING max(timeline) < $2 OR ($4 AND min(timeline) < $2)";
-/// The unattested timelines from which approvals lead back to the previous timeline with a heartbeat.
+/// Selects each unattested timeline for which every promotion since the previous timeline with a heartbeat was approved. It omits
+/// a timeline if a gateway that ignores the gate had a session at its first heartbeat (P5). `$1` is the system identifier, and
+/// the chain of approvals runs from timeline `$2` to timeline `$3`.
 const APPROVED: &str = "SELECT ARRAY (SELECT t.timeline FROM timelines t \
     WHERE t.system = $1 AND t.timeline <= $3 AND NOT t.attested AND NOT t.had_ungated_sessions \
     AND (SELECT max(p.timeline) FROM timelines p WHERE p.system = $1 AND p.timeline < t.timeline) >= $2)";
@@ -60,8 +69,10 @@ pub(super) fn excludes_any(record: &Record<String>) -> bool {
     record.excluded.iter().any(Option::is_some)
 }
 
-/// Starts a review if the chain of approvals is broken, as by an override. Runs before a heartbeat without a lease, because that
-/// heartbeat would attest the timeline if only this gateway's own commits had survived.
+/// Starts a review if the chain of approvals is broken, as by an override.
+///
+/// A gateway without a lease calls this before its heartbeat. The heartbeat checks only this gateway's own commits, so it could
+/// attest the timeline even though the commits of other gateways were lost.
 pub(super) async fn note_break(
     settings: &PostgresSettings,
     connection: &Connection,

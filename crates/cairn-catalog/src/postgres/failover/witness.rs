@@ -52,7 +52,8 @@ pub trait Witness: Send + Sync {
         true
     }
 
-    /// Where the servers' host names are resolved, if the same names lead to other servers elsewhere (P5).
+    /// The Kubernetes namespace of the PostgreSQL servers; `None` without CloudNativePG. The same host name can lead to another
+    /// server in another namespace. The catalog therefore records the namespace with each name, to detect that it is a copy (P5).
     fn namespace(&self) -> Option<&str> {
         None
     }
@@ -127,8 +128,10 @@ pub trait Witness: Send + Sync {
         Box::pin(std::future::ready(Err(UNSUPPORTED.to_owned())))
     }
 
-    /// Promotes this server without proof. The caller has checked that the others do not run. With a record, the call ends when
-    /// a driver has executed or refused the request, and passes a refusal on unchanged.
+    /// Promotes this server without proof that it has every commit. The caller has checked that the other servers do not run.
+    ///
+    /// If `situation` has a record of approvals (P14), the call requests an override from the promotion gate. It waits until one
+    /// of the gate's drivers has executed or refused the request, and returns a refusal unchanged as its error.
     fn promote<'a>(&'a self, _situation: &'a Situation, _server: &'a str) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(std::future::ready(Err(UNSUPPORTED.to_owned())))
     }

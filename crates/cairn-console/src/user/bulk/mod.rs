@@ -120,6 +120,7 @@ struct BulkProgress {
     /// The first folders at the destination that exist already.
     #[serde(default)]
     merged: Vec<String>,
+    // The key here is the user's access key, which may lack the permission to list or read objects at the destination.
     /// Whether the key could not find out if a new name is free.
     #[serde(default)]
     has_unchecked_names: bool,
@@ -197,6 +198,8 @@ impl Step<'_> {
                 let entries = self.entries().await?;
                 Ok(archived(self.bucket, entries).await)
             }
+            // This leaves `Delete`, `Abort` and the preview of `Empty`. `Copy`, `Move` and `Rename` have a destination, so they
+            // have returned above.
             _ => Ok(self.entries().await?.into_iter().map(Task::remove).collect()),
         }
     }

@@ -89,6 +89,8 @@ impl<'a> Attempt<'a> {
     async fn append(&mut self) -> RemoteResult<bool> {
         let replication = self.replication;
         let key = &self.work.key;
+        // The closure is a stop condition. Read from the newest row through the first that is neither an unsent version nor a
+        // delete marker.
         let mut rows = replication.rows(key, |row| !row.is_unsent() && !matches!(row.kind, Kind::Marker { .. })).await?;
         let mut known: HashSet<VersionId> = rows.iter().map(|row| row.id).collect();
         for id in self.work.changes.iter().filter_map(|change| change.version_id(replication.bucket.id)) {
@@ -112,6 +114,7 @@ impl<'a> Attempt<'a> {
                 Step::Update => {
                     let is_updated = self.update(row).await?;
                     if !is_updated {
+                        // The version needs a new replica, so leave the key to `reconcile`.
                         return Ok(false);
                     }
                 }
@@ -122,6 +125,7 @@ impl<'a> Attempt<'a> {
 
     /// Compares all the key's rows with the destination's versions, and sends what is missing.
     async fn reconcile(&mut self) -> RemoteResult<()> {
+        // The stop condition never holds, so this reads all the key's rows.
         let mut rows = self.replication.rows(&self.work.key, |_| false).await?;
         if !rows.iter().any(Row::is_covered) {
             return Ok(());
@@ -251,7 +255,10 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    /// Sends a version's tags and lock to its replica. Returns `false` if it needs a new replica.
+    /// Sends a version's tags and lock to its replica. Returns `false` if the version needs a new replica.
+    ///
+    /// `true` means only that the caller has nothing more to do for this row: the replica was updated, there was nothing to
+    /// update, or the update was rejected and the version is now marked as failed.
     async fn update(&mut self, row: &mut Row) -> RemoteResult<bool> {
         let key = &self.work.key;
         let now = self.sender.worker.remotes.now();
@@ -266,6 +273,7 @@ impl<'a> Attempt<'a> {
                 self.record(row, &head, Ok(id)).await.map(|()| true)
             }
             Ok(false) => Ok(false),
+            // `rejected` either marks the version as failed, which finishes the row, or returns the error to end the attempt.
             Err(error) => self.rejected(row, error).await.map(|()| true),
         }
     }

@@ -14,8 +14,8 @@ const CHUNKS_PER_DISK: usize = 12;
 const FIRST_CHUNKS: usize = 24;
 /// The memory that each further concurrent read requires.
 const READ_MEMORY: usize = 2 << 20;
-/// The concurrent chunks of all gateways that one page of the configured length keeps busy. Disks idle while a page waits for its
-/// last chunks, so the page grows with the disks.
+/// Repair handles blobs one page at a time. A page of the configured length has enough work for this many concurrent chunks,
+/// counted over all gateways. Disks idle while a page waits for its last chunks, so more disks need a longer page.
 const CHUNKS_PER_PAGE: usize = 32;
 const PAGES_MAX: usize = 8;
 
@@ -66,6 +66,8 @@ impl Concurrency {
             chunks: (CHUNKS_PER_DISK * disks).clamp(CHUNKS_MIN, CHUNKS_MAX),
             first_chunks: if disks > 1 { FIRST_CHUNKS } else { CHUNKS_MIN },
             memory: (reads * CHUNK_STORED_LENGTH_MAX).min(config.memory_max).max(CHUNK_STORED_LENGTH_MAX),
+            // Each gateway can keep `for_each_disk(CHUNKS_PER_DISK)` chunks in progress. The page gets one configured length for
+            // every `CHUNKS_PER_PAGE` such chunks of all gateways.
             page: config.page * (gateways * for_each_disk(CHUNKS_PER_DISK) / CHUNKS_PER_PAGE).clamp(1, PAGES_MAX),
         }
     }
