@@ -27,15 +27,18 @@ class Outages(Store):
         s3 = self.gateway.s3
         with ThreadPoolExecutor(8) as pool:
             list(pool.map(lambda number: s3.put_object(Bucket=BUCKET, Key=str(number), Body=bytes(17_000)), range(OBJECTS)))
-        self.fill(replicated=1)
-        server = self.geneva.server_of("replicated-0")
+        # The second outage degrades the store only if the server has a chunk besides the deleted one. On a busy machine, the
+        # small objects can all be on the other server. Of three objects on two servers, two always share a server.
+        self.fill(replicated=3)
+        servers = [self.geneva.server_of(key) for key in self.keys]
+        key, server = next((key, server) for key, server in zip(self.keys, servers, strict=True) if servers.count(server) > 1)
         server.stop()
         first = self.all_in("degraded")[0]["figures"]
 
         self.succeeds("job pause survey")
         server.start()
         self.all_in("healthy")
-        self.gateway.s3.delete_object(Bucket=BUCKET, Key="replicated-0")
+        self.gateway.s3.delete_object(Bucket=BUCKET, Key=key)
         server.stop()
         self.assertEqual([verdict["state"] for verdict in self.all_in("unknown", "degraded")], ["unknown"] * 2)
 
