@@ -35,6 +35,7 @@ mod ranges;
 mod rate_limits;
 mod repair_pace;
 mod scale;
+mod scrub;
 mod sweeps;
 mod verdict;
 mod world;

@@ -1,12 +1,10 @@
 //! Tests of the verdict under repeated outages, against an oracle that counts the reachable copies itself (B8, B16).
-//! Also tests the scrub during an outage of the catalog.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_jobs::Manual;
 use cairn_mutation::{Rule, disable_rule};
-use cairn_types::ZoneIndex;
 use cairn_zone::CopyState;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -15,7 +13,6 @@ use tokio::time::sleep;
 use super::drivers::Fixture;
 use super::verdict::{LENGTH, amount, config, other_gateway};
 use super::zone::{Health, parse, volume_of};
-use crate::jobs::scrub::{self, COPIES_CORRUPT, COPIES_GOOD, ScrubConfig};
 use crate::jobs::session::{BUSY_BLOBS, SessionConfig, SessionSupervisor};
 use crate::jobs::survey::{self, BLOBS_SURVEYED};
 use crate::redundancy::Figures;
@@ -235,29 +232,4 @@ async fn b16_the_figures_of_a_paused_survey_expire_and_hide_no_new_risk() {
     fixture.put_all(12..15).await;
     let verdict = gateway.replicator.verdict().await;
     assert_eq!((verdict.figures, verdict.found.at_risk), (None, amount(1)));
-}
-
-/// The next scan would be a day later.
-#[tokio::test(start_paused = true)]
-async fn the_scrub_reports_corruption_that_it_finds_while_the_catalog_is_unavailable() {
-    let fixture = Fixture::with_object(7_000).await;
-    let [_, chunks, _] = fixture.stored();
-    fixture.corrupt_copies(ZoneIndex::ALL[1]);
-    let scrub = Arc::new(fixture.job(scrub::job, ScrubConfig { bytes_per_second: Some(1_050), ..ScrubConfig::default() }));
-    let (_stop, stopped) = tokio::sync::watch::channel(false);
-    let running = Arc::clone(&scrub);
-    tokio::spawn(async move { running.run(stopped).await });
-    let first_copy = async {
-        while scrub.counts()[COPIES_GOOD] == 0 {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_mins(5), first_copy).await.unwrap();
-    fixture.catalog.conditions.lock().is_down = true;
-    sleep(Duration::from_secs(15)).await;
-    assert!(fixture.corruption_found() < chunks as u64, "the outage began during the scan");
-    fixture.catalog.conditions.lock().is_down = false;
-    sleep(Duration::from_mins(10)).await;
-    assert_eq!(fixture.corruption_found(), chunks as u64);
-    assert!(scrub.counts()[COPIES_CORRUPT] >= chunks as u64);
 }
