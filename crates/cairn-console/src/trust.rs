@@ -15,9 +15,9 @@ use crate::reply::{Outcome, Problem};
 use crate::sessions::{Owner, Record, TENANT_LINK};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Stands in for the anchor of a person's record from release 0.6.0, which stores no anchors.
+/// Replaces the anchor of a person's record from release 0.6.0, which stores no anchors.
 const ANY_PROVIDER: &str = "provider";
-/// Stands in for a missing anchor that cannot be inferred, and is never accepted. This applies to a certificate's session from
+/// Replaces a missing anchor that cannot be inferred, and is never accepted. This applies to a certificate's session from
 /// release 0.6.0, and to a tenant's link that has lost its anchor.
 const UNKNOWN: &str = "unknown";
 
@@ -32,7 +32,7 @@ pub fn token_anchor(name: &str, hash: &[u8]) -> String {
     anchor("token", &[name.as_bytes(), hash].concat())
 }
 
-/// Stands in for the anchor of a token's record from release 0.6.0. It matches any token with this name.
+/// Replaces the anchor of a token's record from release 0.6.0. It matches any token with this name.
 fn any_token_anchor(name: &str) -> String {
     anchor("name", name.as_bytes())
 }

@@ -171,7 +171,7 @@ impl DiskTimings {
     fn usual(&self, disk: &str, operation: Operation, bytes: usize) -> Option<Duration> {
         let class = size_class(bytes);
         let other_class = 1 - class;
-        // Writes stand in for reads if no other disk has had a read.
+        // If no other disk has had a read, compare with their writes.
         let by_similarity =
             [(operation, class), (operation, other_class), (Operation::Write, class), (Operation::Write, other_class)];
         by_similarity.into_iter().find_map(|(operation, class)| self.median_of_others(disk, operation, class))

@@ -174,7 +174,7 @@ impl Fetches {
         let mut fetches = Vec::new();
         for (table, key) in points {
             if purpose == Purpose::Write && table == tables::USAGE {
-                // A commit stores only the change of a bucket's usage, so a fixed base stands in for the real counters.
+                // A commit stores only the change of a bucket's usage, so a fixed base replaces the real counters.
                 cache.store(table, key, Some(usage_record([USAGE_BASE; USAGE.len()]).encode()));
             } else if table == tables::META
                 && let Some(text) = number_text(&key, purpose)

@@ -204,7 +204,7 @@ impl Metering {
             return Ok(());
         }
         let ended_before_reading = size.state.lock().ended;
-        // The previous reading stands in for an unavailable database, unless the last sample may be newer.
+        // For an unavailable database, use the previous reading, unless the last sample may be newer.
         let known = if size.is_newer_than(SAMPLE_INTERVAL) { size.state.lock().stored.clone() } else { Vec::new() };
         let stored = match scope {
             Scope::Tenant(tenant) => self.read_tenant_size(tenant, &known).await?,
