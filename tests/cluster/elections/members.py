@@ -6,6 +6,7 @@ import functools
 import json
 import os
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -32,6 +33,7 @@ UNPRIVILEGED = ["unshare", "--user", "--map-user=65534", "--map-group=65534"] if
 PARAMETERS = {"shared_buffers": "32MB", "dynamic_shared_memory_type": "mmap", "unix_socket_directories": ""}
 # A stalled WAL stream stays connected until the test ends the stall, however slow the machine is.
 PARAMETERS |= {"wal_sender_timeout": "20min", "wal_receiver_timeout": "20min"}
+BOOTSTRAP_ATTEMPTS = 3
 
 
 @functools.cache
@@ -136,6 +138,35 @@ class Member:
         self.write_config()
         self.patroni = self.spawn("patroni", PATRONI, self.config_file)
         self.start_watcher()
+
+    def bootstrap(self) -> None:
+        """Creates the cluster. Patroni tries only once, so this clears the remains of a failure and starts it again."""
+        for _ in range(BOOTSTRAP_ATTEMPTS):
+            if self.try_bootstrap():
+                return
+            self.remove()
+            self.expire()
+            shutil.rmtree(self.data, ignore_errors=True)
+            self.etcd.delete("initialize")
+        raise AssertionError(f"{self.name} has not created the cluster. Its log ends with {self.log()[-1_000:]!r}")
+
+    def try_bootstrap(self) -> bool:
+        """A busy machine can defeat Patroni in two ways.
+
+        Patroni exits if one of its statements takes 2 s. If etcd stores Patroni's key `initialize` but responds 3 s late, Patroni
+        takes that key for another member's, and waits forever.
+        """
+        self.start()
+        earlier = len(self.log())
+
+        def has_failed() -> bool:
+            return self.patroni.poll() is not None or "waiting for leader to bootstrap" in self.log()[earlier:]
+
+        try:
+            eventually(f"{self.name} has created the cluster", lambda: has_failed() or self.request("/primary"), interval_max=0.3)
+        except AssertionError as error:
+            raise AssertionError(f"{error}. Its log ends with {self.log()[-1_000:]!r}") from None
+        return not has_failed()
 
     def reload(self) -> None:
         """Patroni applies the configuration in its next cycle."""
@@ -280,8 +311,7 @@ class PatroniCluster:
 
     def start(self) -> None:
         first, *others = self.members
-        first.start()
-        eventually(f"{first.name} has created the cluster", lambda: first.request("/primary"), interval_max=0.3)
+        first.bootstrap()
         for member in others:
             member.start()
         self.wait_until_healthy()
