@@ -73,7 +73,7 @@ impl Console {
                 }
             }
             drop((listener, jobs));
-            connections::all_closed(&slots, CONNECTIONS_MAX).await;
+            tokio::join!(trust::finish(&self), connections::all_closed(&slots, CONNECTIONS_MAX));
         })
     }
 

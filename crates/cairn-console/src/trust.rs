@@ -15,6 +15,8 @@ use crate::reply::{Outcome, Problem};
 use crate::sessions::{Owner, Record, TENANT_LINK};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The longest time by which an unavailable catalog delays the gateway's shutdown.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Replaces the anchor of a person's record from release 0.6.0, which stores no anchors.
 const ANY_PROVIDER: &str = "provider";
 /// Replaces a missing anchor that cannot be inferred, and is never accepted. This applies to a certificate's session from
@@ -86,6 +88,18 @@ pub async fn watch(console: Arc<Console>) {
             let _ = console.remove_withdrawn().await;
         }
         tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Completes a pending removal before the gateway stops. Otherwise its remaining sessions would return if the next start accepted
+/// their anchors again.
+pub async fn finish(console: &Console) {
+    let removal = tokio::time::timeout(FINISH_TIMEOUT, console.remove_withdrawn());
+    if !matches!(removal.await, Ok(Ok(()))) {
+        tracing::warn!(
+            "cannot check the console's sessions in the catalog. If you have removed an admin token, a CA or the identity \
+             provider, do not add it again, because its sessions could return"
+        );
     }
 }
 

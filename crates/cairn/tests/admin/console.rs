@@ -204,7 +204,7 @@ async fn a_session_does_not_return_with_its_token_or_ca() {
             if restarts { credentials.restart(service) } else { service }
         };
         service = change(Credentials::accept_fewer, service);
-        // The request of one session waits until the gateway has ended them all.
+        // This request makes the gateway notice the change. It then ends all these sessions, even if it is stopped at once.
         assert_eq!(statuses(&service, &[&ended[2]]).await, [303]);
         service = change(Credentials::accept_all, service);
         assert_eq!(statuses(&service, &ended.each_ref()).await, [303; 6], "restarts: {restarts}");
