@@ -3,7 +3,7 @@ name: cairn
 
 services:
   cairn:
-    image: cairn:0.7.0
+    image: cairn:0.8.0
     environment:
       CAIRN_ROOT_ACCESS_KEY_ID: ${CAIRN_ROOT_ACCESS_KEY_ID:?choose an ID for the root key and put it in .env}
       CAIRN_ROOT_SECRET_ACCESS_KEY: ${CAIRN_ROOT_SECRET_ACCESS_KEY:?generate a secret for the root key and put it in .env}

@@ -17,8 +17,10 @@ impl StoreFormat {
     pub const V4: Self = Self(4);
     /// What release 0.5.0 writes. Allows the records and fields that release 0.4.0 cannot read, or would not keep current.
     pub const V5: Self = Self(5);
+    /// What release 0.8.0 writes. Locks out release 0.7.0, whose start would restore access that has ended.
+    pub const V6: Self = Self(6);
     /// The newest format that this build supports.
-    pub const CURRENT: Self = Self::V5;
+    pub const CURRENT: Self = Self::V6;
 }
 
 impl fmt::Display for StoreFormat {

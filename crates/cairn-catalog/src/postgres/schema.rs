@@ -18,7 +18,7 @@ use crate::{CatalogError, CatalogResult};
 /// The migrations. Each runs once, in order, in its own transaction, and never changes after a release. The number beside it is
 /// how many migrations a binary must know to run on the resulting schema, which lets the previous release start during an
 /// upgrade.
-const MIGRATIONS: [(&str, i32); 14] = [
+const MIGRATIONS: [(&str, i32); 15] = [
     (include_str!("schema/0001_rows.sql"), 1),
     (include_str!("schema/0002_notes.sql"), 1),
     (include_str!("schema/0003_lock_and_quota.sql"), 1),
@@ -33,6 +33,7 @@ const MIGRATIONS: [(&str, i32); 14] = [
     (include_str!("schema/0012_upkeep.sql"), 1),
     (include_str!("schema/0013_histories.sql"), 1),
     (include_str!("schema/0014_gate.sql"), 1),
+    (include_str!("schema/0015_format_6.sql"), 1),
 ];
 
 /// A schema version that every release with this store format knows, and no earlier release does.
@@ -42,7 +43,8 @@ pub(super) fn first_version_of(format: StoreFormat) -> i32 {
         StoreFormat::V2 => 6,
         StoreFormat::V3 => 7,
         StoreFormat::V4 => 8,
-        _ => 9,
+        StoreFormat::V5 => 9,
+        _ => 15,
     }
 }
 

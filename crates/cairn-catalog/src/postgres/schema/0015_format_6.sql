@@ -1,0 +1,2 @@
+-- Gives store format 6 a schema version (ADR 24). Release 0.7.0 knows 14 migrations. It keeps working until raise_fence marks
+-- this version as required, and then exits at start-up (U2).
