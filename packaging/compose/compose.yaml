@@ -1,5 +1,6 @@
 # Cairn for development and CI. docs/getting-started/compose-and-ci.md explains how to get the image and use this file.
-name: cairn
+# The name selects the volume. Compose's default is the directory's name, which all copies of this directory share.
+name: ${COMPOSE_PROJECT_NAME:?put a name in .env that no other project has. To keep a store that Cairn 0.7.0 or earlier created, put COMPOSE_PROJECT_NAME=cairn there}
 
 services:
   cairn:
