@@ -325,8 +325,7 @@ gateway:
     requests: {cpu: 250m, memory: 1Gi}
     limits: {memory: 4Gi}
 
-# Credentials of the admin API, which the operator uses. Supply both Secrets if a tool such as Argo CD applies the
-# output of `helm template`, because each rendering generates new ones.
+# Credentials of the admin API, which the operator uses.
 admin:
   # Secret with `tokens`, one `NAME TOKEN` per line. Generated if empty.
   tokenSecret: ""
@@ -350,6 +349,7 @@ operator:
   apiGroup: apps.cozystack.io
   # How long the old access key stays valid after a rotation.
   credentialsOverlapSeconds: 86400
+  # The Job that generates Secrets has these too.
   resources:
     requests: {cpu: 50m, memory: 64Mi}
     limits: {memory: 256Mi}
