@@ -78,6 +78,12 @@ RELEASE_0_6_0_ROUTES = (
     *(f"/v1/{kind}?tenant=declared" for kind in ("accounts", "buckets", "keys")),
     *(f"/v1/buckets/{bucket}/applied-fields?tenant=declared" for bucket in ("leaked", "photos", "unfinished")),
 )
+HAS_RELEASE_0_7_0 = admin_request("GET", "/v1/buckets/assets?tenant=declared")[0] == 200
+RELEASE_0_7_0_ROUTES = (
+    *(f"/v1/declared-buckets/{bucket}?tenant=declared" for bucket in ("assets", "dropped", "photos")),
+    "/v1/buckets/assets/applied-fields?tenant=declared",
+    "/v1/buckets/assets/public-prefixes?tenant=declared",
+)
 # Fields that change without a request: with the time, with a scan, or with an attempt to reach a remote.
 VOLATILE_FIELDS = {"/v1/queues": ("error", "lagSeconds", "position"), "/v1/storage-classes": ("usage",)}
 if HAS_FORMAT_3:
@@ -174,6 +180,8 @@ def read_store() -> Iterator[tuple[str, Any]]:
         yield from read_audit_trail()
     if HAS_RELEASE_0_6_0:
         routes += RELEASE_0_6_0_ROUTES
+    if HAS_RELEASE_0_7_0:
+        routes += RELEASE_0_7_0_ROUTES
     for route in ["/v1/tenants", "/v1/trash", *routes]:
         page = admin("GET", route)
         if route.endswith("/rejected"):

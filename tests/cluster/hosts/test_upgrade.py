@@ -32,8 +32,12 @@ pytestmark = pytest.mark.usefixtures("empty_hosts")
 
 
 def test_from_latest() -> None:
-    """The rollback skips the step that disables the promotion gate, and replaces the files before the package."""
     upgrade("the latest release")
+
+
+def test_from_0_6_0() -> None:
+    """The rollback skips the step that disables the promotion gate, and replaces the files before the package."""
+    upgrade("0.6.0", finalizes=False)
     use_binary(RELEASED)
     sh(block("init"))
     each(copy)
@@ -55,7 +59,7 @@ def test_from_0_4_0() -> None:
     upgrade("0.4.0")
 
 
-def upgrade(release: str) -> None:
+def upgrade(release: str, *, finalizes: bool = True) -> None:
     install(RELEASED)
     use_binary()
     each(copy)
@@ -64,7 +68,8 @@ def upgrade(release: str) -> None:
         sh("sed -i 's/^# load_balancers/load_balancers/' cluster.toml")
         follow_steps()
         assert "send-proxy-v2" in block("haproxy.cfg")
-        assert json.loads(GENEVA.run(f"{ADMIN} --json upgrade finalize"))["finalized"]
+        if finalizes:
+            assert json.loads(GENEVA.run(f"{ADMIN} --json upgrade finalize"))["finalized"]
         healthy()
         protected()
         backed_up()

@@ -102,6 +102,9 @@ class Upgrade(Restoring):
     def test_from_latest(self) -> None:
         self.upgrade_with_plugin()
 
+    def test_from_0_6_0(self) -> None:
+        self.upgrade_with_plugin()
+
     def test_from_0_5_0(self) -> None:
         """The catalog of that release lacks the functions that bring back a standby."""
         self.assertEqual(psql(primary(), "SELECT count(*) FROM pg_proc WHERE proname = 'request_rewind'"), "0")

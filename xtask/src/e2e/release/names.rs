@@ -53,7 +53,7 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
             let missing = lines(released.difference(&observed).collect());
             ensure!(
                 missing.is_empty(),
-                "these names of {RELEASED} no longer work; keep each, as an alias if necessary:\n{missing}"
+                "these names of {RELEASED} no longer work; keep each, or put its upgrade step in the changelog:\n{missing}"
             );
             suite.context.say(&format!("{} released names work", released.len()))
         })

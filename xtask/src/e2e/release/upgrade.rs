@@ -45,7 +45,7 @@ pub const SECOND: Release = Release {
     format: 2,
     fixture: "format-2",
     variable: "CAIRN_SECOND_BINARY",
-    schema_refusal: "needs a Cairn that knows version 9; this one knows 6",
+    schema_refusal: "needs a Cairn that knows version 15; this one knows 6",
 };
 /// The third release.
 pub const THIRD: Release = Release {
@@ -54,7 +54,7 @@ pub const THIRD: Release = Release {
     format: 3,
     fixture: "format-3",
     variable: "CAIRN_THIRD_BINARY",
-    schema_refusal: "needs a Cairn that knows version 9; this one knows 7",
+    schema_refusal: "needs a Cairn that knows version 15; this one knows 7",
 };
 /// The fourth release.
 pub const FOURTH: Release = Release {
@@ -63,7 +63,7 @@ pub const FOURTH: Release = Release {
     format: 4,
     fixture: "format-4",
     variable: "CAIRN_FOURTH_BINARY",
-    schema_refusal: "needs a Cairn that knows version 9; this one knows 8",
+    schema_refusal: "needs a Cairn that knows version 15; this one knows 8",
 };
 /// The fifth release.
 pub const FIFTH: Release = Release {
@@ -74,17 +74,26 @@ pub const FIFTH: Release = Release {
     variable: "CAIRN_FIFTH_BINARY",
     schema_refusal: "; this one knows 9",
 };
-/// The latest release. Finalizing locks it out only if the current binary has a newer format.
-pub const PREVIOUS: Release = Release {
+/// The sixth release.
+pub const SIXTH: Release = Release {
     version: "0.6.0",
     commit: "b14d75b",
     format: 5,
     fixture: "release-0.6.0",
-    variable: PREVIOUS_BINARY,
+    variable: "CAIRN_SIXTH_BINARY",
     schema_refusal: "; this one knows 12",
 };
+/// The latest release. Finalizing locks it out only if the current binary has a newer format.
+pub const PREVIOUS: Release = Release {
+    version: "0.7.0",
+    commit: "2bdf1b4",
+    format: 5,
+    fixture: "release-0.7.0",
+    variable: PREVIOUS_BINARY,
+    schema_refusal: "; this one knows 14",
+};
 /// Every release, oldest first.
-pub const RELEASES: [&Release; 6] = [&FIRST, &SECOND, &THIRD, &FOURTH, &FIFTH, &PREVIOUS];
+pub const RELEASES: [&Release; 7] = [&FIRST, &SECOND, &THIRD, &FOURTH, &FIFTH, &SIXTH, &PREVIOUS];
 
 impl Release {
     /// The releases up to and including this one, oldest first.
