@@ -515,9 +515,9 @@ pub struct PostgresqlOptions {
     #[arg(id = "postgresql.password_file", long = "postgresql-password-file", env = "CAIRN_POSTGRESQL_PASSWORD_FILE")]
     #[arg(value_name = "FILE", hide_short_help = true)]
     pub password_file: Option<PathBuf>,
-    /// CA certificate (PEM) used to verify the servers. Enables TLS
+    /// CA certificate (PEM) used to verify the servers. Requires TLS
     ///
-    /// Without it connections are not encrypted, even with sslmode=prefer, and sslmode=require is rejected.
+    /// Without it the gateway uses TLS if the server offers it, but does not verify the server, and rejects sslmode=require.
     #[arg(id = "postgresql.ca", long = "postgresql-ca", env = "CAIRN_POSTGRESQL_CA", value_name = "FILE")]
     #[arg(hide_short_help = true)]
     pub ca: Option<PathBuf>,

@@ -1,4 +1,4 @@
-"""A PostgreSQL certificate that libpq accepts either works, or is refused with the remedy."""
+"""A PostgreSQL certificate that libpq accepts works without a CA. With one it works, or is refused with the remedy."""
 
 import json
 import os
@@ -14,17 +14,18 @@ openssl x509 -req -in server.csr -CA root.crt -CAkey root.key -CAcreateserial -o
 
 
 class Certificates(Machine):
-    def finding(self, commands: str) -> Any:
-        """The doctor's finding on a server whose certificate these commands create."""
+    def finding(self, commands: str, ca: str = 'ca = "root.crt"') -> Any:
+        """The doctor's finding on a server that accepts only TLS, and whose certificate these commands create."""
         self.output(commands)
         if user := account():
             os.chown(self.directory / "server.key", user["user"], user["group"])
         files = {"ssl_cert_file": str(self.directory / "server.crt"), "ssl_key_file": str(self.directory / "server.key")}
-        server = Postgres(self, "postgres", ssl="on", **files)
+        (self.directory / "hba").write_text("local all all trust\nhostssl all all all trust\n")
+        server = Postgres(self, "postgres", ssl="on", hba_file=str(self.directory / "hba"), **files)
         connection = f"host=localhost port={server.port} user=postgres dbname=postgres"
         self.output(f"psql '{connection} sslmode=verify-full sslrootcert=root.crt' -c SELECT")
         text = f'data = "data"\nmaster_key_file = "{self.master_key}"\n'
-        text += f'[postgresql]\nconnection = "{connection}"\nca = "root.crt"\nreplication = "waived"\n'
+        text += f'[postgresql]\nconnection = "{connection}"\n{ca}\nreplication = "waived"\n'
         text += "".join(f'[[zones]]\nname = "{zone}"\nmasters = ["{self.free_address()}.{self.free_port()}"]\n' for zone in ZONES)
         (self.directory / "cairn.toml").write_text(text)
         report = json.loads(self.shell(f"cairn doctor --json --config cairn.toml --listen {self.free_address()}").stdout)
@@ -43,6 +44,9 @@ class Certificates(Machine):
 
     def test_a_certificate_with_only_a_common_name(self) -> None:
         self.assert_explained(f"echo basicConstraints=CA:FALSE > extensions\n{SIGNED} -extfile extensions")
+
+    def test_without_a_ca_the_gateway_encrypts_with_any_certificate(self) -> None:
+        self.assertIn("accepts writes", self.finding(SIGNED, ca="")["found"])
 
     def test_the_remedy_works(self) -> None:
         extensions = "-addext basicConstraints=critical,CA:FALSE -addext subjectAltName=DNS:localhost"

@@ -23,11 +23,12 @@ use tokio::time::Instant;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use tokio_postgres::error::{Severity, SqlState};
 use tokio_postgres::types::ToSql;
-use tokio_postgres::{AsyncMessage, Client, Config, NoTls, Row, Statement};
+use tokio_postgres::{AsyncMessage, Client, Config, Row, Statement};
 
 use super::failure::{Failure, announces_restart, describe};
 use super::settings::{Endpoint, PostgresSettings, Primary, Replication, ServerInstance};
 use super::statements::StatementCache;
+use super::tls::TlsSettings;
 use crate::CatalogError;
 
 /// A connection without a lane. Dropping it closes the socket even with requests outstanding, because a hung server would keep
@@ -127,8 +128,14 @@ impl RawConnection {
     async fn open(settings: &PostgresSettings, config: &Config) -> Result<Self, Failure> {
         let raw = Self::connect(settings, config).await.map_err(|error| {
             let reason = describe(&error);
-            let is_pooler = reason.contains("unsupported startup parameter");
-            let advice = if is_pooler { ". This is a connection pooler: connect to the PostgreSQL servers directly" } else { "" };
+            let fails_with_tls = ["TLS handshake", ", SSL encryption"].iter().any(|words| reason.contains(words));
+            let advice = if reason.contains("unsupported startup parameter") {
+                ". This is a connection pooler: connect to the PostgreSQL servers directly"
+            } else if fails_with_tls && config.get_ssl_mode() == SslMode::Prefer {
+                ". The server offers TLS. If it must not be used, add sslmode=disable to the connection string"
+            } else {
+                ""
+            };
             Failure::Unreachable(reason + advice)
         })?;
         Ok(raw.configured(settings).await?)
@@ -164,13 +171,8 @@ impl RawConnection {
     async fn connect(settings: &PostgresSettings, config: &Config) -> Result<Self, tokio_postgres::Error> {
         let warned = Arc::new(AtomicBool::new(false));
         let shut_down = Arc::new(AtomicBool::new(false));
-        let (client, driver) = if let Some(tls) = &settings.tls {
-            let (client, connection) = config.connect(tls.clone()).await?;
-            (client, cairn_jobs::spawn_bounded(drive(connection, warned.clone(), shut_down.clone())))
-        } else {
-            let (client, connection) = config.connect(NoTls).await?;
-            (client, cairn_jobs::spawn_bounded(drive(connection, warned.clone(), shut_down.clone())))
-        };
+        let (client, connection) = config.connect(settings.tls.clone().unwrap_or_else(TlsSettings::unverified)).await?;
+        let driver = cairn_jobs::spawn_bounded(drive(connection, warned.clone(), shut_down.clone()));
         Ok(Self { client, warned, shut_down, driver: driver.abort_handle() })
     }
 
@@ -514,19 +516,17 @@ fn host_config(parsed: &Config, index: usize, settings: &PostgresSettings) -> Co
     let addresses = parsed.get_hostaddrs();
     let ports = parsed.get_ports();
     let mut config = Config::new();
-    // The usual default, `prefer`, would let an attacker on the path downgrade the connection to plain text.
-    let mut ssl_mode = if settings.tls.is_some() { SslMode::Require } else { SslMode::Disable };
-    match parsed.get_hosts().get(index) {
-        Some(Host::Tcp(name)) => drop(config.host(name)),
-        #[cfg(unix)]
-        Some(Host::Unix(path)) => {
-            // If `hostaddr` is given too, the connection uses TCP.
-            if addresses.get(index).is_none() {
-                ssl_mode = SslMode::Disable;
-            }
+    // With a CA, the default `prefer` would let an attacker on the path downgrade the connection to plain text.
+    let mut ssl_mode = if settings.tls.is_some() { SslMode::Require } else { parsed.get_ssl_mode() };
+    match (parsed.get_hosts().get(index), addresses.get(index)) {
+        (Some(Host::Tcp(name)), _) => drop(config.host(name)),
+        // With `hostaddr`, the connection uses TCP. The library's TLS handshake needs a host.
+        (_, Some(address)) => drop(config.host(address.to_string())),
+        (Some(Host::Unix(path)), None) => {
+            ssl_mode = SslMode::Disable;
             config.host_path(path);
         }
-        None => {}
+        (None, None) => {}
     }
     if let Some(address) = addresses.get(index) {
         config.hostaddr(*address);

@@ -10,6 +10,7 @@
 //!   While there is none, the standbys serve it (P6, P10).
 
 mod allow_list;
+mod any_name;
 mod backups;
 mod columns;
 mod connection;
@@ -47,6 +48,7 @@ pub use failover::members::Quorum;
 pub use machine::PostgresMachine;
 
 pub use crate::Generations;
+pub use any_name::accept_any_name;
 pub use backups::{BackupReport, Backups, PendingRestore};
 pub use failover::approvals::{Approvals, ApprovedTimelines};
 pub use failover::cloudnativepg::{CloudNativePg, CloudNativePgSettings, CloudNativePgState, GateDriver};

@@ -68,7 +68,7 @@ pub struct Primary {
 pub struct PostgresSettings {
     /// A libpq connection string, with several hosts separated by commas. It may hold a password and is never printed.
     pub connection: ConnectionString,
-    /// TLS for TCP connections; `None` for a network that is already encrypted. Unix sockets never use TLS.
+    /// Verified TLS for TCP connections. With `None`, they use unverified TLS if the server offers it. Unix sockets use none.
     pub tls: Option<TlsSettings>,
     /// The schema that holds the tables.
     pub schema: String,

@@ -1,11 +1,12 @@
-//! TLS to the database, with rustls. The certificate and host name are always verified.
+//! TLS to the database, with rustls. With a CA, the certificate and the host name are verified.
 //!
 //! Unlike rustls, libpq's `verify-full` also accepts a common name, a CA's own certificate and X.509 version 1.
 
+use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -16,12 +17,18 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, InvalidDnsNameError, ServerName};
 use tokio_rustls::rustls::{self, CertificateError, ClientConfig, RootCertStore};
 
+use super::any_name::accept_any_name;
 use crate::{CatalogError, CatalogResult};
 
-/// A TLS connector that trusts a fixed set of CA certificates.
+/// A TLS connector.
 #[derive(Clone)]
 pub struct TlsSettings {
     connector: TlsConnector,
+}
+
+fn client_config(roots: RootCertStore) -> ClientConfig {
+    let builder = ClientConfig::builder_with_provider(Arc::new(default_provider())).with_safe_default_protocol_versions();
+    builder.expect("the provider supports the default versions").with_root_certificates(roots).with_no_client_auth()
 }
 
 impl std::fmt::Debug for TlsSettings {
@@ -42,12 +49,17 @@ impl TlsSettings {
         if roots.is_empty() {
             return Err(refused("are missing"));
         }
-        let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|_| refused("cannot be used"))?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        Ok(Self::with_config(config))
+        Ok(Self::with_config(client_config(roots)))
+    }
+
+    /// Encrypts without verifying the server, as libpq does without a CA.
+    pub(super) fn unverified() -> Self {
+        static SHARED: LazyLock<TlsSettings> = LazyLock::new(|| {
+            let mut config = client_config(RootCertStore::empty());
+            accept_any_name(&mut config, None);
+            TlsSettings::with_config(config)
+        });
+        SHARED.clone()
     }
 
     /// Uses a complete client configuration, such as one with a client certificate.
@@ -63,17 +75,18 @@ impl TlsSettings {
 impl<Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static> MakeTlsConnect<Transport> for TlsSettings {
     type Stream = Stream<Transport>;
     type TlsConnect = Handshake;
-    type Error = InvalidDnsNameError;
+    type Error = Infallible;
 
-    fn make_tls_connect(&mut self, domain: &str) -> Result<Handshake, InvalidDnsNameError> {
-        Ok(Handshake { connector: self.connector.clone(), name: ServerName::try_from(domain.to_owned())? })
+    /// The library calls this for plain connections too, such as those to a Unix socket, so the name may be invalid.
+    fn make_tls_connect(&mut self, domain: &str) -> Result<Handshake, Infallible> {
+        Ok(Handshake { connector: self.connector.clone(), name: ServerName::try_from(domain.to_owned()) })
     }
 }
 
 /// One handshake.
 pub struct Handshake {
     connector: TlsConnector,
-    name: ServerName<'static>,
+    name: Result<ServerName<'static>, InvalidDnsNameError>,
 }
 
 impl<Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static> TlsConnect<Transport> for Handshake {
@@ -82,7 +95,10 @@ impl<Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static> TlsConnect<Tran
     type Future = Pin<Box<dyn Future<Output = io::Result<Stream<Transport>>> + Send>>;
 
     fn connect(self, transport: Transport) -> Self::Future {
-        Box::pin(async move { Ok(Stream(self.connector.connect(self.name, transport).await.map_err(explain)?)) })
+        Box::pin(async move {
+            let name = self.name.map_err(io::Error::other)?;
+            Ok(Stream(self.connector.connect(name, transport).await.map_err(explain)?))
+        })
     }
 }
 

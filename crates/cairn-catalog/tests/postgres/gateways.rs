@@ -455,7 +455,7 @@ async fn uses_no_primary_that_cannot_commit() {
     patient.commits().put_version(put(bucket, session, "b", 1, WriteCondition::None)).await.expect("a write");
 }
 
-/// With TLS, a gateway connects only to a server whose certificate is trusted and matches the host name.
+/// With a CA, a gateway connects only to a server whose certificate is trusted and matches the host name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]
 async fn verifies_the_server_certificate() {
@@ -471,13 +471,17 @@ async fn verifies_the_server_certificate() {
     };
     let good = at("localhost", Some(&certificate));
     migrate(&good).await.expect("a schema");
+    // The server accepts only TLS, so a gateway without a CA encrypts too.
+    for host in ["localhost", "/nowhere hostaddr=127.0.0.1"] {
+        migrate(&at(host, None)).await.expect(host);
+    }
     let catalog = gateway(good);
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
     catalog.commits().put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
     for (why, settings) in [
         ("the CA is not trusted", at("localhost", Some(&stranger))),
         ("the certificate is for another name", at("127.0.0.1", Some(&certificate))),
-        ("the server requires TLS", at("localhost", None)),
+        ("the server requires TLS", at("localhost sslmode=disable", None)),
     ] {
         assert!(matches!(migrate(&settings).await, Err(CatalogError::Unavailable(_))), "connected although {why}");
     }
