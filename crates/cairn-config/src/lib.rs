@@ -2,11 +2,12 @@
 //!
 //! Flags, environment variables, the configuration file and admin commands share these parsers, so a spelling that works in one
 //! place works in all of them. [`manual`] describes the options to shells and to `man`. [`escape`] makes
-//! names safe to show.
+//! names safe to show, and [`git`] keeps secrets out of a repository.
 
 pub mod command;
 pub mod escape;
 pub mod file;
+pub mod git;
 pub mod manual;
 pub mod suggest;
 pub mod tls;

@@ -291,11 +291,16 @@ pub async fn inspect(disk: &dyn Disk, path: &Path) -> io::Result<Inspection> {
     inspect_contents(disk, path, &names, problem).await
 }
 
+/// Whether a directory with this entry still counts as empty. `rm -r ZONE/*` leaves the `.gitignore` that a gateway has written.
+pub fn is_incidental(name: &str) -> bool {
+    matches!(name, "lost+found" | ".gitignore")
+}
+
 /// Inspects a directory that has no readable identity. Foreign files beside Cairn's do not prevent a rebuild, which leaves them.
 async fn inspect_contents(disk: &dyn Disk, path: &Path, names: &[String], problem: String) -> io::Result<Inspection> {
     let mut first_foreign = None;
     let mut has_empty_directories = false;
-    for name in names.iter().filter(|name| !matches!(name.as_str(), "lost+found" | "lock")) {
+    for name in names.iter().filter(|name| !is_incidental(name) && *name != "lock") {
         if aside::is_diverged(name) {
             return Ok(Inspection::NoIdentity(problem));
         }

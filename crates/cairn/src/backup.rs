@@ -16,6 +16,7 @@ use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult, Progress, count, percent};
 use cairn_admin_server::{backup_contents, backup_objects};
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
+use cairn_disk::zone_directory;
 use cairn_disk::{Clock, Environment, RealDisk, SystemClock};
 use cairn_engines::embedded::Engines;
 use cairn_engines::master_key::{FileKeys, WRAPPED_SINCE};
@@ -108,7 +109,7 @@ impl RestoreOptions {
     fn is_skipped(&self, data: &Path, file_zones: &[ZoneSettings]) -> bool {
         let is_used = |zone: &ZoneLocation| {
             let mut entries = std::fs::read_dir(&zone.path).into_iter().flatten().flatten();
-            entries.any(|entry| entry.file_name() != "lost+found")
+            entries.any(|entry| !zone_directory::is_incidental(&entry.file_name().to_string_lossy()))
         };
         self.if_empty && configured_locations(data, &self.zones, file_zones).is_ok_and(|zones| zones.iter().any(is_used))
     }
@@ -358,7 +359,8 @@ fn check_empty(directories: &[&Path], data: &Path, backup: &Path) -> ClientResul
         };
         for entry in entries {
             let path = entry.map_err(failed)?.path();
-            let is_bookkeeping = path.ends_with("lost+found") || BOOKKEEPING.iter().any(|name| path.ends_with(name));
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            let is_bookkeeping = zone_directory::is_incidental(&name) || BOOKKEEPING.contains(&&*name);
             let is_of_new_store = kept.contains(&path) || directories.contains(&path.as_path());
             if !is_bookkeeping && !is_of_new_store {
                 return Err(refused("is not empty. Move its contents away, or name other directories with --data and --zone"));

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_config::command::quoted;
+use cairn_config::git;
 use cairn_disk::zone_directory::{self, Access, Inspection};
 use cairn_disk::{Disk, Environment, LockGuard, RealDisk};
 use cairn_engines::ServeError;
@@ -24,6 +25,8 @@ pub const DEFAULT_PATH: &str = "cairn-data";
 const LOCK: &str = "lock";
 /// The zone names when none are configured.
 const DEFAULT_ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
+/// What a data directory holds besides its zones and its bookkeeping.
+const KEYS_AND_SOCKET: [&str; 3] = ["root-credentials*", "credentials", "admin.sock"];
 
 /// How long a zone's directory may take to respond.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,7 +71,26 @@ impl DataDirectory {
             )),
             _ => failed(error),
         })?;
+        let entries: Vec<&str> = KEYS_AND_SOCKET.into_iter().chain(DEFAULT_ZONES).chain(last_store::BOOKKEEPING).collect();
+        git::ignore(&absolute, &entries);
         Ok(Self { path: absolute, _lock: lock })
+    }
+}
+
+/// Hides the zones that are in a project, because they hold the shares of the master key.
+pub fn ignore_zones_in_git(data: &Path, zones: &[ZoneLocation]) {
+    let is_hidden = |path: &Path| DEFAULT_ZONES.iter().any(|name| path == data.join(name));
+    for zone in zones.iter().filter(|zone| !is_hidden(&zone.path)) {
+        let path = zone.path.clone();
+        // Each zone gets a thread, because its disk may hang.
+        let started = cairn_jobs::spawn_essential_thread("gitignore", move || {
+            if git::is_in_work_tree(&path) {
+                git::ignore(&path, &["*"]);
+            }
+        });
+        if let Err(error) = started {
+            tracing::warn!(%error, zone = %zone.name, "cannot write .gitignore, so keep the zone out of git");
+        }
     }
 }
 

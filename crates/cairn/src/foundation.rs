@@ -126,6 +126,9 @@ impl Foundation {
             engines.close().await;
             return Err(error);
         }
+        if let Some(locations) = &locations {
+            data_directory::ignore_zones_in_git(&data.path, locations);
+        }
         Ok(engines)
     }
 

@@ -40,7 +40,8 @@ class UnmountedDisks(Faults):
 
     def test_so_does_one_that_release_030_has_served(self) -> None:
         store = self.served()
-        (store.data / "last-store").unlink()
+        for later in set(store.data.iterdir()) - {store.data / "lock"}:
+            later.unlink()
         self.assertEqual([path.name for path in store.data.iterdir()], ["lock"])
         self.assert_refuses_empty_disks(store)
         self.assertEqual(store.start().unreadable(), [])

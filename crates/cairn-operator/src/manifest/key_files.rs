@@ -115,6 +115,11 @@ impl<'a> KeyFiles<'a> {
         let mut fields: Vec<_> = secret.data.into_iter().flatten().collect();
         let has = |path: PathBuf, value: &[u8]| path.is_file() && std::fs::read(path).is_ok_and(|found| found == value);
         fields.retain(|(name, value)| !has(self.path.join(name), &value.0));
+        create_directory(&self.path)?;
+        // Keys that need no change are hidden too, because an earlier release may have written them.
+        if let Some(tenant) = self.path.parent() {
+            cairn_config::git::ignore(tenant, &["*-credentials"]);
+        }
         if fields.is_empty() {
             return Ok(());
         }
@@ -123,7 +128,6 @@ impl<'a> KeyFiles<'a> {
         if fields.iter().any(|(name, _)| name == ID) && self.path.join(ID).exists() {
             std::fs::remove_file(self.path.join(ID))?;
         }
-        create_directory(&self.path)?;
         for (name, value) in fields {
             // Only its owner can read a temporary file.
             let mut file = tempfile::NamedTempFile::new_in(&self.path)?;
