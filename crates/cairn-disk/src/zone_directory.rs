@@ -100,6 +100,10 @@ pub struct Identity {
     /// The file to which Cairn wrote this identity. Releases before 0.7.0 ignore this field, and drop it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<IdentityFile>,
+    /// A random ID of the last choice of this zone's history (L12). The catalog awaits a review if it has not recorded that ID
+    /// (P5). Releases before 0.8.0 ignore this field, and drop it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub choice: Option<u64>,
 }
 
 /// Identifies the file that an identity was written to. An identity in any other file was copied by another program, possibly

@@ -22,5 +22,6 @@ pub fn identity(store: StoreId, zone: usize) -> Identity {
         catalog: 0,
         origin: None,
         file: None,
+        choice: None,
     }
 }

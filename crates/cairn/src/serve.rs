@@ -279,8 +279,14 @@ async fn check_migration_state(catalog: &Catalog, is_forced: bool) -> Result<(),
             "this store is the target of an unfinished migration. Run `cairn admin migrate status --data SOURCE`. If it reports \
              the migration as complete, all data is here: start once with `--serve-migrated`."
         }
+        // P5: the source lacks what has changed in the target, such as a withdrawn lifecycle rule.
+        MigrationState::Migrated => {
+            let review = catalog.note_restored().await;
+            review.map_err(|error| ServeError(format!("cannot record that the store awaits a review: {error}")))?;
+            return migration::clear_migration_state(catalog).await.map_err(unknown);
+        }
         // Even without `is_forced`, a migration that was cancelled in its final step may have left its marker behind.
-        MigrationState::No | MigrationState::Ending | MigrationState::Migrated | MigrationState::Filling => {
+        MigrationState::No | MigrationState::Ending | MigrationState::Filling => {
             return migration::clear_migration_state(catalog).await.map_err(unknown);
         }
     };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cairn_catalog::embedded::machine::LogCatalog;
 use cairn_catalog::{CatalogError, CatalogResult};
 use cairn_disk::Random;
-use cairn_disk::zone_directory::{Origin, ZoneDirectory};
+use cairn_disk::zone_directory::{Identity, Origin, ZoneDirectory};
 use cairn_jobs::{Job, Registration, Round};
 use cairn_types::ids::ZONE_COUNT;
 use serde::{Deserialize, Serialize};
@@ -19,13 +19,20 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Directory {
     origin: Origin,
-    /// See [`cairn_disk::zone_directory::Identity::copies`].
+    /// See [`Identity::copies`].
     copies: u64,
+    /// See [`Identity::choice`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    choice: Option<u64>,
 }
 
 impl Directory {
+    fn new(origin: Origin, identity: &Identity) -> Self {
+        Self { origin, copies: identity.copies(), choice: identity.choice }
+    }
+
     fn of(open: &ZoneDirectory) -> Self {
-        Self { origin: open.origin(), copies: open.identity().copies() }
+        Self::new(open.origin(), &open.identity())
     }
 
     /// Whether `found` is the recorded directory, and has not been copied since. A lower count of copies still matches, because a
@@ -40,7 +47,7 @@ type Directories = [Option<Directory>; ZONE_COUNT];
 
 fn found_at_start(catalog: &LogCatalog) -> Directories {
     let voters = catalog.machine().log().first_voters().clone();
-    voters.map(|voter| voter.map(|voter| Directory { origin: voter.origin, copies: voter.identity.copies() }))
+    voters.map(|voter| voter.map(|voter| Directory::new(voter.origin, &voter.identity)))
 }
 
 /// The directories that the zones' identity files record. Those are updated right after a move, so the catalog's own record
@@ -49,7 +56,7 @@ fn recorded_in_identities(catalog: &LogCatalog) -> Directories {
     let voters = catalog.machine().log().first_voters().clone();
     voters.map(|voter| {
         let origin = voter?.identity.origin?;
-        Some(Directory { origin, copies: 0 })
+        Some(Directory { origin, copies: 0, choice: None })
     })
 }
 
@@ -69,13 +76,31 @@ fn may_be_copy(recorded: &Directories, found: &Directories) -> bool {
     changed > 0 && unchanged < 2
 }
 
+/// Whether an administrator has chosen this history since the catalog last served. It lacks what only another history had, and a
+/// single surviving zone may lack acknowledged writes.
+fn is_newly_chosen(recorded: &Directories, found: &Directories) -> bool {
+    let is_recorded = |choice| recorded.iter().flatten().any(|directory| directory.choice == Some(choice));
+    found.iter().flatten().filter_map(|directory| directory.choice).any(|choice| !is_recorded(choice))
+}
+
+/// Why the catalog needs a review, if it does.
+fn evidence_of_rollback(recorded: &Directories, found: &Directories) -> Option<&'static str> {
+    if is_newly_chosen(recorded, found) {
+        Some("an administrator has chosen its history")
+    } else if may_be_copy(recorded, found) {
+        Some("its zones are not the directories that it last had")
+    } else {
+        None
+    }
+}
+
 /// Runs before the catalog serves a request or a job.
 pub(super) async fn check(catalog: &LogCatalog, random: &dyn Random) -> CatalogResult<()> {
     let found = found_at_start(catalog);
     let recorded = unless_corrupt(origin::load(catalog).await)?.unwrap_or_else(|| recorded_in_identities(catalog));
     origin::skip_numbers(catalog, random).await?;
-    if may_be_copy(&recorded, &found) {
-        origin::pause_deletions(catalog, "its zones are not the directories that it last had").await?;
+    if let Some(evidence) = evidence_of_rollback(&recorded, &found) {
+        origin::pause_deletions(catalog, evidence).await?;
         return unless_corrupt(origin::record(catalog, |_| found.clone()).await);
     }
     unless_corrupt(record(catalog, &found).await)
@@ -137,7 +162,7 @@ mod tests {
     fn directories(path: &str, inodes: [u64; ZONE_COUNT], copies: u64) -> Directories {
         inodes.map(|inode| {
             let origin = serde_json::from_value(json!({ "path": path, "inode": inode })).unwrap();
-            (inode > 0).then_some(Directory { origin, copies })
+            (inode > 0).then_some(Directory { origin, copies, choice: None })
         })
     }
 

@@ -61,6 +61,7 @@ fn identity_seeds() -> Vec<Vec<u8>> {
         catalog: 5,
         origin: None,
         file: None,
+        choice: None,
     };
     vec![[&[0; 4][..], &document(&identity)].concat()]
 }

@@ -234,7 +234,7 @@ fn text(report: &ChoiceReport) -> String {
     }
     text + if report.done {
         "Done. Start the gateway, which rebuilds the other zones. Then run `cairn admin zone wait` and \
-         `cairn admin data-audit start`.\n"
+         `cairn admin data-audit start`.\nThe store deletes nothing until you have reviewed it: see `cairn admin catalog status`.\n"
     } else if report.may_lose_data {
         "Nothing was changed. To proceed, repeat the command with --apply --accept-data-loss.\n"
     } else {

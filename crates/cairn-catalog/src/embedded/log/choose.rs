@@ -93,6 +93,10 @@ impl Candidates {
         let is_alone = history.zones.len() == 1;
         let zones = self.locations.into_iter().zip(self.probed);
         let (mut winners, losers): (Vec<_>, Vec<_>) = zones.partition(|(location, _)| history.zones.contains(location.name()));
+        let choice = winners.first().map(|(location, _)| location.environment.random.next_u64());
+        for (location, probed) in &mut winners {
+            record_choice(location, probed, choice).await?;
+        }
         let mut kept = Vec::new();
         for (location, probed) in &losers {
             let label = probed.found.identity().map_or(0, |identity| identity.incarnation.0).to_string();
@@ -105,6 +109,17 @@ impl Candidates {
         }
         Ok(kept)
     }
+}
+
+/// Records the choice in a zone of the chosen history, so that the next start awaits a review (P5). This comes first, because
+/// two such zones can start as soon as the third is set aside.
+async fn record_choice(location: &Location, probed: &mut Probed, choice: Option<u64>) -> io::Result<()> {
+    let Found::Member(member) = &mut probed.found else { return Err(io::Error::other("a chosen zone has no log")) };
+    let disk = location.environment.disk.clone();
+    let directory = ZoneDirectory::open_with(disk, &location.path, &member.identity, probed.lock.clone()).await?;
+    directory.update(|identity| identity.choice = choice).await?;
+    member.identity = directory.identity();
+    Ok(())
 }
 
 /// Makes the emptied zones members of a history that only one zone holds.

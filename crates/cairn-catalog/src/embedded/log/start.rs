@@ -159,6 +159,7 @@ async fn form_now(
             catalog: 0,
             origin: None,
             file: None,
+            choice: None,
         };
         let directory = Arc::new(ZoneDirectory::create_with(disk.clone(), &location.path, identity, lock.take()).await?);
         *lock = Some(directory.lock().clone());

@@ -629,6 +629,7 @@ impl<M: Machine> Supervisor<M> {
             catalog: 0,
             origin: None,
             file: None,
+            choice: None,
         };
         let directory = Arc::new(ZoneDirectory::create_with(disk, &path, identity, self.lock.take()).await?);
         self.lock = Some(directory.lock().clone());

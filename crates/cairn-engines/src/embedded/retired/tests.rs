@@ -48,6 +48,7 @@ async fn third_incarnation(store: StoreId) -> (SimDisk, Environment) {
         catalog: 0,
         origin: None,
         file: None,
+        choice: None,
     };
     drop(ZoneDirectory::create(environment.disk.clone(), &path(1), identity).await.unwrap());
     let contents = |name: &str, length| (Path::new(name).join("segments/segment-00000000"), vec![0; length]);
