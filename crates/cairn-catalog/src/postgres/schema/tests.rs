@@ -15,8 +15,22 @@ use super::*;
 use crate::postgres::columns::{attributes, blob_columns, encode};
 
 /// The checksums of the released migrations.
-const RELEASED: [u32; 9] =
-    [0x182a_25e7, 0x54c9_675a, 0x6c3e_0550, 0xf17d_41c3, 0x47bc_4e7d, 0x8111_9e50, 0x0aab_e925, 0xf810_2b6b, 0xd5c2_49fc];
+const RELEASED: [u32; 14] = [
+    0x182a_25e7,
+    0x54c9_675a,
+    0x6c3e_0550,
+    0xf17d_41c3,
+    0x47bc_4e7d,
+    0x8111_9e50,
+    0x0aab_e925,
+    0xf810_2b6b,
+    0xd5c2_49fc,
+    0x609c_f563,
+    0xabb4_3c12,
+    0x69c1_26bb,
+    0xe308_a375,
+    0x0489_de3d,
+];
 
 /// What SQL needs to address the bytes of a value: PostgreSQL's functions, and those of migration 7.
 const BYTE_ACCESS: [&str; 17] = [
