@@ -122,6 +122,9 @@ fn evaluate(request: &Request<'_>, list_prefix: Option<&str>) -> Result<Decision
             None => Decision::Deny(Reason::NotInUserPolicies),
         },
         (Some(_), _) if action == Action::ListAllMyBuckets => Decision::Allow(Reason::OwnAccount),
+        (Some(Authority::Grants(Some(Access::Write))), _) if may_lift_hold(&as_key) => {
+            by_named_hold(bucket, bucket_policy, &as_key)
+        }
         (Some(Authority::Grants(level)), _) => by_grant(level, action, bucket)?,
         (Some(Authority::Account), None) => Decision::Allow(Reason::OwnAccount),
         (None, None) => Decision::Deny(Reason::NothingAllows),
@@ -215,6 +218,33 @@ fn by_grant(level: Option<Access>, action: Action, bucket: Option<&BucketFacts<'
         Some(level) if level >= needed => Decision::Allow(Reason::Grant(level)),
         _ => Decision::Deny(Reason::NoGrant(needed)),
     })
+}
+
+/// Whether the request may lift the legal hold of an existing version. Until its body has been read, it counts as doing so.
+fn may_lift_hold(input: &Input<'_>) -> bool {
+    input.request.action == Action::PutObjectLegalHold
+        && !matches!(input.object, Object::New)
+        && input.request.context.header("x-amz-object-lock-legal-hold").as_deref() != Some("ON")
+}
+
+/// A2: a key with write access lifts a legal hold only if its key policy or the bucket policy allows that by name. A session
+/// policy does not count, because the key's holder writes it. For a role, the bucket policy does not count either, because it
+/// would also match a later role with the same name (A7).
+fn by_named_hold(bucket: Option<&BucketFacts<'_>>, bucket_policy: Option<&Policy>, input: &Input<'_>) -> Decision {
+    let input = Input { needs_named_hold: true, ..*input };
+    let key_policy = input.principal.and_then(|key| key.scope.policy.as_deref());
+    let is_restricted = |policy: &Policy| policy.is_public() && bucket.is_none_or(|bucket| bucket.block.restrict_public_buckets);
+    let is_role = input.principal.and_then(KeyFacts::role).is_some();
+    let bucket_policy = bucket_policy.filter(|policy| !is_role && !is_restricted(policy));
+    let mut decision = Decision::Deny(Reason::LiftsLegalHold);
+    for (kind, policy) in [(PolicyKind::Key, key_policy), (PolicyKind::Bucket, bucket_policy)] {
+        match policy.map(|policy| policy.search(Effect::Allow, &input)) {
+            Some(Search::Found(index)) => return Decision::Allow(Reason::NamedHold(kind, index)),
+            Some(Search::NeedsObject) => decision = Decision::NeedsObject,
+            Some(Search::NotFound) | None => {}
+        }
+    }
+    decision
 }
 
 /// A2: only the user's policies count, and the statements of the bucket policy that name the user or everyone.

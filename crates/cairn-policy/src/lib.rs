@@ -19,7 +19,9 @@ pub use action::{Action, ResourceType};
 pub use bucket::{BucketFacts, Unreadable};
 pub use cairn_types::records::Access;
 pub use decision::{Decision, decide, decide_own_keys};
-pub use policy::{MalformedPolicy, Named, OwnKeyAction, Policy, PolicyKind, exported_policy, only_reduces, parse_json};
+pub use policy::{
+    CurrentNames, MalformedPolicy, Named, OwnKeyAction, Policy, PolicyKind, exported_policy, only_reduces, parse_json,
+};
 pub use reason::Reason;
 pub use request::{
     Authority, Context, Identity, KeyFacts, Object, ObjectFacts, Parameter, PlainContext, Request, Scope, Session, Target,

@@ -25,7 +25,8 @@ use std::fmt;
 use cairn_types::StoreFormat;
 use cairn_types::records::{BucketConfigChange, Kind, PolicyBinding, PolicyRecord};
 
-pub use self::binding::Named;
+use self::binding::Holders;
+pub use self::binding::{CurrentNames, Named};
 use self::condition::{Audience, Condition};
 pub use self::export::{exported_policy, parse_json};
 pub use self::own_keys::OwnKeyAction;
@@ -112,6 +113,7 @@ struct Statement {
     conditions: Vec<Condition>,
     /// The store format that its S3 actions and their resources need.
     since: StoreFormat,
+    holders: Holders,
 }
 
 impl Statement {
@@ -148,6 +150,8 @@ pub(crate) struct Input<'a> {
     pub own_key_action: Option<OwnKeyAction>,
     /// Whether a condition on `aws:PrincipalArn` may have the tenant's name as the account (A7).
     pub takes_tenant_name: bool,
+    /// Whether only a statement counts that has `s3:PutObjectLegalHold` by name, and not through a wildcard (A2).
+    pub needs_named_hold: bool,
 }
 
 impl<'a> Input<'a> {
@@ -157,7 +161,7 @@ impl<'a> Input<'a> {
         object: Object<'a>,
         list_prefix: Option<&'a str>,
     ) -> Self {
-        Self { request, principal, object, list_prefix, own_key_action: None, takes_tenant_name: false }
+        Self { request, principal, object, list_prefix, own_key_action: None, takes_tenant_name: false, needs_named_hold: false }
     }
 
     /// Hides the parameters that have no effect on the request, because a client could add them to satisfy a condition.
@@ -296,9 +300,10 @@ impl Policy {
             return statement.own_keys.as_ref().is_some_and(|own| applies(own.matches(action, input, budget)));
         }
         let is_principal = |principal: &Principal| -> Truth {
-            principal.matches(input.principal, statement.denies_to_principals(), self.binding.as_ref()).into()
+            principal.matches(input.principal, statement.denies_to_principals(), self.binding.as_ref(), &statement.holders).into()
         };
-        statement.actions & input.request.action.bit() != 0
+        let action = if input.needs_named_hold { actions::NAMED_HOLD } else { input.request.action.bit() };
+        statement.actions & action != 0
             && applies(statement.principals.matches(is_principal))
             && applies(statement.resources.matches(|resource| resource.matches(input, key, path)))
     }
@@ -308,7 +313,12 @@ impl Policy {
         let mut result = Search::Found(());
         for condition in &statement.conditions {
             let takes_tenant_name = self.binding.is_some() || condition.narrows_by_matching(statement.effect);
-            match condition.holds(&Input { takes_tenant_name, ..*input }, budget) {
+            let truth = if statement.has_namesake(condition, input.principal) {
+                Some(Truth::Unknown)
+            } else {
+                condition.holds(&Input { takes_tenant_name, ..*input }, budget)
+            };
+            match truth {
                 Some(truth) if statement.effect.applies_if(truth) => {}
                 Some(_) => return Search::NotFound,
                 None => result = Search::NeedsObject,

@@ -21,6 +21,8 @@ pub enum Reason {
     PolicyRecovery,
     /// Allowed by the bucket policy's statement with this index, counted from 0.
     AllowStatement(usize),
+    /// Allowed to a key with write access, because the statement with this index has `s3:PutObjectLegalHold` by name.
+    NamedHold(PolicyKind, usize),
     /// Allowed by one of the user's policies. The values are the indexes of the policy and of its statement.
     UserAllow(usize, usize),
     /// Denied by one of the user's policies. The values are the indexes of the policy and of its statement.
@@ -45,6 +47,8 @@ pub enum Reason {
     NoDelete,
     /// Denied because the key has no grant of this level on the bucket.
     NoGrant(Access),
+    /// Denied because write access alone does not lift a legal hold.
+    LiftsLegalHold,
     /// Denied because the key has grants and belongs to another tenant.
     OtherTenant,
     /// Denied although the bucket policy allows it, because only the owner's account manages the policy. AWS responds with 405.
@@ -72,7 +76,7 @@ impl Reason {
             Self::BucketOwner => "bucket-owner",
             Self::ObjectOwner => "object-owner",
             Self::PolicyRecovery => "policy-recovery",
-            Self::AllowStatement(_) | Self::UserAllow(..) => "allow-statement",
+            Self::AllowStatement(_) | Self::NamedHold(..) | Self::UserAllow(..) => "allow-statement",
             Self::PublicPrefix(_) => "public-prefix",
             Self::BucketAcl(_) => "bucket-acl",
             Self::ObjectAcl(_) => "object-acl",
@@ -82,6 +86,7 @@ impl Reason {
             Self::OutsidePrefix => "outside-prefix",
             Self::NoDelete => "no-delete",
             Self::NoGrant(_) => "no-grant",
+            Self::LiftsLegalHold => "lifts-legal-hold",
             Self::OtherTenant => "other-tenant",
             Self::OwnerOnly => "owner-only",
             Self::ForeignObject => "foreign-object",
@@ -102,6 +107,7 @@ impl Reason {
     pub fn statement(self) -> Option<usize> {
         match self {
             Self::AllowStatement(index)
+            | Self::NamedHold(_, index)
             | Self::DenyStatement(_, index)
             | Self::UserAllow(_, index)
             | Self::UserDeny(_, index) => Some(index),
@@ -139,7 +145,7 @@ impl Reason {
         let quoted = |prefix: &String| format!("{prefix:?}");
         let detail = match self {
             Self::AllowStatement(index) => sid(PolicyKind::Bucket, index),
-            Self::DenyStatement(kind, index) => sid(kind, index),
+            Self::NamedHold(kind, index) | Self::DenyStatement(kind, index) => sid(kind, index),
             Self::PublicPrefix(index) => bucket.and_then(|bucket| bucket.public_prefixes().ok()?.get(index)).map(quoted),
             Self::OutsidePrefix => key.and_then(|key| key.scope.prefix.as_ref()).map(quoted),
             _ => None,
@@ -157,6 +163,7 @@ impl fmt::Display for Reason {
             }
             Self::AllowStatement(index) => return write!(formatter, "statement {} of the bucket policy allows it", index + 1),
             Self::DenyStatement(kind, index) => return write!(formatter, "statement {} of the {kind} denies it", index + 1),
+            Self::NamedHold(kind, index) => return write!(formatter, "statement {} of the {kind} allows it", index + 1),
             Self::NotInPolicy(kind) => return write!(formatter, "no statement of the {kind} allows it"),
             Self::BucketAcl(grant) => return write_grant(formatter, "bucket", grant),
             Self::ObjectAcl(grant) => return write_grant(formatter, "object", grant),
@@ -172,6 +179,10 @@ impl fmt::Display for Reason {
             Self::MissingKeyListable => "the object does not exist, and s3:ListBucket lets the client learn that",
             Self::OutsidePrefix => "the request is outside the key's prefix",
             Self::NoDelete => "the key is restricted with --no-delete",
+            Self::LiftsLegalHold => {
+                "write access does not lift a legal hold. Use a key that administers the bucket, or allow s3:PutObjectLegalHold by \
+                 name in the key policy or the bucket policy"
+            }
             Self::OtherTenant => "the bucket belongs to another tenant",
             Self::OwnerOnly => "only the account that owns the bucket can manage its policy",
             Self::ForeignObject => "another account owns the object, and the object's ACL does not allow it",

@@ -32,7 +32,7 @@ pub mod xml;
 pub use auth::authorizer::{AccessRequest, Action};
 pub use cairn_s3_wire::text;
 pub use config::{Config, Http2Limits, Limits};
-pub use http::client::{Client, TlsSession, TlsVersion, parse_network};
+pub use http::client::{Client, TlsSession, TlsVersion, is_forwarding_header, parse_network};
 pub use http::health::{Health, Probe};
 pub use http::proxy_protocol::{ProxyPort, parse_balancer};
 pub use http::server::{Handshake, HandshakeResult, Protocol, Server, serve_connection, serve_http2_connection};

@@ -289,7 +289,7 @@ class VolumeNumbers(Store):
     def test_the_master_of_cluster_init_does_not_reuse_a_number(self) -> None:
         host = '[[hosts]]\nname = "{1}"\nzone = "{1}"\naddress = "10.0.{0}.10"\ndisks = ["/mnt/disk1"]\n'
         hosts = "".join(host.format(*each) for each in enumerate(ZONES))
-        (self.directory / "cluster.toml").write_text(f'endpoints = ["s3.example.org"]\n{hosts}')
+        (self.directory / "cluster.toml").write_text(f'endpoints = ["s3.example.org"]\nload_balancers = []\n{hosts}')
         self.output("cairn cluster init cluster.toml")
         unit = (self.directory / "cluster/hosts/geneva/units/cairn-master.service").read_text().replace("\\\n", " ")
         command = next(line for line in unit.splitlines() if line.startswith("ExecStart=")).split()

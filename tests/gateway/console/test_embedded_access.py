@@ -170,7 +170,9 @@ class Requests(unittest.TestCase):
         gateway.s3.put_bucket_policy(Bucket="office", Policy=json.dumps(policy))
         session = Session(gateway, ROOT)
         session.headers["cookie"] += "; __Host-" + session.headers["cookie"]
-        for headers, status in [({}, 403), (remote("192.0.2.9"), 403), (remote("192.0.2.8"), 200)]:
+        # A8: each of these proxies hides the browser's address.
+        hidden = [(remote("192.0.2.9, 192.0.2.8"), 403), ({"x-forwarded-proto": "https", "x-real-ip": "192.0.2.9"}, 403)]
+        for headers, status in [({}, 403), (remote("192.0.2.9"), 403), (remote("192.0.2.8"), 200), *hidden]:
             self.assertEqual(status, session.send("/buckets/office/content?key=a", None, headers).status)
 
     @extended

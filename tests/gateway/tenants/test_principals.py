@@ -5,7 +5,7 @@ CAIRN_SEED selects other random changes. The model binds each name to a user at 
 
 import random
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
@@ -39,10 +39,14 @@ class Statement:
     kind: str
     name: str
     action: str
-    user: User | None
+    account: str
+    user: User | None = field(compare=False)
+    # The step at which the name was bound.
+    step: int = field(compare=False)
 
-    def document(self, account: str) -> dict[str, Any]:
-        element = {"NotPrincipal" if self.kind == "Except" else "Principal": {"AWS": f"arn:aws:iam::{account}:user/{self.name}"}}
+    def document(self) -> dict[str, Any]:
+        arn = f"arn:aws:iam::{self.account}:user/{self.name}"
+        element = {"NotPrincipal" if self.kind == "Except" else "Principal": {"AWS": arn}}
         return (allow if self.kind == "Allow" else deny)(self.action, "data" if self.action == LIST else "data/*", **element)
 
 
@@ -62,6 +66,11 @@ class Model:
                 statement.user = user
 
     def set_policy(self, statements: list[Statement]) -> None:
+        removed = [old for old in self.statements if old not in statements and old.kind != "Deny"]
+        for new in statements:
+            origins = [old for old in self.statements if old == new] or [old for old in removed if old.name == new.name]
+            origin = min(origins, key=lambda old: old.step, default=new)
+            new.user, new.step = origin.user, origin.step
         self.statements = statements
         self.denied = {each.name: self.denied.get(each.name, set()) for each in statements if each.kind == "Deny"}
         for name in self.denied.keys() & self.users.keys():
@@ -114,7 +123,7 @@ class Principals(Provider):
     def warnings(self) -> list[str]:
         return self.gateway.admin("bucket show data --tenant acme").get("warnings", [])
 
-    def change(self, model: Model, generator: random.Random) -> None:
+    def change(self, model: Model, generator: random.Random, step: int) -> None:
         """Makes one random change, also in the model. A store administrator changes users while the tenant cannot."""
         name, choice = generator.choice(NAMES), generator.random()
         user, free = model.users.get(name), [other for other in NAMES if other not in model.users]
@@ -125,8 +134,11 @@ class Principals(Provider):
             names = generator.choices(NAMES, k=generator.randint(2, 5))
             kinds = generator.choices(["Allow", "Deny", "Except"], [6, 3, 1], k=len(names))
             actions = generator.choices([READ, WRITE, LIST], [2, 1, 1], k=len(names))
-            statements = [Statement(*each, model.users.get(each[1])) for each in zip(kinds, names, actions, strict=True)]
-            text = policy(*(each.document(generator.choice([self.account, "root", "acme"])) for each in statements))
+            accounts = generator.choices([self.account, "root", "acme"], k=len(names))
+            parts = zip(kinds, names, actions, accounts, strict=True)
+            statements = [Statement(*each, model.users.get(each[1]), step) for each in parts]
+            statements += generator.sample(model.statements, min(2, len(model.statements)))
+            text = policy(*(each.document() for each in statements))
             self.acme.s3.put_bucket_policy(Bucket="data", Policy=text)
             self.assertEqual(self.acme.s3.get_bucket_policy(Bucket="data")["Policy"], text)
             model.set_policy(statements)
@@ -149,7 +161,7 @@ class Principals(Provider):
         self.start()
         model, generator, seen = Model(), random.Random(SEED), Counter()
         for step in range(2000 if LONG else 50):
-            self.change(model, generator)
+            self.change(model, generator, step)
             requests = [(user, *request) for user in model.users.values() for request in REQUESTS]
             explained = generator.sample(requests, min(2, len(requests)))
             for user, operation, action, key in requests:
@@ -167,7 +179,8 @@ class Principals(Provider):
     def test_embedded(self) -> None:
         self.embedded()
         self.start()
-        for check in [self.names, self.tenant_name, self.mistakes, self.explanations, self.sessions, self.idle_statements]:
+        names = [self.names, self.edits, self.conditions, self.accounts, self.tenant_name]
+        for check in [*names, self.mistakes, self.explanations, self.sessions, self.idle_statements]:
             with self.subTest(check.__name__):
                 check()
 
@@ -182,7 +195,8 @@ class Principals(Provider):
         other.put_bucket_policy(Bucket="data", Policy=text)
         self.delete_user("sam")
         sam = self.user("sam")
-        other.put_bucket_policy(Bucket="data", Policy=text)
+        added = self.naming("Allow", "user/sam") | {"Sid": "Third"}
+        other.put_bucket_policy(Bucket="data", Policy=policy(self.naming("Allow", "user/sam"), added))
         eventually("the third user of that name can read", lambda: sam.read() == "OK")
 
     def names(self) -> None:
@@ -196,10 +210,58 @@ class Principals(Provider):
         self.assertEqual([caller.read() for caller in [temp, namesake, sam]], ["AccessDenied"] * 3)
         self.assertRegex(" ".join(self.warnings()), "user/temp.* renamed to staff.*user/sam.* an earlier user")
         self.set_policy(*statements)
-        self.assertEqual([temp.read(), sam.read()], ["AccessDenied", "OK"])
+        self.assertEqual([temp.read(), sam.read()], ["AccessDenied"] * 2)
         self.acme.s3.delete_bucket_policy(Bucket="data")
         self.set_policy(*statements)
-        self.assertEqual((temp.read(), self.warnings()), ("OK", []))
+        self.assertEqual((temp.read(), sam.read(), self.warnings()), ("OK", "OK", []))
+
+    def edits(self) -> None:
+        """Only a statement that is added names the current user."""
+        self.user("kim")
+        old = self.naming("Allow", "user/kim")
+        self.set_policy(old)
+        self.delete_user("kim")
+        kim, lee = self.user("kim"), self.user("lee")
+        edited = old | {"Action": "s3:Get*", "Principal": {"AWS": [old["Principal"]["AWS"], "arn:aws:iam::root:user/lee"]}}
+        (self.directory / "edited.json").write_text(policy(deny(WRITE, "data/*", Principal="*"), edited))
+        self.assertIn("add beside this one", self.admin("bucket set data --policy edited.json --tenant acme"))
+        self.assertEqual([kim.read(), lee.read()], ["AccessDenied", "OK"])
+        added = old | {"Resource": "arn:aws:s3:::data/kim"}
+        self.acme.s3.put_object(Bucket="data", Key="kim")
+        for statements in [[edited, added], [added | {"Sid": "Kim"}, edited], [added]]:
+            self.set_policy(*statements)
+            self.assertEqual([kim.read(), kim.read("kim")], ["AccessDenied", "OK"], statements)
+
+    def conditions(self) -> None:
+        """A user's name in a condition neither admits a namesake, nor exempts it from a Deny."""
+        everyone = allow(READ, "data/*", Principal="*")
+        for key, value in [("aws:username", "pat"), ("aws:PrincipalArn", f"arn:aws:iam::{self.account}:user/pat")]:
+            only = everyone | {"Condition": {"StringEquals": {key: value}}}
+            all_but = everyone | {"Effect": "Deny", "Condition": {"StringNotEquals": {key: value}}}
+            for statements in [[only], [everyone, all_but]]:
+                self.acme.s3.delete_bucket_policy(Bucket="data")
+                self.set_policy(*statements)
+                self.assertEqual(self.user("pat").read(), "OK")
+                self.delete_user("pat")
+                namesake = self.user("pat")
+                self.set_policy(*(each | {"Action": "s3:Get*"} for each in statements))
+                self.assertEqual(namesake.read(), "AccessDenied", statements)
+                self.assertIn("earlier user", self.warnings()[0])
+                self.delete_user("pat")
+
+    def accounts(self) -> None:
+        first = self.gateway.admin("account create partner --tenant acme")
+        old = self.naming("Allow", "root", "partner")
+        self.set_policy(old)
+        self.admin(f"account delete {first['id']}")
+        self.admin("account create partner --tenant acme")
+        namesake = Caller(self.gateway, self.gateway.admin("key create --own-buckets --account partner --tenant acme"))
+        self.assertEqual(namesake.read(), "AccessDenied")
+        self.set_policy(old | {"Action": "s3:Get*"})
+        self.assertEqual(namesake.read(), "AccessDenied")
+        self.assertIn("earlier account", self.warnings()[0])
+        self.set_policy(old | {"Action": "s3:Get*"}, old)
+        self.assertEqual(namesake.read(), "OK")
 
     def tenant_name(self) -> None:
         eve = self.user("eve", allow("s3:*"))
@@ -212,6 +274,7 @@ class Principals(Provider):
         self.set_policy(self.naming("Allow", "root", "acme"))
         self.assertEqual(guest.read(), "AccessDenied")
         self.admin(f"account delete {namesake['id']}")
+        self.set_policy(self.naming("Allow", "root", "acme"))
         self.assertEqual((guest.read(), len(self.warnings())), ("AccessDenied", 1))
 
     def mistakes(self) -> None:

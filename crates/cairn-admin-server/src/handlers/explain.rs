@@ -112,7 +112,7 @@ fn client(query: &AccessQuery) -> ApiResult<Client> {
     let address = query.source_ip.as_deref().map(|text| {
         text.trim().parse().map_err(|_| ApiError::invalid(format!("{text:?} is not an IP address such as 203.0.113.7")))
     });
-    Ok(Client { address: address.transpose()?, is_secure, tls_version: None })
+    Ok(Client { address: address.transpose()?, is_secure, ..Client::default() })
 }
 
 fn headers(query: &AccessQuery) -> ApiResult<HeaderMap> {

@@ -129,7 +129,7 @@ impl<'v> User<'v> {
             (Parameter::Region, Some(self.region())),
         ];
         PlainContext {
-            source_ip: client.address,
+            source_ip: client.source_ip(),
             is_secure: client.is_secure,
             now_ms: self.visit.console.now() * 1000,
             headers: self
@@ -226,6 +226,11 @@ impl InBucket<'_> {
 
     /// `key` is an object's key or a listing's prefix.
     fn decide(&self, access_key: Option<&AccessKey>, action: Action, key: &str) -> Decision {
+        self.decide_with(access_key, action, key, None)
+    }
+
+    /// `header` is a name and a value that the request would have.
+    fn decide_with(&self, access_key: Option<&AccessKey>, action: Action, key: &str, header: Option<(&str, &str)>) -> Decision {
         let request = AccessRequest {
             access_key,
             action,
@@ -236,16 +241,22 @@ impl InBucket<'_> {
             object: Object::Unknown,
         };
         let prefix = if action.is_listing() { Some(key) } else { None };
-        decide(&request.in_context(&self.user.conditions(prefix)))
+        let mut conditions = self.user.conditions(prefix);
+        conditions.headers.extend(header.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        decide(&request.in_context(&conditions))
     }
 
     /// Whether a page offers an action. The S3 service decides again when the user performs it.
     pub fn offers(&self, action: Action, key: &str) -> bool {
+        self.offers_with(action, key, None)
+    }
+
+    fn offers_with(&self, action: Action, key: &str, header: Option<(&str, &str)>) -> bool {
         let only_reads = self.user.is_temporary && !self.user.writes();
         if only_reads && action.access() != Access::Read {
             return false;
         }
-        !matches!(self.decide(Some(&self.user.key), action, key), Decision::Deny(_))
+        !matches!(self.decide_with(Some(&self.user.key), action, key, header), Decision::Deny(_))
     }
 
     /// Like [`Self::offers`], for a loop over many object keys. It lets other requests run first, because a policy can make each

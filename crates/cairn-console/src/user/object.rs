@@ -20,6 +20,7 @@ use crate::reply::{Outcome, Problem, Reply};
 use crate::revision;
 use crate::values::{Values, values};
 
+const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
 /// How much of a text is shown.
 const TEXT_BYTES_MAX: u64 = 64 << 10;
 /// The limit of Signature Version 4.
@@ -29,6 +30,7 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let key = bucket.fields.exact("key");
     let version = bucket.fields.typed("version");
     let head = head(bucket).await;
+    let is_held = head.as_ref().is_ok_and(|headers| client::header(headers, LEGAL_HOLD) == Some("ON"));
     let history = if bucket.offers(Action::ListBucketVersions, key) { versions(bucket, key).await? } else { Listing::default() };
     let (object, problem) = match head {
         Ok(headers) => (Some(describe(bucket, &headers).await), None),
@@ -52,7 +54,7 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
             tag: bucket.offers(tagging, key),
             retain: bucket.offers(Action::PutObjectRetention, key),
             bypass: bucket.offers(Action::BypassGovernanceRetention, key),
-            hold: bucket.offers(Action::PutObjectLegalHold, key),
+            hold: bucket.offers_with(Action::PutObjectLegalHold, key, Some((LEGAL_HOLD, if is_held { "OFF" } else { "ON" }))),
         },
     })
 }

@@ -18,8 +18,6 @@ use crate::reply::{Outcome, Problem, ProblemReason};
 
 /// The host name of all requests. A single label cannot be a bucket's host name or a custom domain, so they are path-style.
 const HOST: &str = "console";
-/// The browser's headers that policy conditions and the access log read.
-const FORWARDED: [&str; 3] = ["user-agent", "x-forwarded-for", "x-forwarded-proto"];
 /// How often a request is repeated, once per second, while a rate limit or a busy gateway refuses it.
 const RETRIES_MAX: u32 = 20;
 
@@ -77,8 +75,9 @@ impl<'a> S3Request<'a> {
         let Self { user, request, mut stream, extensions } = self;
         let visit = user.visit;
         let mut request = request.sign(&signer(user, HOST))?;
-        for name in FORWARDED {
-            for value in visit.parts.headers.get_all(name) {
+        // Policy conditions and the access log read these headers of the browser.
+        for (name, value) in &visit.parts.headers {
+            if name == http::header::USER_AGENT || cairn_s3::is_forwarding_header(name) {
                 request.headers_mut().append(name, value.clone());
             }
         }

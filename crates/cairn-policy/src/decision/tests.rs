@@ -60,7 +60,8 @@ fn nothing_widens_a_key_with_grants() {
     for level in [None, Some(Access::Read), Some(Access::Write), Some(Access::Administer)] {
         let case = wide_open().signed(OWNER, Authority::Grants(level));
         for &action in Action::ALL {
-            let expected = level >= Some(action.access()) || action == Action::ListAllMyBuckets;
+            let needed = if action == Action::PutObjectLegalHold { Access::Administer } else { action.access() };
+            let expected = level >= Some(needed) || action == Action::ListAllMyBuckets;
             assert_eq!(case.allows(action, "k"), expected, "{level:?} {action}");
         }
         assert_eq!(Case { tenant: TenantId(2), ..case }.decide(GetObject, "k"), Deny(Reason::OtherTenant));

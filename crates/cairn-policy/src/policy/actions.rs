@@ -106,6 +106,19 @@ pub(super) fn limit_allowed(set: u128, names: &[&str]) -> u128 {
     withheld.fold(set, |set, (action, _)| set & !action.bit())
 }
 
+/// The bit in the set of an `Allow` that has `s3:PutObjectLegalHold` by name. No action has this bit.
+pub(super) const NAMED_HOLD: u128 = {
+    assert!(Action::ALL.len() < 128);
+    1 << 127
+};
+
+/// Sets or clears [`NAMED_HOLD`] in the set of an `Allow`. `names` are the values of its `Action` or its `NotAction`.
+pub(super) fn mark_named_hold(set: u128, names: &[&str]) -> u128 {
+    let action = Action::PutObjectLegalHold;
+    let is_named = set & action.bit() != 0 && names.iter().any(|name| name.eq_ignore_ascii_case(action.name()));
+    if is_named { set | NAMED_HOLD } else { set & !NAMED_HOLD }
+}
+
 /// Whether this is the prefix of another AWS service. One that is a single edit away from `s3` counts as a misspelling.
 pub(super) fn is_other_service(service: &str) -> bool {
     (1..=64).contains(&service.len())

@@ -25,6 +25,8 @@ pub(super) struct Condition {
     qualifier: Option<Qualifier>,
     /// The account parts of the values for `aws:PrincipalArn`.
     arn_accounts: Vec<String>,
+    /// The user names among the values, which a bucket policy binds (A7).
+    pub users: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -128,7 +130,8 @@ pub(super) fn parse_all(json: &Json, patterns: &mut PatternParser) -> Result<Vec
             let test = test.map_err(|problem| format!("{full_name} on {}: {problem}", quote(key_name)))?;
             let arns = if key == Key::PrincipalArn { values.strings(key_name).unwrap_or_default() } else { Vec::new() };
             let arn_accounts = arns.into_iter().filter_map(split_arn).map(|[_, _, account, _]| account.to_owned()).collect();
-            conditions.push(Condition { key, test, is_negated, if_exists, qualifier, arn_accounts });
+            let users = super::binding::users_in(&key, &values.strings(key_name).unwrap_or_default());
+            conditions.push(Condition { key, test, is_negated, if_exists, qualifier, arn_accounts, users });
         }
     }
     Ok(conditions)

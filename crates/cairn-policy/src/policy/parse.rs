@@ -2,6 +2,7 @@
 
 use cairn_types::StoreFormat;
 
+use super::binding::Holders;
 use super::json::{self, Json, Members};
 use super::key::{FORMAT_3_KEYS, FORMAT_4_KEYS, Key};
 use super::message::{quote, unknown};
@@ -107,6 +108,7 @@ fn statement(
     };
 
     let principals = parse_principals(members, kind, effect)?;
+    let holders = Holders::default();
 
     let (json, is_negated) = either(members, "Action")?.ok_or("Action or NotAction is missing")?;
     let named = Selection { values: json.strings("Action")?, is_negated };
@@ -115,7 +117,8 @@ fn statement(
     of_others.iter().try_for_each(|text| actions::check_other(text, kind, effect, is_negated))?;
     let actions = actions::parse(&of_s3, is_negated)?;
     let mut since = actions::format_of(&of_s3);
-    let actions = if effect == Effect::Allow { actions::limit_allowed(actions, &of_s3) } else { actions };
+    let actions =
+        if effect == Effect::Allow { actions::mark_named_hold(actions::limit_allowed(actions, &of_s3), &of_s3) } else { actions };
 
     let (json, is_negated) = either(members, "Resource")?.ok_or("Resource or NotResource is missing")?;
     let mut resources = json.strings("Resource")?;
@@ -126,7 +129,7 @@ fn statement(
     if of_s3.is_empty() && actions == 0 && own_keys.is_none() {
         // The statement applies to no request, and its resources and condition keys are those of other services.
         let resources = Selection { values: Vec::new(), is_negated: false };
-        return Ok(Statement { sid, effect, actions, principals, resources, own_keys, conditions: Vec::new(), since });
+        return Ok(Statement { sid, effect, actions, principals, resources, own_keys, conditions: Vec::new(), since, holders });
     }
     if !of_others.is_empty() || own_keys.is_some() {
         resources.retain(|text| split_arn(text).is_none_or(|[service, ..]| !actions::is_other_service(service)));
@@ -142,7 +145,7 @@ fn statement(
 
     let conditions = members.get("Condition").map(|json| condition::parse_all(json, patterns)).transpose()?.unwrap_or_default();
 
-    let statement = Statement { sid, effect, actions, principals, resources, own_keys, conditions, since };
+    let statement = Statement { sid, effect, actions, principals, resources, own_keys, conditions, since, holders };
     check_can_apply(&statement, bucket)?;
     Ok(statement)
 }

@@ -3,6 +3,7 @@
 use cairn_types::records::PolicyBinding;
 use cairn_types::{AccountId, AccountNumber};
 
+use super::binding::{Holders, NameKind, fingerprint};
 use super::json::Json;
 use super::message::{quote, unknown};
 use crate::KeyFacts;
@@ -107,8 +108,20 @@ impl Principal {
     ///
     /// `is_denied_to_it` is true if the principal is in the `Principal` of a Deny, where a match takes access away from the
     /// client. The principal is then read broadly (A7). As on AWS, only then does an account stand for its users.
-    pub fn matches(&self, key: Option<&KeyFacts<'_>>, is_denied_to_it: bool, binding: Option<&PolicyBinding>) -> bool {
+    pub fn matches(
+        &self,
+        key: Option<&KeyFacts<'_>>,
+        is_denied_to_it: bool,
+        binding: Option<&PolicyBinding>,
+        holders: &Holders,
+    ) -> bool {
         let (Self::Account { account, credentials, .. }, Some(key)) = (self, key) else { return matches!(self, Self::Anyone) };
+        if *credentials == Credentials::All
+            && !is_denied_to_it
+            && let Some(holder) = account.name().and_then(|name| holders.get(NameKind::Account, name))
+        {
+            return holder == fingerprint(key.account) && key.user.is_none();
+        }
         let is_account = match account {
             Account::Id(id) => *id == key.account,
             Account::NumberOrName(number, name) => *number == key.account.number() || name == key.account_name,
@@ -127,7 +140,7 @@ impl Principal {
         }
         match credentials {
             Credentials::All => key.user.is_none() || is_denied_to_it,
-            Credentials::Key(id) => names_key_or_user(id, key, is_denied_to_it, binding),
+            Credentials::Key(id) => names_key_or_user(id, key, is_denied_to_it, binding, holders),
             Credentials::Role(role, name) => {
                 key.role() == Some(role) && name.as_ref().is_none_or(|name| key.session.is_some_and(|own| own.name == *name))
             }
@@ -136,7 +149,13 @@ impl Principal {
 }
 
 /// Whether `id`, the part of an ARN after `user/`, stands for this key or its user (A7).
-fn names_key_or_user(id: &str, key: &KeyFacts<'_>, is_denied_to_it: bool, binding: Option<&PolicyBinding>) -> bool {
+fn names_key_or_user(
+    id: &str,
+    key: &KeyFacts<'_>,
+    is_denied_to_it: bool,
+    binding: Option<&PolicyBinding>,
+    holders: &Holders,
+) -> bool {
     let is_key_id = id == key.access_key_id;
     let Some(user) = key.user else { return is_key_id };
     let name = user_name(id);
@@ -146,7 +165,8 @@ fn names_key_or_user(id: &str, key: &KeyFacts<'_>, is_denied_to_it: bool, bindin
     // An imported key can have its user's name as its ID. Such a key must not match by its ID, or it would inherit the access of
     // an earlier user with that name.
     let has_had_id = || user.name == id || user.names.former().any(|former| former == id);
-    (is_key_id && !has_had_id()) || user.names.is_first_with(&user.name, name, binding.map_or(0, |binding| binding.tick))
+    let tick = holders.get(NameKind::User, name).or(binding.map(|binding| binding.tick)).unwrap_or(0);
+    (is_key_id && !has_had_id()) || user.names.is_first_with(&user.name, name, tick)
 }
 
 /// Removes the path from the part of an ARN after `user/`.
@@ -158,8 +178,8 @@ pub(super) fn user_name(text: &str) -> &str {
 pub(super) fn denied_since(binding: Option<&PolicyBinding>, name: &str) -> u64 {
     let Some(binding) = binding else { return 0 };
     let lower_name = || name.bytes().map(|byte| byte.to_ascii_lowercase());
-    let Ok(index) = binding.denied_since.binary_search_by(|(own, _)| own.bytes().cmp(lower_name())) else { return binding.tick };
-    let (_, tick) = &binding.denied_since[index];
+    let Ok(index) = binding.names.binary_search_by(|(own, _)| own.bytes().cmp(lower_name())) else { return binding.tick };
+    let (_, tick) = &binding.names[index];
     *tick
 }
 

@@ -27,7 +27,7 @@ impl<T: PartialEq> Selection<T> {
 
 impl Statement {
     /// Whether it applies to every request that `other` applies to.
-    fn covers(&self, other: &Self) -> bool {
+    pub(super) fn covers(&self, other: &Self) -> bool {
         let has_all_actions = other.actions & !self.actions == 0;
         has_all_actions
             && self.principals.covers(&other.principals)

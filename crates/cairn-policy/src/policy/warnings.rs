@@ -3,12 +3,16 @@
 use cairn_types::BucketName;
 use cairn_types::records::PolicyBinding;
 
+use super::binding::Holders;
 use super::condition::Condition;
 use super::message::quote;
 use super::principal::{Credentials, Principal};
 use super::resource::Resource;
 use super::{Effect, Named, Policy, Statement, actions};
 use crate::{KeyFacts, ResourceType};
+
+/// How to bind a name to its current holder (A7).
+const REBIND: &str = "Only a statement that you add beside this one, with another Sid, names the current one";
 
 impl Policy {
     /// Returns a sentence for each `Allow` statement that applies to no request.
@@ -25,7 +29,7 @@ impl Policy {
         let tests = |statement: &Statement| statement.conditions.iter().any(Condition::tests_source_ip);
         let number = self.statements.iter().position(tests)? + 1;
         Some(format!(
-            "Statement {number} tests aws:SourceIp, but every client of a load balancer has the balancer's address here. An \
+            "Statement {number} tests aws:SourceIp, but this gateway does not know the address of a load balancer's client. An \
              administrator must enable the PROXY protocol or list the trusted proxies (docs/how-to/reverse-proxy.md)."
         ))
     }
@@ -37,25 +41,39 @@ impl Policy {
         for (number, statement) in (1_usize..).zip(&self.statements) {
             for principal in &statement.principals.values {
                 let (Principal::Account { text, .. } | Principal::Service(text)) = principal else { continue };
-                if let Some(problem) = self.problem_of(principal, statement.denies_to_principals(), clients) {
+                if let Some(problem) = self.problem_of(principal, statement, clients) {
                     warnings
                         .push(format!("In statement {number} of the bucket policy, the principal {} {problem}.", quote(text)));
+                }
+            }
+            for client in clients {
+                if let Some(user) = client.user
+                    && statement.conditions.iter().any(|condition| statement.has_namesake(condition, Some(client)))
+                {
+                    warnings.push(format!(
+                        "In statement {number} of the bucket policy, the name {} in a condition stands for an earlier user of that \
+                         name. {REBIND}.",
+                        quote(&user.name)
+                    ));
                 }
             }
         }
         warnings
     }
 
-    fn problem_of(&self, principal: &Principal, is_denied_to_it: bool, clients: &[KeyFacts<'_>]) -> Option<String> {
+    fn problem_of(&self, principal: &Principal, statement: &Statement, clients: &[KeyFacts<'_>]) -> Option<String> {
         let mut principal = principal.clone();
         // Ignore a role's session name. Clients choose those names, so any of them can occur.
         if let Principal::Account { credentials: Credentials::Role(_, session), .. } = &mut principal {
             *session = None;
         }
-        let matching = |binding: Option<&PolicyBinding>| -> Vec<&KeyFacts<'_>> {
-            clients.iter().filter(|client| principal.matches(Some(client), is_denied_to_it, binding)).collect()
+        let matching = |binding: Option<&PolicyBinding>, holders: &Holders| -> Vec<&KeyFacts<'_>> {
+            clients
+                .iter()
+                .filter(|client| principal.matches(Some(client), statement.denies_to_principals(), binding, holders))
+                .collect()
         };
-        let matched = matching(self.binding.as_ref());
+        let matched = matching(self.binding.as_ref(), &statement.holders);
         let named = principal.named();
         if !matched.is_empty() {
             let Some(Named::User { name, access_key_id }) = named else { return None };
@@ -64,18 +82,20 @@ impl Policy {
             return (!renamed.is_empty())
                 .then(|| format!("matches a user who has been renamed to {}", renamed.join(", and to ")));
         }
-        let would_match =
-            |tick| !matching(Some(&PolicyBinding { tick, denied_since: Vec::new(), names_whole_tenant: true })).is_empty();
+        let would_match = |tick, holders: &Holders| {
+            !matching(Some(&PolicyBinding { tick, names: Vec::new(), names_whole_tenant: true }), holders).is_empty()
+        };
         let why = match named {
             None => "no AWS service sends requests to Cairn",
-            Some(_) if would_match(self.binding.as_ref().map_or(0, |binding| binding.tick)) => {
+            Some(_) if would_match(self.binding.as_ref().map_or(0, |binding| binding.tick), &statement.holders) => {
                 "the tenant's name did not count there when the policy was set. Finalize any upgrade, and set the policy again"
             }
-            Some(_) if would_match(u64::MAX) => {
-                "it stands for an earlier user of that name. To bind it to the current one, set the policy again"
+            Some(named) if would_match(u64::MAX, &Holders::default()) => {
+                let holder = if matches!(named, Named::Account(_)) { "account" } else { "user" };
+                return Some(format!("matches no client: it stands for an earlier {holder} of that name. {REBIND}"));
             }
             Some(Named::Account(_)) => "the tenant has no such account",
-            Some(Named::User { .. }) => "the tenant has no such user or access key with that account",
+            Some(Named::User { .. } | Named::UserInCondition(_)) => "the tenant has no such user or access key with that account",
             Some(Named::Role(_)) => "the tenant has no such role with that account",
         };
         Some(format!("matches no client: {why}"))

@@ -27,8 +27,30 @@ impl Case {
         }
         match key.kind {
             KeyKind::Account => self.resource_allows(Some(key.account)),
-            KeyKind::Grants(level) => level >= Some(self.level()) && !self.policy_says(true, Some(key.account)),
+            KeyKind::Grants(level) => {
+                let lifts_hold = level == Some(Access::Write) && self.is_hold_named(key);
+                (level >= Some(self.level()) || lifts_hold) && !self.policy_says(true, Some(key.account))
+            }
         }
+    }
+
+    /// Whether the request lifts a legal hold, and the key policy or the bucket policy allows that without a wildcard.
+    fn is_hold_named(&self, key: &Key) -> bool {
+        let of_bucket =
+            self.policy.iter().filter(|statement| [Who::Everyone, Who::Account(key.account)].contains(&statement.who));
+        self.name() == "PutObjectLegalHold"
+            && key.policy.iter().chain(of_bucket.filter(|_| !self.is_policy_restricted())).any(|statement| {
+                let is_named = statement.actions.patterns.iter().any(|pattern| pattern == self.action.name());
+                !statement.is_deny && is_named && self.matches(statement)
+            })
+    }
+
+    fn is_policy_restricted(&self) -> bool {
+        let [_, _, _, restricts] = self.block;
+        let is_public = |statement: &Statement| {
+            !statement.is_deny && statement.who == Who::Everyone && statement.condition != Some(Condition::FromOffice)
+        };
+        restricts && self.policy.iter().any(is_public)
     }
 
     fn name(&self) -> &str {
@@ -66,7 +88,9 @@ impl Case {
     }
 
     fn level(&self) -> Access {
-        let is_privileged = self.name().starts_with("Bypass") || self.name().ends_with("Acl") && !self.acls_enabled();
+        let is_privileged = self.name().starts_with("Bypass")
+            || self.name() == "PutObjectLegalHold"
+            || self.name().ends_with("Acl") && !self.acls_enabled();
         match (self.is_read(), self.is_about_object() && !is_privileged) {
             (true, _) => Access::Read,
             (false, true) => Access::Write,
@@ -96,10 +120,7 @@ impl Case {
             return false;
         }
         let [_, _, _, restricts] = self.block;
-        let is_public = |statement: &Statement| {
-            !statement.is_deny && statement.who == Who::Everyone && statement.condition != Some(Condition::FromOffice)
-        };
-        let by_policy = self.policy_says(false, account) && !(restricts && self.policy.iter().any(is_public));
+        let by_policy = self.policy_says(false, account) && !self.is_policy_restricted();
         let by_prefix = self.name() == "GetObject"
             && !restricts
             && self.public_prefixes.iter().any(|prefix| self.object_key.starts_with(prefix));

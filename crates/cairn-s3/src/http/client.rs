@@ -1,11 +1,14 @@
 //! The client's address and transport, as access decisions see them (`aws:SourceIp`, `aws:SecureTransport`, `s3:TlsVersion`).
 //!
 //! They come from the connection. Any client can send forwarding headers, so they count only if the peer is a trusted proxy.
-//! `Forwarded` is never read here: most proxies pass it through unchanged, so a client could choose its own address.
+//! `Forwarded` is never parsed here: most proxies pass it through unchanged, so a client could choose its own address.
+//!
+//! From any other peer, a forwarding header says only that the peer may be a proxy. Policies then see no address (A8). Limits and
+//! logs keep the peer's, so that a client cannot escape them by adding a header.
 
 use std::net::{IpAddr, SocketAddr};
 
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 use ipnet::IpNet;
 
 use crate::config::Config;
@@ -52,8 +55,11 @@ impl TlsVersion {
 /// Where a request came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Client {
-    /// The client's address. `None` if the connection has none, or a trusted proxy reported something that is not an address.
+    /// The address for limits and logs; policies use [`Self::source_ip`]. `None` if the connection has none, or a trusted proxy
+    /// reported something that is not an address.
     pub address: Option<IpAddr>,
+    /// Whether `address` may be that of a proxy, which has forwarded the request for a client that Cairn cannot identify.
+    pub is_forwarded_for_unknown: bool,
     /// Whether the client used TLS.
     pub is_secure: bool,
     /// The TLS version. `None` without TLS, and behind a trusted proxy, whose own connection says nothing about the client's.
@@ -67,21 +73,64 @@ impl Client {
         let tls_version = tls.map(|tls| tls.version);
         let is_trusted = |address: IpAddr| config.trusted_proxies.iter().any(|network| network.contains(&address));
         let mut address = peer.map(|peer| peer.ip().to_canonical());
+        let has_forwarding_header = headers.keys().any(is_forwarding_header);
         if !address.is_some_and(is_trusted) {
-            return Self { address, is_secure: config.is_tls, tls_version };
+            return Self { address, is_forwarded_for_unknown: has_forwarding_header, is_secure: config.is_tls, tls_version };
         }
         // Each proxy appends its own peer, so the client controls everything to the left of the first untrusted address.
-        for element in from_the_right(headers, "x-forwarded-for") {
+        let mut elements = from_the_right(headers, "x-forwarded-for").peekable();
+        let names_no_client = has_forwarding_header && elements.peek().is_none();
+        for element in elements.by_ref() {
             address = parse_address(element);
             if !address.is_some_and(is_trusted) {
                 break;
             }
         }
+        // A further element means that the untrusted address has itself sent a forwarding header.
+        let is_forwarded_for_unknown = names_no_client || elements.next().is_some();
         let scheme = from_the_right(headers, "x-forwarded-proto").next();
         let is_secure = scheme.map_or(config.is_tls, |scheme| scheme.eq_ignore_ascii_case(b"https"));
         let is_forwarded = scheme.is_some() || headers.has("x-forwarded-for");
-        Self { address, is_secure, tls_version: if is_forwarded { None } else { tls_version } }
+        Self { address, is_forwarded_for_unknown, is_secure, tls_version: if is_forwarded { None } else { tls_version } }
     }
+
+    /// The value of `aws:SourceIp`, if it is known (A8).
+    #[must_use]
+    pub fn source_ip(&self) -> Option<IpAddr> {
+        self.address.filter(|_| !self.is_forwarded_for_unknown)
+    }
+
+    /// Tells an administrator how to give policies the address that a proxy hides.
+    pub(crate) fn unknown_address_remedy(&self) -> Option<String> {
+        let proxy = self.address.filter(|_| self.is_forwarded_for_unknown)?;
+        Some(format!(
+            "aws:SourceIp is unknown: if {proxy} is your proxy, list it in --trusted-proxy, and make it set X-Forwarded-For"
+        ))
+    }
+}
+
+/// Whether proxies and content delivery networks add this header to the requests that they forward.
+#[must_use]
+pub fn is_forwarding_header(name: &HeaderName) -> bool {
+    let name = name.as_str();
+    name.starts_with("x-forwarded")
+        || matches!(
+            name,
+            "forwarded"
+                | "forwarded-for"
+                | "via"
+                | "x-real-ip"
+                | "x-original-forwarded-for"
+                | "client-ip"
+                | "x-client-ip"
+                | "x-cluster-client-ip"
+                | "true-client-ip"
+                | "cf-connecting-ip"
+                | "fastly-client-ip"
+                | "cloudfront-viewer-address"
+                | "x-azure-clientip"
+                | "x-envoy-external-address"
+        )
 }
 
 /// Parses a network in CIDR notation, or a single address.
@@ -108,17 +157,41 @@ fn parse_address(element: &[u8]) -> Option<IpAddr> {
 mod tests {
     use super::*;
 
-    fn client(trusted: &[&str], peer: &str, lines: &[&str]) -> (Option<String>, bool) {
+    fn identify(trusted: &[&str], peer: &str, lines: &[&str]) -> Client {
         let trusted_proxies = trusted.iter().map(|text| parse_network(text).unwrap()).collect();
         let pairs = lines.iter().map(|line| line.split_once(": ").unwrap());
         let headers: HeaderMap =
             pairs.map(|(name, value)| (name.parse().unwrap(), value.as_bytes().try_into().unwrap())).collect();
-        let client = Client::of(&Config { trusted_proxies, ..Config::default() }, Some(peer.parse().unwrap()), None, &headers);
+        Client::of(&Config { trusted_proxies, ..Config::default() }, Some(peer.parse().unwrap()), None, &headers)
+    }
+
+    fn client(trusted: &[&str], peer: &str, lines: &[&str]) -> (Option<String>, bool) {
+        let client = identify(trusted, peer, lines);
         (client.address.map(|address| address.to_string()), client.is_secure)
     }
 
+    /// A8.
     #[test]
-    fn forwarding_headers_of_an_untrusted_peer_are_ignored() {
+    fn policies_never_see_the_address_of_a_proxy() {
+        for (peer, lines, expected) in [
+            ("192.0.2.1:7", &[][..], Some("192.0.2.1")),
+            ("192.0.2.1:7", &["x-forwarded-for: 10.0.0.9"], None),
+            ("192.0.2.1:7", &["x-forwarded-for: "], None),
+            ("192.0.2.1:7", &["x-real-ip: 10.0.0.9"], None),
+            ("10.0.0.1:7", &[], Some("10.0.0.1")),
+            ("10.0.0.1:7", &["x-forwarded-proto: https"], None),
+            ("10.0.0.1:7", &["forwarded: for=192.0.2.1"], None),
+            ("10.0.0.1:7", &["x-forwarded-for: 192.0.2.1, 10.0.0.2", "x-real-ip: 192.0.2.1"], Some("192.0.2.1")),
+            ("10.0.0.1:7", &["x-forwarded-for: 198.51.100.1, 192.0.2.1"], None),
+        ] {
+            let client = identify(&["10.0.0.0/8"], peer, lines);
+            assert_eq!(client.source_ip(), expected.map(|text| text.parse().unwrap()), "{peer} {lines:?}");
+            assert!(client.address.is_some(), "limits need an address");
+        }
+    }
+
+    #[test]
+    fn forwarding_headers_of_an_untrusted_peer_claim_nothing() {
         let claims = ["x-forwarded-for: 10.0.0.9", "x-forwarded-proto: https", "forwarded: for=10.0.0.9;proto=https"];
         for trusted in [&[][..], &["10.0.0.0/8"]] {
             assert_eq!(client(trusted, "192.0.2.1:7", &claims), (Some("192.0.2.1".into()), false));

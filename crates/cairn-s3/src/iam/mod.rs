@@ -132,7 +132,7 @@ fn authorize(incoming: &Incoming<'_>, call: &Call<'_>, action: &str) -> S3Result
     let headers = incoming.request.headers;
     let header = |name: &str| Some((name.to_owned(), String::from_utf8_lossy(headers.get(name)?.as_bytes()).into_owned()));
     let context = PlainContext {
-        source_ip: client.address,
+        source_ip: client.source_ip(),
         is_secure: client.is_secure,
         now_ms: call.now.0,
         headers: ["referer", "user-agent"].into_iter().filter_map(header).collect(),
@@ -141,6 +141,9 @@ fn authorize(incoming: &Incoming<'_>, call: &Call<'_>, action: &str) -> S3Result
     };
     match decide_own_keys(&key_facts(key, None), own, &context) {
         Decision::Allow(_) => Ok(()),
+        _ if client.is_forwarded_for_unknown => denied(
+            "The user's policies do not allow it. If they test aws:SourceIp, the gateway needs this request's proxy in --trusted-proxy.",
+        ),
         _ => denied("The user's policies do not allow it."),
     }
 }

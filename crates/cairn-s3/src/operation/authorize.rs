@@ -37,6 +37,8 @@ pub(super) struct Authorization {
     pub(super) trace: Option<Arc<Trace>>,
     is_pending: AtomicBool,
     is_allowed_by_acl: AtomicBool,
+    /// Whether a policy has needed the client's address, and it was unknown.
+    pub(super) lacked_address: AtomicBool,
     /// The inherited Block Public Access of the request's bucket and of a copy's source.
     inherited_blocks: [OnceLock<(TenantId, PublicAccessBlock)>; 2],
 }
@@ -50,6 +52,7 @@ impl Authorization {
             trace: None,
             is_pending: AtomicBool::new(false),
             is_allowed_by_acl: AtomicBool::new(false),
+            lacked_address: AtomicBool::new(false),
             inherited_blocks: Default::default(),
         }
     }
@@ -171,12 +174,13 @@ impl S3Call<'_> {
         Ok(Some(bucket))
     }
 
-    /// Whether a decision can depend on the inherited Block Public Access, which costs a lookup. No block affects a key with
-    /// grants, and a block affects a user only if the bucket's policy is public.
+    /// Whether a decision can depend on the inherited Block Public Access, which costs a lookup. A block affects a user, and a
+    /// key with grants that lifts a legal hold, only if the bucket's policy is public. It affects no other key with grants.
     fn needs_inherited_block(&self, bucket: &Bucket) -> bool {
         let Some(key) = self.access_key() else { return true };
         let has_public_policy = || self.bucket_facts(bucket).policy().is_ok_and(|policy| policy.is_some_and(Policy::is_public));
-        key.own_buckets || (key.user.is_some() && has_public_policy())
+        let may_need_policy = key.user.is_some() || self.authorization.operation == Operation::PutObjectLegalHold;
+        key.own_buckets || (may_need_policy && has_public_policy())
     }
 
     /// Stores a tenant's block in the first free slot, unless the tenant has one already.
@@ -262,8 +266,14 @@ impl S3Call<'_> {
 
     pub(super) fn denial(&self, request: &AccessRequest<'_>, values: Option<&Values>, reason: Reason) -> S3Error {
         let why = reason.describe(&request.in_context(&RequestContext::new(self, request, values)));
-        let detail = format!("{}: {why}", request.action);
+        let lacked_address = self.authorization.lacked_address.load(Ordering::Relaxed);
+        let remedy = self.client.unknown_address_remedy().filter(|_| lacked_address).map_or_default(|text| format!(". {text}"));
+        let detail = format!("{}: {why}{remedy}", request.action);
         match reason {
+            // The client has write access to the bucket, so the message reveals nothing.
+            Reason::LiftsLegalHold => S3Error::with_message(&code::ACCESS_DENIED, format!("Access Denied: {reason}."))
+                .detail(detail)
+                .with_reason(reason),
             Reason::OwnerOnly if request.bucket.is_some_and(|bucket| self.key_in(bucket).is_some()) => {
                 S3Error::new(&code::METHOD_NOT_ALLOWED).detail(detail)
             }
@@ -375,7 +385,8 @@ impl S3Call<'_> {
     /// Returns the handler's result only if the request was allowed in the end.
     pub(super) fn conclude(&self, bucket: &Bucket, result: S3Result<S3Response>) -> S3Result<S3Response> {
         let reveals_nothing = |error: &S3Error| {
-            (error.code().status.is_server_error() && error.code().status != http::StatusCode::NOT_IMPLEMENTED)
+            error.reason() == Some(Reason::LiftsLegalHold)
+                || (error.code().status.is_server_error() && error.code().status != http::StatusCode::NOT_IMPLEMENTED)
                 || (*error.code() == code::ACCESS_DENIED && error.message() == code::ACCESS_DENIED.message)
         };
         match result {

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::net::IpAddr;
+use std::sync::atomic::Ordering;
 
 use cairn_policy::{Access, Action, Context, Parameter};
 use cairn_store::api::{Bucket, Tags, WriteCondition};
@@ -109,7 +110,11 @@ impl<'a> RequestContext<'a> {
 
 impl Context for RequestContext<'_> {
     fn source_ip(&self) -> Option<IpAddr> {
-        self.call.client.address
+        let address = self.call.client.source_ip();
+        if address.is_none() {
+            self.call.authorization.lacked_address.store(true, Ordering::Relaxed);
+        }
+        address
     }
 
     fn is_secure(&self) -> bool {

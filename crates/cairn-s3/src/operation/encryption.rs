@@ -101,13 +101,10 @@ fn customer_keys_must(requirement: &str) -> S3Error {
 /// A proxy on loopback may have received the key in the clear. A proxy usually adds a forwarding header, so a loopback request
 /// with such a header does not count as private.
 fn is_private_channel(call: &S3Call<'_>) -> bool {
-    let is_forwarding = |name: &HeaderName| {
-        name.as_str().starts_with("x-forwarded-") || matches!(name.as_str(), "forwarded" | "via" | "x-real-ip")
-    };
     let is_local = call.client.address.is_some_and(|address| address.is_loopback());
     call.client.is_secure
         || call.shared.config.allows_sse_c_without_tls
-        || (is_local && !call.parts.headers.keys().any(is_forwarding))
+        || (is_local && !call.parts.headers.keys().any(crate::is_forwarding_header))
 }
 
 fn customer_key(call: &S3Call<'_>, names: CustomerHeaders) -> S3Result<Option<SuppliedKey>> {

@@ -14,7 +14,8 @@ use crate::common::{Fixture, small_limits};
 const BALANCER: &str = "127.0.0.2";
 const OFFICE: &[u8] = b"PROXY TCP4 198.51.100.7 10.0.0.1 4711 443\r\n";
 const STRANGER: &[u8] = b"PROXY TCP4 203.0.113.1 10.0.0.1 4711 443\r\n";
-const GET: &[u8] = b"GET /bucket/k HTTP/1.1\r\nHost: localhost\r\nX-Forwarded-For: 198.51.100.7\r\n\r\n";
+const GET: &[u8] = b"GET /bucket/k HTTP/1.1\r\nHost: localhost\r\n\r\n";
+const FORWARDED_GET: &[u8] = b"GET /bucket/k HTTP/1.1\r\nHost: localhost\r\nX-Forwarded-For: 198.51.100.7\r\n\r\n";
 
 /// A header of version 2 for the office, with its command, its protocol and this many bytes of extensions.
 fn binary(command: u8, protocol: u8, padding: u16) -> Vec<u8> {
@@ -65,7 +66,7 @@ async fn only_a_listed_load_balancer_names_the_client() {
         (b"PROXY TCP6 ::ffff:198.51.100.7 ::1 4711 443\r\n", Some(200)),
         (&binary(0x21, 0x11, 0), Some(200)),
         (&binary(0x21, 0x11, 4068), Some(200)),
-        // Neither the client's X-Forwarded-For nor the load balancer's own address counts.
+        // The load balancer's own address does not count.
         (STRANGER, Some(403)),
         (b"PROXY UNKNOWN\r\n", Some(403)),
         (b"PROXY TCP4 127.0.0.2 127.0.0.1 4711 443\r\n", Some(403)),
@@ -79,6 +80,9 @@ async fn only_a_listed_load_balancer_names_the_client() {
         (&binary(0x21, 0x11, 4069), None),
     ] {
         assert_eq!(send(BALANCER, proxied, &[header, GET]).await.0, status, "{}", header.escape_ascii());
+    }
+    for header in [STRANGER, OFFICE] {
+        assert_eq!(send(BALANCER, proxied, &[header, FORWARDED_GET]).await.0, Some(403), "the client is an unlisted proxy (A8)");
     }
     assert_eq!(send("127.0.0.3", proxied, &[OFFICE, GET]).await.0, None, "an unlisted address");
     assert_eq!(send(BALANCER, proxied, &[&OFFICE[..20]]).await.0, None, "an unfinished header");

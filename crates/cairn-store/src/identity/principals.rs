@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_catalog::{Pages, StoreSettingName};
-use cairn_policy::{Authority, KeyFacts, Named, Policy, PolicyKind, Scope, Session, User};
+use cairn_policy::{Authority, CurrentNames, KeyFacts, Named, Policy, PolicyKind, Scope, Session, User};
 use cairn_types::codec::Record as _;
 use cairn_types::records::{EntityKind, EntityRecord, OfStore, PolicyRecord, Registered, ReleasedNamesRecord};
-use cairn_types::{AccountId, AccountNumber, StoreFormat};
+use cairn_types::{AccountId, StoreFormat};
 
 use super::administration::{Account, AdministrationResult};
 use super::entities::{Entities, Entity};
@@ -34,9 +34,9 @@ fn stored_policy(config: &BucketConfig) -> Option<Policy> {
 }
 
 impl Entities<'_> {
-    /// Binds a new bucket policy to the users that it names now. `replaced` is the bucket's current configuration. Before store
+    /// Binds a new bucket policy to the users and accounts that it names. `replaced` is the bucket's current configuration. Before store
     /// format 5 the policy stays without a binding, which means that finalizing the upgrade binds it.
-    /// With `keeps_binding`, the names mean what they do in the replaced policy.
+    /// With `keeps_binding`, even the names in an added statement mean what they do in the replaced policy.
     pub async fn bind(&self, policy: Policy, replaced: &BucketConfig, keeps_binding: bool) -> StoreResult<Policy> {
         let replaced = stored_policy(replaced);
         if let Some(replaced) = replaced.as_ref().filter(|replaced| keeps_binding && replaced.needs_binding()) {
@@ -51,19 +51,20 @@ impl Entities<'_> {
         let name = StoreSettingName { kind: kind.number, name: ReleasedNamesRecord::name(self.tenant) };
         let stored = self.store.core.query(|catalog| catalog.store_setting(name.clone())).await?;
         let tick = stored.as_ref().map(ReleasedNamesRecord::decode).transpose()?.unwrap_or_default().tick();
-        let names_whole_tenant = self.is_named_as_a_whole(&policy).await?;
-        Ok(policy.bound(tick, names_whole_tenant, replaced.as_ref()))
-    }
-
-    /// Whether a principal has the tenant's name in place of an account, and no account has that name or number.
-    async fn is_named_as_a_whole(&self, policy: &Policy) -> StoreResult<bool> {
-        if !policy.named().any(|named| matches!(named, Named::Account(Some(_)))) {
-            return Ok(false);
+        let mut current = CurrentNames { tick, ..CurrentNames::default() };
+        let named: BTreeSet<_> =
+            policy.named().filter_map(|named| if let Named::Account(name) = named { name } else { None }).collect();
+        if !named.is_empty() {
+            current.tenant = self.tenant_name().await?;
+            let spellings = |found: &Account| [found.name.clone(), found.id.number().to_string()];
+            let is_named = |found: &Account| spellings(found).iter().any(|name| named.contains(name.as_str()));
+            for found in self.store.accounts_where(Some(self.tenant), is_named).await? {
+                for name in spellings(&found) {
+                    current.accounts.entry(name).or_default().push(found.id);
+                }
+            }
         }
-        let name = self.tenant_name().await?;
-        let has_name = |found: &Account| found.name == name || AccountNumber::parse(&name) == Some(found.id.number());
-        let is_named = policy.named().any(|named| named == Named::Account(Some(&name)));
-        Ok(is_named && self.store.accounts_where(Some(self.tenant), has_name).await?.is_empty())
+        Ok(policy.bound(&current, replaced.as_ref()))
     }
 
     pub(super) async fn tenant_name(&self) -> StoreResult<String> {
@@ -110,7 +111,7 @@ impl Entities<'_> {
     async fn users_named(&self, named: &[Named<'_>]) -> AdministrationResult<Vec<Client>> {
         let mut names = BTreeSet::new();
         for named in named {
-            if let Named::User { name, .. } = named {
+            if let Named::User { name, .. } | Named::UserInCondition(name) = named {
                 names.insert(name.to_ascii_lowercase());
             }
         }
@@ -136,7 +137,7 @@ impl Entities<'_> {
         let mut ids = BTreeSet::new();
         for named in named {
             ids.extend(match named {
-                Named::Account(_) => None,
+                Named::Account(_) | Named::UserInCondition(_) => None,
                 Named::User { access_key_id, .. } => Some((*access_key_id).to_owned()),
                 Named::Role(name) => Some(role_id(tenant_name, name)),
             });

@@ -143,7 +143,8 @@ fn keep_principals(config: &BucketConfig, change: &mut BucketConfigChange, tenan
     if !old_policy.needs_binding() {
         return;
     }
-    let mut binding = old.binding.clone();
+    let Ok(new_policy) = Policy::parse(&new.text, PolicyKind::Bucket) else { return };
+    let mut binding = new_policy.bound_like(&old_policy).binding().cloned();
     // A new Deny can be the first statement that names the whole tenant.
     let was_tenant_named = old_policy.named().any(|named| named == Named::Account(Some(tenant_name)));
     if !was_tenant_named

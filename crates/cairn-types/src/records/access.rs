@@ -19,9 +19,15 @@ pub struct PolicyRecord {
 pub struct PolicyBinding {
     /// The reading of the tenant's name clock; see [`super::ReleasedNamesRecord`].
     pub tick: u64,
-    /// The names that both this policy and the policy that it replaced deny, sorted and in lower case. Each name has the earlier
-    /// tick since which the bucket's policies have denied it.
-    pub denied_since: Vec<(String, u64)>,
+    /// The names that have a meaning of their own, sorted. There are three forms:
+    ///
+    /// - `NAME`, in lower case: both this policy and the policy that it replaced deny this user name. The value is the earlier
+    ///   tick since which the bucket's policies have denied it.
+    /// - `INDEX/user/NAME`: the tick at which the statement with this index, or one that it was edited from, named the user.
+    /// - `INDEX/account/NAME`: the first eight bytes of the ID of the account that the statement names.
+    ///
+    /// Release 0.7.0 looks up only the first form, in which a name has no slash, so the others need no new store format (U1).
+    pub names: Vec<(String, u64)>,
     /// Whether the tenant's name stands for all its accounts. It does not if an account had the tenant's name.
     pub names_whole_tenant: bool,
 }
@@ -163,7 +169,7 @@ numbered!(Grantee, "a grantee" { 0 => Account(account), 1 => AllUsers, 2 => Auth
 
 numbered!(Permission, "a permission" { 1 => Read, 2 => Write, 3 => ReadAcp, 4 => WriteAcp, 5 => FullControl });
 fields!(PolicyRecord { text; binding });
-fields!(PolicyBinding { tick, denied_since, names_whole_tenant });
+fields!(PolicyBinding { tick, names, names_whole_tenant });
 fields!(AclGrant { grantee, permission });
 fields!(AclRecord { owner, grants });
 fields!(OwnershipRecord { ownership });
@@ -183,7 +189,7 @@ mod tests {
     /// Invariant 8: these bytes are store format 5.
     #[test]
     fn a_bound_policy_keeps_its_encoding() {
-        let binding = Some(PolicyBinding { tick: 3, denied_since: vec![("a".into(), 2)], names_whole_tenant: true });
+        let binding = Some(PolicyBinding { tick: 3, names: vec![("a".into(), 2)], names_whole_tenant: true });
         assert_encoding(&PolicyRecord { text: "{}".into(), binding }, b"\x01\x02{}\x01\x03\x01\x01a\x02\x01");
     }
 

@@ -84,6 +84,11 @@ pub struct Disk {
     pub number: usize,
 }
 
+/// A8: a TCP load balancer adds no header, so a gateway could not tell that it sees the load balancer instead of a client.
+const NO_BALANCERS: &str = "load_balancers is missing, so policies would see a load balancer's address for every client. Above \
+    the hosts, list the addresses that your load balancers connect from, as in load_balancers = [\"10.0.9.10\"]. If no TCP load \
+    balancer is in front of the gateways, write load_balancers = []";
+
 impl ClusterFile {
     /// The paths of files that `text` names are relative to `base`. If `base` is `None`, no file is read.
     pub fn parse(text: &str, base: Option<&Path>) -> Result<Self, ParseError> {
@@ -144,6 +149,9 @@ impl ClusterFile {
         }
         layout.backup = table.get_ref().get("backup").map(|backup| Backup::parse(backup, &layout, base)).transpose()?;
         layout.check_zones()?;
+        if table.get_ref().get("load_balancers").is_none() {
+            return error_at(0, NO_BALANCERS);
+        }
         Ok(layout)
     }
 

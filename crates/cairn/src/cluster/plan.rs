@@ -10,8 +10,6 @@ use super::state::InstalledCluster;
 const WAIT: &str = "sudo cairn admin --config /etc/cairn/cairn.toml zone wait";
 const NO_BACKUP: &str = "\nwarning: the catalog has no backup, and the objects cannot be read without it. Set backup.destination \
     (docs/operations/hosts-backup.md).\n";
-const NO_BALANCERS: &str = "\nwarning: behind a load balancer, policies and logs see its address instead of the client's. Set \
-    load_balancers to the addresses that it connects from (docs/how-to/reverse-proxy.md).\n";
 const PATRONICTL: &str = "sudo patronictl -c /etc/cairn/patroni";
 
 /// Returns the instructions for the administrator. This function compares the new files with those in the output directory, so
@@ -32,9 +30,6 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&Install
     if layout.backup.is_none() {
         text.push_str(NO_BACKUP);
     }
-    if layout.load_balancers.is_empty() {
-        text.push_str(NO_BALANCERS);
-    }
     text
 }
 
@@ -45,7 +40,9 @@ fn first_steps(output: &Output, layout: &ClusterFile) -> Vec<String> {
     steps.extend(layout.hosts.iter().map(|host| installation(output, host)));
     steps.push(format!("On any host, wait for the store: {WAIT} --timeout 5m"));
     steps.push(format!("Point the AWS tools at it: . {directory}/client/env"));
-    steps.push(format!("Put a load balancer in front of the gateways: {}", balancer_advice(output, layout)));
+    if !layout.load_balancers.is_empty() {
+        steps.push(format!("Put a load balancer in front of the gateways: {}", balancer_advice(output, layout)));
+    }
     steps
 }
 
@@ -57,11 +54,8 @@ fn update_steps(output: &Output, layout: &ClusterFile, previous: &InstalledClust
         steps.push(format!("Back up {directory} again. It has a new passphrase, without which no backup can be restored."));
     }
     // A load balancer must leave a port before the gateways close it, and must not use one before they have opened it.
-    let are_balancers_first = previous.has_proxy_protocol && layout.load_balancers.is_empty();
-    let have_balancers_changed = has_changed(output, files, "haproxy");
-    let update_balancers = format!("Update the load balancers, and reload them: {}", balancer_advice(output, layout));
-    if have_balancers_changed && are_balancers_first {
-        steps.push(update_balancers.clone());
+    if previous.has_proxy_protocol && layout.load_balancers.is_empty() {
+        steps.push(format!("Move the clients off the load balancers, because the gateways will close port {PROXY_PROTOCOL}."));
     }
     let needed = connections(layout.hosts.len());
     if needed > connections(previous.hosts.len()) {
@@ -77,8 +71,8 @@ fn update_steps(output: &Output, layout: &ClusterFile, previous: &InstalledClust
             steps.push(format!("On {}: sudo cairn-host restart", host.name));
         }
     }
-    if have_balancers_changed && !are_balancers_first {
-        steps.push(update_balancers);
+    if !layout.load_balancers.is_empty() && has_changed(output, files, "haproxy") {
+        steps.push(format!("Update the load balancers, and reload them: {}", balancer_advice(output, layout)));
     }
     steps
 }
@@ -148,7 +142,9 @@ pub fn describe_rotation(output: &Output, layout: &ClusterFile, rotation: Rotati
         steps.extend([installation(output, host), format!("On {}: sudo cairn-host restart", host.name)]);
     }
     steps.extend(layout.hosts.first().map(|host| format!("On {}: sudo cairn-host check-rotation", host.name)));
-    if files.iter().any(|(path, text)| path.starts_with("haproxy") && !output.has(path, text)) {
+    if !layout.load_balancers.is_empty()
+        && files.iter().any(|(path, text)| path.starts_with("haproxy") && !output.has(path, text))
+    {
         steps.push(format!("Update the load balancers, and reload them: {}", balancer_advice(output, layout)));
     }
     if layout.tls && step != Some(Step::Switch) {
@@ -186,7 +182,7 @@ fn numbered(heading: &str, steps: Vec<String>) -> String {
 
 fn balancer_advice(output: &Output, layout: &ClusterFile) -> String {
     let directory = output.directory.display();
-    let s3 = if layout.load_balancers.is_empty() { 9000 } else { PROXY_PROTOCOL };
+    let s3 = PROXY_PROTOCOL;
     let ports = HealthPort::of(layout).number().map_or(format!("port {s3}"), |health| format!("ports {s3} and {health}"));
     format!(
         "open {ports} of each host to HAProxy. Use {directory}/haproxy-ZONE.cfg in a datacentre, and {directory}/haproxy.cfg \

@@ -182,13 +182,16 @@ fn a_later_run_keeps_the_secrets_and_the_disks_and_says_what_to_restart() {
     assert!(workstation.run(example(), false).unwrap_err().contains("state.json is missing"));
 }
 
+/// A8.
 #[test]
 fn a_port_for_load_balancers_opens_before_they_use_it_and_closes_after() {
     let workstation = Workstation::new();
     let gateway = || crate::config::of_file(&workstation.path("hosts/gland-1/etc/cairn.toml")).unwrap();
-    let without = example().replace("load_balancers", "# load_balancers");
-    assert!(workstation.run(&without, false).unwrap().contains("Set load_balancers"));
-    assert!(gateway().proxy_protocol_listen.is_none() && !workstation.read("haproxy.cfg").contains("send-proxy"));
+    let omitted = example().replace("load_balancers", "# load_balancers");
+    assert!(workstation.run(&omitted, false).unwrap_err().contains("write load_balancers = []"));
+    let without = format!("load_balancers = []\n{omitted}");
+    assert!(!workstation.run(&without, false).unwrap().contains("haproxy"));
+    assert!(gateway().proxy_protocol_listen.is_none() && !workstation.read("haproxy.cfg").contains(":9000"));
     let are_balancers_last = |report: &str| report.find("Update the load").unwrap() > report.rfind("cairn-host restart").unwrap();
 
     let report = workstation.run(example(), false).unwrap();
@@ -197,7 +200,7 @@ fn a_port_for_load_balancers_opens_before_they_use_it_and_closes_after() {
     assert_eq!(gateway().proxy_protocol_from, ["10.0.9.10/32".parse().unwrap()]);
     assert!(gateway().trusted_proxies.is_empty(), "a client could forge X-Forwarded-For");
     assert_eq!(workstation.read("haproxy-gland.cfg").matches(":9003 send-proxy-v2").count(), 6);
-    assert!(!are_balancers_last(&workstation.run(&without, false).unwrap()));
+    assert!(workstation.run(&without, false).unwrap().contains("1. Move the clients off the load balancers"));
 
     let key = "load_balancers = [";
     workstation.expect_error((key, "load_balancers = ['lb.example.org', "), key, "an IP address or a network");

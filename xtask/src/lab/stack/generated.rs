@@ -44,7 +44,11 @@ impl<'a> Generated<'a> {
     pub fn new(lab: &'a Name, shape: &Shape, programs: &'a Programs) -> anyhow::Result<Self> {
         let file = lab.directory().join("cluster.toml");
         let directory = lab.directory().join("cluster");
-        std::fs::write(&file, cluster_file(shape, speaks_proxy_protocol(shape, programs)?)?)?;
+        let has_proxy_protocol = speaks_proxy_protocol(shape, programs)?;
+        let help = capture(Command::new(&programs.generator).args(["cluster", "init", "--help"]))?;
+        // A generator that knows the key requires it.
+        let no_balancers = if !has_proxy_protocol && help.contains("load_balancers") { "load_balancers = []\n" } else { "" };
+        std::fs::write(&file, format!("{no_balancers}{}", cluster_file(shape, has_proxy_protocol)?))?;
         // Fixed secrets let every lab command connect without reading them.
         let secrets = directory.join("secrets");
         std::fs::create_dir_all(&secrets)?;
@@ -55,7 +59,22 @@ impl<'a> Generated<'a> {
             std::fs::write(secrets.join(format!("{role}-password")), patroni::PASSWORD)?;
         }
         capture(Command::new(&programs.generator).args(["cluster", "init"]).arg(file).env_clear())?;
-        Ok(Self { lab, programs, directory })
+        let generated = Self { lab, programs, directory };
+        if !has_proxy_protocol {
+            generated.balance_without_proxy_protocol()?;
+        }
+        Ok(generated)
+    }
+
+    /// Points the load balancers at the ordinary S3 port, for gateways that have no other.
+    fn balance_without_proxy_protocol(&self) -> anyhow::Result<()> {
+        for entry in std::fs::read_dir(&self.directory)? {
+            let path = entry?.path();
+            if path.extension().is_some_and(|extension| extension == "cfg") {
+                std::fs::write(&path, self.read(&path)?.replace(":9003 send-proxy-v2", &format!(":{}", ports::S3)))?;
+            }
+        }
+        Ok(())
     }
 
     /// Reads a generated file.

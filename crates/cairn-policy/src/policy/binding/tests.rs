@@ -16,7 +16,8 @@ fn stored(statements: &Value, when: When, replaced: Option<&PolicyRecord>) -> Po
     let replaced = replaced.map(|record| Policy::of_record(record).unwrap());
     let mut policy = Policy::parse_bucket_policy(&text, "assets").unwrap();
     if let Some((tick, names_whole_tenant)) = when {
-        policy = policy.bound(tick, names_whole_tenant, replaced.as_ref());
+        let accounts = (!names_whole_tenant).then(|| ("acme".to_owned(), vec![AccountId([9; 32])])).into_iter().collect();
+        policy = policy.bound(&CurrentNames { tick, tenant: "acme".to_owned(), accounts }, replaced.as_ref());
     }
     PolicyRecord::decode(&policy.bucket_change(&text).value.unwrap()).unwrap()
 }
@@ -83,6 +84,38 @@ fn setting_a_policy_again_frees_no_renamed_user() {
     assert!(!reads(&renamed, &again) && !reads(&renamed, &stored(&denial, Some((2, false)), Some(&again))));
     let without = stored(&naming("Allow", "Principal", ANN), Some((2, false)), Some(&again));
     assert!(reads(&renamed, &stored(&denial, Some((2, false)), Some(&without))));
+}
+
+#[test]
+fn only_an_added_statement_names_a_namesake() {
+    let [first, second] = successors("ann");
+    let readers = |policy: &PolicyRecord| [reads(&first, policy), reads(&second, policy)];
+    let allow = naming("Allow", "Principal", ANN);
+    let mut edited = allow.clone();
+    edited["Action"] = json!("s3:Get*");
+    for when in [None, Some((0, false))] {
+        let old = stored(&allow, when, None);
+        let next = |statements: &Value, replaced| stored(statements, Some((1, false)), Some(replaced));
+        assert_eq!([readers(&next(&allow, &old)), readers(&next(&edited, &old))], [[true, false]; 2]);
+        let both = next(&json!([edited, allow]), &old);
+        assert_eq!([readers(&both), readers(&next(&edited, &both))], [[true, true], [false, true]]);
+        let derived = Policy::parse_bucket_policy(&document(&json!([edited, allow])), "assets").unwrap();
+        let binding = derived.bound_like(&Policy::of_record(&old).unwrap()).binding().cloned();
+        assert_eq!(readers(&PolicyRecord { binding, ..both.clone() }), [true, false]);
+    }
+}
+
+#[test]
+fn an_edit_keeps_what_the_name_of_the_tenant_has_meant() {
+    let guest = Case::anonymous().signed(GUEST, Authority::Account);
+    let allow = naming("Allow", "Principal", "acme");
+    let mut of_account = stored(&allow, Some((0, false)), None);
+    assert!(!reads(&guest, &stored(&allow, Some((0, true)), Some(&of_account))));
+    // Release 0.7.0 did not record the account.
+    of_account.binding.as_mut().unwrap().names.clear();
+    assert!(!reads(&guest, &stored(&allow, Some((0, true)), Some(&of_account))));
+    let denial = beside_an_allow(&naming("Deny", "Principal", "acme"));
+    assert!(!reads(&guest, &stored(&denial, Some((0, false)), Some(&stored(&denial, Some((0, true)), None)))));
 }
 
 #[test]

@@ -76,7 +76,7 @@ async fn finalizing_binds_the_stored_policies() {
     let warnings = entities.principal_warnings(&bucket.config).await.unwrap();
     assert!(warnings[0].contains("renamed to anna") && warnings[1].contains("set the policy again"), "{warnings:?}");
     assert_eq!(world.s3(&world.root, policy(&statements)).await.status, 204);
-    assert_eq!(reads().await, ["AccessDenied", "AccessDenied", "", ""]);
+    assert_eq!(reads().await, ["AccessDenied", "", "AccessDenied", ""]);
 }
 
 /// A4.
