@@ -11,7 +11,7 @@ crate::endpoint::endpoints! {
     /// List access keys, ordered by ID, without their secrets.
     ListKeys query(KeyFilter) -> List<Key>, outage: Unaffected = get("/v1/keys").fails(&[NotFound]).for_member(Selector::Query);
 
-    /// List the root keys that still work although this gateway is configured with another.
+    /// Show whether this gateway's root key works, and list the earlier root keys that still do.
     GetRootKeys -> RootKeys, outage: Unaffected = get("/v1/root-keys");
 
     /// Create or import an access key. A generated secret is returned only in this response.
@@ -59,6 +59,35 @@ pub struct RootKeys {
     pub replaced: Vec<String>,
     /// Whether the store rejects the root key that the gateway is configured with.
     pub configured_key_is_invalid: bool,
+    /// The rejected key, with the cause.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejected: Option<RejectedRootKey>,
+}
+
+/// A configured root key that does not work.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RejectedRootKey {
+    /// The access key ID.
+    pub access_key_id: String,
+    /// Why it does not work.
+    pub cause: RootKeyRejection,
+}
+
+/// Why a configured root key does not work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum RootKeyRejection {
+    /// The store has no key with its ID.
+    Missing,
+    /// The key with its ID is not a root key.
+    NotRoot,
+    /// The key with its ID has another secret.
+    OtherSecret,
+    /// It was replaced or disabled.
+    Disabled,
+    /// It has expired.
+    Expired,
 }
 
 /// The resources that a grant applies to.
@@ -140,11 +169,11 @@ pub struct NewKey {
     /// A description of at most 256 characters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
-    /// The key to import. If absent, a new one is generated.
+    /// The key to import. If absent, a new one is generated. The error is `InUse` if a deleted key had its ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<Credentials>,
     /// Looks first for the imported ID, or else for the tenant's newest key with this description. The error is `Exists` if that
-    /// key works and matches the request, and `InUse` if it does not.
+    /// key works and matches the request, and `InUse` if it does not or was deleted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub if_missing: bool,
 }

@@ -182,6 +182,11 @@ pub struct KeyFilter {
     pub account: Option<String>,
     /// Return only keys with a grant on this bucket, in `tenant` or the default tenant.
     pub bucket: Option<String>,
+    /// Return only keys that may reach this bucket of `tenant` or the default tenant: by a grant, as their user, as its owner, or
+    /// by its policy or ACLs. A store administrator also gets such keys of other tenants.
+    pub reaches: Option<String>,
+    /// Return only the keys that the key with this ID has created through the IAM API, and the keys that those have created.
+    pub created_by_key: Option<String>,
     /// Return only the keys of this user, in `tenant` or the default tenant.
     pub user: Option<String>,
     /// Return only keys whose description starts with this text.
@@ -201,6 +206,8 @@ pub struct RoleFilter {
     pub tenant: Option<String>,
     /// Return only roles with a grant on this bucket, in `tenant` or the default tenant.
     pub bucket: Option<String>,
+    /// Return only roles that may reach this bucket of `tenant` or the default tenant, also by a grant on the whole tenant.
+    pub reaches: Option<String>,
     /// Return only roles whose description starts with this text.
     pub description: Option<String>,
     /// The `next` value of the previous page.

@@ -29,7 +29,7 @@ pub use self::render::catalog_time_notice;
 pub use self::render::next::step as zone_advice;
 pub use self::render::root_keys::warnings as root_key_warnings;
 pub use self::render::verdict::sentences as verdict_sentences;
-pub use self::render::{bytes, count, key_permissions, minute, number};
+pub use self::render::{bytes, count, created_keys, key_permissions, minute, number};
 pub use self::update::repeat_while;
 use cairn_admin_api::socket::{Address, SOCKET_NAME};
 use cairn_admin_api::{self as api, Failure, FailureCode, Inputs, List, Operation, Revision};

@@ -502,6 +502,17 @@ pub fn key_sentence(key: &Key) -> String {
     format!("The key {} has access to {access} in the tenant {}{until}.", key.access_key_id, key.tenant)
 }
 
+/// Names the keys that the ended key `id` has created, if there are any.
+pub fn created_keys(id: &str, keys: &[Key]) -> Option<String> {
+    let describe = |key: &Key| {
+        let state = if key.enabled { "" } else { ", disabled" };
+        format!("{} (user {}{state})", key.access_key_id, key.user.as_deref().unwrap_or("-"))
+    };
+    let all = keys.iter().map(describe).collect::<Vec<_>>().join(", ");
+    (!keys.is_empty())
+        .then(|| format!("The keys that {id} has created do not end with it: {all}. If it has leaked, delete them too."))
+}
+
 /// Describes a role's access in one sentence.
 pub fn role_sentence(role: &Role) -> String {
     let access = permissions(&role.grants, "nothing", &role.scope, usize::MAX);

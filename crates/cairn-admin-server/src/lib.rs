@@ -179,7 +179,7 @@ pub struct Admin {
     /// The tokens of the network listener.
     tokens: OnceLock<network::TokenSource>,
     weak_points: OnceLock<WeakPointCheck>,
-    root_key: OnceLock<root_keys::Configured>,
+    root_key: OnceLock<cairn_store::administration::Credentials>,
     tracer: OnceLock<Arc<trace::Tracer>>,
     log_check: OnceLock<fn() -> Option<String>>,
     /// Warnings about what the gateway's manifests declare but the gateway has not created.

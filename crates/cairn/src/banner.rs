@@ -10,7 +10,7 @@ use cairn_config::command::quoted;
 use cairn_types::ZoneName;
 
 use crate::logging::LogFormat;
-use crate::root_key::{RootKey, SECRET_VARIABLE};
+use crate::root_key::{RootKey, SECRET_VARIABLE, file_variable};
 
 pub struct Banner<'a> {
     pub s3: SocketAddr,
@@ -20,7 +20,7 @@ pub struct Banner<'a> {
     pub data: &'a Path,
     /// Each zone's name and location.
     pub zones: &'a [(ZoneName, String)],
-    /// `None` on a gateway that joined an existing clustered store.
+    /// `None` if the configured key does not work, or on a gateway that joined a clustered store without one.
     pub root: Option<&'a RootKey>,
     /// The console's URL.
     pub console: Option<&'a str>,
@@ -46,7 +46,7 @@ impl Banner<'_> {
                 print(self.example(root));
             }
         } else {
-            print("The root key is held by the administrator who created the store.".to_owned());
+            print("This gateway has no working root key. If you need one, run `cairn admin key create --root`.".to_owned());
         }
         if let Some(url) = self.console {
             print(format!("The console is at {url} (sign in with a key, or run `cairn admin console`)."));
@@ -85,10 +85,13 @@ impl Banner<'_> {
     fn example(&self, root: &RootKey) -> String {
         let credentials = match &root.file {
             Some(file) => format!("AWS_SHARED_CREDENTIALS_FILE={}", quoted(&file.to_string_lossy())),
-            None => format!(
-                "AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY=\"${SECRET_VARIABLE}\"",
-                quoted(&root.credentials.access_key_id)
-            ),
+            None => {
+                let secret = match cairn_config::variable(&file_variable(SECRET_VARIABLE)) {
+                    Some(path) => format!("$(cat {})", quoted(&path)),
+                    None => format!("${SECRET_VARIABLE}"),
+                };
+                format!("AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY=\"{secret}\"", quoted(&root.credentials.access_key_id))
+            }
         };
         let region = quoted(self.region);
         let aws = format!("aws --endpoint-url {}", quoted(&self.endpoint()));

@@ -48,8 +48,8 @@ const CACHES: &str = "Caches and the embedded catalog";
 const BACKGROUND: &str = "Background jobs";
 
 const ROOT_KEY_HELP: &str = "Root key:
-  Set CAIRN_ROOT_ACCESS_KEY_ID and CAIRN_ROOT_SECRET_ACCESS_KEY to choose it. There is no default:
-  without them, Cairn generates a key and saves it as root-credentials in the data directory.";
+  Set CAIRN_ROOT_ACCESS_KEY_ID and CAIRN_ROOT_SECRET_ACCESS_KEY, or their _FILE forms, to choose it.
+  Without them, Cairn generates a key and saves it as root-credentials in the data directory.";
 const MORE_HELP: &str = "--help lists all options, with their CAIRN_* variables.";
 const UNITS_HELP: &str =
     "Sizes take a unit: 10GB is 10 x 1000^3 bytes and 10GiB is 10 x 1024^3. Durations need one: 500ms, 90s, 1h, 7d.";

@@ -15,7 +15,7 @@ use futures::future::join_all;
 
 use crate::cli::ServeOptions;
 use crate::data_directory::{configured_locations, last_store};
-use crate::root_key::{ID_VARIABLE, SECRET_VARIABLE};
+use crate::root_key::{ID_VARIABLE, SECRET_VARIABLE, file_variable};
 
 /// MinIO keeps its own metadata in this directory of each drive.
 const SYSTEM_DIRECTORY: &str = ".minio.sys";
@@ -61,8 +61,8 @@ pub fn warn_of_variables(options: &ServeOptions) {
             tracing::warn!("Cairn ignores {}. {step}.", names.join(" and "));
         }
     };
-    if variable(ID_VARIABLE).is_none() {
-        let names = ROOT_VARIABLES.iter().flat_map(|&name| [name.to_owned(), format!("{name}_FILE")]);
+    if variable(ID_VARIABLE).is_none() && variable(&file_variable(ID_VARIABLE)).is_none() {
+        let names = ROOT_VARIABLES.iter().flat_map(|&name| [name.to_owned(), file_variable(name)]);
         warn(names.collect(), &format!("To choose the root key, set {ID_VARIABLE} and {SECRET_VARIABLE}"));
     }
     for equivalent in EQUIVALENTS.iter().filter(|equivalent| !options.sources.is_set(equivalent.id)) {

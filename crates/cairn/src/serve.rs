@@ -6,18 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_admin_server::{Admin, Database, Endpoints, Listeners, PublicUrl};
-use cairn_catalog::{Catalog, notes};
+use cairn_catalog::Catalog;
 use cairn_disk::Environment;
 use cairn_engines::ServeError;
 use cairn_jobs::spawn_essential;
 use cairn_maintenance::migration::{self, MigrationState};
 use cairn_s3::{Config, Limits, ProxyPort, S3Service, Server};
-use cairn_store::administration::AdministrationError;
 use cairn_store::secrets::KeyRing;
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::records::TenantName;
 use cairn_types::records::{Layout, StorageClassRecord};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -39,11 +37,8 @@ use crate::metrics::Metrics;
 use crate::minio;
 use crate::open_files;
 use crate::placement::PlacementCheck;
-use crate::root_key::{self, RootKey};
+use crate::root_key;
 use crate::tls::{Certificates, Files, Purpose, Tls};
-
-/// How many seconds a gateway waits for the root key that another gateway is creating.
-const ROOT_KEY_WAIT_SECONDS: u32 = 30;
 
 /// Serves until SIGINT or SIGTERM.
 pub(crate) fn run(options: ServeOptions, manifests: Option<Startup>) -> Result<(), ServeError> {
@@ -76,9 +71,9 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
         .map_err(|error| cannot_listen(options.listen, options.sources.name("s3.listen"), &error))?;
     let proxy_port = proxy_port(&options)?;
     let endpoints = endpoints(&options, listener.local_addr().unwrap_or(options.listen), tls.is_some());
-    let root = root_key::load(&data.path)?;
+    let root = root_key::Configuration::load(&data.path)?;
     let admin = Admin::new(zones.clone(), load_target);
-    if let Some(root) = &root {
+    if let Some(root) = &root.key {
         admin.set_root_key(root.credentials.clone());
     }
     admin.set_masters(foundation.masters());
@@ -115,8 +110,8 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
         let keys = engines.keys().await?;
         let mut config = store_config(&engines, preference, &options);
         config.zones.names = zones.each_ref().map(|(name, _)| name.to_string());
-        let (store, root) =
-            open_store(&environment, &engines, &data.path, root, &keys, &config, options.encrypt_new_store).await?;
+        let store = open_store(&environment, &engines, &keys, &config, options.encrypt_new_store).await?;
+        let root = Box::pin(root.apply(&environment, &store, &engines.catalog())).await?;
         let services = Services::start(&environment, &engines, &store, &keys, &config, &options);
         services.databases.follow().await;
         let lacks_key_backup = encryption::prepare(&store, &engines).await?;
@@ -135,7 +130,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
         }
     };
     // This start may have created the key.
-    if let Some(root) = &root {
+    if let Some(root) = &root.key {
         admin.set_root_key(root.credentials.clone());
     }
     let default_object_ownership = options.default_object_ownership.into();
@@ -196,7 +191,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
         region: &options.region,
         data: &data.path,
         zones: &zones,
-        root: root.as_ref(),
+        root: root.key.as_ref().filter(|_| root.works),
         console: console.as_ref().map(|(url, _)| url.as_str()),
         health: administration.health,
         admin_api: administration.network,
@@ -205,7 +200,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
     if lacks_key_backup {
         log_format.announce(encryption::BACKUP_WARNING);
     }
-    root_key::warn_of_replaced(&admin, log_format).await;
+    root.report(&admin, &data.path, log_format).await;
     banner.print(log_format);
     stop_signal.await;
     admin.stopping();
@@ -383,16 +378,14 @@ fn format_error(error: cairn_store::api::StoreError) -> ServeError {
     ServeError(format!("cannot set the store format: {error}. Start Cairn again when the catalog is available."))
 }
 
-/// Starts the store on open engines, and creates its root key if there is none.
+/// Starts the store on open engines.
 async fn open_store(
     environment: &Environment,
     engines: &Engines,
-    data: &Path,
-    root: Option<RootKey>,
     keys: &KeyRing,
     config: &StoreConfig,
     encrypts_new_store: bool,
-) -> Result<(Arc<Store>, Option<RootKey>), ServeError> {
+) -> Result<Arc<Store>, ServeError> {
     let store = Store::start(StoreParts {
         catalog: engines.catalog(),
         zones: engines.zones(),
@@ -405,46 +398,7 @@ async fn open_store(
     if encrypts_new_store {
         encryption::enable_if_new(&store).await?;
     }
-    let failed = |error: AdministrationError| ServeError(format!("cannot store the root key: {error}"));
-    // Gateways share their access keys, so a starting gateway changes none. Otherwise a revoked root key in its configuration
-    // would become valid again.
-    if engines.catalog().is_shared() && !creates_root_key(&store, &*engines.catalog()).await.map_err(failed)? {
-        let Some(root) = root else { return Ok((store, None)) };
-        if store.is_root_key(&root.credentials).await.map_err(failed)? {
-            return Ok((store, Some(root)));
-        }
-        tracing::warn!(
-            "this gateway's root key is not valid for the store and is ignored; create one with {}",
-            cairn_config::command::complete("`cairn admin key create --root`")
-        );
-        return Ok((store, None));
-    }
-    let root = match root {
-        Some(root) => root,
-        None => root_key::make(data, &*environment.random)?,
-    };
-    let default_tenant: TenantName = "default".parse().map_err(|_| ServeError("no default tenant".to_owned()))?;
-    store.ensure_root(&default_tenant, "root", &root.credentials).await.map_err(failed)?;
-    Ok((store, Some(root)))
-}
-
-/// Whether this gateway creates the store's root key. If several start at once on a new store, the first one does.
-async fn creates_root_key(store: &Store, catalog: &Catalog) -> Result<bool, AdministrationError> {
-    if store.has_root().await? {
-        return Ok(false);
-    }
-    // The gateways race to create an empty note. The winner creates the key, and the others wait for that key.
-    if notes::ROOT_KEY.save(catalog, 0, &bytes::Bytes::new()).await.is_ok_and(|is_first| is_first) {
-        return Ok(true);
-    }
-    for _ in 0..ROOT_KEY_WAIT_SECONDS {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        if store.has_root().await? {
-            return Ok(false);
-        }
-    }
-    // The first gateway exited before it had finished.
-    Ok(true)
+    Ok(store)
 }
 
 /// The metrics and their listener.

@@ -1,5 +1,6 @@
 //! `cairn admin key`.
 
+pub(super) mod reaching;
 mod rotation;
 
 use std::fmt;
@@ -14,6 +15,7 @@ use cairn_config::file::{Cause, before_comment, decode};
 use clap::{ArgGroup, Args, Subcommand};
 use zeroize::Zeroizing;
 
+use self::reaching::Reaching;
 use self::rotation::RotationOptions;
 use super::existing::{Existing, Found};
 use super::{DEFAULT_TENANT, limits, not_found, print_policy, read_document};
@@ -23,8 +25,6 @@ use crate::{Client, ClientResult, render};
 
 /// The size limit of a secret on standard input.
 const SECRET_BYTES_MAX: u64 = 4096;
-/// The account and the description of the root key that a gateway registers when it starts.
-const ROOT: &str = "root";
 const CREATE_ONCE: &str = "Succeed and print no secret if the tenant has a key with this --description and these permissions";
 
 /// The subcommands of `cairn admin key`.
@@ -46,7 +46,8 @@ pub enum KeyCommand {
     },
     /// Import an existing access key, so that its users can keep their credentials
     ///
-    /// Name its access, as for `key create`. Otherwise it gets that of --whole-tenant, with a warning.
+    /// Name its access, as for `key create`. The ID of a deleted key cannot be imported.
+    #[command(group = ArgGroup::new("opens").required(true).multiple(true).args(["buckets", "whole_tenant", "own_buckets", "user", "manage_users"]))]
     Import {
         /// What the key may access.
         #[command(flatten)]
@@ -66,7 +67,7 @@ pub enum KeyCommand {
         /// List only the keys of this account (ID or name), in --tenant or the default tenant
         #[arg(long)]
         account: Option<String>,
-        /// List only keys with a grant on this bucket, in --tenant or the default tenant
+        /// List only the keys that reach this bucket, in --tenant or the default tenant
         #[arg(long)]
         bucket: Option<String>,
         /// List only the keys of this user, in --tenant or the default tenant
@@ -291,8 +292,14 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
             import(client, output, options, access_key_id, secret_access_key).await
         }
         KeyCommand::List { tenant, account, bucket, user } => {
-            let filter = KeyFilter { tenant, account, bucket, user, ..KeyFilter::default() };
-            output.verbatim_list(client.list(endpoints::ListKeys(filter)).await?, render::keys)
+            let is_of_bucket = bucket.is_some();
+            let filter = KeyFilter { tenant, account, reaches: bucket.clone(), user, ..KeyFilter::default() };
+            let keys = client.list(endpoints::ListKeys(filter.clone())).await?;
+            if !is_of_bucket {
+                return output.verbatim_list(keys, render::keys);
+            }
+            let named = client.list(endpoints::ListKeys(KeyFilter { bucket, reaches: None, ..filter })).await?;
+            Reaching::new(named, keys, |key| &key.access_key_id).print(output, "Keys", render::keys)
         }
         KeyCommand::Show { key, document } => show(client, output, key, document).await,
         KeyCommand::Narrow { key, buckets, whole_tenant: _, readonly } => {
@@ -326,12 +333,6 @@ async fn import(
     access_key_id: String,
     secret_access_key: SecretArgument,
 ) -> ClientResult<()> {
-    let KeyOptions { permissions, own_buckets, user, manage_users, .. } = &options;
-    let has_named_access =
-        !permissions.buckets.is_empty() || permissions.whole_tenant || *own_buckets || *manage_users || user.is_some();
-    if !has_named_access {
-        output.remark("Warning: without --bucket or --user, the key gets every bucket. Say so with --whole-tenant.");
-    }
     let secret_access_key = secret_access_key.read(io::stdin())?;
     let credentials = Credentials { access_key_id, secret_access_key };
     let existing = options.existing;
@@ -346,25 +347,21 @@ async fn import(
 async fn revoke(client: &Client, output: Output, key: KeyArguments) -> ClientResult<()> {
     let owner = key.owner();
     let access_key_id = key.id;
-    let root_key = find_current_root_key(client, &access_key_id).await;
-    let done = client.call(endpoints::RevokeKey(access_key_id.clone(), owner)).await?;
-    if let Some(root_key) = &root_key {
-        warn_if_registered_at_start(output, root_key);
-    }
+    let done = client.call(endpoints::RevokeKey(access_key_id.clone(), owner.clone())).await?;
+    warn_of_created_keys(client, output, &access_key_id, owner.tenant).await;
     output.result(&done, || format!("Revoked the key {access_key_id}.\n"))
 }
 
-/// Returns the key with this ID, if it may be the root key that a gateway registers when it starts, and no other root key has
-/// replaced it.
-async fn find_current_root_key(client: &Client, access_key_id: &str) -> Option<Key> {
-    // A failure to list the keys is ignored. A caller who may not list them may not revoke them either.
-    let of_root = KeyFilter { account: Some(ROOT.to_owned()), ..KeyFilter::default() };
-    let keys = client.list(endpoints::ListKeys(of_root)).await.ok()?;
-    let key = keys.into_iter().find(|key| key.access_key_id == access_key_id && key.description == ROOT)?;
-    // A gateway never registers a replaced root key again, so such a key needs no warning. The gateway lists a replaced key only
-    // while the key still works, so this check must come before the revocation.
-    let root_keys = client.call(endpoints::GetRootKeys()).await.unwrap_or_default();
-    if root_keys.replaced.contains(&key.access_key_id) { None } else { Some(key) }
+/// Names the keys that an ended key has created, because they keep working. The key has ended even if they cannot be listed.
+async fn warn_of_created_keys(client: &Client, output: Output, id: &str, tenant: Option<String>) {
+    let filter = KeyFilter { tenant, created_by_key: Some(id.to_owned()), ..KeyFilter::default() };
+    let warning = match client.list(endpoints::ListKeys(filter)).await {
+        Ok(keys) => render::created_keys(id, &keys),
+        Err(failure) => {
+            Some(format!("It is unknown which keys {id} has created ({}). See `cairn admin key list`.", failure.message))
+        }
+    };
+    output.warnings(warning.as_slice());
 }
 
 /// Returns the existing key for which the gateway has refused this request with `Exists`. An imported key is found by its ID, and
@@ -420,19 +417,10 @@ fn state(key: &Key) -> &'static str {
 async fn set_state(client: &Client, output: Output, key: KeyArguments, enabled: bool) -> ClientResult<()> {
     let key = client.call(endpoints::SetKeyState(key.id.clone(), key.owner(), KeyState { enabled })).await?;
     if !enabled {
-        warn_if_registered_at_start(output, &key);
+        warn_of_created_keys(client, output, &key.access_key_id, Some(key.tenant.clone())).await;
     }
     let state = state(&key);
     output.result(&key, || format!("The key {} is {state}.\n", key.access_key_id))
-}
-
-fn warn_if_registered_at_start(output: Output, key: &Key) {
-    if key.description == ROOT && key.grants.iter().any(|grant| grant.scope == Scope::Store) {
-        output.remark(
-            "Warning: if an embedded server still has this key in root-credentials or CAIRN_ROOT_ACCESS_KEY_ID, its next start \
-             makes the key work again. Replace it there first (docs/how-to/keys-and-tenants.md).",
-        );
-    }
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use clap::{ArgGroup, Args, Subcommand};
 
 use super::existing::{Existing, Found, has_policy};
 use super::key::Permissions;
+use super::key::reaching::Reaching;
 use super::{account, limits, not_found, print_policy};
 use crate::output::Output;
 use crate::render::facts::Facts;
@@ -21,7 +22,7 @@ pub enum RoleCommand {
         /// List only this tenant's roles
         #[arg(long)]
         tenant: Option<String>,
-        /// List only roles with a grant on this bucket, in --tenant or the default tenant
+        /// List only the roles that reach this bucket, in --tenant or the default tenant
         #[arg(long)]
         bucket: Option<String>,
     },
@@ -102,9 +103,17 @@ pub async fn run(client: &Client, output: Output, command: RoleCommand) -> Clien
             output.result(&role, || format!("{}\n", role.arn))
         }
         RoleCommand::List { tenant, bucket } => {
-            let mut items = client.list(endpoints::ListRoles(RoleFilter { tenant, bucket, ..RoleFilter::default() })).await?;
-            items.sort_by(|one, other| one.arn.cmp(&other.arn));
-            output.verbatim_list(items, render::roles)
+            let list = async |filter| {
+                let mut items = client.list(endpoints::ListRoles(filter)).await?;
+                items.sort_by(|one: &Role, other| one.arn.cmp(&other.arn));
+                ClientResult::Ok(items)
+            };
+            let roles = list(RoleFilter { tenant: tenant.clone(), reaches: bucket.clone(), ..RoleFilter::default() }).await?;
+            if bucket.is_none() {
+                return output.verbatim_list(roles, render::roles);
+            }
+            let named = list(RoleFilter { tenant, bucket, ..RoleFilter::default() }).await?;
+            Reaching::new(named, roles, |role| &role.id).print(output, "Roles", render::roles)
         }
         RoleCommand::Show { name, tenant, document: true } => {
             print_policy(output, find(client, &name, tenant).await?.scope.policy.as_deref(), "role")

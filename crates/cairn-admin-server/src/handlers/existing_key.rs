@@ -5,6 +5,7 @@
 
 use cairn_admin_api::FailureCode;
 use cairn_store::administration::{AccessKeyInfo, Tenant};
+use cairn_store::api::Author;
 use cairn_store::directory::{
     Actor, GRANTS_MAX, KeyFilter, KeyRequest, NamedScope, Reach, find_account, find_bucket, find_tenant,
 };
@@ -19,8 +20,9 @@ const PAGE: u32 = 1000;
 /// An expiry date is converted to a lifetime and back, which can round it.
 const EXPIRY_ROUNDING_MS: u64 = 1000;
 
-/// Fails with `Exists` if the key exists as requested, and with `InUse` if another one has its ID or its description.
-pub(super) async fn check_missing(database: &Database, request: &KeyRequest, actor: &Actor) -> ApiResult<()> {
+/// Fails with `Exists` if the key exists as requested, and with `InUse` if another one has its ID or its description, or
+/// if the key was deleted (K6).
+pub(super) async fn check_missing(author: &Author, database: &Database, request: &KeyRequest, actor: &Actor) -> ApiResult<()> {
     if request.credentials.is_none() && request.description.trim().is_empty() {
         return Err(ApiError::invalid("the description identifies an existing key, so it must not be empty"));
     }
@@ -29,14 +31,30 @@ pub(super) async fn check_missing(database: &Database, request: &KeyRequest, act
         return Ok(());
     }
     let tenant = find_tenant(&database.store, request.tenant.as_deref()).await?;
+    let description = &request.description;
+    let is_generated = request.credentials.is_none();
+    // The record is written after the key and read before it, so a key that another copy of the script creates is never missed.
+    let has_had_key = is_generated && database.directory.script_has_had_key(tenant.id, description, actor).await?;
     let Some(key) = find(database, &tenant, request, actor).await? else {
         if let Some(given) = &request.credentials
             && database.directory.has_key(&given.access_key_id).await?
         {
             return Err(conflict(&given.access_key_id, &format!("is not a key of the tenant {}", tenant.name)));
         }
+        if has_had_key {
+            return Err(ApiError::new(
+                FailureCode::InUse,
+                format!(
+                    "the key with the description {description:?} was deleted, and a script does not create it again. To issue a \
+                     new one, run the command once without --ignore-existing. Nothing was changed."
+                ),
+            ));
+        }
         return Ok(());
     };
+    if is_generated && !has_had_key {
+        database.directory.record_key_of_script(author, tenant.id, description, actor).await;
+    }
     let id = &key.access_key_id;
     Err(match difference(database, &tenant, request, &key).await? {
         Some(difference) => conflict(id, difference),

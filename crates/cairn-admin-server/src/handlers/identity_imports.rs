@@ -56,7 +56,7 @@ async fn import(author: &Author, database: &Database, request: NewIdentityImport
     let product = if matches!(export, IdentitySource::Minio(_)) { "MinIO" } else { "SeaweedFS" };
     // Thousands of policies would hold up the requests that share this thread.
     let export = tokio::task::spawn_blocking(move || translate(&export, root_user.as_deref())).await;
-    let export = export.map_err(|_| ApiError::new(FailureCode::Internal, "the translation failed"))??;
+    let mut export = export.map_err(|_| ApiError::new(FailureCode::Internal, "the translation failed"))??;
     let mut import = Import::read(database, tenant, product, sync, &export).await?;
     if has_format_4(&database.store).await? {
         import.source = Some(import.choose_source(source, &export)?);
@@ -65,6 +65,7 @@ async fn import(author: &Author, database: &Database, request: NewIdentityImport
             "a sync and a source need store format 4; run `cairn admin upgrade finalize-format --apply`. Nothing was changed.";
         return Err(ApiError::new(FailureCode::InUse, message));
     }
+    import.keep_disabled_users(&mut export).await?;
     let mut entities = import.plan_entities(&export);
     let mut keys = import.plan_keys(export.identities, &entities).await?;
     if !dry_run {
@@ -121,6 +122,20 @@ impl<'a> Import<'a> {
         }
         let entities = all.into_iter().map(|entity| (entity_name(entity.record.kind, &entity.record.name), entity)).collect();
         Ok(Self { database, tenant, product, source: None, sync, entities, keys, shared_keys })
+    }
+
+    /// Treats the users that an administrator has disabled here as disabled at the source too, so that no sync enables them (K6).
+    async fn keep_disabled_users(&self, export: &mut ForeignExport) -> ApiResult<()> {
+        let entities = self.database.store.entities_of(self.tenant.id);
+        let users = entities.disabled_by_administrator(self.entities.values().collect()).await?;
+        let names: BTreeSet<_> = users.iter().map(|user| entity_name(user.record.kind, &user.record.name)).collect();
+        for entity in export.entities.iter_mut().filter(|entity| entity.enabled) {
+            if names.contains(&entity_name(entity.kind, &entity.name)) {
+                entity.enabled = false;
+                entity.notes.insert("It was disabled here, and stays so until you enable it.".to_owned());
+            }
+        }
+        Ok(())
     }
 
     /// Returns the name of the source, which stands for the server that the export is from. An export does not name its server.

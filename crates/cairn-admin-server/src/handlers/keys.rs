@@ -140,8 +140,8 @@ fn name<'a>(id: &'a str, owner: &'a KeyOwner) -> KeyName<'a> {
 }
 
 async fn list(database: &Database, filter: KeyFilter, caller: &Caller) -> ApiResult<List<Key>> {
-    let KeyFilter { tenant, account, user, bucket, description, after, limit } = filter;
-    let filter = directory::KeyFilter { tenant, account, user, bucket, description };
+    let KeyFilter { tenant, account, user, bucket, reaches, created_by_key, description, after, limit } = filter;
+    let filter = directory::KeyFilter { tenant, account, user, bucket, reaches, created_by_key, description };
     let page = database.directory.list_keys(&filter, after, limit.0, &caller.actor()).await?;
     Ok(List::new(KeyNames::default().keys(database, page.keys).await?, page.next))
 }
@@ -169,9 +169,12 @@ async fn create(author: &Author, database: &Database, request: NewKey, caller: &
     let if_missing = request.if_missing;
     let request = key_request(database, request).await?;
     if if_missing {
-        Box::pin(super::existing_key::check_missing(database, &request, &caller.actor())).await?;
+        Box::pin(super::existing_key::check_missing(author, database, &request, &caller.actor())).await?;
     }
     let created = database.directory.create_key(author, request, &caller.actor()).await?;
+    if if_missing && is_new {
+        database.directory.record_key_of_script(author, created.tenant.id, &created.key.description, &caller.actor()).await;
+    }
     let secret_access_key = is_new.then(|| secret_of(&created));
     Ok(CreatedKey { key: KeyNames::of_new(&created).key(database, created.key).await?, secret_access_key })
 }

@@ -46,8 +46,8 @@ async fn view(database: &Database, names: &mut KeyNames, found: AccessKeyInfo) -
 }
 
 async fn list(database: &Database, filter: RoleFilter) -> ApiResult<List<Role>> {
-    let RoleFilter { tenant, bucket, description, after, limit } = filter;
-    let filter = KeyFilter { tenant, bucket, description, ..KeyFilter::default() };
+    let RoleFilter { tenant, bucket, reaches, description, after, limit } = filter;
+    let filter = KeyFilter { tenant, bucket, reaches, description, ..KeyFilter::default() };
     let page = database.directory.list_roles(&filter, after.as_deref(), limit.0).await?;
     let mut names = KeyNames::default();
     let mut items = Vec::new();

@@ -104,6 +104,36 @@ pub struct CreateAccessKey {
     pub description: String,
     /// The key's scope, and the other fields that need store format 2.
     pub details: KeyDetails,
+    /// Where its secret is from.
+    pub source: KeySource,
+}
+
+/// Where the secret of a new key is from. That decides whether the key may have the ID of a deleted one (K6).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeySource {
+    /// Cairn has just generated it, so it revives nothing.
+    Generated,
+    /// A file, a variable or a request has supplied it. The ID must not be that of a deleted key.
+    Import,
+    /// A sync of imported users has supplied it. The ID may be that of a key that a sync has deleted.
+    Sync,
+}
+
+/// See [`crate::Commits::delete_access_key`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeleteAccessKey {
+    /// The key to delete.
+    pub access_key_id: String,
+    /// Whether a sync of imported users deletes it, so that a later sync may create it again (K6).
+    pub is_by_sync: bool,
+}
+
+impl DeleteAccessKey {
+    /// A request that deletes this key for good.
+    #[must_use]
+    pub fn of(access_key_id: &str) -> Self {
+        Self { access_key_id: access_key_id.to_owned(), is_by_sync: false }
+    }
 }
 
 /// See [`crate::Commits::update_access_key`]. A field that is `None` is left unchanged.
@@ -125,6 +155,8 @@ pub struct UpdateAccessKey {
     pub last_used: Option<WallTime>,
     /// Whether the key's own user or person changes `enabled`. They cannot enable what an administrator has disabled (A6).
     pub is_by_owner: bool,
+    /// Whether a sync of imported users changes `enabled`. It can enable only what a sync has disabled (K6).
+    pub is_by_sync: bool,
     /// The record from which the change was derived. If the key has another, the error is `PreconditionFailed` (R4).
     pub expected: Option<Box<AccessKeyRecord>>,
 }
@@ -148,6 +180,7 @@ impl UpdateAccessKey {
             expires_wall: None,
             last_used: None,
             is_by_owner: false,
+            is_by_sync: false,
             expected: None,
         }
     }

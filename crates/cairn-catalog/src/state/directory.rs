@@ -14,12 +14,12 @@ use super::tables::{
 };
 use super::transaction::Transaction;
 use super::uploads::abandon;
-use super::{bucket_config, entities, inventory};
+use super::{bucket_config, entities, inventory, key_ends};
 use crate::UPLOADS_ABORTED_MAX;
 use crate::{
-    AccessKeyName, AdoptTenant, BucketPart, BucketSetting, CatalogError, CatalogResult, ConfigureBucket, CreateAccessKey,
-    CreateAccount, CreateBucket, CreateTenant, DeleteBucket, FoundAccessKey, FoundAccount, FoundBucket, FoundTenant, LimitTenant,
-    ListAccessKeys, ListAfter, ListBuckets, Page, RestoreBucket, SetVersioning, TrashBucket, UpdateAccessKey,
+    AdoptTenant, BucketPart, BucketSetting, CatalogError, CatalogResult, ConfigureBucket, CreateAccessKey, CreateAccount,
+    CreateBucket, CreateTenant, DeleteAccessKey, DeleteBucket, FoundAccessKey, FoundAccount, FoundBucket, FoundTenant,
+    LimitTenant, ListAccessKeys, ListAfter, ListBuckets, Page, RestoreBucket, SetVersioning, TrashBucket, UpdateAccessKey,
 };
 use cairn_types::records::{
     AccessKeyRecord, AccountRecord, BucketConfig, BucketConfigChange, BucketRecord, BucketTagsRecord, GrantScope, LockRefusal,
@@ -280,7 +280,7 @@ fn check_grants(transaction: &Transaction<'_>, grants: &[cairn_types::records::G
 }
 
 pub(super) fn create_access_key(transaction: &mut Transaction<'_>, request: CreateAccessKey) -> CatalogResult<FoundAccessKey> {
-    let CreateAccessKey { access_key_id, account: owner, sealed_secret, grants, expires, description, details } = request;
+    let CreateAccessKey { access_key_id, account: owner, sealed_secret, grants, expires, description, details, source } = request;
     let visible = !access_key_id.is_empty()
         && access_key_id.len() <= ACCESS_KEY_ID_LENGTH_MAX
         && access_key_id.bytes().all(|byte| byte.is_ascii_graphic());
@@ -293,6 +293,7 @@ pub(super) fn create_access_key(transaction: &mut Transaction<'_>, request: Crea
     if transaction.get(ACCESS_KEYS, access_key_id.as_bytes())?.is_some() {
         return Err(CatalogError::Exists("access key"));
     }
+    key_ends::admit(transaction, &access_key_id, source)?;
     let record = AccessKeyRecord {
         tenant: found.record.tenant,
         account: owner,
@@ -330,9 +331,13 @@ pub(super) fn update_access_key(transaction: &mut Transaction<'_>, request: Upda
         found.record.grants = grants;
     }
     if let Some(enabled) = request.enabled {
+        key_ends::change_state(transaction, &found.access_key_id, &found.record, enabled, request.is_by_sync)?;
         set_enabled(&mut found.record, enabled, request.is_by_owner)?;
     }
     if let Some(expires) = request.expires {
+        if expires.is_some() {
+            key_ends::expire(transaction, &found.access_key_id, &found.record)?;
+        }
         found.record.expires = expires;
     }
     if let Some(secret) = request.sealed_secret {
@@ -356,8 +361,9 @@ fn set_enabled(key: &mut AccessKeyRecord, enabled: bool, is_by_owner: bool) -> C
     Ok(())
 }
 
-pub(super) fn delete_access_key(transaction: &mut Transaction<'_>, name: &AccessKeyName) -> CatalogResult<()> {
-    let found = read_access_key(transaction, &name.access_key_id, false)?.ok_or(CatalogError::NotFound("access key"))?;
+pub(super) fn delete_access_key(transaction: &mut Transaction<'_>, request: &DeleteAccessKey) -> CatalogResult<()> {
+    let found = read_access_key(transaction, &request.access_key_id, false)?.ok_or(CatalogError::NotFound("access key"))?;
+    key_ends::delete(transaction, &found.access_key_id, &found.record, request.is_by_sync)?;
     entities::remove_key(transaction, &found.access_key_id, &found.record)?;
     transaction.delete(ACCESS_KEYS, access_key_row(&found.access_key_id));
     transaction.delete(ACCOUNT_KEYS, account_key_row(found.record.account, &found.access_key_id));

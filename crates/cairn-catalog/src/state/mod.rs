@@ -23,6 +23,7 @@ mod generations;
 mod history;
 pub(crate) mod imports;
 mod inventory;
+mod key_ends;
 mod keys;
 pub(crate) mod lifecycle;
 pub(crate) mod listing;

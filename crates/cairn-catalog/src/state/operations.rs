@@ -101,7 +101,7 @@ declare_commands! {
         /// links has changed), `Exists` (its name), `InUse`, `QuotaExceeded`, `NotFound` (the account).
         pub change_entity = ChangeEntity(request: ChangeEntity) -> EntityId => entities::change(transaction, request);
 
-        /// Creates an access key. Errors: `NotFound` (the account), `Exists`.
+        /// Creates an access key. Errors: `NotFound` (the account), `Exists`, `PreconditionFailed` (its ID was deleted).
         pub create_access_key = CreateAccessKey(request: CreateAccessKey) -> FoundAccessKey
             => directory::create_access_key(transaction, request);
 
@@ -110,7 +110,8 @@ declare_commands! {
             => directory::update_access_key(transaction, request);
 
         /// Revokes an access key. Errors: `NotFound`.
-        pub delete_access_key = DeleteAccessKey(name: AccessKeyName) -> () => directory::delete_access_key(transaction, &name);
+        pub delete_access_key = DeleteAccessKey(request: DeleteAccessKey) -> ()
+            => directory::delete_access_key(transaction, &request);
 
         /// Creates a bucket. Errors: `NotFound` (tenant or account), `BucketExists`, `QuotaExceeded` (the tenant's bucket limit).
         pub create_bucket = CreateBucket(request: CreateBucket) -> FoundBucket => directory::create_bucket(transaction, request);

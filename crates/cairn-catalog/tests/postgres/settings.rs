@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::{AccessKeyName, ConfirmedSettings, CreateAccessKey};
+use cairn_catalog::{AccessKeyName, ConfirmedSettings, CreateAccessKey, DeleteAccessKey, KeySource};
 use cairn_types::AccountId;
 use cairn_types::records::Versioning;
 use tokio::time::Instant;
@@ -22,6 +22,7 @@ pub fn new_key(number: u64) -> CreateAccessKey {
         description: String::new(),
         expires: None,
         details: cairn_types::records::KeyDetails::default(),
+        source: KeySource::Generated,
     }
 }
 
@@ -57,7 +58,7 @@ async fn a_revoked_key_is_revoked_everywhere_within_a_second() {
     for number in 0..12 {
         let name = one.commits().create_access_key(new_key(number)).await.expect("a key").access_key_id;
         tokio::time::sleep(Duration::from_millis(number * 37)).await;
-        one.commits().delete_access_key(AccessKeyName { access_key_id: name.clone() }).await.expect("a revocation");
+        one.commits().delete_access_key(DeleteAccessKey::of(&name)).await.expect("a revocation");
         let acknowledged = Instant::now();
         let epoch = one.settings_epoch().await.expect("an epoch");
         revoked.push((acknowledged, epoch));

@@ -54,9 +54,12 @@ impl<'a> ManagedBucket<'a> {
         }
     }
 
-    pub async fn keys_of_tenant(&self) -> Outcome<Vec<Key>> {
-        let filter = KeyFilter { tenant: Some(self.tenant.to_owned()), ..KeyFilter::default() };
-        let keys = self.administrator.all(endpoints::ListKeys(filter)).await?;
+    /// The keys of the tenant that may reach the bucket.
+    pub async fn reaching_keys(&self) -> Outcome<Vec<Key>> {
+        let filter =
+            KeyFilter { tenant: Some(self.tenant.to_owned()), reaches: Some(self.name.to_owned()), ..KeyFilter::default() };
+        let mut keys = self.administrator.all(endpoints::ListKeys(filter)).await?;
+        keys.retain(|key| key.tenant == self.tenant);
         self.resource.get_or_init(|| usage::resource(self.name, &keys));
         Ok(keys)
     }

@@ -1,8 +1,8 @@
 //! The forms that end with one request to the admin API.
 
 use cairn_admin_api::{
-    BucketRemoval, Empty, Endpoint, InTenant, KeyOwner, KeyState, NewAudit, NewBucket, NewTenant, Quota, RestoreBucket, Revision,
-    SizeQuota, TenantQuota, TrashOwner, encode, endpoints as api,
+    BucketRemoval, Empty, Endpoint, InTenant, KeyFilter, KeyOwner, KeyState, NewAudit, NewBucket, NewTenant, Quota,
+    RestoreBucket, Revision, SizeQuota, TenantQuota, TrashOwner, encode, endpoints as api,
 };
 use cairn_config::value::rate_in;
 
@@ -23,10 +23,16 @@ impl Administrator<'_> {
             ["tenants", "limits"] => self.submit(api::SetTenantLimits(id, limits::rate(fields)?), "Limits saved.").await,
             ["buckets", "limits"] => self.submit(api::SetBucketLimits(id, tenant, limits::rate(fields)?), "Limits saved.").await,
             ["tenants", "delete"] => self.submit(api::DeleteTenant(id), "Tenant deleted.").await,
-            ["keys", "revoke"] => self.submit(api::RevokeKey(id, KeyOwner::default()), "Key deleted.").await,
-            ["keys", state @ ("enable" | "disable")] => {
-                let request = api::SetKeyState(id, KeyOwner::default(), KeyState { enabled: *state == "enable" });
-                self.submit(request, &format!("Key {state}d.")).await
+            ["keys", "revoke"] => {
+                self.call(api::RevokeKey(id.clone(), KeyOwner::default())).await?;
+                Ok(self.name_created_keys(id, "Key deleted.").await)
+            }
+            ["keys", "enable"] => {
+                self.submit(api::SetKeyState(id, KeyOwner::default(), KeyState { enabled: true }), "Key enabled.").await
+            }
+            ["keys", "disable"] => {
+                self.call(api::SetKeyState(id.clone(), KeyOwner::default(), KeyState { enabled: false })).await?;
+                Ok(self.name_created_keys(id, "Key disabled.").await)
             }
             ["buckets"] => {
                 let bucket = NewBucket { name: name()?, tenant: Some(fields.required("tenant")?.to_owned()), account: None };
@@ -63,6 +69,16 @@ impl Administrator<'_> {
             ["queues", "compare"] => self.submit(api::CompareReplica(id, tenant), "Comparison requested.").await,
             _ => Err(Problem::no_page()),
         }
+    }
+
+    /// Confirms the end of a key, and names the keys that it has created.
+    async fn name_created_keys(&self, id: String, confirmation: &str) -> Reply {
+        let filter = KeyFilter { created_by_key: Some(id.clone()), ..KeyFilter::default() };
+        let warning = match self.all(api::ListKeys(filter)).await {
+            Ok(keys) => cairn_admin_client::created_keys(&id, &keys),
+            Err(_) => Some("It is unknown which keys it has created.".to_owned()),
+        };
+        Reply::done(warning.map_or_else(|| confirmation.to_owned(), |warning| format!("{confirmation} {warning}")))
     }
 
     async fn set_tenant_quota(&self, id: String) -> Outcome {

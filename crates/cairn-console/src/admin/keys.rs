@@ -34,11 +34,10 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     administrator.with_tenants(values! { rows: keys.into_iter().map(row).collect::<Vec<_>>(), bucket_names, ..pager }).await
 }
 
-/// The keys whose grants cover a bucket. Keys that name the bucket come before keys for the whole tenant.
+/// The keys that may reach a bucket. Keys that name the bucket come first.
 pub async fn of_bucket(bucket: &ManagedBucket<'_>) -> Outcome<impl Values + use<>> {
-    let mut keys = bucket.keys_of_tenant().await?;
+    let mut keys = bucket.reaching_keys().await?;
     let names_it = |key: &Key| key.grants.iter().any(|grant| grant.bucket.as_deref() == Some(bucket.name));
-    keys.retain(|key| names_it(key) || key.grants.iter().any(|grant| grant.scope != Scope::Bucket));
     keys.sort_by_key(|key| !names_it(key));
     let omitted = keys.len().saturating_sub(OF_BUCKET_MAX);
     Ok(values! { rows: keys.into_iter().take(OF_BUCKET_MAX).map(row).collect::<Vec<_>>(), omitted })

@@ -103,6 +103,10 @@ impl Driver {
             None => match self.gateway.import_key(&grant.tenant, bucket, permissions, &grant.description, &credentials).await {
                 // A concurrent call may have imported it.
                 Ok(()) | Err(GatewayError::Exists(_)) => Ok(credentials),
+                Err(GatewayError::InUse(_)) => Err(Code::FailedPrecondition.because(format!(
+                    "the key {} of this access was deleted. Create another BucketAccess",
+                    credentials.access_key_id
+                ))),
                 Err(error) => Err(error.into()),
             },
         }

@@ -121,7 +121,7 @@ impl Configuration {
         // those policies do.
         if !identity.policy_names.is_empty() || self.groups.iter().any(applies) {
             return Err(
-                "It has IAM policies, which are not translated. See --policy in `cairn admin key import --help`.".to_owned()
+                "It has IAM policies, which are not translated. See --whole-tenant and --policy in `cairn admin key import --help`.".to_owned()
             );
         }
         Ok(rules(identity.actions.as_deref().unwrap_or_default(), notes))

@@ -4,9 +4,45 @@
 use super::principal::{Credentials, Principal};
 use super::resource::Resource;
 use super::{Effect, Policy, Statement, actions};
-use crate::{Action, ResourceType};
+use crate::{Action, Authority, BucketFacts, KeyFacts, ResourceType, Unreadable};
+
+impl BucketFacts<'_> {
+    /// Whether the key, or an anonymous client, may be allowed some request for this bucket or its objects. It ignores `Deny`
+    /// statements and the key's scope. While ACLs are enabled, an object's ACL may admit any account of the bucket's tenant.
+    pub fn may_admit(&self, key: Option<&KeyFacts<'_>>) -> bool {
+        self.may_admit_if_readable(key).unwrap_or(true)
+    }
+
+    fn may_admit_if_readable(&self, key: Option<&KeyFacts<'_>>) -> Result<bool, Unreadable> {
+        // The bucket's policy and ACLs see a key of another tenant as anonymous.
+        let principal = key.filter(|key| key.tenant == self.tenant);
+        let is_owner = principal.is_some_and(|key| key.account == self.owner);
+        let by_policy = || -> Result<bool, Unreadable> {
+            let is_in_effect = |policy: &&Policy| is_owner || !(self.block.restrict_public_buckets && policy.is_public());
+            Ok(self.policy()?.filter(is_in_effect).is_some_and(|policy| policy.may_allow(principal)))
+        };
+        Ok(match (key.map(|key| key.authority), principal) {
+            (Some(Authority::Grants(_) | Authority::User), None) => false,
+            (Some(Authority::Grants(level)), Some(_)) => level.is_some(),
+            (Some(Authority::User), Some(key)) => {
+                key.user.is_some_and(|user| user.policies.iter().any(|own| own.policy.may_allow_in(self.name))) || by_policy()?
+            }
+            (Some(Authority::Account) | None, _) => {
+                is_owner || (principal.is_some() && self.acls_enabled()?) || self.is_public()? || by_policy()?
+            }
+        })
+    }
+}
 
 impl Policy {
+    /// Whether an `Allow` of a bucket policy names the key, or an anonymous client.
+    fn may_allow(&self, key: Option<&KeyFacts<'_>>) -> bool {
+        self.statements.iter().filter(|statement| statement.effect == Effect::Allow).any(|statement| {
+            let is_named = statement.principals.values.iter().any(|one| one.matches(key, false, self.binding.as_ref()));
+            is_named != statement.principals.is_negated
+        })
+    }
+
     /// Whether a policy of a user or a group may allow a request for this bucket or its objects.
     pub fn may_allow_in(&self, bucket: &str) -> bool {
         self.statements.iter().any(|statement| statement.effect == Effect::Allow && statement.may_cover(bucket, "", &|_| true))

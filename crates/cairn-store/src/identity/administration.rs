@@ -10,17 +10,16 @@ use cairn_catalog as catalog;
 use cairn_catalog::{CatalogError, Pages};
 use cairn_disk::Random;
 use cairn_policy::{Policy, PolicyKind, Scope};
-use cairn_types::records::{
-    Access, Grant, GrantScope, KeyDetails, KeyScopeRecord, TenantName, TrashRecord, Trashed, UsageRecord,
-};
+use cairn_types::records::{Grant, KeyDetails, KeyScopeRecord, TenantName, TrashRecord, Trashed, UsageRecord};
 use cairn_types::{AccountId, AccountNumber, BucketId, BucketName, CatalogTime, TenantId, WallTime};
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
-pub use cairn_catalog::KeysOf;
+pub use cairn_catalog::{KeySource, KeysOf};
 
 use super::entities::Refusal;
 use super::local_changes::Subject;
+pub use super::root_keys::{ConfiguredRootKey, RootKeyProblem, RootKeySource};
 pub use super::temporary::{ROLE_ID_PREFIX, role_id};
 use crate::api::{Author, Bucket, SecretAccessKey, StoreError, StoreResult, retry_on_conflict};
 use crate::error::store_error;
@@ -32,9 +31,6 @@ use crate::store::{InvalidateOnDrop, Store};
 pub const SECRET_LENGTH_MIN: usize = 8;
 /// The maximum length of an imported secret, in characters.
 pub const SECRET_LENGTH_MAX: usize = 256;
-
-/// The grant that makes a key a root key.
-const ROOT_GRANT: Grant = Grant { scope: GrantScope::Store, access: Access::Administer };
 
 /// Why an administrative operation failed. Except after [`StoreError::OutcomeUnknown`], nothing has changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -225,6 +221,8 @@ pub struct Credentials {
     pub access_key_id: String,
     /// The secret access key.
     pub secret: SecretAccessKey,
+    /// Where the secret is from.
+    pub source: KeySource,
 }
 
 /// One page of a listing.
@@ -255,7 +253,8 @@ impl Credentials {
         const UPPER: &[u8] = b"ABCDEFGHJKLMNPQRSTUVWXYZ23456789";
         const ALL: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
         let secret = Zeroizing::new(text_of(random, ALL, 40));
-        Self { access_key_id: format!("{prefix}{}", text_of(random, UPPER, 15)), secret: SecretAccessKey::new(&secret) }
+        let access_key_id = format!("{prefix}{}", text_of(random, UPPER, 15));
+        Self { access_key_id, secret: SecretAccessKey::new(&secret), source: KeySource::Generated }
     }
 
     /// Validates imported credentials. Errors: [`Refusal::Invalid`].
@@ -267,7 +266,7 @@ impl Credentials {
             let bounds = format!("a secret access key must have {SECRET_LENGTH_MIN} to {SECRET_LENGTH_MAX} characters");
             return Err(Refusal::Invalid.because(bounds));
         }
-        Ok(Self { access_key_id: access_key_id.to_owned(), secret: SecretAccessKey::new(secret) })
+        Ok(Self { access_key_id: access_key_id.to_owned(), secret: SecretAccessKey::new(secret), source: KeySource::Import })
     }
 }
 
@@ -317,6 +316,13 @@ fn access_key(found: catalog::FoundAccessKey) -> AccessKeyInfo {
         created_ms: record.created.wall.0,
         details: record.details,
     }
+}
+
+/// The refusal to import a key that was deleted (K6).
+pub(super) fn deleted_key(id: &str) -> AdministrationError {
+    Refusal::InUse.because(format!(
+        "the key {id} was deleted, and a deleted key never returns. Choose another ID and another secret. Nothing was changed."
+    ))
 }
 
 /// Parses a stored scope. The error says what is wrong with its policy.
@@ -523,8 +529,8 @@ impl Store {
 
     // -- access keys ------------------------------------------------------------------------------------------------------------
 
-    /// Creates a key from existing credentials. Errors: [`Refusal::Missing`] (the account),
-    /// [`Refusal::Exists`].
+    /// Creates a key. Errors: [`Refusal::Missing`] (the account), [`Refusal::Exists`], [`Refusal::InUse`] (a deleted key had the
+    /// ID, K6).
     pub(crate) async fn import_access_key(
         &self,
         author: &Author,
@@ -532,15 +538,6 @@ impl Store {
         credentials: &Credentials,
     ) -> AdministrationResult<AccessKeyInfo> {
         let _guard = self.changing_secrets.lock().await;
-        self.add_access_key(author, key, credentials).await
-    }
-
-    async fn add_access_key(
-        &self,
-        author: &Author,
-        key: NewAccessKey,
-        credentials: &Credentials,
-    ) -> AdministrationResult<AccessKeyInfo> {
         let NewAccessKey { account, grants, expires, description, mut details } = key;
         if let Some(policy) = key_scope(&details.scope).map_err(|why| Refusal::Invalid.because(why))?.policy {
             let kind = policy.stored_kind();
@@ -551,14 +548,17 @@ impl Store {
         }
         let sealed_secret = self.seal(credentials).await?;
         let access_key_id = credentials.access_key_id.clone();
-        let request = catalog::CreateAccessKey { access_key_id, account, sealed_secret, grants, expires, description, details };
-        self.change_key(author, &request.access_key_id, |catalog| catalog.create_access_key(request.clone()))
-            .await
-            .map(access_key)
+        let source = credentials.source;
+        let request =
+            catalog::CreateAccessKey { access_key_id, account, sealed_secret, grants, expires, description, details, source };
+        match self.change_key(author, &request.access_key_id, |catalog| catalog.create_access_key(request.clone())).await {
+            Err(AdministrationError::Store(StoreError::PreconditionFailed)) => Err(deleted_key(&request.access_key_id)),
+            outcome => outcome.map(access_key),
+        }
     }
 
-    async fn seal(&self, credentials: &Credentials) -> AdministrationResult<bytes::Bytes> {
-        let Credentials { access_key_id, secret } = credentials;
+    pub(super) async fn seal(&self, credentials: &Credentials) -> AdministrationResult<bytes::Bytes> {
+        let Credentials { access_key_id, secret, .. } = credentials;
         Ok(self.sealing_ring().await?.seal(secret.expose(), access_key_id, &*self.core.random)?)
     }
 
@@ -597,14 +597,11 @@ impl Store {
     pub(super) async fn set_key_state(
         &self,
         author: &Author,
-        id: &str,
-        enabled: bool,
-        is_by_owner: bool,
+        request: catalog::UpdateAccessKey,
     ) -> AdministrationResult<AccessKeyInfo> {
-        let request = catalog::UpdateAccessKey { enabled: Some(enabled), is_by_owner, ..catalog::UpdateAccessKey::of(id) };
         match self.change_key(author, &request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await {
             Err(AdministrationError::Store(StoreError::PreconditionFailed)) => {
-                // The owner of the key has tried to enable it (A6).
+                // The owner of the key or a sync has tried to enable it (A6, K6).
                 Err(Refusal::Forbidden.because("An administrator has disabled this key, so only an administrator can enable it."))
             }
             outcome => outcome.map(access_key),
@@ -613,8 +610,11 @@ impl Store {
 
     /// Revokes a key on all gateways within a second (R3). Errors: [`Refusal::Missing`].
     pub(crate) async fn revoke_access_key(&self, author: &Author, access_key_id: &str) -> AdministrationResult<()> {
-        let name = catalog::AccessKeyName { access_key_id: access_key_id.to_owned() };
-        self.change_key(author, access_key_id, |catalog| catalog.delete_access_key(name.clone())).await
+        self.delete_access_key(author, catalog::DeleteAccessKey::of(access_key_id)).await
+    }
+
+    pub(super) async fn delete_access_key(&self, author: &Author, request: catalog::DeleteAccessKey) -> AdministrationResult<()> {
+        self.change_key(author, &request.access_key_id, |catalog| catalog.delete_access_key(request.clone())).await
     }
 
     /// Returns a key without its secret.
@@ -639,88 +639,23 @@ impl Store {
         Ok(page.map(access_key))
     }
 
-    // -- initialization ---------------------------------------------------------------------------------------------------------
-
-    /// Ensures that the default tenant exists with an account of this name, and that these credentials are a root key. It is
-    /// idempotent, and a different secret replaces the old one. Errors: [`Refusal::Invalid`] if the id belongs to a
-    /// key that is not a root key.
-    pub async fn ensure_root(
-        &self,
-        tenant: &TenantName,
-        account: &str,
-        credentials: &Credentials,
-    ) -> AdministrationResult<AccountId> {
-        let _guard = self.changing_secrets.lock().await;
-        if self.tenant(TenantId::DEFAULT).await?.is_none() {
-            match self.create_tenant(Author::SETUP, tenant.clone(), None).await {
-                Ok(_) | Err(AdministrationError::Refused(Refusal::Exists, _)) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        let found = self.stored_key(&credentials.access_key_id).await?;
-        let Some(found) = found else {
-            let owner = self.find_or_create_account(Author::SETUP, TenantId::DEFAULT, account).await?.id;
-            let description = super::root_keys::DESCRIPTION.to_owned();
-            let details = KeyDetails::default();
-            let key = NewAccessKey { account: owner, grants: vec![ROOT_GRANT], expires: None, description, details };
-            self.add_access_key(Author::SETUP, key, credentials).await?;
-            return Ok(owner);
-        };
-        if !found.record.grants.contains(&ROOT_GRANT) {
-            return Err(Refusal::Invalid.because("the root key's id belongs to an existing key that is not a root key"));
-        }
-        let has_same_secret = match self.settings.key_ring().open(&found.record.sealed_secret, &found.access_key_id) {
-            Ok(secret) => secret.as_slice() == credentials.secret.expose(),
-            // The secret's master key is lost, so the configured root key replaces it.
-            Err(SecretError::UnknownKey(_)) => false,
-            Err(error) => return Err(error.into()),
-        };
-        if !has_same_secret || !found.record.enabled || found.record.expires.is_some() {
-            self.end_sessions_of_key(&found.access_key_id).await?;
-            let request = catalog::UpdateAccessKey {
-                enabled: Some(true),
-                expires: Some(None),
-                expires_wall: Some(None),
-                sealed_secret: Some(self.seal(credentials).await?),
-                ..catalog::UpdateAccessKey::of(&found.access_key_id)
-            };
-            self.change_key(Author::SETUP, &request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await?;
-        }
-        Ok(found.record.account)
-    }
-
-    /// Whether a root key exists. A disabled one counts, so that a restart creates no other.
-    pub async fn has_root(&self) -> AdministrationResult<bool> {
-        const PAGE: u32 = 1000;
-        let mut pages = Pages::new(AccessKeyInfo::cursor, |after| self.list_access_keys(KeysOf::Store, after, PAGE));
-        while let Some(keys) = pages.next_page().await? {
-            if keys.iter().any(|key| key.grants.contains(&ROOT_GRANT)) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
     /// Whether a key with this ID and this secret exists.
     pub(super) async fn has_credentials(&self, credentials: &Credentials) -> AdministrationResult<bool> {
         Ok(self.stored_key(&credentials.access_key_id).await?.is_some_and(|found| self.has_secret(&found, credentials)))
     }
 
-    fn has_secret(&self, found: &catalog::FoundAccessKey, credentials: &Credentials) -> bool {
+    pub(super) fn has_secret(&self, found: &catalog::FoundAccessKey, credentials: &Credentials) -> bool {
         let secret = self.settings.key_ring().open(&found.record.sealed_secret, &found.access_key_id);
         secret.is_ok_and(|secret| secret.as_slice() == credentials.secret.expose())
     }
 
-    /// Whether these credentials match an enabled root key.
-    pub async fn is_root_key(&self, credentials: &Credentials) -> AdministrationResult<bool> {
-        let found = self.stored_key(&credentials.access_key_id).await?;
-        Ok(found.is_some_and(|found| {
-            self.has_secret(&found, credentials) && found.record.enabled && found.record.grants.contains(&ROOT_GRANT)
-        }))
-    }
-
     /// Returns a tenant's account of this name, and creates it if there is none.
-    async fn find_or_create_account(&self, author: &Author, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
+    pub(super) async fn find_or_create_account(
+        &self,
+        author: &Author,
+        tenant: TenantId,
+        name: &str,
+    ) -> AdministrationResult<Account> {
         match self.accounts_where(Some(tenant), |found| found.name == name).await?.into_iter().next() {
             Some(found) => Ok(found),
             None => self.create_account(author, tenant, name).await,

@@ -1,7 +1,13 @@
 //! The users, groups and managed policies of a tenant (ADR 55). The IAM API, the admin API and imports all change them here.
 
-use cairn_catalog::{CatalogError, ChangeEntity, EntitySelection, FindEntities, KeysOf, Pages};
-use cairn_types::records::{EntityId, EntityKind, EntityRecord, KeyDetails, KeyOrigin, KeyOwner, UserNamesRecord};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cairn_catalog::{CatalogError, ChangeEntity, EntitySelection, FindEntities, KeysOf, Pages, UpdateAccessKey};
+use cairn_policy::User;
+use cairn_types::records::{
+    DisabledUserRecord, EntityId, EntityKind, EntityRecord, KeyDetails, KeyOrigin, KeyOwner, OfStore, Registered, UserNamesRecord,
+};
 use cairn_types::{TenantId, WallTime};
 
 use super::administration::{AccessKeyInfo, AdministrationError, AdministrationResult, Credentials, NewAccessKey};
@@ -142,10 +148,60 @@ impl Entities<'_> {
             }
             let mut record = old.record.clone();
             self.apply(&mut record, edits, now).await?;
+            if edits.iter().any(|edit| matches!(edit, Edit::Enable(_))) {
+                self.set_disabled_by_import(author, &old, None).await?;
+            }
             let is_done = record == old.record || self.commit(author, Some(&old), Some(&record)).await?.is_some();
             Ok(if is_done { Some(Entity { record, ..old }) } else { None })
         })
         .await
+    }
+
+    async fn records_disabled_users(&self) -> AdministrationResult<bool> {
+        Ok(self.store.known_format().await? >= <DisabledUserRecord as Registered<OfStore>>::KIND.since)
+    }
+
+    /// Records since when an import has disabled a user. With `None`, no sync may enable the user (K6).
+    pub async fn set_disabled_by_import(&self, author: &Author, user: &Entity, disabled: Option<WallTime>) -> AdministrationResult<()> {
+        if user.record.source.is_none() || user.record.kind != EntityKind::User || !self.records_disabled_users().await? {
+            return Ok(());
+        }
+        let derive = |old: Option<_>| AdministrationResult::Ok(disabled.map(|since| old.unwrap_or(DisabledUserRecord { since })));
+        self.store.update_setting(author, &DisabledUserRecord::name(self.tenant, user.id), derive).await.map(drop)
+    }
+
+    /// Returns those of the `users` that are disabled, and not by an import. No sync may enable them.
+    pub async fn disabled_by_administrator<'e>(&self, users: Vec<&'e Entity>) -> AdministrationResult<Vec<&'e Entity>> {
+        if !self.records_disabled_users().await? {
+            return Ok(Vec::new());
+        }
+        let records = self.store.all_settings::<DisabledUserRecord>(&DisabledUserRecord::prefix(self.tenant)).await?;
+        let names: BTreeSet<_> = records.into_iter().map(|(name, _)| name).collect();
+        let is_held = |user: &&Entity| !user.record.enabled && !names.contains(&DisabledUserRecord::name(self.tenant, user.id));
+        Ok(users.into_iter().filter(is_held).collect())
+    }
+
+    /// Returns these users with their groups, and the policies of both.
+    pub(super) async fn with_links(&self, users: Vec<EntityId>) -> AdministrationResult<BTreeMap<EntityId, Entity>> {
+        let mut all = BTreeMap::new();
+        let mut missing = users;
+        while !missing.is_empty() {
+            let found = self.by_ids(missing).await?;
+            let links: BTreeSet<_> = found.iter().flat_map(|entity| &entity.record.links).map(|(_, id)| *id).collect();
+            all.extend(found.into_iter().map(|entity| (entity.id, entity)));
+            missing = links.into_iter().filter(|id| !all.contains_key(id)).collect();
+        }
+        Ok(all)
+    }
+
+    /// Builds one user from the result of [`Self::with_links`].
+    pub(super) fn user_among(&self, id: EntityId, all: &BTreeMap<EntityId, Entity>) -> AdministrationResult<Option<Arc<User>>> {
+        let mut own = Vec::from_iter(all.get(&id).cloned());
+        for kind in [EntityKind::Group, EntityKind::Policy] {
+            let ids: BTreeSet<_> = own.iter().flat_map(|entity| entity.record.linked(kind)).collect();
+            own.extend(ids.iter().filter_map(|id| all.get(id).cloned()));
+        }
+        Ok(self.store.settings.policies.user(&own)?)
     }
 
     /// Validates edits, and changes nothing.
@@ -159,7 +215,11 @@ impl Entities<'_> {
 
     /// Replaces an entity, or with `None` deletes it, if it is still as it was read.
     pub async fn replace(&self, author: &Author, old: &Entity, new: Option<&EntityRecord>) -> AdministrationResult<()> {
-        self.commit(author, Some(old), new).await?.map(drop).ok_or_else(|| changing(old.record.kind, &old.record.name))
+        self.commit(author, Some(old), new).await?.ok_or_else(|| changing(old.record.kind, &old.record.name))?;
+        if new.is_none() {
+            self.set_disabled_by_import(author, old, None).await?;
+        }
+        Ok(())
     }
 
     /// Creates, replaces or deletes an entity, and returns its ID. Returns `None` if the entity or the target of a link has
@@ -251,11 +311,22 @@ impl Entities<'_> {
         enabled: bool,
         is_by_owner: bool,
     ) -> AdministrationResult<AccessKeyInfo> {
+        let request = UpdateAccessKey { enabled: Some(enabled), is_by_owner, ..UpdateAccessKey::of(&key.access_key_id) };
+        self.change_key_state(author, key, request).await
+    }
+
+    pub(super) async fn change_key_state(
+        &self,
+        author: &Author,
+        key: &AccessKeyInfo,
+        request: UpdateAccessKey,
+    ) -> AdministrationResult<AccessKeyInfo> {
+        let enabled = request.enabled == Some(true);
         self.admit_key(author, enabled).await?;
         if enabled && !key.enabled {
             self.store.end_sessions_of_key(&key.access_key_id).await?;
         }
-        self.store.set_key_state(author, &key.access_key_id, enabled, is_by_owner).await
+        self.store.set_key_state(author, request).await
     }
 
     /// Deletes all keys of a user.

@@ -175,7 +175,7 @@ impl Store {
         let name = if name.is_empty() && format < StoreFormat::V5 { Session::DEFAULT_NAME.to_owned() } else { name };
         let mut expires = Now { catalog: self.settings.time(&self.core).await?, wall: now }.deadline(lifetime);
         expires.wall = parent.expires.map_or(expires.wall, |ends| ends.min(expires.wall));
-        let Credentials { access_key_id, secret } = Credentials::generate_temporary(&*self.core.random);
+        let Credentials { access_key_id, secret, .. } = Credentials::generate_temporary(&*self.core.random);
         let token = Token {
             parent_id: parent.access_key_id.to_string(),
             parent_fingerprint: fingerprint(&parent),

@@ -7,7 +7,9 @@ use crate::common::faulty_catalog::Fault;
 use crate::common::{World, limits, new_bucket, quick};
 use cairn_catalog::{AccessKeyName, ChangeStoreSetting, DeleteBucket, UpdateAccessKey};
 use cairn_store::StoreConfig;
-use cairn_store::administration::{AccessKeyChange, AdministrationError, Credentials, NewAccessKey, Resealed};
+use cairn_store::administration::{
+    AccessKeyChange, AdministrationError, ConfiguredRootKey, Credentials, NewAccessKey, Resealed, RootKeyProblem, RootKeySource,
+};
 use cairn_store::api::{Author, ListBuckets, ObjectStore, StoreError};
 use cairn_store::api::{SettingCondition, StoreSettings};
 use cairn_store::entities::Refusal;
@@ -16,7 +18,7 @@ use cairn_store::test_support::Unchecked as _;
 use cairn_testkit::catalog_conformance::upgrade::{Motto, put_motto};
 use cairn_testkit::sim_environment::SimRandom;
 use cairn_types::records::{Access, Grant, GrantScope, KeyDetails};
-use cairn_types::{CatalogTime, StoreFormat, TenantId};
+use cairn_types::{CatalogTime, StoreFormat, TenantId, WallTime};
 
 fn key_of(world: &World) -> NewAccessKey {
     let grant = Grant { scope: GrantScope::Bucket(world.bucket.id), access: Access::Write };
@@ -142,29 +144,34 @@ async fn buckets_are_made_listed_and_removed() {
     assert_ne!(make("another").await.unwrap().id, made.id);
 }
 
+/// K7.
 #[tokio::test(start_paused = true)]
-async fn the_root_key_matches_the_configured_one() {
+async fn the_root_key_takes_the_configured_secret_and_stays_disabled() {
     let world = World::new().await;
-    let name = "default".parse().unwrap();
+    let now = WallTime(0);
+    let start = async |credentials: &Credentials| {
+        let key = ConfiguredRootKey { credentials, source: RootKeySource::Variables, follows_older_release: false, now };
+        world.store.configure_root_key(key).await
+    };
     let root = Credentials::existing("root", "another secret").unwrap();
-    assert_eq!(world.store.ensure_root(&name, "root", &root).await.unwrap(), world.account);
+    start(&root).await.unwrap();
     let key = world.store.access_key("root").await.unwrap().unwrap();
-    assert_eq!(key.secret.expose(), b"another secret");
+    assert_eq!((key.secret.expose(), key.account), (&b"another secret"[..], world.account));
     assert_eq!((key.grants[0].scope, key.grants[0].access), (GrantScope::Store, Access::Administer));
     let epoch = world.catalog.settings_epoch().await.unwrap();
-    world.store.ensure_root(&name, "root", &root).await.unwrap();
+    start(&root).await.unwrap();
     assert_eq!(world.catalog.settings_epoch().await.unwrap(), epoch, "a repeated call changes nothing");
-    let off = UpdateAccessKey { enabled: Some(false), expires: Some(Some(CatalogTime(1))), ..UpdateAccessKey::of("root") };
-    world.catalog.commits().update_access_key(off).await.unwrap();
-    world.store.ensure_root(&name, "root", &root).await.unwrap();
-    assert!(world.store.access_key("root").await.unwrap().is_some());
+    let expired = UpdateAccessKey { expires: Some(Some(CatalogTime(0))), ..UpdateAccessKey::of("root") };
+    let disabled = UpdateAccessKey { enabled: Some(false), ..UpdateAccessKey::of("root") };
+    for (change, problem) in [(expired, RootKeyProblem::Expired), (disabled, RootKeyProblem::Disabled)] {
+        world.catalog.commits().update_access_key(change).await.unwrap();
+        start(&root).await.unwrap();
+        assert_eq!(world.store.root_key_problem(&root, now).await.unwrap(), Some(problem));
+    }
 
     let made = world.store.create_access_key(Author::TEST, key_of(&world)).await.unwrap();
     let taken = Credentials::existing(&made.access_key_id, "another secret").unwrap();
-    assert!(matches!(
-        world.store.ensure_root(&name, "root", &taken).await,
-        Err(AdministrationError::Refused(Refusal::Invalid, _))
-    ));
+    assert!(matches!(start(&taken).await, Err(AdministrationError::Refused(Refusal::Invalid, _))));
     assert!(Credentials::existing("", "another secret").is_err());
     assert!(Credentials::existing("a b", "another secret").is_err());
     assert!(Credentials::existing("root", "short").is_err());

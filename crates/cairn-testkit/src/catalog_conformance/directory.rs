@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use cairn_catalog::{
     AccessKeyName, AdoptTenant, BucketPart, BucketSetting, CatalogError, CatalogResult, ConfigureBucket, CreateAccessKey,
-    CreateAccount, CreateBucket, CreateTenant, DeleteBucket, LimitTenant, ListAccessKeys, ListAfter, ListBuckets, SetVersioning,
-    UpdateAccessKey,
+    CreateAccount, CreateBucket, CreateTenant, DeleteAccessKey, DeleteBucket, KeySource, LimitTenant, ListAccessKeys, ListAfter,
+    ListBuckets, SetVersioning, UpdateAccessKey,
 };
 use cairn_types::records::{
     Access, BucketTagsRecord, CorsMethod, CorsRecord, CorsRule, Grant, GrantScope, KindChange, ObjectOwnership,
@@ -63,6 +63,7 @@ pub(super) fn key_request(world: &World<'_>, id: &str) -> CreateAccessKey {
         expires: None,
         description: "a key".to_owned(),
         details: cairn_types::records::KeyDetails::default(),
+        source: KeySource::Import,
     }
 }
 
@@ -97,9 +98,9 @@ pub async fn keeps_access_keys(world: &World<'_>) {
     let forever = UpdateAccessKey { expires: Some(None), expected: Some(Box::new(changed)), ..nothing.clone() };
     assert_eq!(catalog.commits().update_access_key(forever.clone()).await.unwrap().record.expires, None);
     expect_error(catalog.commits().update_access_key(forever).await, &CatalogError::PreconditionFailed);
-    catalog.commits().delete_access_key(name("AKIA1")).await.unwrap();
+    catalog.commits().delete_access_key(DeleteAccessKey::of("AKIA1")).await.unwrap();
     assert_eq!(catalog.access_key(name("AKIA1")).await, Ok(None));
-    expect_error(catalog.commits().delete_access_key(name("AKIA1")).await, &CatalogError::NotFound("access key"));
+    expect_error(catalog.commits().delete_access_key(DeleteAccessKey::of("AKIA1")).await, &CatalogError::NotFound("access key"));
     expect_error(catalog.commits().update_access_key(nothing).await, &CatalogError::NotFound("access key"));
     // `Debug` prints no secret (invariant 7).
     let shown = format!("{:?}", catalog.commits().create_access_key(key_request(world, "AKIA3")).await.unwrap());
@@ -319,7 +320,7 @@ pub async fn raises_the_epoch_when_settings_change(world: &World<'_>) {
     let update = UpdateAccessKey { enabled: Some(false), ..UpdateAccessKey::of("K1") };
     catalog.commits().update_access_key(update).await.unwrap();
     rose(true, "a key disabled").await;
-    catalog.commits().delete_access_key(AccessKeyName { access_key_id: "K1".to_owned() }).await.unwrap();
+    catalog.commits().delete_access_key(DeleteAccessKey::of("K1")).await.unwrap();
     rose(true, "a key revoked").await;
     let versioning = SetVersioning { bucket: world.bucket, versioning: Versioning::Enabled };
     let record = catalog.commits().set_versioning(versioning).await.unwrap();

@@ -78,7 +78,7 @@ pub async fn are_linked_only_while_they_exist(world: &World<'_>) {
     let members = catalog.entities(FindEntities { tenant, selection }).await.unwrap().entries;
     assert_eq!(members.len(), 1);
 
-    catalog.commits().delete_access_key(key("K")).await.unwrap();
+    catalog.commits().delete_access_key(cairn_catalog::DeleteAccessKey::of("K")).await.unwrap();
     for stored in [&(user.0, members[0].record.clone()), &group, &policy] {
         change(world, Some(stored), None).await.unwrap();
     }

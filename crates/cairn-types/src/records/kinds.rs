@@ -13,6 +13,7 @@ use bytes::Bytes;
 use super::access::{AclRecord, OwnershipRecord, PolicyRecord, PublicPrefixesRecord};
 use super::{AccelerationRecord, AppliedFieldsRecord, DeclaredBucketRecord, DeclaredKeyRecord, MfaDeleteRecord};
 use super::{BucketTagsRecord, CorsRecord, ReleasedNamesRecord, UploadHeadersRecord};
+use super::{DisabledUserRecord, KeyEndRecord, RootKeysRecord, ScriptedKeyRecord};
 use super::{DomainRecord, LoggingRecord, PublicBlockRecord, WebsiteRecord};
 use super::{EncryptionRecord, KeyRecord, MasterKeyRecord, ObjectEncryptionRecord, StoreEncryptionRecord};
 use super::{ImportRecord, JobRateRecord, LifecycleRecord, PausedJobRecord, RemoteRecord, StorageClassRecord};
@@ -85,6 +86,10 @@ register! { OfStore;
     20 => KeyRecord, "server-side encryption", V2;
     21 => StoreEncryptionRecord, "server-side encryption", V2;
     22 => MasterKeyRecord, "managing the master key", V2;
+    30 => KeyEndRecord, "recording a deleted key", V5;
+    31 => RootKeysRecord, "recording the root keys", V5;
+    32 => DisabledUserRecord, "recording a disabled user", V5;
+    33 => ScriptedKeyRecord, "recording the key of a script", V5;
 }
 
 /// The scope of bucket configuration.

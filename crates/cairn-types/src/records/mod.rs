@@ -8,6 +8,7 @@ mod changes;
 mod directory;
 mod disabled;
 mod encryption;
+mod ended_keys;
 mod entity;
 mod history;
 mod import;
@@ -51,6 +52,7 @@ pub use encryption::{
     DefaultEncryption, ENCRYPTED_FRAME_DATA_LENGTH, ENCRYPTED_FRAME_TAG_LENGTH, EncryptionMode, EncryptionRecord, KeyRecord,
     KeyVersion, MasterKeyRecord, ObjectEncryptionRecord, Salt, StoreEncryptionRecord, encrypted_frame_count, encrypted_length,
 };
+pub use ended_keys::{DisabledUserRecord, KeyEndRecord, RootKeysRecord, ScriptedKeyRecord};
 pub use entity::{EntityId, EntityKind, EntityRecord, PeopleRecordedRecord, PersonRecord, PolicyDocument};
 pub use history::{Caller, DroppedRecord, Effect, HistoryEntry, HistoryRecord};
 pub use import::{ImportCounts, ImportPass, ImportPhase, ImportProgress, ImportRecord, ImportSurvey, ImportedKeyRecord};

@@ -10,8 +10,15 @@ use super::renamed::{RENAMED, Renamed};
 const PREFIX: &str = "CAIRN_";
 
 /// Variables that have no flag: the log filter, and secrets, which a command line would expose.
-pub const WITHOUT_FLAG: [&str; 5] =
-    ["CAIRN_LOG", "CAIRN_ROOT_ACCESS_KEY_ID", "CAIRN_ROOT_SECRET_ACCESS_KEY", "CAIRN_ADMIN_API_TOKEN", "CAIRN_ADMIN_TOKEN"];
+pub const WITHOUT_FLAG: [&str; 7] = [
+    "CAIRN_LOG",
+    "CAIRN_ROOT_ACCESS_KEY_ID",
+    "CAIRN_ROOT_SECRET_ACCESS_KEY",
+    "CAIRN_ROOT_ACCESS_KEY_ID_FILE",
+    "CAIRN_ROOT_SECRET_ACCESS_KEY_FILE",
+    "CAIRN_ADMIN_API_TOKEN",
+    "CAIRN_ADMIN_TOKEN",
+];
 
 /// Variables of the test suites, which the binary inherits from them. An entry also covers longer names: `TEST` covers both
 /// `CAIRN_TEST` and `CAIRN_TEST_*`.

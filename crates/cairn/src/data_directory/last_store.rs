@@ -27,7 +27,7 @@ const NEW_STORE: &str = "new-store";
 const LAST_STORE: &str = "last-store";
 const TEMPORARY: &str = "last-store.new";
 /// The files that hold no data of a store.
-pub const BOOKKEEPING: [&str; 4] = [LOCK, NEW_STORE, LAST_STORE, TEMPORARY];
+pub const BOOKKEEPING: [&str; 5] = [LOCK, NEW_STORE, LAST_STORE, TEMPORARY, crate::root_key::MARK_NAME];
 
 /// The contents of [`LAST_STORE`], as JSON.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]

@@ -452,8 +452,9 @@ async fn root_keys(data: &Path) -> Vec<Finding> {
         Err(failure) if failure.code == FailureCode::UnknownPath => Vec::new(),
         Err(failure) => vec![format!("It is unknown whether an earlier root key still works: {}", failure.message)],
     };
-    let means = "A client with an earlier root key has full access to the store.";
-    let remedy = "Move the clients to another key, and delete the earlier one (docs/how-to/keys-and-tenants.md).";
+    let means = "The root keys that work are not those of the configuration, and each has full access to the store.";
+    let remedy =
+        "Give the gateways and the clients the current key, and delete any earlier one (docs/how-to/keys-and-tenants.md).";
     warnings.into_iter().map(|found| Finding::warning("rootKey", found, means, remedy)).collect()
 }
 

@@ -71,11 +71,11 @@ fn the_start_that_creates_a_root_key_reports_the_replaced_one() {
     let service = Service::start();
     let old = service.root.access_key_id.clone();
     let service = service.stop_and_restart(|data| std::fs::remove_file(data.join("root-credentials")).unwrap()).unwrap();
-    assert_contains(&service.gateway.banner, &[&format!("`cairn admin key delete {old} --data ")]);
+    assert_contains(&service.gateway.banner, &[&format!("`cairn admin key enable {old} --data ")]);
 }
 
 #[test]
-fn a_replaced_root_key_is_reported_until_it_is_deleted() {
+fn a_replaced_root_key_that_is_enabled_again_is_reported_until_it_is_deleted() {
     let mut service = Service::start();
     let report =
         |service: &Service, command| Outcome::of(cairn(&service.data).args([command, "--data"]).arg(&service.data)).output;
@@ -87,6 +87,8 @@ fn a_replaced_root_key_is_reported_until_it_is_deleted() {
         let file = service.data.join("root-credentials");
         let text = format!("aws_access_key_id = {}\naws_secret_access_key = {}\n", new.access_key_id, new.secret_access_key);
         service = service.stop_and_restart(|_| std::fs::write(file, text).unwrap()).unwrap();
+        paste(suggested(&service.gateway.banner, "cairn admin key enable"));
+        service = service.stop_and_restart(|_| {}).unwrap();
         for text in [&service.gateway.banner, &report(&service, "status"), &report(&service, "doctor")] {
             assert_contains(text, &[&format!("`cairn admin key delete {old} --data ")]);
             assert!(!text.contains(&spare), "{text}");

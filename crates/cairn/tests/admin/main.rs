@@ -221,8 +221,12 @@ async fn tenants_are_isolated() {
 async fn keys_are_imported_shown_and_logged_without_their_secrets() {
     let service = Service::with_bucket("mine").await;
     service.text(&format!("key import --bucket mine --access-key-id OLD=ONE+1 --secret-access-key {}", SECRETS[0]));
-    let by_variable =
-        Outcome::of(service.command("key import").env("CAIRN_ACCESS_KEY_ID", "OLD2").env("CAIRN_SECRET_ACCESS_KEY", SECRETS[1]));
+    let by_variable = Outcome::of(
+        service
+            .command("key import --whole-tenant")
+            .env("CAIRN_ACCESS_KEY_ID", "OLD2")
+            .env("CAIRN_SECRET_ACCESS_KEY", SECRETS[1]),
+    );
     assert_eq!(by_variable.code, 0, "{}", by_variable.error);
     assert_eq!(by_variable.output, "Imported. The key OLD2 has access to every bucket (full access) in the tenant default.\n");
     let mut command = service.command("key import --bucket mine --readonly --access-key-id OLD3 --secret-access-key -");
@@ -237,13 +241,13 @@ async fn keys_are_imported_shown_and_logged_without_their_secrets() {
     assert_eq!(status(&service.root.with_key("OLD3", SECRETS[2]), &S3Request::new("GET", path("mine", "a"))).await, 200);
 
     service.assert_fails(
-        "key import --access-key-id OLD2 --secret-access-key another-secret",
+        "key import --whole-tenant --access-key-id OLD2 --secret-access-key another-secret",
         1,
         &["the key OLD2 already exists"],
     );
     assert_eq!(status(&service.root.with_key("OLD2", SECRETS[1]), &put).await, 200);
-    assert_eq!(service.run("key import --access-key-id OLD4 --secret-access-key short").code, 1);
-    assert_eq!(service.run("key import --access-key-id OLD/5 --secret-access-key long-enough").code, 1);
+    assert_eq!(service.run("key import --whole-tenant --access-key-id OLD4 --secret-access-key short").code, 1);
+    assert_eq!(service.run("key import --whole-tenant --access-key-id OLD/5 --secret-access-key long-enough").code, 1);
 
     let made = service.key("--bucket mine");
     let log = service.wait_for_log(&made.access_key_id);
@@ -363,7 +367,7 @@ async fn two_shares_recover_the_master_key_and_a_backup_restores_the_store() {
     assert_serves(&service, 200, "first").await;
     assert_serves(&service, 404, "second").await;
 
-    // After the root key is replaced, the old one exists until it is revoked.
+    // After the root key is replaced, the old one is listed until it is revoked.
     let old = service.root.access_key_id.clone();
     let service = service.stop_and_restart(|data| std::fs::remove_file(data.join("root-credentials")).unwrap()).unwrap();
     assert_ne!(service.root.access_key_id, old);
@@ -372,19 +376,6 @@ async fn two_shares_recover_the_master_key_and_a_backup_restores_the_store() {
     let outcome = service.run(&format!("key revoke {old}"));
     assert!(outcome.code == 0 && outcome.error.is_empty(), "{outcome:?}");
     assert!(!service.text("key list").contains(&old));
-}
-
-#[tokio::test]
-async fn revoking_the_root_key_warns_that_a_restart_brings_it_back() {
-    let mut service = Service::with_bucket("mine").await;
-    let other = service.key("--root").access_key_id;
-    for command in ["disable", "revoke"] {
-        let outcome = service.run(&format!("key {command} {}", service.root.access_key_id));
-        assert!(outcome.code == 0 && outcome.error.contains("its next start makes the key work again"), "{outcome:?}");
-        service = service.kill_and_restart();
-        assert_eq!(names_of_buckets(&service.root).await, ["mine"]);
-    }
-    assert_eq!(service.run(&format!("key revoke {other}")).error, "");
 }
 
 #[tokio::test]

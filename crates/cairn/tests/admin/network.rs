@@ -241,7 +241,7 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
         let id = key["accessKeyId"].as_str().unwrap().to_owned();
         assert_eq!(key["secretAccessKey"].as_str().unwrap().len(), 40);
         done(&format!(
-            "key import --tenant tenant-{transport} --access-key-id OLD-{transport} --secret-access-key imported-secret"
+            "key import --whole-tenant --tenant tenant-{transport} --access-key-id OLD-{transport} --secret-access-key imported-secret"
         ));
         done("key create --bucket missing");
         done(&format!("key revoke {id}"));

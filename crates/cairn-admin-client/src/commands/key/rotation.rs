@@ -49,5 +49,8 @@ pub(super) async fn run(client: &Client, output: Output, id: &str, overlap: Dura
         output.warning(&format!("the new key has the old one's expiry, {time} UTC. To change it, rotate it with --expires"));
     }
     output.remark(&format!("{} Its secret is shown only this once:", render::key_sentence(&rotated.created.key)));
-    output.result(&rotated, || render::credentials(&rotated.created))
+    // The secret is printed first, because it would be lost if the listing hung.
+    output.result(&rotated, || render::credentials(&rotated.created))?;
+    super::warn_of_created_keys(client, output, &old.access_key_id, Some(old.tenant.clone())).await;
+    Ok(())
 }

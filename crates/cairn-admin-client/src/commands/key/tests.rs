@@ -37,16 +37,20 @@ fn flags_map_to_grants() {
     assert_eq!(grants("key create --whole-tenant --readonly"), [(Scope::Tenant, None, Access::Read)]);
     assert_eq!(grants("key create --root"), [(Scope::Store, None, Access::Administer)]);
     let import = "key import --access-key-id AK --secret-access-key";
-    assert_eq!(grants(&format!("{import} s3cr3t-s3cr3t")), [(Scope::Tenant, None, Access::Administer)]);
+    for flags in ["", " --read-only", " --prefix a/"] {
+        let refusal = parse(&format!("{import} s3cr3t-s3cr3t{flags}")).unwrap_err().to_string();
+        assert!(refusal.contains("--whole-tenant"), "{refusal}");
+    }
+    assert_eq!(grants(&format!("{import} s3cr3t-s3cr3t --whole-tenant")), [(Scope::Tenant, None, Access::Administer)]);
     assert_eq!(grants(&format!("{import} s3cr3t-s3cr3t --bucket photos --readonly")), [bucket("photos", Access::Read)]);
 }
 
 #[test]
 fn a_secret_comes_from_an_argument_or_stdin_and_is_redacted() {
     let secret = |line: &str| new_key(line).credentials.unwrap().secret_access_key.0;
-    assert_eq!(secret("key import --access-key-id AK --secret-access-key s3cr3t-s3cr3t"), "s3cr3t-s3cr3t");
-    assert_eq!(secret("key import --access-key-id AK --secret-access-key -"), "from-input");
-    let options = parse("key import --access-key-id AK --secret-access-key s3cr3t-s3cr3t").unwrap();
+    assert_eq!(secret("key import --bucket b --access-key-id AK --secret-access-key s3cr3t-s3cr3t"), "s3cr3t-s3cr3t");
+    assert_eq!(secret("key import --bucket b --access-key-id AK --secret-access-key -"), "from-input");
+    let options = parse("key import --bucket b --access-key-id AK --secret-access-key s3cr3t-s3cr3t").unwrap();
     assert!(!format!("{options:?}").contains("s3cr3t"));
     assert!(SecretArgument("-".to_owned()).read(&b"\n"[..]).is_err());
 }

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use cairn_admin_api::IdentityOutcome::{self, Conflict, Created, Removed, Updated};
 use cairn_policy::foreign::ForeignEntity;
-use cairn_store::administration::{AdministrationError, NewAccessKey};
+use cairn_store::administration::{AdministrationError, Credentials, KeySource, NewAccessKey};
 use cairn_store::api::Author;
-use cairn_store::directory::{Actor, KeyName, Reach, default_account};
+use cairn_store::directory::default_account;
 use cairn_store::entities::{Edit, Entities, Refusal};
 use cairn_types::AUDIT_LOG;
 use cairn_types::records::{EntityId, EntityKind, EntityRecord, KeyDetails, KeyOrigin, KeyOwner};
 
 use super::entity_plan::{EntityPlan, EntityPlans, inline_policies};
-use super::key_plan::KeyPlan;
+use super::key_plan::{DELETED, KeyPlan};
 use super::{CREATOR, EntityName, Import, entity_name};
 use crate::error::ApiResult;
 use crate::lookup::{now, wall_time};
@@ -47,7 +47,12 @@ impl Import<'_> {
         }
         let paused = self.users_to_pause(entities);
         for (kind, name) in &paused {
-            self.entities().edit(author, *kind, name, &[Edit::Enable(false)], wall_time()).await?;
+            // An edit would count as an administrator's decision, which no sync undoes.
+            let user = self.entities().find(*kind, name).await?;
+            if user.record.enabled {
+                self.entities().set_disabled_by_import(author, &user, Some(wall_time())).await?;
+                self.entities().replace(author, &user, Some(&EntityRecord { enabled: false, ..user.record.clone() })).await?;
+            }
         }
         self.write_entities(author, entities, &paused, keys).await?;
         self.remove_entities(author, entities).await?;
@@ -170,11 +175,17 @@ impl Import<'_> {
         };
         if is_new {
             let account = default_account(&self.database.store, &self.tenant).await?.id;
-            entities.create(author, updated(EntityRecord::new(*kind, name, account, now)), &versions).await?;
+            let created = entities.create(author, updated(EntityRecord::new(*kind, name, account, now)), &versions).await?;
+            if !wanted.enabled {
+                entities.set_disabled_by_import(author, &created, Some(now)).await?;
+            }
         } else if *kind == EntityKind::Policy {
             entities.edit(author, *kind, name, &[versions, vec![Edit::Rename(name.clone())]].concat(), now).await?;
         } else {
             let old = entities.find(*kind, name).await?;
+            if old.record.enabled && !wanted.enabled {
+                entities.set_disabled_by_import(author, &old, Some(now)).await?;
+            }
             entities.replace(author, &old, Some(&updated(old.record.clone()))).await?;
         }
         self.log(kind.noun(), name, "imported");
@@ -185,12 +196,12 @@ impl Import<'_> {
     async fn withdraw(&self, author: &Author, plan: &mut KeyPlan) -> ApiResult<()> {
         let id = plan.report.access_key_id.as_deref().unwrap_or_default();
         if std::mem::take(&mut plan.revokes) {
-            self.database.directory.ensure_revoked(author, id).await?;
+            self.database.directory.revoke_for_sync(author, id).await?;
             self.log("key", id, "removed");
         }
         if plan.enables == Some(false) {
             plan.enables = None;
-            self.set_key_state(author, id, false).await?;
+            self.database.directory.set_state_for_sync(author, id, false).await?;
             self.log("key", id, "disabled");
         }
         Ok(())
@@ -201,7 +212,7 @@ impl Import<'_> {
         let store = &self.database.store;
         let id = plan.report.access_key_id.clone().unwrap_or_default();
         if plan.enables.take().is_some() {
-            self.set_key_state(author, &id, true).await?;
+            self.database.directory.set_state_for_sync(author, &id, true).await?;
             self.log("key", &id, "enabled");
         }
         let Some(wanted) = plan.creates.take() else { return Ok(()) };
@@ -223,7 +234,9 @@ impl Import<'_> {
         let user: String = plan.report.user.chars().filter(|character| !character.is_control()).take(200).collect();
         let description = format!("Imported from {}: {user}", self.product);
         let new = NewAccessKey { account, grants: wanted.grants(), expires, description, details };
-        match self.database.directory.import_key(author, new, &wanted.credentials).await {
+        let source = if self.sync { KeySource::Sync } else { KeySource::Import };
+        match self.database.directory.import_key(author, new, &Credentials { source, ..wanted.credentials }).await {
+            Err(AdministrationError::Refused(Refusal::InUse, _)) => plan.conclude(Conflict, DELETED),
             Err(AdministrationError::Refused(Refusal::Exists, _)) => {
                 plan.conclude(Conflict, "A key with this ID exists since the import started.");
             }
@@ -238,12 +251,6 @@ impl Import<'_> {
             }
         }
         Ok(())
-    }
-
-    async fn set_key_state(&self, author: &Author, id: &str, enabled: bool) -> ApiResult<()> {
-        let actor = Actor { name: CREATOR.to_owned(), person: None, reach: Reach::Store };
-        let name = KeyName { id, tenant: None, account: None };
-        Ok(self.database.directory.set_key_state(author, name, enabled, &actor).await.map(drop)?)
     }
 
     /// Writes one change to the audit log. The event of the request itself names the caller, but cannot name what changed.

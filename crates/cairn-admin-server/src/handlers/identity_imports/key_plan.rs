@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use cairn_admin_api::{IdentityOutcome, ImportedIdentity};
 use cairn_policy::foreign::ForeignIdentity;
 use cairn_store::administration::{AccessKeyInfo, Credentials};
+use cairn_store::directory::KeyEnd;
 use cairn_types::WallTime;
 use cairn_types::records::{Access, EntityKind, Grant, GrantScope, KeyScopeRecord};
 
@@ -20,6 +21,10 @@ const GRANT: Grant = Grant { scope: GrantScope::Tenant, access: Access::Administ
 /// The end of the year 9999, in seconds since 1970.
 const EXPIRY_MAX: u64 = 253_402_300_799;
 const NOT_ALLOWED: &str = "The source does not allow this key, and it still works here.";
+pub(super) const DELETED: &str = "It was deleted here, and a deleted key never returns. Give its user a new key.";
+const DELETED_BY_SYNC: &str = "A sync has deleted it. To create it again, import with --sync.";
+const ROTATED: &str = "It was rotated or given an expiry here, which no import undoes.";
+const DISABLED: &str = "It was disabled here, and stays so until you enable it.";
 
 /// A key as the export wants it.
 pub(super) struct WantedKey {
@@ -174,10 +179,22 @@ impl Import<'_> {
         plan.report.policy = identity.key.as_ref().ok().map(|key| key.policy.clone());
         plan.report.expires = wanted.expires.map(|ends| iso8601(ends.0));
         plan.report.disabled = !wanted.enabled || user.is_some_and(|user| !user.enabled);
+        let differs = |key: &AccessKeyInfo| !key.enabled || !has_same_secret || wanted.difference(key).is_some();
+        let may_revive = wanted.enabled && stored.is_none_or(|key| self.may_change(key) && differs(key));
+        let end = if may_revive { self.database.directory.key_end(id).await? } else { None };
         if let Some(stored) = stored {
-            self.plan_change(&mut plan, wanted, stored);
+            if end == Some(KeyEnd::ByAdministrator) {
+                plan.report.disabled |= !stored.enabled;
+                plan.conclude(IdentityOutcome::Conflict, if stored.enabled { ROTATED } else { DISABLED });
+            } else {
+                self.plan_change(&mut plan, wanted, stored);
+            }
         } else if self.database.directory.has_key(id).await? {
             plan.conclude(IdentityOutcome::Conflict, conflict("in another tenant"));
+        } else if end == Some(KeyEnd::ByAdministrator) {
+            plan.conclude(IdentityOutcome::Conflict, DELETED);
+        } else if end == Some(KeyEnd::BySync) && !self.sync {
+            plan.conclude(IdentityOutcome::Conflict, DELETED_BY_SYNC);
         } else if wanted.enabled {
             plan.report.outcome = IdentityOutcome::Created;
             plan.creates = Some(wanted);
@@ -194,7 +211,7 @@ impl Import<'_> {
         } else if !self.may_change(stored) {
             let works_only_here = plan.report.disabled && has_same_secret && works(stored);
             let cause = if works_only_here { NOT_ALLOWED.to_owned() } else { conflict(difference.unwrap_or("and is disabled")) };
-            plan.conclude(IdentityOutcome::Conflict, format!("{cause} {}", self.advice(stored, "revoke it and import again")));
+            plan.conclude(IdentityOutcome::Conflict, format!("{cause} {}", self.advice(stored, "replace it with a new key")));
         } else if difference.is_none() {
             plan.report.outcome = IdentityOutcome::Updated;
             plan.enables = Some(wanted.enabled);

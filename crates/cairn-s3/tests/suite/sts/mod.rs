@@ -7,7 +7,9 @@ mod world;
 use std::time::Duration;
 
 use cairn_disk::{Clock as _, Environment};
-use cairn_store::administration::{AccessKeyChange, AdministrationError, Credentials};
+use cairn_store::administration::{
+    AccessKeyChange, AdministrationError, ConfiguredRootKey, Credentials, KeySource, RootKeySource,
+};
 use cairn_store::api::{Author, StoreError};
 use cairn_store::entities::Refusal;
 use cairn_store::secrets::{KeyRing, MasterKey};
@@ -90,13 +92,19 @@ async fn a_session_ends_with_its_parent() {
     world.store.revoke_access_key(Author::TEST, &parent.id).await.unwrap();
     assert_eq!(world.read(&session).await, "InvalidToken");
     world.catalog_clock.advance(1);
-    let again = Credentials::existing(&parent.id, &parent.secret).unwrap();
+    // An import would be refused (K6).
+    let again = Credentials { source: KeySource::Generated, ..Credentials::existing(&parent.id, &parent.secret).unwrap() };
     world.store.import_access_key(Author::TEST, world.new_key(KeyDetails::default()), &again).await.unwrap();
     assert_eq!([world.read(&parent).await, world.read(&session).await], ["", "InvalidToken"]);
 
     let of_root = Signer::issued(&world.assume(&world.root, &[]).await);
     let replaced = Credentials::existing(&world.root.id, "another secret").unwrap();
-    world.store.ensure_root(&"default".parse().unwrap(), "root", &replaced).await.unwrap();
+    let source = RootKeySource::Variables;
+    let configured = ConfiguredRootKey { credentials: &replaced, source, follows_older_release: false, now: WallTime(0) };
+    // The first start of an upgraded store only records the key.
+    for _ in 0..2 {
+        world.store.configure_root_key(configured).await.unwrap();
+    }
     assert_eq!(world.read(&of_root).await, "InvalidToken");
 }
 

@@ -1,9 +1,14 @@
-//! The access keys that manifests declare. A manifest imports each key ID at most once, so it never revives a key (K6).
+//! The access keys that manifests and setup scripts declare (K6).
+//!
+//! The record of a manifest's ID shows which keys a manifest has issued. It also stands for the deletions by releases before 0.8.0,
+//! of which the catalog has no record.
 
-use cairn_types::records::DeclaredKeyRecord;
+use cairn_types::TenantId;
+use cairn_types::records::{DeclaredKeyRecord, OfStore, Registered, ScriptedKeyRecord};
+use sha2::{Digest, Sha256};
 
-use super::{Actor, Directory, KeyRequest};
-use crate::administration::{AccessKeyInfo, AdministrationError, AdministrationResult, Credentials};
+use super::{Actor, Directory, KeyRequest, Reach};
+use crate::administration::{AccessKeyInfo, AdministrationError, AdministrationResult, Credentials, deleted_key};
 use crate::api::{Author, SettingCondition, StoreError, StoreSettings as _, unless_conflict};
 use crate::entities::Refusal;
 
@@ -14,7 +19,7 @@ pub struct DeclaredKey {
     pub key: Option<AccessKeyInfo>,
     /// Whether that key has their secret.
     pub has_secret: bool,
-    /// Whether a manifest has declared the ID before.
+    /// Whether a manifest has declared the ID before, or a deleted key had it.
     pub was_declared: bool,
     /// Whether the key already existed at that time.
     pub was_adopted: bool,
@@ -27,11 +32,12 @@ impl Directory {
         let record = self.store.current_setting::<DeclaredKeyRecord>(id).await?;
         let key = self.store.access_key_info(id).await?;
         let has_secret = self.has_credentials(credentials).await?;
+        let is_deleted = key.is_none() && record.is_none() && self.key_end(id).await?.is_some();
         Ok(DeclaredKey {
             key,
             has_secret,
-            was_declared: record.is_some(),
-            was_adopted: record == Some(DeclaredKeyRecord::ADOPTED),
+            was_declared: is_deleted || record.is_some(),
+            was_adopted: is_deleted || record == Some(DeclaredKeyRecord::ADOPTED),
         })
     }
 
@@ -55,7 +61,7 @@ impl Directory {
             return Ok(());
         }
         if !is_first {
-            return Err(Refusal::InUse.because(format!("the key {id} was deleted, and a manifest cannot create it again")));
+            return Err(deleted_key(&id));
         }
         let Err(error) = self.create_key(author, request, actor).await else { return Ok(()) };
         // No key was created, so the record is deleted. Keeping it would make a later attempt fail.
@@ -64,6 +70,34 @@ impl Directory {
         }
         Err(error)
     }
+
+    /// Whether a request that creates a key only if it is missing has created or found one with this description before.
+    pub async fn script_has_had_key(&self, tenant: TenantId, description: &str, actor: &Actor) -> AdministrationResult<bool> {
+        Ok(self.store.current_setting::<ScriptedKeyRecord>(&scripted_name(tenant, description, actor)).await?.is_some())
+    }
+
+    /// Records that such a request has its key. A failure is only logged, because the caller may hold the only copy of the key's
+    /// secret. The next request repeats the attempt.
+    pub async fn record_key_of_script(&self, author: &Author, tenant: TenantId, description: &str, actor: &Actor) {
+        let record = async {
+            if self.store.known_format().await? >= <ScriptedKeyRecord as Registered<OfStore>>::KIND.since {
+                let derive = |old: Option<_>| AdministrationResult::Ok(old.or(Some(ScriptedKeyRecord { since: self.wall_time() })));
+                self.store.update_setting(author, &scripted_name(tenant, description, actor), derive).await?;
+            }
+            AdministrationResult::Ok(())
+        };
+        if let Err(error) = record.await {
+            tracing::warn!(%error, "cannot record the key of a setup script");
+        }
+    }
+}
+
+/// A member sees only their own keys, so their descriptions are their own too.
+fn scripted_name(tenant: TenantId, description: &str, actor: &Actor) -> String {
+    let member = if actor.reach == Reach::OwnKeys { actor.name.as_str() } else { "" };
+    let mut start = [0; 16];
+    start.copy_from_slice(&Sha256::digest(format!("{member}\n{description}"))[..16]);
+    format!("{}/{:032x}", tenant.0, u128::from_be_bytes(start))
 }
 
 /// Whether it is certain that no key with the ID was created.

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use cairn_catalog::Pages;
-use cairn_types::records::{EntityKind, Grant, GrantScope, KeyDetails};
+use cairn_catalog::{DeleteAccessKey, Pages, UpdateAccessKey};
+use cairn_types::records::{EntityKind, Grant, GrantScope, KeyDetails, KeyEndRecord, OfStore, Registered};
 use cairn_types::{AccountId, BucketId, TenantId};
 
 use super::new_keys::resolve_grants;
+use super::reach::Target;
 use super::{Actor, Directory, NamedGrant, PAGE, Reach, find_account, find_bucket, find_tenant};
 use crate::administration::{
     AccessKeyChange, AccessKeyInfo, AdministrationError, AdministrationResult, KeysOf, ROLE_ID_PREFIX, role_id,
 };
-use crate::api::Author;
+use crate::api::{Author, Page};
 use crate::entities::Refusal;
 use crate::store::Store;
 
@@ -29,6 +30,10 @@ pub struct KeyFilter {
     pub user: Option<String>,
     /// A bucket that they have a grant on.
     pub bucket: Option<String>,
+    /// A bucket that they may reach in any way.
+    pub reaches: Option<String>,
+    /// The ID of the key that has created them, or one of their creators. Roles ignore it.
+    pub created_by_key: Option<String>,
     /// The start of their description.
     pub description: Option<String>,
 }
@@ -42,6 +47,15 @@ pub struct KeyName<'a> {
     pub tenant: Option<&'a str>,
     /// Its account.
     pub account: Option<&'a str>,
+}
+
+/// Who has deleted, rotated or disabled a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyEnd {
+    /// A sync of imported users. A later sync may undo that.
+    BySync,
+    /// Anyone else.
+    ByAdministrator,
 }
 
 /// A page of keys or roles. It may be empty although more follow.
@@ -68,7 +82,7 @@ impl<'a> Selection<'a> {
         let bucket = filter.bucket.as_deref();
         let description = filter.description.as_deref();
         let mut selection = Self { tenant: None, account: None, bucket: None, description: description.unwrap_or_default() };
-        if tenant.is_none() && account.is_none() && bucket.is_none() {
+        if tenant.is_none() && account.is_none() && bucket.is_none() && filter.reaches.is_none() {
             return Ok(selection);
         }
         let tenant = find_tenant(store, tenant).await?;
@@ -122,7 +136,11 @@ impl Directory {
         limit: u32,
         actor: &Actor,
     ) -> AdministrationResult<KeyPage> {
-        let selection = Selection::new(&self.store, filter).await?;
+        let mut selection = Selection::new(&self.store, filter).await?;
+        let target = self.target_of(filter).await?;
+        if target.as_ref().is_some_and(Target::is_open) && !actor.is_confined() {
+            selection.tenant = None;
+        }
         let mut of = selection.account.map_or(keys_of(selection.tenant), KeysOf::Account);
         if let Some(name) = &filter.user {
             let tenant = find_tenant(&self.store, filter.tenant.as_deref()).await?.id;
@@ -133,7 +151,10 @@ impl Directory {
         }
         let may_see = |key: &AccessKeyInfo| selection.tenant.is_none_or(|tenant| tenant == key.tenant) && is_visible(key, actor);
         let mut page = loop {
-            let mut page = self.store.list_access_keys(of, after, limit).await?;
+            let mut page = match &filter.created_by_key {
+                Some(creator) => self.page_created_by(creator, of, after.as_deref(), limit).await?,
+                None => self.store.list_access_keys(of, after, limit).await?,
+            };
             after = page.next_after().map(AccessKeyInfo::cursor);
             page.entries.retain(may_see);
             if !page.entries.is_empty() || after.is_none() {
@@ -143,7 +164,29 @@ impl Directory {
         // The position comes from a key that the actor may see, so it reveals the ID of no other key.
         let next = page.next_after().map(AccessKeyInfo::cursor);
         page.entries.retain(|key| key.details.role.is_none() && selection.contains(key));
+        if let Some(target) = &target {
+            self.retain_reaching(&mut page.entries, target).await?;
+        }
         Ok(KeyPage { keys: page.entries, next })
+    }
+
+    async fn target_of(&self, filter: &KeyFilter) -> AdministrationResult<Option<Target>> {
+        let Some(name) = &filter.reaches else { return Ok(None) };
+        self.target(&find_tenant(&self.store, filter.tenant.as_deref()).await?, name).await.map(Some)
+    }
+
+    async fn page_created_by(
+        &self,
+        creator: &str,
+        of: KeysOf,
+        after: Option<&str>,
+        limit: u32,
+    ) -> AdministrationResult<Page<AccessKeyInfo>> {
+        let mut entries = self.created_by(creator, of).await?;
+        entries.retain(|key| after.is_none_or(|after| key.access_key_id.as_str() > after));
+        let is_truncated = entries.len() > limit as usize;
+        entries.truncate(limit as usize);
+        Ok(Page { entries, is_truncated })
     }
 
     /// Lists roles by ID.
@@ -154,6 +197,9 @@ impl Directory {
         let mut page = self.store.list_access_keys(keys_of(selection.tenant), Some(after), limit).await?;
         let next = page.next_after().map(AccessKeyInfo::cursor).filter(|last| last.starts_with(ROLE_ID_PREFIX));
         page.entries.retain(|key| key.details.role.is_some() && selection.contains(key));
+        if let Some(target) = &self.target_of(filter).await? {
+            self.retain_reaching(&mut page.entries, target).await?;
+        }
         Ok(KeyPage { keys: page.entries, next })
     }
 
@@ -250,6 +296,33 @@ impl Directory {
             Err(AdministrationError::Refused(Refusal::Missing, _)) => Ok(()),
             outcome => outcome,
         }
+    }
+
+    /// Like [`Self::ensure_revoked`] for a sync of imported users. A later sync may create the key again (K6).
+    pub async fn revoke_for_sync(&self, author: &Author, id: &str) -> AdministrationResult<()> {
+        match self.store.delete_access_key(author, DeleteAccessKey { is_by_sync: true, ..DeleteAccessKey::of(id) }).await {
+            Err(AdministrationError::Refused(Refusal::Missing, _)) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Enables or disables a key for a sync of imported users. It enables only what a sync has disabled (K6).
+    pub async fn set_state_for_sync(&self, author: &Author, id: &str, enabled: bool) -> AdministrationResult<()> {
+        let key = self.store.access_key_info(id).await?.ok_or_else(|| no_such_key(id))?;
+        let request = UpdateAccessKey { enabled: Some(enabled), is_by_sync: true, ..UpdateAccessKey::of(id) };
+        self.store.entities_of(key.tenant).change_key_state(author, &key, request).await.map(drop)
+    }
+
+    /// Who has deleted, rotated or disabled the key with this ID, as far as the store knows. The catalog enforces the consequences (K6).
+    pub async fn key_end(&self, id: &str) -> AdministrationResult<Option<KeyEnd>> {
+        if self.store.known_format().await? < <KeyEndRecord as Registered<OfStore>>::KIND.since {
+            return Ok(None);
+        }
+        Ok(match self.store.current_setting::<KeyEndRecord>(id).await? {
+            Some(KeyEndRecord { is_by_sync: true }) => Some(KeyEnd::BySync),
+            Some(_) => Some(KeyEnd::ByAdministrator),
+            None => self.store.access_key_info(id).await?.filter(|key| !key.enabled).map(|_| KeyEnd::ByAdministrator),
+        })
     }
 
     /// Deletes a role, which ends its temporary credentials.

@@ -118,7 +118,7 @@ impl Directory {
             && self.has_key(id).await?
         {
             return Err(Refusal::Exists
-                .because(format!("the key {id} already exists; to replace it, revoke it first. Nothing was changed.")));
+                .because(format!("the key {id} already exists; to replace it, import another ID. Nothing was changed.")));
         }
         let mut origin = KeyOrigin { manages_users, ..origin(store, actor).await? };
         let account = if let Some(name) = &user {
@@ -205,7 +205,8 @@ impl Directory {
         key
     }
 
-    /// Adds a key of another product, whose permissions an import has translated. Errors: [`Refusal::Exists`].
+    /// Adds a key of another product, whose permissions an import has translated. Errors: [`Refusal::Exists`],
+    /// [`Refusal::InUse`].
     pub async fn import_key(
         &self,
         author: &Author,
