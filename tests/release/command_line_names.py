@@ -59,7 +59,9 @@ BASELINES = {
     "doctor": [("doctor", {"CAIRN_LISTEN": "127.0.0.1:0"}), ("doctor", {"CAIRN_LISTEN": "127.0.0.1:0", **PATRONI})],
     "admin": [("admin zone status", {}), ("admin zone status", REMOTE)],
     "status": [("status", {}), ("status", REMOTE)],
-    "admin key import": [("admin key import", {"CAIRN_ACCESS_KEY_ID": "A" * 20, "CAIRN_SECRET_ACCESS_KEY": "s" * 40})],
+    "admin key import": [
+        ("admin key import --whole-tenant", {"CAIRN_ACCESS_KEY_ID": "A" * 20, "CAIRN_SECRET_ACCESS_KEY": "s" * 40})
+    ],
     "operator": [("operator", {**REMOTE, "CAIRN_S3_ENDPOINT": f"https://{ADDRESS}"})],
     "cosi": [("cosi", {**REMOTE, "CAIRN_S3_ENDPOINT": f"https://{ADDRESS}", "CAIRN_COSI_SOCKET": "cairn-data/cosi.sock"})],
     "crd": [("crd", {})],

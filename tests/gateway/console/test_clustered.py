@@ -56,20 +56,16 @@ def sso_gateways() -> tuple[Gateway, Gateway, str]:
     return first, second, f"https://{address}"
 
 
-def test_a_root_key_that_new_variables_do_not_end_is_reported() -> None:
+def test_a_root_key_that_does_not_work_is_reported() -> None:
     first = gateways()[0]
-    new = first.key("--root")
-    options = ["--config=cairn.toml", "--console-listen=127.0.0.1:0"]
-    # The second gateway has only a new secret, which a clustered store ignores.
-    for key, warning in [(new["key"], "was replaced, but still works"), (ROOT["key"], "still works with its stored secret")]:
-        variables = {"CAIRN_ROOT_ACCESS_KEY_ID": key, "CAIRN_ROOT_SECRET_ACCESS_KEY": new["secret"]}
-        gateway = Gateway("rotated", *options, sandbox=STORE, **variables)
-        log = gateway.wait_for_log("cairn admin key delete")
-        for text in [log, gateway.run("status").stdout, gateway.administrator().send("/admin").text]:
-            assert f"{ROOT['key']} {warning}" in text and f"cairn admin key delete {ROOT['key']} --" in text
-        gateway.stop()
+    deleted = first.key("--root")
+    first.admin("key", "delete", deleted["key"])
+    variables = {"CAIRN_ROOT_ACCESS_KEY_ID": deleted["key"], "CAIRN_ROOT_SECRET_ACCESS_KEY": deleted["secret"]}
+    gateway = Gateway("stale", "--config=cairn.toml", "--console-listen=127.0.0.1:0", sandbox=STORE, **variables)
+    for text in [gateway.output(), gateway.run("status").stdout, gateway.administrator().send("/admin").text]:
+        assert f"root key {deleted['key']} does not work" in text and "cairn admin key create --root --" in text
+    gateway.stop()
     assert "root key" not in first.run("status").stdout
-    first.admin("key", "delete", new["key"])
 
 
 class Clustered(BrowserTest):

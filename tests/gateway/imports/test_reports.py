@@ -21,7 +21,7 @@ class Reports(Importing):
     def tenant(self) -> Any:
         """Creates the tenant `acme`, and returns its client."""
         self.admin("tenant create acme")
-        self.admin("key import --tenant acme --access-key-id acme --secret-access-key acme-secret")
+        self.admin("key import --whole-tenant --tenant acme --access-key-id acme --secret-access-key acme-secret")
         return client(self.url, key=("acme", "acme-secret"))
 
     def test_copies_that_are_removed_after_the_switch_can_be_copied_back(self) -> None:

@@ -91,7 +91,7 @@ class Sync(Importing):
 
     def test_a_sync_touches_only_its_own_source(self) -> None:
         self.admin("user create local --attach AmazonS3FullAccess")
-        self.admin("key import --access-key-id manual --secret-access-key manual-secret")
+        self.admin("key import --whole-tenant --access-key-id manual --secret-access-key manual-secret")
         first = [
             {"name": "ann"},
             {"name": "bob"},

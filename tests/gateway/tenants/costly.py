@@ -112,7 +112,7 @@ def calls(own: str, time: str) -> list[Call]:
         # The gateway must parse this list before it can refuse it.
         Call("changeEntity", {"join": ["g"] * (DOCUMENT_BODY_BYTES // 5 - 10)}, path=user, statuses=(400,)),
         Call("deleteEntity", query={"withKeys": "true"}, path=user),
-        Call("createKey", key),
+        Call("createKey", key | {"ifMissing": False}),
         Call("createKey", key, statuses=(409,)),
         Call("narrowKey", {"grants": GRANTS}),
         Call("expireKey", {"seconds": 3600}),

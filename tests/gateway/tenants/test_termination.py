@@ -58,6 +58,8 @@ class Termination(Provider):
         tables = set(query("SELECT schemaname || '.' || tablename FROM pg_tables WHERE schemaname !~ '^(pg_|information_)'"))
         counted = [table for table in tables if table.split(".")[1] not in OTHER_TABLES]
         counted += [f"{table} WHERE refs > 0" for table in tables if table.endswith(".blobs")]
+        # The IDs of deleted keys, which are the settings of kind 30, outlive their tenant (K6).
+        counted = [f"{table} WHERE get_byte(key, 0) <> 30" if table.endswith(".store_settings") else table for table in counted]
         counts = query(" UNION ALL ".join(f"SELECT '{table.split()[0]}', count(*) FROM {table}" for table in counted))
         return {table: int(count) for table, count in (line.split("|") for line in counts)}
 

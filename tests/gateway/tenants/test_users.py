@@ -105,7 +105,8 @@ class Users(Provider):
             self.assertEqual(bob.read("bob/a", "homes"), expected, name)
         self.assertEqual(outcome(self.iam.create_user, UserName=old.id), "EntityAlreadyExists")
         self.assertEqual(outcome(self.iam.update_user, UserName="bob", NewUserName=old.id), "EntityAlreadyExists")
-        self.refused("key import --tenant acme --access-key-id bob --secret-access-key 12345678", "is the name of a user")
+        namesake = "key import --whole-tenant --tenant acme --access-key-id bob --secret-access-key 12345678"
+        self.refused(namesake, "is the name of a user")
 
         # The parts of an upload have the headers that the policy requires, and a batch is decided key by key.
         encrypted = {"StringEquals": {"s3:x-amz-server-side-encryption": "AES256"}}
