@@ -162,7 +162,12 @@ impl Entities<'_> {
     }
 
     /// Records since when an import has disabled a user. With `None`, no sync may enable the user (K6).
-    pub async fn set_disabled_by_import(&self, author: &Author, user: &Entity, disabled: Option<WallTime>) -> AdministrationResult<()> {
+    pub async fn set_disabled_by_import(
+        &self,
+        author: &Author,
+        user: &Entity,
+        disabled: Option<WallTime>,
+    ) -> AdministrationResult<()> {
         if user.record.source.is_none() || user.record.kind != EntityKind::User || !self.records_disabled_users().await? {
             return Ok(());
         }

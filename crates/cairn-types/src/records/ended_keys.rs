@@ -86,8 +86,13 @@ mod tests {
         assert_encoding(&DisabledUserRecord { since: crate::WallTime(5) }, &[1, 5]);
         assert_encoding(&ScriptedKeyRecord { since: crate::WallTime(5) }, &[1, 5]);
         let ids = |id: &str| vec![id.to_owned()];
-        let record =
-            RootKeysRecord { of_variables: ids("a"), of_files: ids("b"), inherited: Vec::new(), earlier: ids("c"), retired_secrets: vec![[b's'; 16]] };
+        let record = RootKeysRecord {
+            of_variables: ids("a"),
+            of_files: ids("b"),
+            inherited: Vec::new(),
+            earlier: ids("c"),
+            retired_secrets: vec![[b's'; 16]],
+        };
         assert_encoding(&record, b"\x01\x01\x01a\x01\x01b\x00\x01\x01c\x01ssssssssssssssss");
     }
 }

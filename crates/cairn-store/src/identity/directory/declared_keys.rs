@@ -81,7 +81,8 @@ impl Directory {
     pub async fn record_key_of_script(&self, author: &Author, tenant: TenantId, description: &str, actor: &Actor) {
         let record = async {
             if self.store.known_format().await? >= <ScriptedKeyRecord as Registered<OfStore>>::KIND.since {
-                let derive = |old: Option<_>| AdministrationResult::Ok(old.or(Some(ScriptedKeyRecord { since: self.wall_time() })));
+                let derive =
+                    |old: Option<_>| AdministrationResult::Ok(old.or(Some(ScriptedKeyRecord { since: self.wall_time() })));
                 self.store.update_setting(author, &scripted_name(tenant, description, actor), derive).await?;
             }
             AdministrationResult::Ok(())
