@@ -10,13 +10,21 @@ use crate::process::capture;
 use crate::provision::DOCKER_COMPOSE;
 use crate::workspace::Workspace;
 
-/// The service `cairn` of the Compose file in `directory`, with these variables.
+/// The variable that names a project, and so its volume.
+pub const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
+
+/// The service `cairn` of the Compose file in `directory`, with these variables and a project name.
 pub fn service(workspace: &Workspace, directory: &Path, variables: &[(&str, &str)]) -> anyhow::Result<Value> {
+    Ok(project(workspace, directory, &[variables, &[(PROJECT_NAME, "test")]].concat())?["services"]["cairn"].take())
+}
+
+/// The whole Compose file in `directory`, with only these variables.
+pub fn project(workspace: &Workspace, directory: &Path, variables: &[(&str, &str)]) -> anyhow::Result<Value> {
     let mut command = Command::new(DOCKER_COMPOSE.program(&workspace.tools()));
     command.env_clear().envs(variables.iter().copied()).current_dir(directory);
     // A developer may keep a key in `.env` there.
     command.args(["--env-file", "/dev/null", "config", "--format", "json"]);
-    Ok(serde_json::from_str::<Value>(&capture(&mut command)?)?["services"]["cairn"].take())
+    Ok(serde_json::from_str(&capture(&mut command)?)?)
 }
 
 fn text(value: &Value) -> String {
@@ -75,6 +83,18 @@ mod tests {
     fn the_compose_file_names_the_image_of_this_version() {
         let file = include_str!("../../../packaging/compose/compose.yaml");
         assert!(file.contains(&format!("image: {}\n", crate::image::NAME)));
+    }
+
+    #[test]
+    fn no_compose_file_has_a_default_name_for_its_volume() {
+        for file in [include_str!("../../../compose.yaml"), include_str!("../../../packaging/compose/compose.yaml")] {
+            assert!(file.contains("\nname: ${COMPOSE_PROJECT_NAME:?") && file.ends_with("\nvolumes:\n  data:\n"), "{file}");
+        }
+    }
+
+    #[test]
+    fn git_ignores_the_root_key_in_a_copy_of_the_directory() {
+        assert!(include_str!("../../../packaging/compose/.gitignore").lines().any(|line| line == ".env"));
     }
 
     #[test]

@@ -29,6 +29,7 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     let podman = Podman::new(&workspace.tools())?;
     podman.load(&oci)?;
     context.check("the Compose file has no default credentials", |_| needs_credentials(workspace))?;
+    context.check("each Compose project has its own volume", |_| needs_project_name(workspace))?;
     context.check("the OCI archive serves the Compose file's bucket and console", |_| with_compose_file(workspace, &podman))?;
     let image = podman.load(&docker)?;
     context.check("the Docker archive has the health check, and defaults only in its command", |_| {
@@ -58,6 +59,21 @@ fn needs_credentials(workspace: &Workspace) -> anyhow::Result<()> {
     for (given, missing) in names.into_iter().zip(names.into_iter().rev()) {
         for directory in [".", COMPOSE_DIRECTORY] {
             contains(&failure(compose::service(workspace, &workspace.root().join(directory), &[(given, "any")]))?, missing)?;
+        }
+    }
+    Ok(())
+}
+
+fn needs_project_name(workspace: &Workspace) -> anyhow::Result<()> {
+    let root = Key { id: "developer".to_owned(), secret: random_token() };
+    for directory in [".", COMPOSE_DIRECTORY] {
+        let directory = workspace.root().join(directory);
+        contains(&failure(compose::project(workspace, &directory, &root.variables()))?, "COMPOSE_PROJECT_NAME=cairn")?;
+        // Releases up to 0.7.0 stored the data in `cairn_data`.
+        for (name, volume) in [("cairn", "cairn_data"), ("shop", "shop_data")] {
+            let variables = [&root.variables()[..], &[(compose::PROJECT_NAME, name)]].concat();
+            let project = compose::project(workspace, &directory, &variables)?;
+            ensure!(project["volumes"]["data"]["name"] == volume, "{}", project["volumes"]);
         }
     }
     Ok(())
