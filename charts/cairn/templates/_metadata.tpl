@@ -39,16 +39,24 @@ With `keep`, neither Helm nor a GitOps tool deletes the resource.
 
 A StatefulSet needs `keepInArgoCD`. Its claims inherit the label by which Argo CD may track resources, so Argo CD would prune them
 once the StatefulSet is gone. The claims cannot get an annotation, because their templates are immutable.
+
+The owner of other resources needs `isOwner`, because Kubernetes would delete them if Argo CD recreated it.
 */ -}}
 {{- define "cairn.metadata" -}}
 {{- $annotations := include "cairn.strings" (list .root.Values.commonAnnotations .annotations) | fromYaml -}}
-{{- if or .keep .keepInArgoCD -}}
+{{- if or .keep .keepInArgoCD .isOwner -}}
   {{- $key := "argocd.argoproj.io/sync-options" -}}
-  {{- $options := list "Prune=false" "Delete=false" -}}
-  {{- range get $annotations $key | nospace | splitList "," | compact -}}
-    {{- if not (regexMatch "^(Prune|Delete|Force|Replace)=" .) }}{{ $options = append $options . }}{{ end -}}
+  {{- $options := list -}}
+  {{- $unsafe := "^(Force|Replace)=" -}}
+  {{- if not .isOwner -}}
+    {{- $options = list "Prune=false" "Delete=false" -}}
+    {{- $unsafe = "^(Prune|Delete|Force|Replace)=" -}}
   {{- end -}}
-  {{- $_ := set $annotations $key (join "," $options) -}}
+  {{- range get $annotations $key | nospace | splitList "," | compact -}}
+    {{- if not (regexMatch $unsafe .) }}{{ $options = append $options . }}{{ end -}}
+  {{- end -}}
+  {{- $_ := unset $annotations $key -}}
+  {{- with $options }}{{ $_ := set $annotations $key (join "," .) }}{{ end -}}
 {{- end -}}
 {{- if .keep -}}
   {{- $_ := set $annotations "helm.sh/resource-policy" "keep" -}}

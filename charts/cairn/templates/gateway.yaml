@@ -71,7 +71,8 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-admin
-  {{- $metadata | nindent 2 }}
+  # It owns the generated Secrets of the admin API.
+  {{- include "cairn.metadata" (dict "root" . "component" "gateway" "isOwner" true) | nindent 2 }}
 spec:
   {{- if eq .Values.mode "directories" }}
   publishNotReadyAddresses: true

@@ -18,6 +18,8 @@
 //! `failover` is independent of Buckets. It starts the catalog's early failover under CloudNativePG.
 //!
 //! [`cosi`] is the driver for Kubernetes' own bucket API. It shares `provision` and [`Gateway`] with the operator.
+//!
+//! [`generated`] writes the Helm chart's own Secrets.
 
 pub mod bucket;
 mod client;
@@ -30,6 +32,7 @@ mod failover;
 pub mod failpoint;
 mod finalizer;
 pub mod gateway;
+pub mod generated;
 mod leader;
 pub mod manifest;
 pub mod metrics;

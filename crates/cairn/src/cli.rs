@@ -104,6 +104,9 @@ pub enum Command {
     Crd(GroupOptions),
     /// Run the COSI driver, which provisions Kubernetes BucketClaims and BucketAccesses
     Cosi(CosiOptions),
+    /// Generate the Helm chart's Secrets; the chart's hook runs it
+    #[command(hide = true)]
+    ChartSecrets(crate::operator::chart_secrets::ChartSecretsOptions),
     /// Print the completion script for a shell
     Completion(CompletionOptions),
     /// Write a man page for each command to a directory

@@ -5,6 +5,7 @@
 mod admin;
 mod backup;
 mod banner;
+mod certificates;
 mod check;
 mod cli;
 mod cloudnativepg;
@@ -94,6 +95,7 @@ pub fn run(commit: &str) -> ExitCode {
         Command::Operator(options) => operator::run(options),
         Command::Crd(options) => operator::print_definition(&options),
         Command::Cosi(options) => operator::cosi::run(options),
+        Command::ChartSecrets(options) => operator::chart_secrets::run(options),
         Command::Completion(options) => options.run(Cli::command()).map_err(ServeError),
         Command::Man(options) => options.run(grammar::help::with_examples(Cli::command(), "")).map_err(ServeError),
     };

@@ -24,14 +24,17 @@ def example(name: str) -> str:
     return f"--values={CHART}/ci/{name}-values.yaml"
 
 
-def render(*options: str, values: dict[str, Any] | None = None, chart: Path = CHART) -> dict[str, Resource]:
-    """Returns the resources by `KIND/NAME`. It generates no certificate, which is slow."""
-    command = [os.environ["CAIRN_TEST_HELM"], "template", "cairn", str(chart), "--kube-version=1.34.0"]
-    command += ["--set=admin.tlsSecret=admin", *options, "--values=-"]
+def manifest(*options: str, values: dict[str, Any] | None = None, chart: Path = CHART) -> str:
+    command = [os.environ["CAIRN_TEST_HELM"], "template", "cairn", str(chart), "--kube-version=1.34.0", *options, "--values=-"]
     result = subprocess.run(command, input=json.dumps(values or {}), capture_output=True, text=True)
     if result.returncode:
         raise RefusedError(result.stderr)
-    resources = filter(None, yaml.load_all(result.stdout, yaml.CSafeLoader))
+    return result.stdout
+
+
+def render(*options: str, values: dict[str, Any] | None = None, chart: Path = CHART) -> dict[str, Resource]:
+    """Returns the resources by `KIND/NAME`."""
+    resources = filter(None, yaml.load_all(manifest(*options, values=values, chart=chart), yaml.CSafeLoader))
     return {f"{resource['kind']}/{resource['metadata']['name']}": resource for resource in resources}
 
 

@@ -22,7 +22,7 @@ def annotated(resources: dict[str, Resource], name: str, option: str) -> set[str
 def test_gitops_deletes_nothing_that_helm_keeps(name: str, expected: set[str]) -> None:
     resources = render(example(name), ARGO_CD)
     kept = annotated(resources, "helm.sh/resource-policy", "keep")
-    assert kept >= expected | {"CustomResourceDefinition/buckets.apps.cozystack.io", "Secret/cairn-root"}
+    assert kept >= expected | {"CustomResourceDefinition/buckets.apps.cozystack.io"}
     assert annotated(resources, "kustomize.toolkit.fluxcd.io/prune", "disabled") == kept
     of_volumes = {key for key in resources if key.startswith(("StatefulSet/", "NetworkPolicy/cairn-seaweedfs"))}
     assert annotated(resources, SYNC_OPTIONS, "Prune=false") == kept | of_volumes

@@ -27,7 +27,8 @@ def test_released_values_render(tmp_path: Path, archive: Path, defaults: str) ->
     for file in examples:
         registry = yaml.safe_load(file.read_text()).get("image", {}).get("registry", "docker.io")
         after = render(f"--values={file}", "--is-upgrade", chart=chart)
-        for key, before in render(f"--values={file}", chart=released).items():
+        # Charts up to 0.7.0 take seconds to generate a certificate.
+        for key, before in render(f"--values={file}", "--set=admin.tlsSecret=admin", chart=released).items():
             if before["kind"] not in ("Deployment", "StatefulSet"):
                 continue
             spec = after[key]["spec"]

@@ -1,4 +1,4 @@
-"""A real Kubernetes control plane on loopback. Its nodes are only objects, so pods are scheduled but never run."""
+"""A real Kubernetes control plane on loopback. Its nodes are only objects, so no pod runs but that of the chart's hook."""
 
 import json
 import os
@@ -27,7 +27,7 @@ CONTROLLERS = [
     "root-ca-certificate-publisher-controller",
     "persistentvolume-binder-controller",
 ]
-# All that a release needs besides its mode. Several releases cannot own the CRD, and a certificate takes seconds to generate.
+# All that a release needs besides its mode. Several releases cannot own the CRD, and old charts make a certificate slowly.
 REQUIRED = "image.repository=example/cairn,clusters.masterKeySecret=key,crd.install=false,admin.tlsSecret=admin"
 
 Resource = dict[str, Any]
@@ -54,7 +54,7 @@ class ControlPlane(Sandbox):
         etcd, peer, port, token = f"http://{self.free_address()}", self.free_address(), self.free_port(), secrets.token_hex(16)
         self.output(f"""
             openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=api -keyout key -out certificate \
-              -addext subjectAltName=IP:127.0.0.1
+              -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1
             echo {token},admin,admin,system:masters > tokens
             kubectl config set-cluster test --server=https://127.0.0.1:{port} --certificate-authority=certificate
             kubectl config set-credentials admin --token={token}
@@ -75,6 +75,7 @@ class ControlPlane(Sandbox):
         common = "--kubeconfig=.kube/config --leader-elect=false --secure-port=0 --kube-api-qps=500 --kube-api-burst=500"
         self.start(f"kube-controller-manager {common} --root-ca-file=certificate --controllers={','.join(CONTROLLERS)}")
         self.start(f"kube-scheduler {common}")
+        self.spawn("hooks", [Path(__file__).with_name("run-hooks.sh")])
         self.run("kubectl", "create", "--filename", os.environ["CAIRN_TEST_CLOUDNATIVEPG"])
         # `kubectl wait` fails for a CRD that has no conditions yet.
         eventually("the CRDs are served", lambda: self.shell("kubectl get clusters,scheduledbackups").returncode == 0)
@@ -134,7 +135,7 @@ class Release:
         """Waits until there are at least this many pods, and each has a node."""
 
         def pods() -> list[Resource]:
-            found = self.items("pods")
+            found = self.items("pods --selector=app.kubernetes.io/component!=secrets")
             return found if len(found) >= count and all(pod["spec"].get("nodeName") for pod in found) else []
 
         return eventually(f"{count} pods are scheduled in {self.namespace}", pods, 60, interval_max=1)

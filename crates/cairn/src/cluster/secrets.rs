@@ -6,7 +6,7 @@ use std::time::Duration;
 use cairn_config::file::values;
 use cairn_disk::Environment;
 use cairn_store::administration::Credentials;
-use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose};
+use rcgen::{ExtendedKeyUsagePurpose, Issuer, KeyPair};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
@@ -14,6 +14,7 @@ use super::layout::{ClusterFile, Host};
 use super::output::Output;
 use super::rotation::{Rotation, secret_name};
 use super::state::InstalledCluster;
+use crate::certificates::{Template, failed};
 use crate::doctor::certificate::validity;
 use crate::root_key;
 
@@ -24,8 +25,6 @@ const CA_LIFETIME: Duration = YEAR.saturating_mul(50);
 /// Apple's TLS rejects a server certificate that lasts more than 825 days.
 const S3_LIFETIME: Duration = Duration::from_hours(820 * 24);
 const RENEW_BEFORE: Duration = YEAR;
-/// Allows for hosts whose clock is behind.
-const BACKDATE: Duration = Duration::from_secs(86_400);
 const PASSWORDS: [&str; 5] = ["cairn", "postgres", "replicator", "rewinder", "patroni"];
 
 /// The secrets by file name.
@@ -132,10 +131,6 @@ fn label(generation: u16) -> String {
     if generation == 1 { String::new() } else { format!(" (generation {generation})") }
 }
 
-fn failed(error: impl std::fmt::Display) -> String {
-    format!("cannot issue a certificate: {error}")
-}
-
 impl Loader<'_> {
     /// Reads a secret, or generates it if it is missing and not in use. Adds it to `files` and returns its text.
     fn keep(&mut self, name: &str, generate: impl FnOnce() -> Result<String, String>) -> Result<String, String> {
@@ -174,18 +169,6 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// The subject has no common name, because etcd's JSON API refuses one once its users are enabled.
-    fn parameters(&self, unit: &str, names: Vec<String>, lifetime: Duration) -> Result<CertificateParams, String> {
-        let mut parameters = CertificateParams::new(names).map_err(failed)?;
-        parameters.distinguished_name = rcgen::DistinguishedName::new();
-        parameters.distinguished_name.push(DnType::OrganizationName, "Cairn");
-        parameters.distinguished_name.push(DnType::OrganizationalUnitName, unit);
-        let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(self.now.as_secs());
-        parameters.not_before = now - BACKDATE;
-        parameters.not_after = now + lifetime;
-        Ok(parameters)
-    }
-
     /// Reads or generates the CA of a generation.
     fn authority(&mut self, generation: u16) -> Result<Issuer<'static, KeyPair>, String> {
         if generation == 1 && !self.is_in_use && self.output.secret("ca.crt")?.is_some() {
@@ -197,9 +180,8 @@ impl Loader<'_> {
         let key =
             KeyPair::from_pem(&key).map_err(|error| format!("{}: {error}", self.output.secret_path(&key_name).display()))?;
         let id = self.files.get("cluster-id").map_or("", |id| id.trim());
-        let mut parameters = self.parameters(&format!("CA {id}{}", label(generation)), Vec::new(), CA_LIFETIME)?;
-        parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let unit = format!("CA {id}{}", label(generation));
+        let parameters = Template { unit: &unit, now: self.now, lifetime: CA_LIFETIME }.authority().map_err(failed)?;
         self.keep(&secret_name(generation, "ca.crt"), || Ok(parameters.self_signed(&key).map_err(failed)?.pem()))?;
         Ok(Issuer::new(parameters, key))
     }
@@ -223,10 +205,7 @@ impl Loader<'_> {
             text
         } else {
             let key = KeyPair::generate().map_err(failed)?;
-            let mut parameters = self.parameters(&host.zone, names, lifetime)?;
-            parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-            parameters.extended_key_usages = usages;
-            parameters.use_authority_key_identifier_extension = true;
+            let parameters = Template { unit: &host.zone, now: self.now, lifetime }.leaf(names, usages).map_err(failed)?;
             format!("{header}{}{}", parameters.signed_by(&key, issuer).map_err(failed)?.pem(), key.serialize_pem())
         };
         self.files.insert(file, text);

@@ -48,13 +48,19 @@ pub fn access(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Resul
         gateway_pod(fixture, suite)
     })?;
     suite.check("an operator limited to two namespaces reconciles only those", |suite| namespaced_operator(fixture, suite))?;
+    suite.check("an upgrade from chart 0.7.0 and its rollback keep the Secrets", |suite| adopted_secrets(fixture, suite))?;
     suite.check("buckets survive an uninstall and a reinstall", |suite| {
         let before = fixture.default_key(suite, "my-data")?;
         before.put(suite, "my-data/note")?.ok()?;
         fixture.stop_operator()?;
+        let [root, ..] = generated_values(fixture, suite, NAMESPACE)?;
         fixture.shell(suite, &format!("helm uninstall cairn --namespace {NAMESPACE} --wait --timeout 60s"))?;
+        Fixture::until("the admin API's Secrets are gone", || {
+            fixture.is_absent(suite, NAMESPACE, "secret cairn-admin-token cairn-admin-tls")
+        })?;
         before.reads(suite, "my-data/note")?;
         helm_install(fixture, suite)?;
+        ensure!(generated_values(fixture, suite, NAMESPACE)?[0] == root, "the root key was replaced");
         fixture.start_operator(suite)?;
         fixture.apply(suite, "default", &bucket("after", &Value::Null))?;
         fixture.shell(suite, &format!("{READY}/after"))?;
@@ -62,6 +68,28 @@ pub fn access(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Resul
         ensure!(after.id == before.id, "the key was replaced");
         after.reads(suite, "my-data/note")
     })
+}
+
+/// Returns the data of the Secrets with the root key, the admin token and the admin certificate.
+fn generated_values(fixture: &Fixture, suite: &Suite<'_, '_>, namespace: &str) -> anyhow::Result<[Value; 3]> {
+    let found = fixture.get(suite, namespace, "secret cairn-root cairn-admin-token cairn-admin-tls")?;
+    let values = [0, 1, 2].map(|at| found["items"][at]["data"].clone());
+    ensure!(values.iter().all(Value::is_object), "a generated Secret is empty");
+    Ok(values)
+}
+
+/// Chart 0.7.0 has the Secrets in its manifest, and Helm deletes what leaves a manifest.
+fn adopted_secrets(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let archive = suite.context.workspace.root().join("crates/cairn-operator/fixtures/chart-0.7.0.tgz");
+    let settings = "--set image.repository=registry.example/cairn,crd.install=false,operator.enabled=false";
+    fixture
+        .shell(suite, &format!("helm install cairn {} --namespace adopted --create-namespace {settings}", archive.display()))?;
+    let before = generated_values(fixture, suite, "adopted")?;
+    for command in ["upgrade cairn chart --reuse-values", "rollback cairn"] {
+        fixture.shell(suite, &format!("helm {command} --namespace adopted"))?;
+        ensure!(generated_values(fixture, suite, "adopted")? == before, "helm {command} replaced a Secret");
+    }
+    Ok(())
 }
 
 /// Writes a Secret's entries to files, like a Secret volume.
@@ -160,15 +188,9 @@ fn gateway_pod(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<(
     ensure!(inline.code() == Some(1), "the new store holds the object in plaintext");
     drop(running);
     // An upgrade keeps the generated Secrets, and cannot change the mode.
-    let secrets = "secret cairn-admin-token cairn-admin-tls cairn-root";
-    let before = fixture.get(suite, NAMESPACE, secrets)?;
+    let before = generated_values(fixture, suite, NAMESPACE)?;
     fixture.shell(suite, &format!("helm upgrade cairn chart --namespace {NAMESPACE} --values values.yaml"))?;
-    let after = fixture.get(suite, NAMESPACE, secrets)?;
-    let data = |found: &Value| [0, 1, 2].map(|at| found["items"][at]["data"].clone());
-    ensure!(
-        data(&before) == data(&after) && data(&before).iter().all(Value::is_object),
-        "the upgrade replaced a generated Secret"
-    );
+    ensure!(generated_values(fixture, suite, NAMESPACE)? == before, "the upgrade replaced a generated Secret");
     let clusters = format!("helm upgrade cairn chart --namespace {NAMESPACE} --values chart/ci/clusters-values.yaml");
     suite.fails_with(&mut fixture.command(suite, &clusters), "a store in the other mode")
 }

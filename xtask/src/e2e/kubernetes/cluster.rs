@@ -1,4 +1,4 @@
-//! A Kubernetes cluster without nodes: a real API server and etcd, and the namespace, garbage collector and quota controllers.
+//! A Kubernetes cluster without nodes: a real API server and etcd, and a few controllers. A script runs the chart's hook.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -82,9 +82,17 @@ impl Cluster {
         let mut controllers = Command::new(cluster.directory.join("kube-controller-manager"));
         controllers
             .arg(format!("--kubeconfig={}", configuration.display()))
-            .args(["--controllers=namespace-controller,garbage-collector-controller,resourcequota-controller"])
+            .args(["--controllers=namespace-controller,garbage-collector-controller,resourcequota-controller,job-controller"])
             .args(["--leader-elect=false", "--secure-port=0"]);
         cluster.run(suite, "kube-controller-manager", &mut controllers)?;
+        let cairn = suite.context.cairn();
+        let programs = [cluster.directory.as_path(), cairn.parent().context("the binary's directory")?];
+        let mut hooks = Command::new("/usr/bin/env");
+        hooks
+            .arg(format!("PATH={}:/usr/bin:/bin", std::env::join_paths(programs)?.display()))
+            .arg(format!("HOME={}", suite.scratch.join("home").display()))
+            .arg(suite.context.workspace.root().join("tests/cluster/chart_install/run-hooks.sh"));
+        cluster.run(suite, "hooks", &mut hooks)?;
         Ok(cluster)
     }
 

@@ -104,7 +104,7 @@ pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
     })?;
     suite.check("a deleted COSI bucket goes to the trash, and a locked one stays", |suite| cosi.deletion(suite, &first()?.0))?;
     suite.check("the COSI guide's values give the classes that Cozystack's bucket chart names", |suite| {
-        let values = "--values chart/ci/directories-values.yaml --values cozystack-values.yaml --set admin.tlsSecret=admin";
+        let values = "--values chart/ci/directories-values.yaml --values cozystack-values.yaml";
         let manifests = Manifests::render(fixture, suite, values)?;
         for (kind, suffix) in [("BucketClass", "-lock"), ("BucketAccessClass", "-readonly")] {
             let names: BTreeSet<_> = manifests.of_kind(kind).filter_map(|class| class["metadata"]["name"].as_str()).collect();
@@ -141,7 +141,7 @@ impl Cosi<'_> {
         install_crds(self.fixture, suite)?;
         let script = format!(
             "helm template cairn chart --namespace {NAMESPACE} --values values.yaml --show-only templates/cosi.yaml \
-               --set 'admin.tlsSecret=admin,cosi.enabled=true,cosi.pools={{ssd}}' > cosi.yaml
+               --set 'cosi.enabled=true,cosi.pools={{ssd}}' > cosi.yaml
              kubectl --namespace {NAMESPACE} apply --validate=strict -f cosi.yaml
              kubectl create namespace {OWNER}; kubectl create namespace {OTHER}
              kubectl --namespace {OWNER} apply -f photos.yaml"

@@ -180,9 +180,9 @@ impl Manifests {
         Ok(Self(list["items"].as_array().context("the list of accepted resources")?.clone()))
     }
 
-    /// Renders `ci/NAME-values.yaml` with `--set` arguments. It generates no certificate, which is slow.
+    /// Renders `ci/NAME-values.yaml` with `--set` arguments.
     pub fn of_example(fixture: &Fixture, suite: &Suite<'_, '_>, name: &str, settings: &str) -> anyhow::Result<Self> {
-        Self::render(fixture, suite, &format!("--values chart/ci/{name}-values.yaml --set 'admin.tlsSecret=admin,{settings}'"))
+        Self::render(fixture, suite, &format!("--values chart/ci/{name}-values.yaml --set '{settings}'"))
     }
 
     /// Returns the resources of one kind.
@@ -384,7 +384,7 @@ fn without_lookups(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<(
         ("--set clusters.cloudNativePG.spec.bootstrap.recovery.backup.name=nightly", None, Some(15)),
         ("--set clusters.cloudNativePG.spec.imageName=own:16,clusters.cloudNativePG.primaryLease=false", Some("own:16"), None),
     ] {
-        let values = format!("--values chart/ci/trial-values.yaml --set admin.tlsSecret=admin {arguments}");
+        let values = format!("--values chart/ci/trial-values.yaml {arguments}");
         let manifests = Manifests::render(fixture, suite, &values)?;
         let cluster = manifests.get("Cluster", "-catalog")?;
         expect(cluster, "/spec/imageName", image).context(arguments.to_owned())?;

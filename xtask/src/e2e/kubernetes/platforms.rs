@@ -27,7 +27,7 @@ pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
 fn mirror(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let script = format!(
         "helm package chart/ --version 1.0.0+0123456789ab --destination flux
-         helm install flux flux/*.tgz --namespace {NAMESPACE} --values chart/ci/trial-values.yaml --set admin.tlsSecret=admin,crd.install=false
+         helm install flux flux/*.tgz --namespace {NAMESPACE} --values chart/ci/trial-values.yaml --set crd.install=false
          helm upgrade flux flux/*.tgz --namespace {NAMESPACE} --reuse-values --values chart/ci/platform-values.yaml"
     );
     fixture.shell(suite, &script)?;
@@ -41,7 +41,7 @@ fn mirror(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
 
 fn openshift(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let upgrade = format!(
-        "helm upgrade --install shift chart --namespace {NAMESPACE} --values chart/ci/directories-values.yaml --set admin.tlsSecret=admin,crd.install=false"
+        "helm upgrade --install shift chart --namespace {NAMESPACE} --values chart/ci/directories-values.yaml --set crd.install=false"
     );
     fixture.shell(suite, &upgrade)?;
     // The chart only checks that the cluster serves this group.

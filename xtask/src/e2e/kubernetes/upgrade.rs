@@ -59,8 +59,7 @@ fn from_released(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
         "existing",
         "s3.caSecret=s3-authority,clusters.postgresql.caSecret=catalog-authority",
     )?;
-    let former =
-        Manifests::render(fixture, suite, "--values released/cairn/ci/existing-values.yaml --set admin.tlsSecret=admin")?;
+    let former = Manifests::render(fixture, suite, "--values released/cairn/ci/existing-values.yaml")?;
     for (name, secret) in [("-geneva", "catalog-authority"), ("-operator", "s3-authority")] {
         let spec = &former.get("Deployment", name)?["spec"];
         ensure!(spec.to_string().contains(secret), "{name} does not mount {secret}");
@@ -97,7 +96,7 @@ fn images(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let script = format!(
         r#"kubectl --namespace {NAMESPACE} patch {cluster} --type=merge --patch '{{"spec": {{"imageName": "older:16"}}}}'
            helm upgrade clusters chart --namespace {NAMESPACE} --reuse-values
-           helm install new chart --namespace {NAMESPACE} --values chart/ci/trial-values.yaml --set admin.tlsSecret=admin,crd.install=false,{sizes}
+           helm install new chart --namespace {NAMESPACE} --values chart/ci/trial-values.yaml --set crd.install=false,{sizes}
            helm upgrade new chart --namespace {NAMESPACE} --reuse-values --set clusters.cloudNativePG.size=1Ti"#
     );
     fixture.shell(suite, &script)?;

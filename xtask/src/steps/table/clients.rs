@@ -101,12 +101,17 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "chart-install",
-        what: "a real scheduler puts a new installation in three datacentres, and an upgrade moves no pod",
-        paths: &["charts/", "tests/cluster/chart_install/", "docs/how-to/kubernetes-platforms.md"],
+        what: "a real scheduler puts a new installation in three datacentres, and an upgrade moves no pod and changes no Secret",
+        paths: &[
+            "charts/",
+            "crates/cairn-operator/src/generated.rs",
+            "crates/cairn/src/operator/chart_secrets.rs",
+            "tests/cluster/chart_install/",
+            "docs/how-to/kubernetes-platforms.md",
+        ],
         needs: &[&provision::BOTO3, &provision::ETCD, &provision::KUBERNETES, &provision::HELM, &provision::CLOUDNATIVEPG],
-        needs_build: false,
-        seconds: 90,
-        cpu_seconds: 90,
+        seconds: 240,
+        cpu_seconds: 150,
         minutes_max: 15,
         run: |context| e2e::own_servers::run(context, e2e::own_servers::all(&["cluster/chart_install"], 1)),
         ..EXTENDED
