@@ -1,5 +1,7 @@
 //! The settings of a bucket that affect access.
 
+use std::sync::Arc;
+
 use cairn_types::codec::DecodeError;
 use cairn_types::records::{
     AclRecord, BucketConfig, ObjectOwnership, OwnershipRecord, PolicyRecord, PublicAccessBlock, PublicPrefixesRecord,
@@ -19,6 +21,12 @@ impl From<DecodeError> for Unreadable {
     }
 }
 
+/// Gives a bucket's configuration the compiled form of its policy, or `None` if that policy is invalid.
+pub fn attach_compiled(config: &BucketConfig, policy: Option<Arc<Policy>>) {
+    // A record that cannot be decoded fails again in each decision.
+    let _ = config.compiled(|_: &PolicyRecord| policy);
+}
+
 /// An existing bucket.
 #[derive(Debug, Clone, Copy)]
 pub struct BucketFacts<'a> {
@@ -35,10 +43,10 @@ pub struct BucketFacts<'a> {
 }
 
 impl<'a> BucketFacts<'a> {
-    /// The bucket policy. It is parsed once for each cached copy of the bucket.
+    /// The bucket policy. Unless it came from [`attach_compiled`], it is compiled on first use.
     pub fn policy(&self) -> Result<Option<&'a Policy>, Unreadable> {
-        let parsed = self.config.compiled(|record: &PolicyRecord| Policy::of_record(record).ok())?;
-        parsed.map(|policy| policy.as_ref().ok_or(Unreadable("bucket policy"))).transpose()
+        let parsed = self.config.compiled(|record: &PolicyRecord| Policy::of_record(record).ok().map(Arc::new))?;
+        parsed.map(|policy| policy.as_deref().ok_or(Unreadable("bucket policy"))).transpose()
     }
 
     /// The ownership mode in effect.

@@ -3,7 +3,7 @@
 use cairn_types::AccountId;
 use cairn_types::records::{Access, AclGrant, AclRecord, Permission};
 
-use crate::policy::{Effect, Input, Search, search_user};
+use crate::policy::{Allowance, Budget, Effect, Input, Search, search_user};
 use crate::{
     Action, Authority, BucketFacts, Context, Identity, KeyFacts, Object, OwnKeyAction, Parameter, Policy, PolicyKind, Reason,
     Request, ResourceType, Target, Unreadable, User, acl,
@@ -31,7 +31,16 @@ impl Decision {
 /// Decides a request. With [`Object::Unknown`], an allow holds for every existing version of the object. A denial holds for every
 /// version too, and also if the object is missing.
 pub fn decide(request: &Request<'_>) -> Decision {
-    let own = evaluate_or_deny(request);
+    decide_within(request, &Allowance::default())
+}
+
+/// Like [`decide`], for one of several decisions of an S3 request, which share a limit on their work (A9).
+pub fn decide_within(request: &Request<'_>, allowance: &Allowance) -> Decision {
+    allowance.spend_on(|budget| decide_with_parent(request, budget)).unwrap_or(Decision::Deny(Reason::TooCostly))
+}
+
+fn decide_with_parent(request: &Request<'_>, budget: &Budget) -> Decision {
+    let own = evaluate_or_deny(request, budget);
     // A4: a policy can treat temporary credentials differently from their parent key, so the parent key must be allowed too. The
     // session of a role is exempt, because a role sends no request of its own that could be compared.
     let temporary = request.identity.key().filter(|key| key.session.is_some() && key.role().is_none());
@@ -40,7 +49,7 @@ pub fn decide(request: &Request<'_>) -> Decision {
         return own;
     }
     let parent = Identity::Key(KeyFacts { session: None, ..*key });
-    let of_parent = evaluate_or_deny(&Request { identity: parent, ..*request });
+    let of_parent = evaluate_or_deny(&Request { identity: parent, ..*request }, budget);
     // An explicit Deny takes precedence over other denials, because callers distinguish between them.
     if is_explicit_deny(of_parent) {
         return of_parent;
@@ -49,8 +58,8 @@ pub fn decide(request: &Request<'_>) -> Decision {
 }
 
 /// Denies the request if a record that it depends on is unreadable.
-fn evaluate_or_deny(request: &Request<'_>) -> Decision {
-    evaluate(request, None).unwrap_or_else(|record| Decision::Deny(Reason::Unreadable(record)))
+fn evaluate_or_deny(request: &Request<'_>, budget: &Budget) -> Decision {
+    evaluate(request, None, budget).unwrap_or_else(|record| Decision::Deny(Reason::Unreadable(record)))
 }
 
 fn is_explicit_deny(decision: Decision) -> bool {
@@ -71,17 +80,20 @@ pub fn decide_own_keys(key: &KeyFacts<'_>, action: OwnKeyAction, context: &dyn C
     let object = Object::New;
     // The S3 action is only a placeholder. Statements are matched against `own_key_action` instead.
     let request = &Request { identity, action: Action::ListAllMyBuckets, target, key: None, object, context };
-    let input = Input { own_key_action: Some(action), ..Input::of(request, Some(key), object, None) };
-    match (search_user(user, Effect::Deny, &input), search_user(user, Effect::Allow, &input)) {
-        (Search::Found((policy, statement)), _) => Decision::Deny(Reason::UserDeny(policy, statement)),
-        (Search::NotFound, Search::Found((policy, statement))) => Decision::Allow(Reason::UserAllow(policy, statement)),
-        _ => Decision::Deny(Reason::NotInUserPolicies),
-    }
+    let decision = Allowance::default().spend_on(|budget| {
+        let input = Input { own_key_action: Some(action), ..Input::of(request, Some(key), object, None, budget) };
+        match (search_user(user, Effect::Deny, &input), search_user(user, Effect::Allow, &input)) {
+            (Search::Found((policy, statement)), _) => Decision::Deny(Reason::UserDeny(policy, statement)),
+            (Search::NotFound, Search::Found((policy, statement))) => Decision::Allow(Reason::UserAllow(policy, statement)),
+            _ => Decision::Deny(Reason::NotInUserPolicies),
+        }
+    });
+    decision.unwrap_or(Decision::Deny(Reason::TooCostly))
 }
 
 /// Decides for one identity, in the order of A1: first searches for a denial, and then for an allow. If `list_prefix` is given,
 /// it replaces the request's listing parameters.
-fn evaluate(request: &Request<'_>, list_prefix: Option<&str>) -> Result<Decision, Unreadable> {
+fn evaluate(request: &Request<'_>, list_prefix: Option<&str>, budget: &Budget) -> Result<Decision, Unreadable> {
     let action = request.action;
     let key = request.identity.key();
     // A policy or an owner of an existing bucket has no say in CreateBucket, which then only reports the conflict.
@@ -105,7 +117,7 @@ fn evaluate(request: &Request<'_>, list_prefix: Option<&str>) -> Result<Decision
     }
 
     let object = if action.needs_existing_object() { request.object } else { Object::New };
-    let as_key = Input::of(request, key, object, list_prefix);
+    let as_key = Input::of(request, key, object, list_prefix, budget);
     let as_principal = Input { principal, ..as_key };
     let bucket_policy = bucket.map(BucketFacts::policy).transpose()?.flatten();
     let needs_object = match search_denial(bucket_policy, &as_key, &as_principal) {
@@ -355,7 +367,7 @@ fn or_by_acl(
 fn with_missing_key_rule(decision: Decision, input: &Input<'_>) -> Result<Decision, Unreadable> {
     let may_list = || {
         let listing = Request { action: Action::ListBucket, key: None, ..*input.request };
-        evaluate(&listing, input.request.key).map(Decision::is_allowed)
+        evaluate(&listing, input.request.key, input.budget).map(Decision::is_allowed)
     };
     Ok(match (input.object, decision) {
         (Object::Unknown, Decision::Deny(_)) if may_list()? => Decision::NeedsObject,

@@ -16,11 +16,11 @@ mod user;
 
 pub use acl::{CannedAcl, new_object_owner};
 pub use action::{Action, ResourceType};
-pub use bucket::{BucketFacts, Unreadable};
+pub use bucket::{BucketFacts, Unreadable, attach_compiled};
 pub use cairn_types::records::Access;
-pub use decision::{Decision, decide, decide_own_keys};
+pub use decision::{Decision, decide, decide_own_keys, decide_within};
 pub use policy::{
-    CurrentNames, MalformedPolicy, Named, OwnKeyAction, Policy, PolicyKind, exported_policy, only_reduces, parse_json,
+    Allowance, CurrentNames, MalformedPolicy, Named, OwnKeyAction, Policy, PolicyKind, exported_policy, only_reduces, parse_json,
 };
 pub use reason::Reason;
 pub use request::{

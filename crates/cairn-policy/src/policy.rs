@@ -1,7 +1,9 @@
 //! IAM policies, compiled for evaluation (AWS, "IAM JSON policy reference"). See `docs/reference/policies.md`.
 
+mod action_names;
 mod actions;
 mod binding;
+mod budget;
 mod condition;
 mod export;
 mod json;
@@ -14,9 +16,11 @@ mod principal;
 mod reach;
 mod reduction;
 mod resource;
+mod size;
 mod spelling;
 mod text;
 mod truth;
+mod values;
 mod warnings;
 
 use std::borrow::Cow;
@@ -27,16 +31,21 @@ use cairn_types::records::{BucketConfigChange, Kind, PolicyBinding, PolicyRecord
 
 use self::binding::Holders;
 pub use self::binding::{CurrentNames, Named};
+pub use self::budget::Allowance;
+pub(crate) use self::budget::Budget;
 use self::condition::{Audience, Condition};
 pub use self::export::{exported_policy, parse_json};
+use self::key::Key;
 pub use self::own_keys::OwnKeyAction;
 use self::own_keys::OwnKeys;
 use self::principal::Principal;
 pub use self::reduction::only_reduces;
-use self::resource::Resource;
-use self::text::{Budget, Text};
+use self::resource::{Requested, Resource};
 use self::truth::Truth;
 use crate::{KeyFacts, Object, Parameter, Request, User};
+
+/// The cost of comparing a principal with a client that has never been renamed.
+const STEPS_PER_PRINCIPAL: usize = 4;
 
 /// Whether a pattern with `*` and `?` matches the text.
 pub(crate) fn glob_matches(pattern: &str, text: &str) -> bool {
@@ -131,7 +140,10 @@ struct Selection<T> {
 }
 
 impl<T> Selection<T> {
-    fn matches(&self, matches: impl Fn(&T) -> Truth) -> Truth {
+    fn matches(&self, budget: &Budget, steps_per_value: usize, matches: impl Fn(&T) -> Truth) -> Truth {
+        if budget.spend(self.values.len() * steps_per_value).is_err() {
+            return Truth::Unknown;
+        }
         Truth::any(self.values.iter().map(matches)).negated_if(self.is_negated)
     }
 }
@@ -140,6 +152,7 @@ impl<T> Selection<T> {
 #[derive(Clone, Copy)]
 pub(crate) struct Input<'a> {
     pub request: &'a Request<'a>,
+    pub budget: &'a Budget,
     /// `None` if the policy must treat the client as anonymous.
     pub principal: Option<&'a KeyFacts<'a>>,
     /// [`Object::New`] if the action concerns no existing version.
@@ -160,8 +173,23 @@ impl<'a> Input<'a> {
         principal: Option<&'a KeyFacts<'a>>,
         object: Object<'a>,
         list_prefix: Option<&'a str>,
+        budget: &'a Budget,
     ) -> Self {
-        Self { request, principal, object, list_prefix, own_key_action: None, takes_tenant_name: false, needs_named_hold: false }
+        Self {
+            request,
+            budget,
+            principal,
+            object,
+            list_prefix,
+            own_key_action: None,
+            takes_tenant_name: false,
+            needs_named_hold: false,
+        }
+    }
+
+    /// The cost of comparing a name with the names that the client has had.
+    fn steps_per_name(&self) -> usize {
+        1 + self.principal.and_then(|key| key.user).map_or(0, |user| user.names.former().len())
     }
 
     /// Hides the parameters that have no effect on the request, because a client could add them to satisfy a condition.
@@ -176,7 +204,8 @@ impl<'a> Input<'a> {
             Parameter::ObjectCreation => self.request.action == crate::Action::PutObject,
             Parameter::LocationConstraint | Parameter::TlsVersion | Parameter::Region => true,
         };
-        if applies { self.request.context.parameter(parameter) } else { None }
+        let read = || self.request.context.parameter(parameter).map(Cow::into_owned);
+        if applies { self.budget.read_once(&Key::Parameter(parameter), read).map(Cow::Owned) } else { None }
     }
 }
 
@@ -251,7 +280,8 @@ impl Policy {
     }
 
     fn compile(text: &str, kind: PolicyKind, bucket: Option<&str>) -> Result<Self, MalformedPolicy> {
-        let (statements, since) = parse::statements(text, kind, bucket).map_err(MalformedPolicy)?;
+        let (mut statements, since) = parse::statements(text, kind, bucket).map_err(MalformedPolicy)?;
+        Self::shrink(&mut statements);
         let mut resources = statements.iter().flat_map(|statement| &statement.resources.values);
         let depends_on_bucket_name = resources.any(|resource| matches!(resource, Resource::Path(_)));
         let mut actions = [0; 2];
@@ -268,23 +298,29 @@ impl Policy {
 
     /// Finds the first statement with this effect that applies. Only a `Deny` applies if its result cannot be computed.
     pub(crate) fn search(&self, effect: Effect, input: &Input<'_>) -> Search {
-        self.search_within(&Budget::new(), effect, input)
-    }
-
-    fn search_within(&self, budget: &Budget, effect: Effect, input: &Input<'_>) -> Search {
-        let has_action = self.actions[effect as usize] & input.request.action.bit() != 0;
-        if input.own_key_action.is_none() && !has_action {
+        if !self.has_action(effect, input) {
             return Search::NotFound;
         }
-        let full_path = if self.depends_on_bucket_name() { resource::path(input.request) } else { String::new() };
-        let key = Text::new(input.request.key.unwrap_or_default(), budget);
-        let path = Text::new(&full_path, budget);
+        let path = if self.depends_on_bucket_name { resource::path(input.request) } else { String::new() };
+        self.search_for(&Requested::new(input, &path), effect, input)
+    }
+
+    /// Whether a statement with this effect may have the request's action.
+    fn has_action(&self, effect: Effect, input: &Input<'_>) -> bool {
+        input.own_key_action.is_some() || self.actions[effect as usize] & input.request.action.bit() != 0
+    }
+
+    fn search_for(&self, requested: &Requested<'_>, effect: Effect, input: &Input<'_>) -> Search {
         let mut result = Search::NotFound;
         for (index, statement) in self.statements.iter().enumerate() {
-            if statement.effect != effect || !self.covers_request(statement, input, &key, &path, budget) {
+            // The request is denied, whatever the search returns.
+            if input.budget.spend(1).is_err() {
+                break;
+            }
+            if statement.effect != effect || !self.covers_request(statement, requested, input) {
                 continue;
             }
-            match self.test_conditions(statement, input, budget) {
+            match self.test_conditions(statement, input) {
                 Search::Found(()) => return Search::Found(index),
                 Search::NeedsObject => result = Search::NeedsObject,
                 Search::NotFound => {}
@@ -294,29 +330,38 @@ impl Policy {
     }
 
     /// Whether the statement covers the request's action, principal and resource. Its conditions are not tested.
-    fn covers_request(&self, statement: &Statement, input: &Input<'_>, key: &Text<'_>, path: &Text<'_>, budget: &Budget) -> bool {
+    fn covers_request(&self, statement: &Statement, requested: &Requested<'_>, input: &Input<'_>) -> bool {
         let applies = |truth| statement.effect.applies_if(truth);
         if let Some(action) = input.own_key_action {
-            return statement.own_keys.as_ref().is_some_and(|own| applies(own.matches(action, input, budget)));
+            return statement.own_keys.as_ref().is_some_and(|own| applies(own.matches(action, input)));
         }
+        let steps_per_principal = || {
+            if matches!(statement.principals.values[..], [Principal::Anyone]) {
+                0
+            } else {
+                STEPS_PER_PRINCIPAL * input.steps_per_name()
+            }
+        };
         let is_principal = |principal: &Principal| -> Truth {
             principal.matches(input.principal, statement.denies_to_principals(), self.binding.as_ref(), &statement.holders).into()
         };
         let action = if input.needs_named_hold { actions::NAMED_HOLD } else { input.request.action.bit() };
         statement.actions & action != 0
-            && applies(statement.principals.matches(is_principal))
-            && applies(statement.resources.matches(|resource| resource.matches(input, key, path)))
+            && applies(statement.principals.matches(input.budget, steps_per_principal(), is_principal))
+            && applies(statement.resources.matches(input.budget, 1, |resource| resource.matches(requested, input)))
     }
 
     /// Returns `Found` if all conditions of the statement apply.
-    fn test_conditions(&self, statement: &Statement, input: &Input<'_>, budget: &Budget) -> Search<()> {
+    fn test_conditions(&self, statement: &Statement, input: &Input<'_>) -> Search<()> {
         let mut result = Search::Found(());
         for condition in &statement.conditions {
             let takes_tenant_name = self.binding.is_some() || condition.narrows_by_matching(statement.effect);
-            let truth = if statement.has_namesake(condition, input.principal) {
+            let truth = if input.budget.spend(1 + condition.users.len() * input.steps_per_name()).is_err()
+                || statement.has_namesake(condition, input.principal)
+            {
                 Some(Truth::Unknown)
             } else {
-                condition.holds(&Input { takes_tenant_name, ..*input }, budget)
+                condition.holds(&Input { takes_tenant_name, ..*input })
             };
             match truth {
                 Some(truth) if statement.effect.applies_if(truth) => {}
@@ -328,13 +373,17 @@ impl Policy {
     }
 }
 
-/// Searches all policies of a user. They share one [`Budget`], so the cost limit is that of a single policy. The result has the
-/// indexes of the policy and of its statement.
+/// Searches all policies of a user. The result has the indexes of the policy and of its statement.
 pub(crate) fn search_user(user: &User, effect: Effect, input: &Input<'_>) -> Search<(usize, usize)> {
-    let budget = Budget::new();
+    let needs_path = user.policies.iter().any(|own| own.policy.depends_on_bucket_name);
+    let path = if needs_path { resource::path(input.request) } else { String::new() };
+    let requested = Requested::new(input, &path);
     let mut result = Search::NotFound;
     for (index, own) in user.policies.iter().enumerate() {
-        match own.policy.search_within(&budget, effect, input) {
+        if input.budget.spend(1).is_err() || !own.policy.has_action(effect, input) {
+            continue;
+        }
+        match own.policy.search_for(&requested, effect, input) {
             Search::Found(statement) => return Search::Found((index, statement)),
             Search::NeedsObject => result = Search::NeedsObject,
             Search::NotFound => {}

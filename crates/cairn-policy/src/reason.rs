@@ -63,6 +63,8 @@ pub enum Reason {
     MissingKeyHidden,
     /// Denied because a record that could deny it cannot be read.
     Unreadable(Unreadable),
+    /// Denied because its policies need more work than a request may cause (A9).
+    TooCostly,
     /// Denied by default.
     NothingAllows,
 }
@@ -94,13 +96,14 @@ impl Reason {
             Self::IgnorePublicAcls => "ignore-public-acls",
             Self::MissingKeyHidden => "missing-key-hidden",
             Self::Unreadable(_) => "unreadable-record",
+            Self::TooCostly => "too-costly",
             Self::NothingAllows => "nothing-allows",
         }
     }
 
-    /// Whether a `Deny` statement decided.
+    /// Whether a `Deny` statement decided, or may be among those that were not reached.
     pub fn is_explicit_deny(self) -> bool {
-        matches!(self, Self::DenyStatement(..) | Self::UserDeny(..))
+        matches!(self, Self::DenyStatement(..) | Self::UserDeny(..) | Self::TooCostly)
     }
 
     /// The index of the statement that decided.
@@ -189,6 +192,10 @@ impl fmt::Display for Reason {
             Self::RestrictPublicBuckets => "Block Public Access (RestrictPublicBuckets) overrides the public policy or prefix",
             Self::IgnorePublicAcls => "Block Public Access (IgnorePublicAcls) overrides the public ACL",
             Self::MissingKeyHidden => "the object does not exist, and without s3:ListBucket the client may not learn that",
+            Self::TooCostly => {
+                "the policies need more work than one request may cause. Use fewer policies, wildcards or variables, or send \
+                 shorter values or fewer keys"
+            }
             Self::NothingAllows => "no policy statement, public prefix or ACL allows it",
         };
         formatter.write_str(text)

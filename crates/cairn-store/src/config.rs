@@ -126,12 +126,8 @@ pub struct SettingsConfig {
     pub confirmed_for_max: Duration,
     /// At this age one request refreshes the confirmation, while the others are still served from the cache.
     pub refresh_after: Duration,
-    /// The maximum number of cached access keys.
-    pub access_keys_max: usize,
-    /// The maximum number of cached buckets.
-    pub buckets_max: usize,
-    /// The maximum number of cached store settings. Missing settings are cached separately, with the same limit.
-    pub store_settings_max: usize,
+    /// The memory for cached keys, buckets, settings and sessions, with their compiled policies (A9).
+    pub bytes_max: usize,
 }
 
 impl Default for StoreConfig {
@@ -187,12 +183,6 @@ impl Default for TrashConfig {
 
 impl Default for SettingsConfig {
     fn default() -> Self {
-        Self {
-            confirmed_for_max: Duration::from_secs(1),
-            refresh_after: Duration::from_millis(500),
-            access_keys_max: 16_384,
-            buckets_max: 16_384,
-            store_settings_max: 16_384,
-        }
+        Self { confirmed_for_max: Duration::from_secs(1), refresh_after: Duration::from_millis(500), bytes_max: 256 << 20 }
     }
 }

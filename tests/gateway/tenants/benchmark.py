@@ -1,5 +1,7 @@
 """Measures fairness, the accuracy and the cost of limits, and the export of a month. It asserts all but the timings."""
 
+import base64
+import hashlib
 import json
 import multiprocessing
 import os
@@ -9,15 +11,17 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+from gateway.tenants import costly_policies
 from gateway.tenants.costly import Administered, Call
-from gateway.tenants.iam import Caller, busy_user
+from gateway.tenants.iam import Caller, busy_user, manager
 from gateway.tenants.provider import Connection, Flood, Provider, Tenant
-from harness import nginx
+from harness import Gateway, client, nginx
 
 OBJECTS, BUCKETS, DAYS = 1000, 10_000, 31
 # One round of the cost varies by 6 %, which is more than the cost itself.
 FAIRNESS_ROUNDS, COST_ROUNDS = 9, 61
-ADMIN_CLIENTS = 8
+ADMIN_CLIENTS, POLICY_CLIENTS = 8, 16
+WAIT_MAX, CPU_RATIO_MAX = 0.1, 1.03
 # How far the accepted rate may be from its limit.
 TOLERANCE = 0.1
 # A quarter more than the measured sizes. docs/reference/performance.md states these bounds.
@@ -76,6 +80,61 @@ class AdminBenchmark(Administered):
         for name, times in {"GETs": waits, "admin changes": changes}.items():
             median, slowest = statistics.median(times) * 1000, max(times) * 1000
             print(f"{len(times)} {name} of another tenant: median {median:.1f} ms, slowest {slowest:.0f} ms", flush=True)
+
+
+def repeat(requests: list[Connection], seconds: float) -> None:
+    """Sends each request on its own connection for this long."""
+    end = time.monotonic() + seconds
+
+    def send(connection: Connection) -> None:
+        while time.monotonic() < end:
+            assert connection.send()[0] in {200, 403}
+
+    with ThreadPoolExecutor(len(requests)) as pool:
+        list(pool.map(send, requests))
+
+
+class PolicyBenchmark(Provider):
+    def measure(self, name: str, requests: list[Connection]) -> float:
+        """Returns the slowest GET of the quiet tenant. The flood has its own process, and starts with a miss in the cache."""
+        flood, waits = multiprocessing.get_context("fork").Process(target=repeat, args=(requests, 3)), []
+        flood.start()
+        while not flood.join(0.005) and flood.exitcode is None:
+            started = time.monotonic()
+            self.assertEqual(self.quiet.send(), (200, 4096))
+            waits.append(time.monotonic() - started)
+        self.assertEqual(flood.exitcode, 0)
+        median, peak = statistics.median(waits), costly_policies.peak_mib(self.gateway)
+        print(f"| {name} | {len(waits)} | {median * 1000:.1f} | {max(waits) * 1000:.0f} | {peak} |", flush=True)
+        return max(waits)
+
+    def test_costly_policies(self) -> None:
+        self.serve(costly_policies.SERVE)
+        quiet, owner = Tenant(self.gateway, "quiet"), manager(self.gateway, "noisy")
+        quiet.s3.put_object(Bucket="data", Key="file", Body=bytes(4096))
+        url, alias = quiet.url(self.gateway, "file"), self.gateway.admin("bucket show data --tenant noisy")["alias"]
+        user = costly_policies.BusyUser(self.gateway, owner, distinct=220)
+        key, headers = costly_policies.KEY, costly_policies.HEADERS
+        signer = client(self.url, key=user.key, signature_version="s3v4")
+        upload = signer.generate_presigned_url("put_object", {"Bucket": "data", "Key": key, "Tagging": headers["x-amz-tagging"]})
+        batch = f"<Delete>{f'<Object><Key>{key}</Key></Object>' * 1000}</Delete>".encode()
+        digest = {"Content-MD5": base64.b64encode(hashlib.md5(batch).digest()).decode(), "Referer": headers["Referer"]}
+        deletion = signer.generate_presigned_url("delete_objects", {"Bucket": "data", "Delete": {"Objects": []}})
+        print("\n| Policies | GETs of another tenant | Median, ms | Slowest, ms | Peak memory, MiB |")
+        slowest = []
+        for name, shape in costly_policies.SHAPES.items():
+            user.set_policies(costly_policies.largest(shape))
+            statements = costly_policies.largest(shape, Principal="*")
+            # A bucket policy cannot name another bucket.
+            if name not in {"statements", "actions"}:
+                owner.s3.put_bucket_policy(Bucket="data", Policy=costly_policies.text_of(statements))
+            self.quiet = Connection(url)
+            requests = [Connection(upload, b"", **headers) for _ in range(POLICY_CLIENTS - 6)]
+            requests += [Connection(f"{self.url}/{alias}/{key}", b"", **headers) for _ in range(4)]
+            requests += [Connection(deletion, batch, "POST", **digest) for _ in range(2)]
+            slowest.append(self.measure(name, requests))
+        print(f"the slowest GET took {max(slowest):.3f} s; the target is {WAIT_MAX} s", flush=True)
+        self.assertLess(costly_policies.peak_mib(self.gateway), costly_policies.BUDGET_MIB)
 
 
 class Benchmark(Provider):
@@ -161,6 +220,32 @@ class Benchmark(Provider):
         print(
             f"4 KiB GET by a user in five groups with ten policies: {statistics.median(ratios):.3f} of a plain key's", flush=True
         )
+
+    def test_cpu_time_of_a_get(self) -> None:
+        """Both binaries must have the same build profile."""
+        if not (other := os.environ.get("CAIRN_TEST_RELEASED_BINARY")):
+            self.skipTest("CAIRN_TEST_RELEASED_BINARY names no binary to compare with")
+        subjects = []
+        for name, binary in {"other": other, "current": "cairn"}.items():
+            self.use(Gateway(self, name, f"{binary} serve --data {name}"))
+            tenant = self.tenant("acme")
+            key = busy_user(Caller(self.gateway, self.gateway.admin("key create --manage-users --tenant acme")).iam, "busy", "data")
+            user = {"AWS_ACCESS_KEY_ID": key["AccessKeyId"], "AWS_SECRET_ACCESS_KEY": key["SecretAccessKey"]}
+            subjects.append((self.gateway, tenant, {"a plain key": tenant.keys, "a user with ten policies": user}))
+
+        def nanoseconds(gateway: Gateway) -> int:
+            return time.clock_gettime_ns(~gateway.process.pid << 3 | 2)  # The clock that `clock_getcpuclockid` returns.
+
+        def cost(subject: int, caller: str) -> float:
+            gateway, tenant, keys = subjects[subject]
+            self.url, tenant.keys, before = gateway.endpoint, keys[caller], nanoseconds(gateway)
+            result = self.load(tenant, f"--objects {OBJECTS} --connections 16 --seconds 0.5 get")
+            return (nanoseconds(gateway) - before) / result["requests"]
+
+        for caller in subjects[0][2]:
+            rounds = [{one: cost(one, caller) for one in [number % 2, 1 - number % 2]} for number in range(COST_ROUNDS)]
+            ratio = statistics.median(costs[1] / costs[0] for costs in rounds)
+            print(f"4 KiB GET by {caller}: {ratio:.3f} of the other binary's CPU time; the target is {CPU_RATIO_MAX}", flush=True)
 
     def test_accuracy(self) -> None:
         gateways = self.three_gateways()

@@ -17,6 +17,8 @@ pub type SharedRequester = Option<Arc<Requester>>;
 pub enum Party {
     /// Not known yet.
     Unverified,
+    /// Clients that wait for a decision in a tenant's bucket, and that may yet turn out to be strangers.
+    Undecided(TenantId),
     /// The access keys of a tenant.
     Tenant(TenantId),
     /// The anonymous clients of a tenant's buckets.

@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use cairn_types::StoreFormat;
 
+use super::action_names::ActionNames;
 use super::message::{quote, unknown};
 use super::pattern::Pattern;
 use super::{Effect, PolicyKind};
@@ -50,16 +51,24 @@ fn unchecked<'a>() -> impl Iterator<Item = &'a str> {
     UNCHECKED.split_whitespace().chain(FORMAT_5_UNCHECKED.split_whitespace())
 }
 
-/// Every action name in lower case, with its bit, or 0 if Cairn never checks it. Those of format 5 come last.
-static NAMES: LazyLock<Vec<(String, u128)>> = LazyLock::new(|| {
-    let checked = Action::ALL.iter().map(|action| (action.name(), action.bit()));
-    let unchecked = unchecked().map(|name| (name, 0));
-    checked.chain(unchecked).map(|(name, bit)| (name.to_ascii_lowercase(), bit)).collect()
-});
+/// The bit of each name is that of its action.
+static CHECKED_NAMES: LazyLock<ActionNames> = LazyLock::new(|| ActionNames::new(Action::ALL.iter().map(|action| action.name())));
+static UNCHECKED_NAMES: LazyLock<ActionNames> = LazyLock::new(|| ActionNames::new(UNCHECKED.split_whitespace()));
+static FORMAT_5_NAMES: LazyLock<ActionNames> = LazyLock::new(|| ActionNames::new(FORMAT_5_UNCHECKED.split_whitespace()));
 
-/// Returns the set of actions that a statement covers. Each pattern must match some action of S3.
-pub(super) fn parse(patterns: &[&str], is_negated: bool) -> Result<u128, String> {
-    let mut set = 0;
+/// What the S3 actions of a statement's `Action` or `NotAction` come to.
+pub(super) struct Parsed {
+    /// The actions that the statement covers.
+    pub set: u128,
+    /// The oldest store format whose gateways know an action that each pattern matches.
+    pub since: StoreFormat,
+    /// Whether a pattern matches only actions that Cairn never checks.
+    pub names_unchecked: bool,
+}
+
+/// Each pattern must match some action of S3.
+pub(super) fn parse(patterns: &[&str], is_negated: bool) -> Result<Parsed, String> {
+    let mut parsed = Parsed { set: 0, since: StoreFormat::V2, names_unchecked: false };
     for &text in patterns {
         let lower = text.to_ascii_lowercase();
         if lower != "*" && !lower.starts_with("s3:") {
@@ -68,22 +77,17 @@ pub(super) fn parse(patterns: &[&str], is_negated: bool) -> Result<u128, String>
                 quote(text)
             ));
         }
-        let pattern = Pattern::glob(&lower);
-        let bits = NAMES.iter().filter(|(name, _)| pattern.matches_fixed(name)).map(|(_, bit)| *bit).reduce(|all, bit| all | bit);
-        let known = Action::ALL.iter().map(|action| action.name()).chain(unchecked());
-        set |= bits.ok_or_else(|| unknown("action", text, known))?;
+        let bits = CHECKED_NAMES.matching(text);
+        parsed.set |= bits;
+        parsed.names_unchecked |= bits == 0;
+        if bits == 0 && UNCHECKED_NAMES.matching(text) == 0 {
+            if FORMAT_5_NAMES.matching(text) == 0 {
+                return Err(unknown("action", text, Action::ALL.iter().map(|action| action.name()).chain(unchecked())));
+            }
+            parsed.since = StoreFormat::V5;
+        }
     }
-    Ok(if is_negated { !set } else { set })
-}
-
-/// The oldest store format whose gateways know an action that each of these valid patterns matches.
-pub(super) fn format_of(patterns: &[&str]) -> StoreFormat {
-    let older = &NAMES[..Action::ALL.len() + UNCHECKED.split_whitespace().count()];
-    let is_known = |text: &&str| {
-        let pattern = Pattern::glob(&text.to_ascii_lowercase());
-        older.iter().any(|(name, _)| pattern.matches_fixed(name))
-    };
-    if patterns.iter().all(is_known) { StoreFormat::V2 } else { StoreFormat::V5 }
+    Ok(if is_negated { Parsed { set: !parsed.set, ..parsed } } else { parsed })
 }
 
 /// The actions of S3 Control, each with the S3 action that has the same effect. Release 0.2.0 accepted them with no effect.

@@ -6,12 +6,13 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::json::Json;
-use super::key::{COPY_SOURCE, Key, Value, ValueType, parse_time};
+use super::key::{COPY_SOURCE, Key, STEPS_PER_VALUE, Value, ValueType, parse_time};
 use super::message::{quote, unknown};
 use super::pattern::{Pattern, PatternParser};
 use super::resource::split_arn;
-use super::text::{Budget, Text};
+use super::size::{allocated, of_list};
 use super::truth::{Truth, Uncomputable};
+use super::values::{Literals, TextValues};
 use super::{Effect, Input, actions, spelling};
 use crate::{Action, Object, Parameter};
 
@@ -24,7 +25,7 @@ pub(super) struct Condition {
     if_exists: bool,
     qualifier: Option<Qualifier>,
     /// The account parts of the values for `aws:PrincipalArn`.
-    arn_accounts: Vec<String>,
+    arn_accounts: Literals,
     /// The user names among the values, which a bucket policy binds (A7).
     pub users: Vec<String>,
 }
@@ -38,8 +39,8 @@ enum Qualifier {
 /// A test passes if the request's value matches any of the policy's values.
 #[derive(Debug, Clone, PartialEq)]
 enum Test {
-    Text(Vec<Pattern>),
-    TextIgnoringCase(Vec<Pattern>),
+    /// The values, and their literals as they are written if those can name a user's key.
+    Text(TextValues, Literals),
     /// The orderings of the request's value that pass, and the values to compare it with.
     Number(&'static [Ordering], Vec<f64>),
     Date(&'static [Ordering], Vec<i64>),
@@ -129,7 +130,7 @@ pub(super) fn parse_all(json: &Json, patterns: &mut PatternParser) -> Result<Vec
             let test = parse_test(operator, &key, values, patterns);
             let test = test.map_err(|problem| format!("{full_name} on {}: {problem}", quote(key_name)))?;
             let arns = if key == Key::PrincipalArn { values.strings(key_name).unwrap_or_default() } else { Vec::new() };
-            let arn_accounts = arns.into_iter().filter_map(split_arn).map(|[_, _, account, _]| account.to_owned()).collect();
+            let arn_accounts = arns.into_iter().filter_map(split_arn).map(|[_, _, account, _]| account).collect();
             let users = super::binding::users_in(&key, &values.strings(key_name).unwrap_or_default());
             conditions.push(Condition { key, test, is_negated, if_exists, qualifier, arn_accounts, users });
         }
@@ -149,7 +150,8 @@ fn split_qualifier(full_name: &str) -> Result<(Option<Qualifier>, &str), String>
 
 fn parse_test(operator: Operator, key: &Key, values: &Json, patterns: &mut PatternParser) -> Result<Test, String> {
     fn each<T>(values: &[&str], expected: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, String> {
-        values.iter().map(|text| parse(text.trim()).ok_or_else(|| format!("{} is not {expected}", quote(text)))).collect()
+        let parsed = values.iter().map(|text| parse(text.trim()).ok_or_else(|| format!("{} is not {expected}", quote(text))));
+        parsed.collect::<Result<Box<[T]>, _>>().map(Vec::from)
     }
     let texts = values.items().iter().map(|item| match item {
         Json::String(text) | Json::Scalar(text) => Some(text.as_str()),
@@ -159,15 +161,19 @@ fn parse_test(operator: Operator, key: &Key, values: &Json, patterns: &mut Patte
     let texts = texts.ok_or("the value must be a string, a number, a boolean or a non-empty array of them")?;
     let require =
         |value_type, what| if key.has_type(value_type) { Ok(()) } else { Err(format!("the key's value is not {what}")) };
-    let mut as_patterns = |wildcards: bool| -> Result<Vec<Pattern>, String> {
+    let mut as_text = |wildcards: bool, ignores_case: bool| -> Result<Test, String> {
         let mut parsed = Vec::new();
         for text in &texts {
-            // The part that normalization removes must be valid too, because an older gateway parses it (U1).
-            // A clone of the parser checks the original text, so that no variable counts twice against the policy's limit.
-            PatternParser::clone(patterns).parse(text, wildcards)?;
-            parsed.push(patterns.parse(&key.normalize(text), wildcards)?);
+            let normalized = key.normalize(text);
+            if normalized != *text {
+                // The part that normalization removes must be valid too, because an older gateway parses it (U1).
+                // A clone of the parser checks the original text, so that no variable counts twice against the policy's limit.
+                PatternParser::clone(patterns).parse(text, wildcards)?;
+            }
+            parsed.push(patterns.parse(&normalized, wildcards)?);
         }
-        Ok(parsed)
+        let key_names = parsed.iter().filter(|_| key.can_name_key()).filter_map(Pattern::literal).collect();
+        Ok(Test::Text(TextValues::new(parsed, ignores_case), key_names))
     };
     Ok(match operator {
         Operator::Equals | Operator::EqualsIgnoreCase | Operator::Like
@@ -175,9 +181,9 @@ fn parse_test(operator: Operator, key: &Key, values: &Json, patterns: &mut Patte
         {
             return Err("a range of addresses needs the operator IpAddress or NotIpAddress".into());
         }
-        Operator::Equals => Test::Text(as_patterns(false)?),
-        Operator::EqualsIgnoreCase => Test::TextIgnoringCase(as_patterns(false)?),
-        Operator::Like => Test::Text(as_patterns(true)?),
+        Operator::Equals => as_text(false, false)?,
+        Operator::EqualsIgnoreCase => as_text(false, true)?,
+        Operator::Like => as_text(true, false)?,
         Operator::Number(orderings) => {
             require(ValueType::Number, "a number")?;
             Test::Number(orderings, each(&texts, "a number", parse_number)?)
@@ -218,7 +224,31 @@ fn parse_network(text: &str) -> Option<IpNet> {
     }
 }
 
+impl Test {
+    /// The number and the size of the values that are compared one by one.
+    fn listed(&self) -> (usize, usize) {
+        fn of<T>(values: &[T]) -> (usize, usize) {
+            (values.len(), size_of_val(values))
+        }
+        match self {
+            Self::Text(..) => (0, 0),
+            Self::Number(_, values) => of(values),
+            Self::Date(_, values) => of(values),
+            Self::Boolean(values) | Self::Null(values) => of(values),
+            Self::Address(values) => of(values),
+        }
+    }
+}
+
 impl Condition {
+    pub fn owned_bytes(&self) -> usize {
+        let of_test = match &self.test {
+            Test::Text(values, key_names) => values.owned_bytes() + key_names.owned_bytes(),
+            test => allocated(test.listed().1),
+        };
+        of_test + self.key.owned_bytes() + self.arn_accounts.owned_bytes() + of_list(&self.users, |name| allocated(name.len()))
+    }
+
     /// Whether a statement with this effect allows less if one more value matches.
     pub fn narrows_by_matching(&self, effect: Effect) -> bool {
         (effect == Effect::Deny) != self.is_negated
@@ -250,18 +280,21 @@ impl Condition {
     }
 
     /// `None` if the result depends on an object that has not been looked up.
-    pub fn holds(&self, input: &Input<'_>, budget: &Budget) -> Option<Truth> {
+    pub fn holds(&self, input: &Input<'_>) -> Option<Truth> {
         Some(match self.key {
             Key::ExistingTag(_) if matches!(input.object, Object::Unknown) => return None,
             Key::RequestTagKeys => {
                 let tags = input.request.context.request_tags();
-                self.holds_for(tags.iter().map(|(name, _)| Value::Text(name.into())), input, budget)
+                self.holds_for(tags.iter().map(|(name, _)| Value::Text(name.into())), input)
             }
-            _ => self.key.value(input, budget).map_or(Truth::Unknown, |value| self.holds_for(value.into_iter(), input, budget)),
+            _ => self.key.value(input).map_or(Truth::Unknown, |value| self.holds_for(value.into_iter(), input)),
         })
     }
 
-    fn holds_for<'v>(&self, values: impl ExactSizeIterator<Item = Value<'v>>, input: &Input<'_>, budget: &Budget) -> Truth {
+    fn holds_for<'v>(&self, values: impl ExactSizeIterator<Item = Value<'v>>, input: &Input<'_>) -> Truth {
+        if input.budget.spend(values.len().max(1) * (STEPS_PER_VALUE + self.test.listed().0)).is_err() {
+            return Truth::Unknown;
+        }
         let is_absent = values.len() == 0;
         if let Test::Null(expected) = &self.test {
             return expected.contains(&is_absent).into();
@@ -269,7 +302,7 @@ impl Condition {
         if is_absent && self.if_exists {
             return Truth::True;
         }
-        let results = values.map(|value| self.passes(value, input, budget).negated_if(self.is_negated));
+        let results = values.map(|value| self.passes(value, input).negated_if(self.is_negated));
         // Without a qualifier, a negated operator is true for an absent key, and every other operator is false.
         let default = if self.is_negated { Qualifier::ForAllValues } else { Qualifier::ForAnyValue };
         match self.qualifier.unwrap_or(default) {
@@ -279,7 +312,7 @@ impl Condition {
     }
 
     /// The result is unknown for a value that does not have the operator's type.
-    fn passes(&self, value: Value<'_>, input: &Input<'_>, budget: &Budget) -> Truth {
+    fn passes(&self, value: Value<'_>, input: &Input<'_>) -> Truth {
         fn compares<T: PartialOrd>(actual: Option<T>, orderings: &[Ordering], expected: &[T]) -> Truth {
             let passes =
                 |actual: T| expected.iter().filter_map(|other| actual.partial_cmp(other)).any(|is| orderings.contains(&is));
@@ -293,27 +326,25 @@ impl Condition {
             (Test::Date(orderings, times), value) => compares(parse_time(value.into_text().trim()), orderings, times),
             (Test::Number(orderings, numbers), value) => compares(parse_number(value.into_text().trim()), orderings, numbers),
             (Test::Boolean(expected), value) => compares(parse_boolean(value.into_text().trim()), &[Equal], expected),
-            (Test::Text(patterns) | Test::TextIgnoringCase(patterns), value) => self.matches_text(patterns, value, input, budget),
+            (Test::Text(values, key_names), value) => self.matches_text(values, key_names, value, input),
             (Test::Address(_) | Test::Null(_), _) => Truth::Unknown,
         }
     }
 
-    /// Whether any pattern matches any spelling of the value.
-    fn matches_text(&self, patterns: &[Pattern], value: Value<'_>, input: &Input<'_>, budget: &Budget) -> Truth {
-        if patterns.iter().filter_map(Pattern::literal).any(|text| self.key.names_key_of_user(text, input)) {
+    /// Whether any of `values` matches any spelling of the request's value.
+    fn matches_text(&self, values: &TextValues, key_names: &Literals, value: Value<'_>, input: &Input<'_>) -> Truth {
+        if !key_names.is_empty()
+            && self.key.names_of_key(input).iter().flatten().any(|name| key_names.contains(name, input) == Ok(true))
+        {
             return Truth::True;
         }
-        let compare = if matches!(self.test, Test::Text(_)) { Pattern::matches } else { Pattern::equals_ignoring_case };
         let value = value.into_text();
         let unversioned = if self.key == Key::Header(COPY_SOURCE) { spelling::without_version(&value) } else { None };
         let other = self.key.other_spelling(&value, input);
-        let names_tenant = |name: &str| input.takes_tenant_name && self.arn_accounts.iter().any(|own| own == name);
+        let names_tenant = |name: &str| input.takes_tenant_name && self.arn_accounts.contains(name, input) == Ok(true);
         let tenant_arn = input.principal.filter(|key| names_tenant(key.tenant_name)).map(|key| key.arn_in(&key.tenant_name));
         let spellings = [Some(&*value), unversioned, other.as_deref(), tenant_arn.as_deref()];
-        Truth::any(spellings.into_iter().flatten().map(|spelled| {
-            let text = Text::new(spelled, budget);
-            Truth::any(patterns.iter().map(|pattern| compare(pattern, &text, input).into()))
-        }))
+        Truth::any(spellings.into_iter().flatten().map(|spelled| values.matches(spelled, input)))
     }
 
     /// Rejects a key that none of the actions in the set has.
@@ -339,7 +370,7 @@ impl Condition {
         if self.is_negated || self.if_exists || self.qualifier == Some(Qualifier::ForAllValues) {
             return Audience::Public;
         }
-        let is_fixed = |pattern: &Pattern| pattern.literal().is_some_and(|text| !text.eq_ignore_ascii_case("anonymous"));
+        let is_fixed = |text: &str| !text.eq_ignore_ascii_case("anonymous");
         // As on AWS, a range broader than /8 or, for IPv6, /32 is public. The private IPv6 range is a /7.
         let is_narrow = |network: &IpNet| match network {
             IpNet::V4(network) => network.prefix_len() >= 8,
@@ -347,10 +378,11 @@ impl Condition {
         };
         match (&self.key, &self.test) {
             (Key::SourceIp, Test::Address(networks)) if networks.iter().all(is_narrow) => Audience::Networks(networks),
-            (
-                Key::PrincipalArn | Key::PrincipalAccount | Key::UserId | Key::Username | Key::AwsOrigin,
-                Test::Text(patterns) | Test::TextIgnoringCase(patterns),
-            ) if patterns.iter().all(is_fixed) => Audience::Fixed,
+            (Key::PrincipalArn | Key::PrincipalAccount | Key::UserId | Key::Username | Key::AwsOrigin, Test::Text(values, _))
+                if values.are_literals_that(is_fixed) =>
+            {
+                Audience::Fixed
+            }
             _ => Audience::Public,
         }
     }

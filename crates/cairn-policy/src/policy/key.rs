@@ -9,7 +9,7 @@ use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
 
 use super::message::unknown;
-use super::text::Budget;
+use super::size::allocated;
 use super::truth::Uncomputable;
 use super::{Input, spelling};
 use crate::{Authority, Object, Parameter, Session};
@@ -20,8 +20,12 @@ pub(super) const KMS_KEY: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 
 /// Times are calculated as civil times in UTC, because `jiff::Timestamp` ends before 9999-12-31, a common retention date.
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
-/// Reading this many bytes of a value counts as one step of a [`Budget`].
+/// Reading this many bytes of a value counts as one step.
 const BYTES_PER_STEP: usize = 4;
+/// The cost of reading a value, besides its bytes.
+pub(super) const STEPS_PER_VALUE: usize = 8;
+/// The cost of a value that is formatted from an ID or a time, with its other spellings.
+const STEPS_PER_FORMATTED_VALUE: usize = 64;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Key {
@@ -187,8 +191,9 @@ impl Key {
     }
 
     /// The value of a single-valued key, or `None` if the request lacks it.
-    pub fn value<'a>(&self, input: &Input<'a>, budget: &Budget) -> Result<Option<Value<'a>>, Uncomputable> {
-        budget.spend(1)?;
+    pub fn value<'a>(&self, input: &Input<'a>) -> Result<Option<Value<'a>>, Uncomputable> {
+        let budget = input.budget;
+        budget.spend(self.steps(input))?;
         let context = input.request.context;
         let text = match self {
             // Every client has an address, but a proxy can report an invalid one. A dual-stack listener reports IPv4 clients as
@@ -208,10 +213,29 @@ impl Key {
                 let remaining = parse_time(&until).ok_or(Uncomputable)?.saturating_sub(now(input));
                 u64::try_from(remaining).unwrap_or(0).div_ceil(86_400).to_string().into()
             }
-            (Self::Header(name), Cow::Borrowed(text)) => spelling::of_value(name, text),
-            (Self::Header(name), Cow::Owned(text)) => spelling::of_value(name, &text).into_owned().into(),
             (_, text) => text,
         })))
+    }
+
+    /// The cost of [`Self::value`], besides the value's bytes.
+    fn steps(&self, input: &Input<'_>) -> usize {
+        let (name, tags) = match (self, input.object, input.principal) {
+            (Self::ExistingTag(name), Object::Found(object), _) => (name, object.tags.len()),
+            (Self::RequestTag(name), ..) => (name, input.request.context.request_tags().len()),
+            (Self::PrincipalTag(name), _, Some(key)) => {
+                (name, key.session.map_or(0, |session| session.tags.len()) + key.user.map_or(0, |user| user.tags.len()))
+            }
+            _ if self.names_account() || *self == Self::RemainingRetentionDays => return STEPS_PER_FORMATTED_VALUE,
+            _ => return STEPS_PER_VALUE,
+        };
+        STEPS_PER_VALUE + tags * (1 + name.len() / BYTES_PER_STEP)
+    }
+
+    pub fn owned_bytes(&self) -> usize {
+        match self {
+            Self::ExistingTag(name) | Self::RequestTag(name) | Self::PrincipalTag(name) => allocated(name.len()),
+            _ => 0,
+        }
     }
 
     /// Returns a pattern in the spelling that this key's values have.
@@ -224,16 +248,21 @@ impl Key {
         matches!(self, Self::PrincipalArn | Self::PrincipalAccount | Self::ResourceAccount)
     }
 
-    /// Whether the client has a user's key, and `text` names that key by its access key ID or its own ARN instead of naming the
-    /// user. Pass only literals, because a pattern for user names could match a key's ID by chance.
-    pub fn names_key_of_user(&self, text: &str, input: &Input<'_>) -> bool {
-        let Some(key) = input.principal.filter(|key| key.user.is_some()) else { return false };
-        match self {
-            Self::Username | Self::UserId => text == key.access_key_id,
-            Self::PrincipalArn => {
-                [Some(key.arn_of_key()), spelling::with_account_number(&key.arn_of_key())].contains(&Some(text.into()))
+    /// Whether a value can be one of [`Self::names_of_key`].
+    pub fn can_name_key(&self) -> bool {
+        matches!(self, Self::Username | Self::UserId | Self::PrincipalArn)
+    }
+
+    /// If the client has a user's key, the values that name that key by its access key ID or its own ARN instead of naming the
+    /// user. Compare them only with literals, because a pattern for user names could match a key's ID by chance.
+    pub fn names_of_key<'a>(&self, input: &Input<'a>) -> [Option<Cow<'a, str>>; 2] {
+        match (self, input.principal.filter(|key| key.user.is_some())) {
+            (Self::Username | Self::UserId, Some(key)) => [Some(key.access_key_id.into()), None],
+            (Self::PrincipalArn, Some(key)) => {
+                let arn = key.arn_of_key();
+                [spelling::with_account_number(&arn).map(Cow::Owned), Some(arn.into())]
             }
-            _ => false,
+            _ => [None, None],
         }
     }
 
@@ -261,6 +290,10 @@ impl Key {
         let context = input.request.context;
         let principal = input.principal;
         let assumed = || principal?.session.filter(|session| !session.keeps_identity());
+        let header = |name: &'static str| {
+            let read = || Some(spelling::of_value(name, &context.header(name)?).into_owned());
+            input.budget.read_once(&Self::Header(name), read).map(Cow::Owned)
+        };
         let text: Cow<'a, str> = match self {
             Self::EpochTime => now(input).to_string().into(),
             Self::SecureTransport => if context.is_secure() { "true" } else { "false" }.into(),
@@ -287,13 +320,13 @@ impl Key {
                 of_session.or_else(|| find_tag(&principal?.user?.tags, name))?.into()
             }
             Self::ResourceAccount => input.request.target.bucket()?.owner.to_string().into(),
-            Self::Header(name) => context.header(name)?,
+            Self::Header(name) => header(name)?,
             // The version is unknown behind a proxy. The oldest one that Cairn accepts keeps a Deny of old versions in effect.
             Self::Parameter(Parameter::TlsVersion) => {
                 context.parameter(Parameter::TlsVersion).or_else(|| context.is_secure().then_some("1.2".into()))?
             }
             Self::Parameter(parameter) => input.parameter(*parameter)?,
-            Self::RemainingRetentionDays => context.header(RETAIN_UNTIL)?,
+            Self::RemainingRetentionDays => header(RETAIN_UNTIL)?,
             Self::ExistingTag(name) => match input.object {
                 Object::Found(object) => find_tag(object.tags, name)?.into(),
                 Object::Unknown | Object::New | Object::Missing => return None,

@@ -1,11 +1,15 @@
 //! The `iam:` actions with which a user manages their own keys. No other `iam:` action has an effect (A6).
 
+use std::sync::LazyLock;
+
 use cairn_types::{AccountId, AccountNumber};
 
+use super::action_names::ActionNames;
 use super::message::quote;
 use super::pattern::{Pattern, PatternParser};
 use super::resource::split_arn;
-use super::text::{Budget, Text};
+use super::size::of_list;
+use super::text::Text;
 use super::truth::Truth;
 use super::{Input, Selection};
 
@@ -15,6 +19,12 @@ pub struct OwnKeyAction(u8);
 
 const NAMES: [&str; 6] =
     ["GetUser", "CreateAccessKey", "ListAccessKeys", "UpdateAccessKey", "DeleteAccessKey", "GetAccessKeyLastUsed"];
+
+static FULL_NAMES: LazyLock<ActionNames> =
+    LazyLock::new(|| ActionNames::new(NAMES.map(|name| format!("iam:{name}")).iter().map(String::as_str)));
+
+/// The cost of formatting both spellings of a user's ARN.
+const STEPS_PER_STATEMENT: usize = 128;
 
 impl OwnKeyAction {
     /// Finds an action by its name in the API, such as `CreateAccessKey`.
@@ -57,14 +67,10 @@ impl OwnKeys {
         patterns: &mut PatternParser,
     ) -> Result<Option<Self>, String> {
         actions.values.iter().try_for_each(|text| check_spelling(text))?;
-        let globs: Vec<_> = actions.values.iter().map(|text| Pattern::glob(&text.to_ascii_lowercase())).collect();
-        let is_covered = |name: &str| {
-            let name = format!("iam:{}", name.to_ascii_lowercase());
-            globs.iter().any(|glob| glob.matches_fixed(&name)) != actions.is_negated
-        };
+        let named = actions.values.iter().fold(0, |all, text| all | FULL_NAMES.matching(text));
         let mut set = 0_u8;
-        for (index, name) in NAMES.into_iter().enumerate() {
-            if is_covered(name) {
+        for index in 0..NAMES.len() {
+            if (named & (1 << index) != 0) != actions.is_negated {
                 set |= 1 << index;
             }
         }
@@ -73,18 +79,27 @@ impl OwnKeys {
         }
         let of_iam = resources.values.iter().filter(|text| !matches!(split_arn(text), Some(["s3", ..])));
         let can_match = resources.is_negated || of_iam.clone().any(|text| may_name_user(text));
-        let values = of_iam.map(|text| patterns.parse(text, true)).collect::<Result<_, _>>()?;
+        let mut values = of_iam.map(|text| patterns.parse(text, true)).collect::<Result<Vec<_>, _>>()?;
+        values.shrink_to_fit();
         Ok(Some(Self { actions: set, users: Selection { values, is_negated: resources.is_negated }, can_match }))
     }
 
-    pub fn matches(&self, action: OwnKeyAction, input: &Input<'_>, budget: &Budget) -> Truth {
+    pub fn owned_bytes(&self) -> usize {
+        of_list(&self.users.values, Pattern::owned_bytes)
+    }
+
+    pub fn matches(&self, action: OwnKeyAction, input: &Input<'_>) -> Truth {
         if self.actions & action.0 == 0 {
             return Truth::False;
         }
         let Some(key) = input.principal else { return Truth::False };
+        if input.budget.spend(STEPS_PER_STATEMENT).is_err() {
+            return Truth::Unknown;
+        }
         let arn = key.arn();
         let with_number = super::spelling::with_account_number(&arn);
-        let spellings = || [&arn].into_iter().chain(&with_number);
-        self.users.matches(|user| Truth::any(spellings().map(|arn| user.matches(&Text::new(arn, budget), input).into())))
+        let spellings: Vec<_> = [&arn].into_iter().chain(&with_number).map(|arn| Text::new(arn, input.budget)).collect();
+        let matches = |user: &Pattern| Truth::any(spellings.iter().map(|arn| user.matches(arn, input).into()));
+        self.users.matches(input.budget, spellings.len(), matches)
     }
 }

@@ -18,7 +18,8 @@ const STATEMENT_ELEMENTS: &[&str] =
 
 /// Parses a policy, and returns the store format that it needs. If `bucket` is set, every resource must be in that bucket.
 pub(super) fn statements(text: &str, kind: PolicyKind, bucket: Option<&str>) -> Result<(Vec<Statement>, StoreFormat), String> {
-    let bytes: usize = json::without_white_space(text).map(char::len_utf8).sum();
+    let bytes =
+        if text.len() <= Policy::BYTES_MAX { text.len() } else { json::without_white_space(text).map(char::len_utf8).sum() };
     if bytes > Policy::BYTES_MAX {
         return Err(format!("The policy has {bytes} bytes without white space; the limit is {} (20 KB)", Policy::BYTES_MAX));
     }
@@ -81,7 +82,10 @@ fn repeated_sid(statements: &[Statement]) -> Option<&str> {
 fn format_of(statement: &Json) -> StoreFormat {
     let Json::Object(members) = statement else { return StoreFormat::V2 };
     let has = |value: &Json, keys: &[(&str, Key)]| {
-        value.has_text(&|text| keys.iter().any(|(name, _)| text.contains(&name.to_ascii_lowercase())))
+        value.has_text(&|text| {
+            text.contains(':')
+                && keys.iter().any(|(name, _)| name.len() <= text.len() && text.contains(&name.to_ascii_lowercase()))
+        })
     };
     let formats = members.iter().filter_map(|(element, value)| match element.as_str() {
         "Action" | "NotAction" => value.has_text(&|action| actions::other_service(action).is_some()).then_some(StoreFormat::V3),
@@ -115,8 +119,7 @@ fn statement(
     let (of_others, of_s3): (Vec<&str>, Vec<_>) =
         named.values.iter().copied().partition(|text| kind != PolicyKind::Bucket && actions::other_service(text).is_some());
     of_others.iter().try_for_each(|text| actions::check_other(text, kind, effect, is_negated))?;
-    let actions = actions::parse(&of_s3, is_negated)?;
-    let mut since = actions::format_of(&of_s3);
+    let actions::Parsed { set: actions, mut since, names_unchecked } = actions::parse(&of_s3, is_negated)?;
     let actions =
         if effect == Effect::Allow { actions::mark_named_hold(actions::limit_allowed(actions, &of_s3), &of_s3) } else { actions };
 
@@ -135,8 +138,7 @@ fn statement(
         resources.retain(|text| split_arn(text).is_none_or(|[service, ..]| !actions::is_other_service(service)));
     }
     // A resource that Cairn lacks, such as an access point, is accepted only beside an action that Cairn never checks.
-    let names_unchecked_action = || of_s3.iter().any(|text| actions::parse(&[text], false) == Ok(0));
-    if kind != PolicyKind::Bucket && resources.iter().copied().any(resource::is_lacking) && names_unchecked_action() {
+    if kind != PolicyKind::Bucket && resources.iter().copied().any(resource::is_lacking) && names_unchecked {
         resources.retain(|text| !resource::is_lacking(text));
         since = StoreFormat::V5;
     }

@@ -1,34 +1,41 @@
 //! Patterns with the wildcards `*` and `?`, and policy variables.
 //!
-//! A pattern is a list of segments that `*` separates. The first and last are anchored, and each other one takes its leftmost
-//! match, so there is no backtracking. [`super::text`] finds those matches and limits their cost.
+//! `*` separates the segments of a pattern. The first and last are anchored, and each other one takes its leftmost match, so
+//! there is no backtracking. [`super::text`] finds those matches.
 
-use std::borrow::Cow;
-
-use super::key::Key;
+use super::budget::Budget;
+use super::key::{Key, Value};
 use super::message::quote;
-use super::text::{Budget, Text};
+use super::size::{allocated, of_list};
+use super::text::{ANY_CHARACTER, Text};
 use super::truth::{Truth, Uncomputable};
 use super::{Input, spelling};
 
 /// The limit on the variables and `?` wildcards of one policy.
 const DYNAMIC_PIECES_MAX: usize = 256;
-/// The cost of converting text outside ASCII to lower case.
-const STEPS_PER_FOLDED_BYTE: usize = 4;
+/// Stands for `*`. Like [`ANY_CHARACTER`] and [`VARIABLE`], it is a byte that UTF-8 never has.
+const ANY_TEXT: u8 = 0xff;
+/// Stands for the next of the pattern's variables.
+const VARIABLE: u8 = 0xfd;
+/// Scanning this many bytes of a pattern counts as one step.
+const BYTES_PER_STEP: usize = 2;
+/// The cost of building a pattern from its variables, besides their values.
+const STEPS_PER_SUBSTITUTION: usize = 8;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Pattern {
-    /// Never empty.
-    segments: Vec<Vec<Piece<'static>>>,
-    has_variables: bool,
+    /// UTF-8, with one byte for each wildcard and variable.
+    code: Box<[u8]>,
+    /// The length of the text before the first of those bytes.
+    start_length: usize,
+    variables: Box<[Variable]>,
 }
 
+/// The value is literal text, whatever it contains.
 #[derive(Debug, Clone, PartialEq)]
-enum Piece<'a> {
-    Text(Cow<'a, str>),
-    AnyCharacter,
-    /// A condition key and its default. The value is literal text, whatever it contains.
-    Variable(Key, Option<String>),
+struct Variable {
+    key: Key,
+    default: Option<String>,
 }
 
 /// Parses the patterns of one policy.
@@ -45,32 +52,49 @@ impl PatternParser {
     }
 
     pub fn parse(&mut self, text: &str, has_wildcards: bool) -> Result<Pattern, String> {
-        let mut pattern = Pattern::empty();
+        let mut code = Vec::with_capacity(text.len());
+        let mut variables = Vec::new();
         let mut rest = text;
         while self.has_variables
             && let Some((before, after)) = rest.split_once("${")
         {
-            pattern.push_text(before, has_wildcards);
+            self.dynamic_pieces += push_text(&mut code, before, has_wildcards);
             let (variable, after) = after.split_once('}').ok_or_else(|| format!("a \"${{\" in {} is not closed", quote(text)))?;
             if matches!(variable, "*" | "?" | "$") {
-                pattern.push_text(variable, false);
+                push_text(&mut code, variable, false);
             } else {
-                pattern.push(parse_variable(variable)?);
-                pattern.has_variables = true;
+                variables.push(parse_variable(variable)?);
+                code.push(VARIABLE);
             }
             rest = after;
         }
-        pattern.push_text(rest, has_wildcards);
-        self.dynamic_pieces += pattern.segments.iter().flatten().filter(|piece| !matches!(piece, Piece::Text(_))).count();
+        self.dynamic_pieces += push_text(&mut code, rest, has_wildcards) + variables.len();
         if self.dynamic_pieces > DYNAMIC_PIECES_MAX {
             return Err(format!("a policy may have at most {DYNAMIC_PIECES_MAX} variables and \"?\" wildcards in total"));
         }
-        Ok(pattern)
+        Ok(Pattern::new(code, variables))
     }
 }
 
+/// Returns the number of `?` wildcards in the text.
+fn push_text(code: &mut Vec<u8>, text: &str, has_wildcards: bool) -> usize {
+    let mut any_characters = 0;
+    for &byte in text.as_bytes() {
+        match byte {
+            b'*' if has_wildcards && code.last() == Some(&ANY_TEXT) => {}
+            b'*' if has_wildcards => code.push(ANY_TEXT),
+            b'?' if has_wildcards => {
+                code.push(ANY_CHARACTER);
+                any_characters += 1;
+            }
+            _ => code.push(byte),
+        }
+    }
+    any_characters
+}
+
 /// Parses `KEY` or `KEY, 'DEFAULT'`.
-fn parse_variable(text: &str) -> Result<Piece<'static>, String> {
+fn parse_variable(text: &str) -> Result<Variable, String> {
     let (name, default) = text.split_once(',').map_or((text, None), |(name, default)| (name, Some(default.trim())));
     let default = default.map(|default| {
         let unquoted = default.strip_prefix('\'').and_then(|default| default.strip_suffix('\''));
@@ -80,154 +104,116 @@ fn parse_variable(text: &str) -> Result<Piece<'static>, String> {
     if matches!(key, Key::RequestTagKeys | Key::ExistingTag(_)) {
         return Err(format!("the condition key {} cannot be used as a variable", quote(name)));
     }
-    Ok(Piece::Variable(key, default.transpose()?))
+    Ok(Variable { key, default: default.transpose()? })
 }
 
 impl Pattern {
-    fn empty() -> Self {
-        Self { segments: vec![Vec::new()], has_variables: false }
+    fn new(code: Vec<u8>, variables: Vec<Variable>) -> Self {
+        let start_length = str::from_utf8(&code).map_or_else(|error| error.valid_up_to(), str::len);
+        Self { code: code.into(), start_length, variables: variables.into() }
     }
 
     /// A pattern with wildcards and without variables.
     pub fn glob(text: &str) -> Self {
-        let mut pattern = Self::empty();
-        pattern.push_text(text, true);
-        pattern
-    }
-
-    fn push(&mut self, piece: Piece<'static>) {
-        if let Some(segment) = self.segments.last_mut() {
-            segment.push(piece);
-        }
-    }
-
-    fn push_text(&mut self, text: &str, has_wildcards: bool) {
-        for character in text.chars() {
-            match (character, self.segments.last_mut().and_then(|segment| segment.last_mut())) {
-                ('*', _) if has_wildcards => self.segments.push(Vec::new()),
-                ('?', _) if has_wildcards => self.push(Piece::AnyCharacter),
-                (_, Some(Piece::Text(text))) => text.to_mut().push(character),
-                _ => self.push(Piece::Text(character.to_string().into())),
-            }
-        }
+        let mut code = Vec::with_capacity(text.len());
+        push_text(&mut code, text, true);
+        Self::new(code, Vec::new())
     }
 
     /// The only text that the pattern matches, if it has no wildcard or variable.
     pub fn literal(&self) -> Option<&str> {
-        let [segment] = self.segments.as_slice() else { return None };
-        match segment.as_slice() {
-            [] => Some(""),
-            [Piece::Text(text)] => Some(text),
-            _ => None,
-        }
+        (self.start_length == self.code.len()).then(|| self.start())
     }
 
     /// The text before its first wildcard or variable.
     pub fn start(&self) -> &str {
-        match self.segments[0].first() {
-            Some(Piece::Text(text)) => text,
-            _ => "",
-        }
+        str::from_utf8(&self.code[..self.start_length]).unwrap_or_default()
+    }
+
+    pub fn owned_bytes(&self) -> usize {
+        let of_variable =
+            |Variable { key, default }: &Variable| key.owned_bytes() + allocated(default.as_ref().map_or(0, String::len));
+        allocated(self.code.len()) + of_list(&self.variables, of_variable)
     }
 
     /// Matches without a request, so that a variable matches nothing.
     pub fn matches_fixed(&self, text: &str) -> bool {
-        matches(&self.segments, &Text::new(text, &Budget::new())) == Ok(true)
+        matches(&self.code, 0, &Text::new(text, &Budget::full())) == Ok(true)
     }
 
-    /// A pattern matches nothing if one of its variables has neither a value nor a default.
+    /// A pattern matches nothing if one of its variables has neither a value nor a default. The caller spends one step, which
+    /// suffices for a pattern of another prefix, as most are.
     pub fn matches(&self, text: &Text<'_>, input: &Input<'_>) -> Result<bool, Uncomputable> {
-        if !self.has_variables {
-            return matches(&self.segments, text);
-        }
-        // Most statements are for other prefixes, and this check avoids their allocations.
-        if matches!(self.segments[0].first(), Some(Piece::Text(prefix)) if !text.value.starts_with(prefix.as_ref())) {
+        let (start, rest) = self.code.split_at(self.start_length);
+        if !text.value.as_bytes().starts_with(start) {
             return Ok(false);
         }
-        self.any_substitution(input, text.budget, |segments| matches(segments, text))
+        if self.variables.is_empty() {
+            return matches(rest, start.len(), text);
+        }
+        self.any_substitution(rest, input, |code| matches(code, start.len(), text))
     }
 
     /// `True` if the pattern matches every text that starts with `prefix`, and `False` if it certainly matches none.
     pub fn matches_all_under(&self, prefix: &Text<'_>, input: &Input<'_>) -> Truth {
-        let ends_with_wildcard = self.segments.len() > 1 && self.segments.last().is_some_and(Vec::is_empty);
-        match self.segments[0].first() {
-            _ if ends_with_wildcard && self.matches(prefix, input) == Ok(true) => Truth::True,
-            Some(Piece::Text(start)) if !start.starts_with(prefix.value) && !prefix.value.starts_with(start.as_ref()) => {
-                Truth::False
-            }
-            _ => Truth::Unknown,
+        let (start, bytes) = (&self.code[..self.start_length], prefix.value.as_bytes());
+        if self.code.last() == Some(&ANY_TEXT) && self.matches(prefix, input) == Ok(true) {
+            Truth::True
+        } else if start.starts_with(bytes) || bytes.starts_with(start) {
+            Truth::Unknown
+        } else {
+            Truth::False
         }
     }
 
-    /// Compares a pattern that has no wildcards.
-    pub fn equals_ignoring_case(&self, text: &Text<'_>, input: &Input<'_>) -> Result<bool, Uncomputable> {
-        let lower = text.value.chars().flat_map(char::to_lowercase);
-        if let Some(literal) = self.literal() {
-            return Ok(lower.eq(literal.chars().flat_map(char::to_lowercase)));
-        }
-        self.any_substitution(input, text.budget, |segments| {
-            let other: String = segments.iter().flatten().filter_map(Piece::literal).collect();
-            if text.value.is_ascii() && other.is_ascii() {
-                return Ok(text.value.eq_ignore_ascii_case(&other));
-            }
-            text.budget.spend(other.len().min(text.value.len()) * STEPS_PER_FOLDED_BYTE)?;
-            Ok(lower.clone().eq(other.chars().flat_map(char::to_lowercase)))
+    /// Compares a pattern that has no wildcards with a text that is in lower case.
+    pub fn equals_in_lower_case(&self, lower: &Text<'_>, input: &Input<'_>) -> Result<bool, Uncomputable> {
+        self.any_substitution(&self.code, input, |code| {
+            Ok(input.budget.lower_case(str::from_utf8(code).map_err(|_| Uncomputable)?)? == lower.value)
         })
     }
 
-    /// Tests the pattern with its variables' values. A variable for an account stands for its canonical ID or its number.
+    /// Tests `code` with its variables' values. A variable for an account stands for its canonical ID or its number.
     fn any_substitution(
         &self,
+        code: &[u8],
         input: &Input<'_>,
-        budget: &Budget,
-        test: impl Fn(&[Vec<Piece<'_>>]) -> Result<bool, Uncomputable>,
+        test: impl Fn(&[u8]) -> Result<bool, Uncomputable>,
     ) -> Result<bool, Uncomputable> {
-        let passes = |uses_numbers: bool| -> Result<bool, Uncomputable> {
-            let Some(segments) = self.substitute(input, budget, uses_numbers)? else { return Ok(false) };
-            test(&segments)
-        };
-        if passes(false)? {
-            return Ok(true);
-        }
-        let names_account = |piece: &Piece<'_>| matches!(piece, Piece::Variable(key, _) if key.names_account());
-        let has_account_variable = self.segments.iter().flatten().any(names_account);
-        if has_account_variable { passes(true) } else { Ok(false) }
+        let passes = |uses_numbers| self.substitute(code, input, uses_numbers)?.map_or(Ok(false), |code| test(&code));
+        Ok(passes(false)? || (self.variables.iter().any(|variable| variable.key.names_account()) && passes(true)?))
     }
 
     /// `None` if a variable has neither a value nor a default.
-    fn substitute<'a>(
-        &'a self,
-        input: &Input<'a>,
-        budget: &Budget,
-        uses_numbers: bool,
-    ) -> Result<Option<Vec<Vec<Piece<'a>>>>, Uncomputable> {
-        let substitute = |piece: &'a Piece<'static>| -> Result<Option<Piece<'a>>, Uncomputable> {
-            Ok(match piece {
-                Piece::Text(text) => Some(Piece::Text(Cow::Borrowed(text))),
-                Piece::AnyCharacter => Some(Piece::AnyCharacter),
-                Piece::Variable(key, default) => {
-                    let value = key.value(input, budget)?.map(super::key::Value::into_text);
-                    let numbered = match &value {
-                        Some(value) if uses_numbers && key.names_account() => spelling::with_account_number(value),
-                        _ => None,
-                    };
-                    numbered.map(Cow::Owned).or(value).or(default.as_deref().map(Cow::Borrowed)).map(Piece::Text)
-                }
-            })
-        };
-        self.segments.iter().map(|segment| segment.iter().map(substitute).collect::<Result<Option<Vec<_>>, _>>()).collect()
+    fn substitute(&self, code: &[u8], input: &Input<'_>, uses_numbers: bool) -> Result<Option<Vec<u8>>, Uncomputable> {
+        input.budget.spend(STEPS_PER_SUBSTITUTION + self.variables.len() + code.len() / BYTES_PER_STEP)?;
+        let mut substituted = Vec::new();
+        let mut variables = self.variables.iter();
+        for part in code.split(|byte| *byte == VARIABLE) {
+            substituted.extend_from_slice(part);
+            let Some(Variable { key, default }) = variables.next() else { break };
+            let value = key.value(input)?.map(Value::into_text);
+            let numbered =
+                value.as_deref().filter(|_| uses_numbers && key.names_account()).and_then(spelling::with_account_number);
+            let Some(text) = numbered.as_deref().or(value.as_deref()).or(default.as_deref()) else { return Ok(None) };
+            substituted.extend_from_slice(text.as_bytes());
+        }
+        Ok(Some(substituted))
     }
 }
 
-fn matches(segments: &[Vec<Piece<'_>>], text: &Text<'_>) -> Result<bool, Uncomputable> {
-    let Some((first, others)) = segments.split_first() else { return Ok(false) };
-    let Some(rest) = strip_prefix(first, text.value) else { return Ok(false) };
-    let Some((last, middle)) = others.split_last() else { return Ok(rest.is_empty()) };
-    let Some(between) = strip_suffix(last, rest) else { return Ok(false) };
-    let mut position = text.value.len() - rest.len();
-    let limit = position + between.len();
-    for segment in middle.iter().filter(|segment| !segment.is_empty()) {
-        match text.find_end(segment.iter().map(Piece::literal), position)? {
+/// Whether `code` matches the text from the offset `from` on.
+fn matches(code: &[u8], from: usize, text: &Text<'_>) -> Result<bool, Uncomputable> {
+    if matches!(code, [ANY_TEXT]) {
+        return Ok(true);
+    }
+    text.budget.spend(2 + code.len() / BYTES_PER_STEP)?;
+    let mut segments = code.split(|byte| *byte == ANY_TEXT);
+    let Some(mut position) = match_forwards(segments.next().unwrap_or_default(), text.value, from) else { return Ok(false) };
+    let Some(last) = segments.next_back() else { return Ok(position == text.value.len()) };
+    let Some(limit) = match_backwards(last, text.value).filter(|limit| *limit >= position) else { return Ok(false) };
+    for segment in segments.filter(|segment| !segment.is_empty()) {
+        match text.find_end(segment, position)? {
             Some(end) if end <= limit => position = end,
             _ => return Ok(false),
         }
@@ -235,27 +221,32 @@ fn matches(segments: &[Vec<Piece<'_>>], text: &Text<'_>) -> Result<bool, Uncompu
     Ok(true)
 }
 
-impl Piece<'_> {
-    /// The piece as [`Text::find_end`] expects it: its text, or `None` for `?`. Variables must have been substituted.
-    fn literal(&self) -> Option<&str> {
-        if let Self::Text(literal) = self { Some(literal) } else { None }
+/// Returns where the segment ends, if it matches at the offset `from`.
+fn match_forwards(segment: &[u8], text: &str, from: usize) -> Option<usize> {
+    let mut position = from;
+    for &expected in segment {
+        let actual = *text.as_bytes().get(position)?;
+        position = match expected {
+            ANY_CHARACTER => text.ceil_char_boundary(position + 1),
+            _ if expected == actual => position + 1,
+            _ => return None,
+        };
     }
+    Some(position)
 }
 
-fn strip_prefix<'t>(segment: &[Piece<'_>], text: &'t str) -> Option<&'t str> {
-    segment.iter().try_fold(text, |rest, piece| match piece {
-        Piece::Text(literal) => rest.strip_prefix(literal.as_ref()),
-        Piece::AnyCharacter => rest.strip_prefix(|_: char| true),
-        Piece::Variable(..) => None,
-    })
-}
-
-fn strip_suffix<'t>(segment: &[Piece<'_>], text: &'t str) -> Option<&'t str> {
-    segment.iter().try_rfold(text, |rest, piece| match piece {
-        Piece::Text(literal) => rest.strip_suffix(literal.as_ref()),
-        Piece::AnyCharacter => rest.strip_suffix(|_: char| true),
-        Piece::Variable(..) => None,
-    })
+/// Returns where the segment starts, if it matches at the end of the text.
+fn match_backwards(segment: &[u8], text: &str) -> Option<usize> {
+    let mut position = text.len();
+    for &expected in segment.iter().rev() {
+        position = position.checked_sub(1)?;
+        if expected == ANY_CHARACTER {
+            position = text.floor_char_boundary(position);
+        } else if expected != text.as_bytes()[position] {
+            return None;
+        }
+    }
+    Some(position)
 }
 
 #[cfg(test)]

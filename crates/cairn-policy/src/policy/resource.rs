@@ -2,6 +2,7 @@
 
 use super::message::quote;
 use super::pattern::{Pattern, PatternParser};
+use super::size::allocated;
 use super::text::Text;
 use super::truth::Truth;
 use super::{Input, PolicyKind};
@@ -72,28 +73,51 @@ impl Resource {
         }
     }
 
-    /// `key` is the request's object key, and `path` the result of [`path`].
-    pub fn matches(&self, input: &Input<'_>, key: &Text<'_>, path: &Text<'_>) -> Truth {
-        let request = input.request;
-        let (bucket, is_object) = match (request.action.resource_type(), request.target.name()) {
-            (ResourceType::Bucket, Some(bucket)) => (bucket, false),
-            (ResourceType::Object, Some(bucket)) => (bucket, request.key.is_some()),
-            _ => return matches!(self, Self::Everything).into(),
-        };
-        let is_bucket = |name: &Option<String>| name.as_ref().is_none_or(|name| name == bucket);
-        let matches = |pattern: &Pattern, text| {
-            if request.context.key_is_prefix() {
-                pattern.matches_all_under(text, input)
-            } else {
-                pattern.matches(text, input).into()
-            }
-        };
+    pub fn owned_bytes(&self) -> usize {
+        let of_name = |name: &Option<String>| allocated(name.as_deref().map_or(0, str::len));
         match self {
-            Self::Everything => Truth::True,
-            Self::Bucket(name) => (!is_object && is_bucket(name)).into(),
-            Self::Objects(name, pattern) if is_object && is_bucket(name) => matches(pattern, key),
-            Self::Objects(..) => Truth::False,
-            Self::Path(pattern) => matches(pattern, path),
+            Self::Everything => 0,
+            Self::Bucket(name) => of_name(name),
+            Self::Objects(name, pattern) => of_name(name) + pattern.owned_bytes(),
+            Self::Path(pattern) => pattern.owned_bytes(),
+        }
+    }
+
+    pub fn matches(&self, requested: &Requested<'_>, input: &Input<'_>) -> Truth {
+        let Some(bucket) = requested.bucket else { return matches!(self, Self::Everything).into() };
+        let (pattern, text) = match self {
+            Self::Everything => return Truth::True,
+            Self::Bucket(Some(name)) | Self::Objects(Some(name), _) if name != bucket => return Truth::False,
+            Self::Bucket(_) => return (!requested.is_object).into(),
+            Self::Objects(_, pattern) if requested.is_object => (pattern, &requested.key),
+            Self::Objects(..) => return Truth::False,
+            Self::Path(pattern) => (pattern, &requested.path),
+        };
+        if requested.is_prefix { pattern.matches_all_under(text, input) } else { pattern.matches(text, input).into() }
+    }
+}
+
+/// The resource of a request. All policies of a user share it, so its texts are indexed only once.
+pub(super) struct Requested<'a> {
+    /// `None` if the request concerns no bucket.
+    bucket: Option<&'a str>,
+    is_object: bool,
+    is_prefix: bool,
+    key: Text<'a>,
+    path: Text<'a>,
+}
+
+impl<'a> Requested<'a> {
+    /// `path` is the result of [`path`], if any resource is a [`Resource::Path`].
+    pub fn new(input: &Input<'a>, path: &'a str) -> Self {
+        let request = input.request;
+        let resource_type = request.action.resource_type();
+        Self {
+            bucket: if resource_type == ResourceType::Service { None } else { request.target.name() },
+            is_object: resource_type == ResourceType::Object && request.key.is_some(),
+            is_prefix: request.context.key_is_prefix(),
+            key: Text::new(request.key.unwrap_or_default(), input.budget),
+            path: Text::new(path, input.budget),
         }
     }
 }

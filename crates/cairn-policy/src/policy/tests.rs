@@ -495,7 +495,7 @@ fn every_spelling_of_a_value_matches_every_other() {
     }
 }
 
-/// The limit on the cost of matching affects no policy that is compared with a key, and stops what long headers would add.
+/// A9: the limit on the cost of matching affects no policy that is compared with a key, and stops what long headers would add.
 #[test]
 fn matching_has_a_limited_cost() {
     let key = format!("{}b", "a".repeat(1023));

@@ -4,28 +4,31 @@
 //! compares one byte of a pattern with 128 positions, so all patterns of a policy together take at most 9 steps per byte for a
 //! key.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::OnceCell;
 
+use super::budget::Budget;
 use super::truth::Uncomputable;
 
 const BLOCK_BYTES: usize = u128::BITS as usize;
 /// The longest text that is searched. AWS allows no more for all headers of a request.
 const SEARCHED_BYTES_MAX: usize = 8 << 10;
-/// Enough for the largest policy on the longest key. Only long headers, or variables that repeat them, can exceed it.
-const STEPS_MAX: usize = 1 << 18;
+/// Stands for `?` in a pattern. UTF-8 never has this byte.
+pub(super) const ANY_CHARACTER: u8 = 0xfe;
+/// The cost of starting a search, of building an index, and of each block, besides their bytes.
+const STEPS_PER_SEARCH: usize = 8;
+const STEPS_PER_INDEX: usize = 16;
+const STEPS_PER_BLOCK: usize = 2;
 
-/// The steps that one pass over a policy may still take.
-pub(super) struct Budget(Cell<usize>);
+/// Converts each character on its own. `str::to_lowercase` does so too, except for a sigma at the end of a word.
+pub(super) fn to_lower_case(text: &str) -> String {
+    if text.contains('Σ') { text.replace('Σ', "σ").to_lowercase() } else { text.to_lowercase() }
+}
 
 impl Budget {
-    pub fn new() -> Self {
-        Self(Cell::new(STEPS_MAX))
-    }
-
-    /// Once this has failed, every later call fails.
-    pub fn spend(&self, steps: usize) -> Result<(), Uncomputable> {
-        self.0.set(self.0.get().saturating_sub(steps));
-        if self.0.get() == 0 { Err(Uncomputable) } else { Ok(()) }
+    pub(super) fn lower_case(&self, text: &str) -> Result<String, Uncomputable> {
+        let bytes_per_step = if text.is_ascii() { 16 } else { 2 };
+        self.spend(4 + text.len() / bytes_per_step)?;
+        Ok(to_lower_case(text))
     }
 }
 
@@ -73,8 +76,9 @@ impl Index {
         index
     }
 
-    fn has_bytes_of(&self, literal: &str) -> bool {
-        literal.as_bytes().iter().all(|byte| self.row_of[usize::from(*byte)] != ABSENT)
+    /// The row that a byte of a pattern is compared with.
+    fn row(&self, byte: u8) -> u8 {
+        if byte == ANY_CHARACTER { FIRST_BYTES } else { self.row_of[usize::from(byte)] }
     }
 
     fn block(&self, row: u8, block: usize) -> u128 {
@@ -94,35 +98,24 @@ impl<'a> Text<'a> {
         Self { value, budget, index: OnceCell::new() }
     }
 
-    /// Returns the end of the first match that starts at `from` or later. `None` in the pattern stands for any character.
-    pub fn find_end<'p>(
-        &self,
-        pattern: impl Iterator<Item = Option<&'p str>> + Clone,
-        from: usize,
-    ) -> Result<Option<usize>, Uncomputable> {
+    /// Returns the end of the first match that starts at `from` or later. The pattern is UTF-8 with [`ANY_CHARACTER`].
+    pub fn find_end(&self, pattern: &[u8], from: usize) -> Result<Option<usize>, Uncomputable> {
         if self.value.len() > SEARCHED_BYTES_MAX {
             return Err(Uncomputable);
         }
         if self.index.get().is_none() {
-            self.budget.spend(self.value.len())?;
+            self.budget.spend(STEPS_PER_INDEX + self.value.len())?;
         }
         let index = self.index.get_or_init(|| Index::new(self.value));
-        // A variable can make a pattern long. These checks spend no steps, so they must be much cheaper than the search.
-        let length: usize = pattern.clone().map(|piece| piece.map_or(1, str::len)).sum();
-        if from + length > self.value.len() || !pattern.clone().flatten().all(|literal| index.has_bytes_of(literal)) {
+        if from + pattern.len() > self.value.len() || pattern.iter().any(|byte| index.row(*byte) == ABSENT) {
             return Ok(None);
         }
-        let mut steps = Vec::with_capacity(length);
-        let step = |row| Step { row, shifted_out: 0, overflowed: false };
-        for piece in pattern {
-            match piece {
-                Some(literal) => steps.extend(literal.bytes().map(|byte| step(index.row_of[usize::from(byte)]))),
-                None => steps.push(step(FIRST_BYTES)),
-            }
-        }
+        self.budget.spend(STEPS_PER_SEARCH)?;
+        let step = |byte: &u8| Step { row: index.row(*byte), shifted_out: 0, overflowed: false };
+        let mut steps: Vec<_> = pattern.iter().map(step).collect();
         let mut starts = u128::MAX << (from % BLOCK_BYTES);
         for block in from / BLOCK_BYTES..index.blocks {
-            self.budget.spend(steps.len())?;
+            self.budget.spend(STEPS_PER_BLOCK + steps.len())?;
             let later_bytes = index.block(LATER_BYTES, block);
             // The positions at which a match of the steps so far ends.
             let mut ends = std::mem::replace(&mut starts, u128::MAX);

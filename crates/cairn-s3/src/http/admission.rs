@@ -23,15 +23,18 @@ mod turnstile;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
-use std::pin::pin;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cairn_store::api::Author;
 pub use cairn_store::api::Party;
 use cairn_store::requests::waits::{Wait, during};
+use cairn_types::TenantId;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 pub(crate) use self::time_slice::TimeSlice;
 use self::turnstile::Turnstiles;
@@ -379,6 +382,10 @@ impl Admission {
     }
 }
 
+fn has_joined(party: Party) -> bool {
+    matches!(party, Party::Tenant(_) | Party::Anonymous(_))
+}
+
 impl RequestPermit {
     fn new(admission: &Arc<Admission>, requester: Requester, bytes: u64) -> Self {
         Self { admission: admission.clone(), claim: Mutex::new(Claim { requester, bytes: Some(bytes) }), author: OnceLock::new() }
@@ -404,7 +411,7 @@ impl RequestPermit {
     /// holds no capacity.
     pub async fn assign(&self, party: Party, is_write: bool) -> Result<(), Refused> {
         let Claim { requester, bytes } = *self.claim.lock();
-        if requester.party != Party::Unverified {
+        if has_joined(requester.party) {
             return Ok(());
         }
         if !self.transfer(Requester { party, is_write, ..requester }) {
@@ -416,12 +423,45 @@ impl RequestPermit {
 
     /// Lets the requests of other parties run first, if there are any.
     pub async fn wait_for_turn(&self) {
-        let party = self.claim.lock().requester.party;
-        if party != Party::Unverified
+        let party = self.party();
+        if has_joined(party)
             && let Some(turnstile) = self.admission.turnstiles.of(party)
         {
             during(Wait::Admission, Box::pin(turnstile.pass())).await;
         }
+    }
+
+    /// Lets a request that has not joined `party` yet wait for that party's turn, before a decision in a bucket of `tenant`. It
+    /// waits as [`Party::Undecided`], because every tenant's requests need the share of the unverified ones.
+    pub(crate) async fn wait_undecided(&self, party: Party, tenant: TenantId) -> Result<(), Refused> {
+        if self.party() == Party::Unverified
+            && let Some(turnstile) = self.admission.turnstiles.of(party)
+        {
+            Box::pin(self.assign(Party::Undecided(tenant), false)).await?;
+            during(Wait::Admission, Box::pin(turnstile.pass())).await;
+        }
+        Ok(())
+    }
+
+    fn party(&self) -> Party {
+        self.claim.lock().requester.party
+    }
+
+    /// Reports that the request has worked on policies since `began`. If that was long, the party's next requests wait (A9).
+    pub(crate) fn count_work(&self, party: Party, began: Instant) {
+        if has_joined(party) {
+            self.admission.turnstiles.count_work(party, began);
+        }
+    }
+
+    /// Runs a future that compiles policies or parses a configuration, and counts each poll as work.
+    pub(crate) fn counting_work<F: Future>(&self, mut work: Pin<&mut F>) -> impl Future<Output = F::Output> {
+        poll_fn(move |context| {
+            let began = Instant::now();
+            let polled = work.as_mut().poll(context);
+            self.count_work(self.party(), began);
+            polled
+        })
     }
 
     /// Changes the requester. Returns whether the request has kept its capacity.

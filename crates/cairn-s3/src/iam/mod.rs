@@ -8,7 +8,7 @@ mod keys;
 mod parameters;
 mod xml;
 
-use cairn_policy::{Decision, OwnKeyAction, Parameter, PlainContext, decide_own_keys};
+use cairn_policy::{Decision, OwnKeyAction, Parameter, PlainContext, Reason, decide_own_keys};
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::{AccessKey, Author, GrantScope, ObjectStore, Submitter};
 use cairn_store::entities::{Entities, Refusal};
@@ -66,21 +66,22 @@ pub(crate) async fn run(incoming: &mut Incoming<'_>, key: &AccessKey, form: &Que
     let mut call = Call { entities, key, parameters: Parameters::new(action, remaining), now };
     let logged = call.parameters.logged();
     let is_change = !action.starts_with("Get") && !action.starts_with("List");
+    let permit = incoming.permit;
     let outcome = async {
-        authorize(incoming, &call, action)?;
         match incoming.admit(key).await {
             // A request that revokes a working key is exempt from the rate limit. The holder of a leaked key could otherwise keep
             // it alive by using up the limit.
             Err(error) if *error.code() == code::THROTTLING && is_working(&*incoming.shared.store, key, revoked).await? => {}
             admitted => admitted?,
         }
+        authorize(incoming, &call, action)?;
         let author = incoming.permit.author_or_init(|party| {
             let submitter = Submitter::new(party, incoming.shared.config.limits.request_wait_max, None);
             Author::client("IAM", incoming.info.key.clone(), submitter, incoming.shared.metering.get().cloned())
         });
         call.execute(author, action).await
     };
-    let outcome = outcome.await;
+    let outcome = permit.counting_work(std::pin::pin!(outcome)).await;
     if is_change {
         let request_id = incoming.request_id.as_str();
         let caller = key.signing_id();
@@ -141,6 +142,7 @@ fn authorize(incoming: &Incoming<'_>, call: &Call<'_>, action: &str) -> S3Result
     };
     match decide_own_keys(&key_facts(key, None), own, &context) {
         Decision::Allow(_) => Ok(()),
+        Decision::Deny(reason @ Reason::TooCostly) => denied(&format!("The reason is that {reason}.")),
         _ if client.is_forwarded_for_unknown => denied(
             "The user's policies do not allow it. If they test aws:SourceIp, the gateway needs this request's proxy in --trusted-proxy.",
         ),

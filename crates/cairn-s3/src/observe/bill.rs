@@ -1,11 +1,13 @@
 //! Charges a request against its rate limits, and counts it for the usage history (ADR 45).
 //!
-//! A request is charged once, and only after it was authenticated and allowed (M2).
+//! A request with a verified signature counts towards the limits of its key's tenant before it is decided. It counts towards the
+//! limits of any other tenant, and for the usage history, only once it is allowed (M2).
 
 use std::sync::Arc;
 
 use cairn_store::api::{AccessKey, Bucket};
 use cairn_store::metering::{BucketMeter, Pacer, RequestKind, Throttle};
+use cairn_types::TenantId;
 use http::{Method, StatusCode};
 
 use super::OperationLabel;
@@ -32,24 +34,41 @@ pub(crate) fn is_billed(status: StatusCode) -> bool {
 }
 
 impl Bill {
-    /// Takes a token from the rate limits of the bucket and its tenant. A request without a bucket takes one from the limit of
-    /// the key's tenant. Errors: `SlowDown`.
-    pub async fn charge(&mut self, shared: &Shared, key: Option<&AccessKey>) -> S3Result<()> {
-        let bucket = self.bucket.as_deref();
-        let of_key = key.map(|key| key.tenant);
-        let tenant = bucket.map(|bucket| bucket.tenant).or(of_key);
-        if self.throttle.is_some() {
-            return Ok(());
-        }
-        let (Some(metering), Some(tenant)) = (shared.metering.get(), tenant) else { return Ok(()) };
-        // The key of another tenant is anonymous here (A2).
-        let throttle = metering.throttle(tenant, bucket, of_key != Some(tenant)).await?;
-        self.is_refused = !throttle.admit_request();
-        if self.is_refused {
-            return Err(S3Error::new(&code::SLOW_DOWN));
-        }
-        self.throttle = Some(throttle);
+    /// Takes a token from the rate limits of the key's tenant, and from those of `bucket` if that tenant has it. Call it before
+    /// the access decision. Errors: `SlowDown`.
+    pub async fn charge_key(&mut self, shared: &Shared, key: Option<&AccessKey>, bucket: Option<&Bucket>) -> S3Result<()> {
+        let Some(key) = key.filter(|_| self.throttle.is_none()) else { return Ok(()) };
+        let is_foreign = bucket.is_some_and(|bucket| bucket.tenant != key.tenant);
+        let throttle = self.take_token(shared, key.tenant, bucket.filter(|_| !is_foreign), false).await?;
+        // If the request is allowed in another tenant's bucket, it counts there too.
+        self.throttle = throttle.filter(|_| !is_foreign);
         Ok(())
+    }
+
+    /// Takes a token from the rate limits of the bucket and its tenant for an allowed request, unless it has one. The key of
+    /// another tenant is anonymous here (A2). Errors: `SlowDown`.
+    pub async fn charge(&mut self, shared: &Shared, key: Option<&AccessKey>) -> S3Result<()> {
+        if self.throttle.is_none()
+            && let Some(bucket) = self.bucket.clone()
+        {
+            let is_anonymous = key.is_none_or(|key| key.tenant != bucket.tenant);
+            self.throttle = self.take_token(shared, bucket.tenant, Some(&bucket), is_anonymous).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the gateway has no metering.
+    async fn take_token(
+        &mut self,
+        shared: &Shared,
+        tenant: TenantId,
+        bucket: Option<&Bucket>,
+        is_anonymous: bool,
+    ) -> S3Result<Option<Throttle>> {
+        let Some(metering) = shared.metering.get() else { return Ok(None) };
+        let throttle = metering.throttle(tenant, bucket, is_anonymous).await?;
+        self.is_refused = !throttle.admit_request();
+        if self.is_refused { Err(S3Error::new(&code::SLOW_DOWN)) } else { Ok(Some(throttle)) }
     }
 
     /// Returns the pacer for a body of a request that has been charged, if its bytes are limited.

@@ -8,12 +8,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use cairn_policy::{Authority, BucketFacts, Decision, Object, Policy, Reason, Unreadable, decide};
+use cairn_policy::{Allowance, Authority, BucketFacts, Decision, Object, Policy, Reason, Unreadable, decide_within};
 use cairn_store::api::{
     Bucket, ChangeVersion, Changed, ExpectedVersion, GetObject, ObjectHead, PublicAccessBlock, StoreError, StoreResult,
     StoreSettings as _, VersionChange, alias_bucket_id,
 };
 use cairn_types::{BucketName, ObjectKey, TenantId};
+use tokio::time::Instant;
 
 use super::context::{FormSignature, RequestContext, Values};
 use super::explain::Trace;
@@ -35,6 +36,8 @@ pub(super) struct Authorization {
     pub(super) body: OnceLock<Values>,
     /// Set if the request is only explained.
     pub(super) trace: Option<Arc<Trace>>,
+    /// The work that the request's decisions may still cause (A9).
+    pub(super) allowance: Allowance,
     is_pending: AtomicBool,
     is_allowed_by_acl: AtomicBool,
     /// Whether a policy has needed the client's address, and it was unknown.
@@ -50,6 +53,7 @@ impl Authorization {
             form_signature: None,
             body: OnceLock::new(),
             trace: None,
+            allowance: Allowance::default(),
             is_pending: AtomicBool::new(false),
             is_allowed_by_acl: AtomicBool::new(false),
             lacked_address: AtomicBool::new(false),
@@ -94,6 +98,24 @@ impl S3Call<'_> {
     pub(super) async fn authorize(&self, info: &mut RequestInfo, cors_bucket: &OnceLock<Arc<Bucket>>) -> S3Result<Arc<Bucket>> {
         let addressed = self.find_bucket(self.bucket_name).await?;
         info.resolved(addressed.as_ref());
+        self.charge_key(info, addressed.as_deref()).await?;
+        self.authorize_in(addressed, info, cors_bucket).await
+    }
+
+    /// The part of [`Self::authorize`] that follows the lookup and the rate limits.
+    pub(super) async fn authorize_in(
+        &self,
+        addressed: Option<Arc<Bucket>>,
+        info: &mut RequestInfo,
+        cors_bucket: &OnceLock<Arc<Bucket>>,
+    ) -> S3Result<Arc<Bucket>> {
+        // An anonymous request or a form has not joined its party yet, but its policies must not be evaluated out of turn (A9).
+        if let Some(bucket) = &addressed
+            && upload_access::has_policy(self, bucket)
+        {
+            let waited = self.permit.wait_undecided(self.party_in(bucket.tenant), bucket.tenant).await;
+            waited.map_err(|refused| self.shared.slow_down(refused))?;
+        }
         let found = self.allow(addressed).await;
         // A client that retries DeleteBucket treats NoSuchBucket as success, so every gateway must know of the deletion first.
         if self.authorization.operation == Operation::DeleteBucket
@@ -254,10 +276,15 @@ impl S3Call<'_> {
     /// Makes an access decision. `values` replaces the values of condition keys for this one decision.
     pub(super) fn decide(&self, request: &AccessRequest<'_>, values: Option<&Values>) -> Decision {
         let context = RequestContext::new(self, request, values);
+        let allowance = &self.authorization.allowance;
+        let (began, remaining) = (Instant::now(), allowance.remaining());
         let decision = match &self.authorization.trace {
-            None => decide(&request.in_context(&context)),
-            Some(trace) => trace.decide(request, &context),
+            None => decide_within(&request.in_context(&context), allowance),
+            Some(trace) => trace.decide(request, &context, allowance),
         };
+        if allowance.remaining() != remaining {
+            self.permit.count_work(self.party_in(request.bucket.map_or(self.tenant(), |bucket| bucket.tenant)), began);
+        }
         if matches!(decision, Decision::Allow(Reason::BucketAcl(_) | Reason::ObjectAcl(_))) && request.action == self.action() {
             self.authorization.is_allowed_by_acl.store(true, Ordering::Relaxed);
         }
@@ -274,6 +301,11 @@ impl S3Call<'_> {
             Reason::LiftsLegalHold => S3Error::with_message(&code::ACCESS_DENIED, format!("Access Denied: {reason}."))
                 .detail(detail)
                 .with_reason(reason),
+            Reason::TooCostly if request.bucket.is_some_and(|bucket| self.key_in(bucket).is_some() && self.knows_of(bucket)) => {
+                S3Error::with_message(&code::ACCESS_DENIED, format!("Access Denied: {reason}."))
+                    .detail(detail)
+                    .with_reason(reason)
+            }
             Reason::OwnerOnly if request.bucket.is_some_and(|bucket| self.key_in(bucket).is_some()) => {
                 S3Error::new(&code::METHOD_NOT_ALLOWED).detail(detail)
             }
@@ -385,7 +417,7 @@ impl S3Call<'_> {
     /// Returns the handler's result only if the request was allowed in the end.
     pub(super) fn conclude(&self, bucket: &Bucket, result: S3Result<S3Response>) -> S3Result<S3Response> {
         let reveals_nothing = |error: &S3Error| {
-            error.reason() == Some(Reason::LiftsLegalHold)
+            matches!(error.reason(), Some(Reason::LiftsLegalHold | Reason::TooCostly))
                 || (error.code().status.is_server_error() && error.code().status != http::StatusCode::NOT_IMPLEMENTED)
                 || (*error.code() == code::ACCESS_DENIED && error.message() == code::ACCESS_DENIED.message)
         };

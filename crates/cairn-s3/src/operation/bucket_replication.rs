@@ -54,6 +54,7 @@ pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
         let prefix = rule.filter.prefix.as_deref().unwrap_or_default();
         for &action in READS.iter().chain(lock_reads) {
             slice.yield_if_ended().await;
+            call.authorization.allowance.add_item();
             if !call.decide(&call.access_request(action, Some(bucket), Some(prefix)), Some(&every_key)).is_allowed() {
                 let message = format!("Access Denied. A replication rule needs {action} on every possible key under {prefix:?}.");
                 return Err(S3Error::with_message(&code::ACCESS_DENIED, message));

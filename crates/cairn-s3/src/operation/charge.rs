@@ -1,10 +1,11 @@
-//! Makes an authorized request count against its tenant: its share of the gateway and its rate limits (M2).
-//! A suspension refuses it first (M4).
+//! Makes a request count against its tenant: its share of the gateway and its rate limits (M2).
+//! A suspension refuses it once it is authorized (M4).
 
 use std::sync::Arc;
 
 use cairn_store::api::Bucket;
 use cairn_store::standing::may_reduce_access;
+use cairn_types::TenantId;
 use http::StatusCode;
 
 use super::authorize::denied;
@@ -28,11 +29,26 @@ impl S3Call<'_> {
         }
     }
 
-    /// Charges the request. An anonymous one that may yet be denied is charged only when it has its response.
+    /// Charges a signed request before it is decided, so that a tenant over its limits causes no work on policies.
+    pub(super) async fn charge_key(&self, info: &mut RequestInfo, bucket: Option<&Bucket>) -> S3Result<()> {
+        let charged = info.bill.charge_key(self.shared, self.access_key(), bucket).await;
+        if charged.is_err()
+            && let Some(bucket) = bucket.filter(|bucket| self.key_in(bucket).is_some())
+        {
+            info.bucket = self.shared.metrics.buckets.slot(bucket);
+        }
+        charged
+    }
+
+    /// The party whose turns the request takes, if its bucket belongs to `tenant`.
+    pub(super) fn party_in(&self, tenant: TenantId) -> Party {
+        self.access_key().map_or(Party::Anonymous(tenant), |key| Party::Tenant(key.tenant))
+    }
+
+    /// Charges the allowed request. An anonymous one that may yet be denied is charged only when it has its response.
     pub(super) async fn charge(&mut self, info: &mut RequestInfo, bucket: &Arc<Bucket>) -> S3Result<()> {
         self.check_standing(bucket).await?;
-        let party = self.access_key().map_or(Party::Anonymous(bucket.tenant), |key| Party::Tenant(key.tenant));
-        self.shared.assign(self.permit, party, self.parts).await?;
+        self.shared.assign(self.permit, self.party_in(bucket.tenant), self.parts).await?;
         info.bill.bucket = Some(Arc::clone(bucket));
         if self.key_in(bucket).is_some() || self.is_decided() {
             info.bill.charge(self.shared, self.access_key()).await?;

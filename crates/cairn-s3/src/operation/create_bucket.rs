@@ -25,6 +25,7 @@ use crate::xml::reader;
 const LEGACY_REGION: &str = "us-east-1";
 
 pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Result<S3Response> {
+    call.charge_key(info, None).await?;
     let request = call.access_request(Action::CreateBucket, None, None);
     // A key's policy may depend on the location constraint, which is in the body. Such a denial is not final yet.
     let is_denied_by_policy = matches!(
@@ -40,7 +41,6 @@ pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Resu
     let NewBucket { location, tags } = parse_configuration(&document)?;
     call.authorization.body.get_or_init(|| Values { location: location.clone(), ..Values::default() });
     admit(call).await?;
-    info.bill.charge(call.shared, call.access_key()).await?;
     let is_legacy = is_in_legacy_region(call, location.as_deref());
     if let Some(location) = location {
         check_location(call, location)?;

@@ -65,6 +65,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket, deletions: &mut 
     let mut slice = TimeSlice::new(call.permit);
     for entry in targets {
         slice.yield_if_ended().await;
+        call.authorization.allowance.add_item();
         let outcome = match entry.target {
             Ok(target) if target.version_id.is_some_and(|id| !bucket.accepts(id)) => Err(S3Error::new(&code::NO_SUCH_VERSION)),
             Ok(target) => authorize_entry(call, bucket, target, entry.version_id.clone()).await,

@@ -1,8 +1,7 @@
 //! `ListBuckets`. It returns the buckets that the access key has a grant on, or that its account owns.
 
-use std::sync::Arc;
-
-use cairn_store::api::{AccessKey, Bucket, ListBuckets};
+use cairn_store::api::{AccessKey, ListBuckets};
+use cairn_types::BucketName;
 
 use super::{Operation, S3Call};
 use crate::auth::authorizer;
@@ -17,6 +16,11 @@ const BUCKETS_MAX: u32 = 10_000;
 /// The page size for store queries. It is independent of the request's limit, because most buckets may be filtered out.
 const PAGE: u32 = 1000;
 
+struct Listed {
+    name: BucketName,
+    created_ms: u64,
+}
+
 /// Returns the client's key if it may list buckets now.
 pub(super) async fn admit<'c>(call: &'c S3Call<'_>) -> S3Result<&'c AccessKey> {
     call.require(Operation::ListBuckets.action(false), None, None)?;
@@ -27,8 +31,8 @@ pub(super) async fn admit<'c>(call: &'c S3Call<'_>) -> S3Result<&'c AccessKey> {
 }
 
 pub(super) async fn run(call: &S3Call<'_>, info: &mut RequestInfo) -> S3Result<S3Response> {
+    call.charge_key(info, None).await?;
     let key = admit(call).await?;
-    info.bill.charge(call.shared, Some(key)).await?;
     let limit = match call.query.get_non_empty("max-buckets") {
         None => BUCKETS_MAX,
         Some(text) => text.parse().ok().filter(|limit| (1..=BUCKETS_MAX).contains(limit)).ok_or_else(|| {
@@ -80,7 +84,7 @@ async fn visible_buckets(
     prefix: &str,
     mut after: Option<String>,
     limit: u32,
-) -> S3Result<(Vec<Arc<Bucket>>, bool)> {
+) -> S3Result<(Vec<Listed>, bool)> {
     let mut visible = Vec::new();
     loop {
         let request = ListBuckets { tenant: key.tenant, prefix: prefix.to_owned(), after, limit: PAGE, with_owners: false };
@@ -93,7 +97,7 @@ async fn visible_buckets(
             if visible.len() == limit as usize {
                 return Ok((visible, true));
             }
-            visible.push(bucket);
+            visible.push(Listed { name: bucket.name.clone(), created_ms: bucket.created_ms });
         }
         if !page.is_truncated {
             return Ok((visible, false));

@@ -65,6 +65,7 @@ mod upload_part;
 mod upload_part_copy;
 mod website;
 
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -203,7 +204,14 @@ pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
         ));
     }
     let change = audit_log::BucketChange::begin(&call, operation);
-    let outcome = operation.dispatch(&mut call, info, cors_bucket).await;
+    // Such a request can parse or compile a large document (A9).
+    let is_about_configuration = call.key.is_none()
+        && !operation.action(false).is_listing()
+        && !matches!(operation, Operation::HeadBucket | Operation::DeleteObjects | Operation::PostObject);
+    let outcome = {
+        let dispatched = pin!(operation.dispatch(&mut call, info, cors_bucket));
+        if is_about_configuration { permit.counting_work(dispatched).await } else { dispatched.await }
+    };
     if let Some(change) = change {
         change.finish(&outcome);
     }
@@ -373,7 +381,10 @@ impl<'a> S3Call<'a> {
             self.permit.hold(length).await.map_err(|refused| self.shared.slow_down(refused))?;
         }
         let is_declared = self.has_declared_length();
-        self.body(length, None, declared, false, None).read_all(bytes_max).await.map_err(|error| {
+        let document = self.body(length, None, declared, false, None).read_all(bytes_max).await;
+        // A client can let the bodies of many requests arrive at once, and the work on them follows.
+        self.permit.wait_for_turn().await;
+        document.map_err(|error| {
             // In HTTP/2, a body without a length cannot be distinguished from no body until data arrives.
             if !is_declared && *error.code() == code::INCOMPLETE_BODY {
                 S3Error::new(&code::MISSING_CONTENT_LENGTH)

@@ -203,17 +203,18 @@ async fn upload(
         permit: call.permit,
     };
     // The CORS bucket is set before authorization, because the web page can read a denial only if the response has CORS headers.
-    if let Some(bucket) = call.find_bucket(call.bucket_name).await? {
-        cors_bucket.get_or_init(|| bucket);
+    let addressed = call.find_bucket(call.bucket_name).await?;
+    info.resolved(addressed.as_ref());
+    if let Some(bucket) = &addressed {
+        cors_bucket.get_or_init(|| Arc::clone(bucket));
     }
-    let bucket = call.authorize(info, cors_bucket).await?;
-    // A form without a policy is anonymous, and gets here only if the bucket allows anonymous writes.
-    let policy = form.value("policy").map(Policy::parse).transpose()?;
-    if let Some(policy) = &policy {
-        // An SDK signs the name that it was given, which may be the bucket's alias.
-        let name = if policy.allows_bucket(call.bucket_name) { call.bucket_name } else { bucket.name.as_str() };
-        policy.check(&form, name, now)?;
+    let policy = checked_policy(&form, call.bucket_name, addressed.as_deref(), now);
+    // A form that has expired or violates its own policy is a stranger's request, although its signature is valid (M2).
+    if policy.is_ok() {
+        call.charge_key(info, addressed.as_deref()).await?;
     }
+    let bucket = call.authorize_in(addressed, info, cors_bucket).await?;
+    let policy = policy?;
     call.charge(info, &bucket).await?;
     unsupported::reject(&headers, Operation::PostObject)?;
     let mut tags = tagging::parse_for_write(&call, &bucket)?;
@@ -257,6 +258,15 @@ async fn upload(
     drop(body);
     let response = crate::observe::with_object_size(call.with_acl_mark(response), written.length);
     Ok(super::lifecycle::with_expiration(response, &*shared.store, &bucket, &key, &written).await)
+}
+
+/// Returns the form's policy if the form satisfies it. A form without a policy is anonymous.
+fn checked_policy(form: &Form, addressed_name: &str, bucket: Option<&Bucket>, now: u64) -> S3Result<Option<Policy>> {
+    let Some(policy) = form.value("policy").map(Policy::parse).transpose()? else { return Ok(None) };
+    // An SDK signs the name that it was given, which may be the bucket's alias.
+    let real_name = bucket.filter(|_| !policy.allows_bucket(addressed_name)).map(|bucket| bucket.name.as_str());
+    policy.check(form, real_name.unwrap_or(addressed_name), now)?;
+    Ok(Some(policy))
 }
 
 /// Returns the size limit of the file. Rejects a form whose length shows that its file is larger, before the file is read.

@@ -44,7 +44,7 @@ pub(super) fn ignores_header(operation: Operation, name: &str) -> bool {
 
 /// Whether any policy applies to this client in this bucket. Policies need store format 2, so if one applies, the store can
 /// also hold an [`UploadHeadersRecord`].
-fn has_policy(call: &S3Call<'_>, bucket: &Bucket) -> bool {
+pub(super) fn has_policy(call: &S3Call<'_>, bucket: &Bucket) -> bool {
     let of_key = call.access_key().is_some_and(|key| key.scope.policy.is_some() || key.user.is_some() || key.session.is_some());
     of_key || !matches!(call.bucket_facts(bucket).policy(), Ok(None))
 }

@@ -103,6 +103,7 @@ pub(crate) async fn run(mut call: Incoming<'_>) -> S3Result<S3Response> {
             let claims = issuer::verify(&call.shared.config.oidc_issuers, token, &*call.shared.clock).await?;
             let role = call.trusting_role(role_arn, &claims).await?;
             call.identify(&role).await?;
+            call.admit(&role).await?;
             call.issue("AssumeRoleWithWebIdentity", role, &session, Some(&claims)).await
         }
     }
@@ -173,13 +174,13 @@ impl Incoming<'_> {
         self.permit.assign(Party::Tenant(key.tenant), is_write).await.map_err(|refused| self.shared.slow_down(refused))
     }
 
-    /// Applies the tenant's suspension (M4) and its limit on requests (M2) to an allowed request. Errors: `Throttling`.
+    /// Applies the tenant's suspension (M4) and its limit on requests (M2) before the request is decided. Errors: `Throttling`.
     pub(crate) async fn admit(&mut self, key: &AccessKey) -> S3Result<()> {
         // The request is not treated as a change here. If the tenant is read-only, the store itself refuses each change that
         // would give access.
         let is_change = false;
         self.shared.check_suspension(key.tenant, is_change).await?;
-        let charged = self.info.bill.charge(self.shared, Some(key)).await;
+        let charged = self.info.bill.charge_key(self.shared, Some(key), None).await;
         if self.info.bill.is_refused { Err(S3Error::new(&code::THROTTLING)) } else { charged }
     }
 
@@ -187,6 +188,7 @@ impl Incoming<'_> {
     /// would escape their policy and their expiry.
     async fn authenticate_parent(&mut self, body: &[u8]) -> S3Result<Arc<AccessKey>> {
         let key = self.authenticate("sts", body).await?;
+        self.admit(&key).await?;
         if key.session.is_some() {
             let message = "Temporary credentials cannot get others. Sign the request with an access key.";
             return Err(S3Error::with_message(&code::ACCESS_DENIED, message));
@@ -219,7 +221,6 @@ impl Incoming<'_> {
         session: &SessionParameters<'_>,
         claims: Option<&Claims>,
     ) -> S3Result<S3Response> {
-        self.admit(&parent).await?;
         session.check_policy()?;
         let request = NewSession {
             parent: Arc::clone(&parent),

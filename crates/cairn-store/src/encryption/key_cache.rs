@@ -7,12 +7,10 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quick_cache::unsync::Cache;
 
 use super::data_key::WrappingCipher;
+use crate::identity::byte_cache::ByteCache;
 use crate::secrets::KeyRing;
-
-const ENTRIES_MAX: usize = 1024;
 
 /// A key's setting name, and the ID of a version or `None` for the newest.
 pub(super) type Selector = (String, Option<[u8; 8]>);
@@ -29,11 +27,11 @@ struct Entry {
     key: Arc<OpenKey>,
 }
 
-pub(crate) struct KeyCache(Mutex<Cache<Selector, Entry>>);
+pub(crate) struct KeyCache(Mutex<ByteCache<Selector, Entry>>);
 
 impl KeyCache {
-    pub(crate) fn new() -> Self {
-        Self(Mutex::new(Cache::new(ENTRIES_MAX)))
+    pub(crate) fn new(capacity: usize) -> Self {
+        Self(Mutex::new(ByteCache::new(capacity)))
     }
 
     pub(super) fn get(&self, selector: &Selector, record: &Bytes, ring: &Arc<KeyRing>) -> Option<Arc<OpenKey>> {
@@ -42,6 +40,7 @@ impl KeyCache {
     }
 
     pub(super) fn put(&self, selector: Selector, record: Bytes, ring: &Arc<KeyRing>, key: Arc<OpenKey>) {
-        self.0.lock().insert(selector, Entry { record, ring: Arc::downgrade(ring), key });
+        let bytes = selector.0.len() + record.len() + size_of::<OpenKey>();
+        self.0.lock().insert(selector, Entry { record, ring: Arc::downgrade(ring), key }, bytes);
     }
 }

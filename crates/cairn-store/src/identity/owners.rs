@@ -3,61 +3,43 @@
 use std::sync::Arc;
 
 use cairn_catalog::FoundEntity;
-use cairn_policy::{Policy, PolicyKind, User, UserPolicy};
+use cairn_policy::{PolicyKind, User, UserPolicy};
+use cairn_types::TenantId;
 use cairn_types::records::{Access, EntityKind, GrantScope, PersonRecord};
-use parking_lot::Mutex;
-use quick_cache::unsync::Cache;
-use sha2::{Digest, Sha256};
 
+use super::loader::{Load, Source};
 use crate::api::{AccessKey, StoreError, StoreResult};
 
-const POLICIES_CACHED_MAX: usize = 4096;
-
-/// Parsed policies by the hash of their text. Users share them, and they outlast the settings epoch.
-pub(super) struct ParsedPolicies(Mutex<Cache<[u8; 32], Arc<Policy>>>);
-
-impl Default for ParsedPolicies {
-    fn default() -> Self {
-        Self(Mutex::new(Cache::new(POLICIES_CACHED_MAX)))
-    }
-}
-
-impl ParsedPolicies {
-    fn parse(&self, text: &str) -> StoreResult<Arc<Policy>> {
-        let hash: [u8; 32] = Sha256::digest(text).into();
-        if let Some(policy) = self.0.lock().get(&hash) {
-            return Ok(Arc::clone(policy));
-        }
-        // A policy that cannot be parsed may have held a Deny, so it makes the key unusable (A1).
-        let policy = Policy::parse(text, PolicyKind::Identity);
-        let policy = Arc::new(policy.map_err(|error| StoreError::Internal(format!("a policy of the key's user: {error}")))?);
-        self.0.lock().insert(hash, Arc::clone(&policy));
-        Ok(policy)
-    }
-
-    /// Builds the user of a key. `entities` has that user first, and then its groups and policies.
-    pub(super) fn user(&self, entities: &[FoundEntity]) -> StoreResult<Option<Arc<User>>> {
-        let Some(user) = entities.first() else { return Ok(None) };
-        let mut policies = Vec::new();
-        for holder in entities.iter().filter(|entity| entity.record.kind != EntityKind::Policy) {
-            let group = if holder.id == user.id { None } else { Some(holder.record.name.clone()) };
-            let attached = entities.iter().filter(|entity| holder.record.links.contains(&(EntityKind::Policy, entity.id)));
-            for FoundEntity { id, record, .. } in [holder].into_iter().chain(attached) {
-                for document in record.in_effect() {
-                    let is_inline = *id == holder.id;
-                    let name = if is_inline { &document.name } else { &record.name }.clone();
-                    policies.push(UserPolicy { name, is_inline, group: group.clone(), policy: self.parse(&document.text)? });
-                }
+/// Builds the user of a key. `entities` has that user first, and then its groups and policies.
+pub(super) async fn user(load: &mut Load<'_>, tenant: TenantId, entities: &[FoundEntity]) -> StoreResult<Option<Arc<User>>> {
+    let Some(user) = entities.first() else { return Ok(None) };
+    let mut places = Vec::new();
+    let mut sources = Vec::new();
+    for holder in entities.iter().filter(|entity| entity.record.kind != EntityKind::Policy) {
+        let group = if holder.id == user.id { None } else { Some(holder.record.name.clone()) };
+        let attached = entities.iter().filter(|entity| holder.record.links.contains(&(EntityKind::Policy, entity.id)));
+        for FoundEntity { id, record, .. } in [holder].into_iter().chain(attached) {
+            for document in record.in_effect() {
+                let is_inline = *id == holder.id;
+                places.push((if is_inline { &document.name } else { &record.name }.clone(), is_inline, group.clone()));
+                sources.push(Source::Text(&document.text, PolicyKind::Identity));
             }
         }
-        let record = &user.record;
-        let name = record.name.clone();
-        let path = record.path.clone();
-        let tags = record.tags.clone();
-        let id = user.unique_id();
-        let names = user.names.clone();
-        Ok(Some(Arc::new(User { id, name, names, path, tags, policies, is_imported: record.source.is_some() })))
     }
+    let compiled = load.compile(tenant, &sources).await?;
+    let mut policies = Vec::with_capacity(places.len());
+    for ((name, is_inline, group), policy) in places.into_iter().zip(compiled) {
+        // A policy that cannot be parsed may have held a Deny, so it makes the key unusable (A1).
+        let policy = policy.map_err(|error| StoreError::Internal(format!("a policy of the key's user: {error}")))?;
+        policies.push(UserPolicy { name, is_inline, group, policy });
+    }
+    let record = &user.record;
+    let name = record.name.clone();
+    let path = record.path.clone();
+    let tags = record.tags.clone();
+    let id = user.unique_id();
+    let names = user.names.clone();
+    Ok(Some(Arc::new(User { id, name, names, path, tags, policies, is_imported: record.source.is_some() })))
 }
 
 /// Returns what remains of a person's key under their latest role. `None` if nothing does.

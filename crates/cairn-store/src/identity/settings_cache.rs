@@ -11,6 +11,8 @@
 //!
 //! Missing keys and buckets are not cached, because random names from an attacker would evict the entries in use. Most store
 //! settings that requests need do not exist, so their absence is cached, separately for the same reason.
+//!
+//! The cache limits its bytes, and [`super::loader`] the cost of a miss (A9).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -18,16 +20,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::{AccessKeyName, FoundAccessKey, FoundBucket, StoreSettingName};
-use cairn_types::codec::Record as _;
-use cairn_types::records::{OfStore, PersonRecord, Registered};
+use cairn_policy::{PolicyKind, Scope, attach_compiled};
+use cairn_types::codec::{Field as _, Record as _};
+use cairn_types::records::{BucketConfig, KeyScopeRecord, OfStore, PersonRecord, PolicyRecord, Registered};
 use cairn_types::{BucketId, BucketName, CatalogTime, TenantId};
 use parking_lot::Mutex;
-use quick_cache::unsync::Cache;
 use tokio::time::Instant;
 
-use super::administration::key_scope;
+use super::byte_cache::ByteCache;
+use super::loader::{Load, Loader, Source};
 use super::local_changes::{LocalChanges, Subject};
-use super::owners::{ParsedPolicies, capped};
+use super::owners::{self, capped};
+use super::sizes;
 use super::temporary::CredentialState;
 use crate::api::{AccessKey, Bucket, EndedKey, KeyLookup, Kind, StoreError, StoreResult};
 use crate::config::SettingsConfig;
@@ -68,6 +72,18 @@ struct Entry<T> {
     value: T,
 }
 
+/// Completes a bucket that the catalog has returned, or rejects it.
+type AcceptBucket<'a> = dyn Fn(FoundBucket) -> Option<FoundBucket> + Sync + 'a;
+
+/// How a bucket is looked up.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum BucketKey {
+    Name(TenantId, BucketName),
+    Id(BucketId),
+    /// A bucket of an additional database, whose name is in the first database. See [`SettingsCache::bucket_body`].
+    Body(BucketId),
+}
+
 struct CachedSettings {
     confirmed: Option<Confirmed>,
     /// Counts local changes without a subject, so that a confirmation that was requested before one is not used after it.
@@ -75,15 +91,11 @@ struct CachedSettings {
     /// The time of the last such change. Earlier confirmations are not used.
     changed: Option<Instant>,
     local: LocalChanges,
-    access_keys: Cache<Box<str>, Entry<CachedKey>>,
-    /// Buckets by tenant and name.
-    buckets: Cache<(TenantId, Box<str>), Entry<Arc<Bucket>>>,
-    /// Buckets of an additional database, whose names are in the first database. See [`SettingsCache::bucket_body`].
-    bodies: Cache<BucketId, Entry<Arc<Bucket>>>,
-    buckets_by_id: Cache<BucketId, Entry<Arc<Bucket>>>,
-    store_settings: Cache<StoreSettingName, Entry<Bytes>>,
+    access_keys: ByteCache<Box<str>, Entry<CachedKey>>,
+    buckets: ByteCache<BucketKey, Entry<Arc<Bucket>>>,
+    store_settings: ByteCache<StoreSettingName, Entry<Bytes>>,
     /// The epoch at which each of these settings did not exist.
-    missing_settings: Cache<StoreSettingName, u64>,
+    missing_settings: ByteCache<StoreSettingName, u64>,
 }
 
 impl CachedSettings {
@@ -93,8 +105,8 @@ impl CachedSettings {
         if self.local.is_unchanged(subjects, entry.local) { Some(entry.value.clone()) } else { None }
     }
 
-    fn current_bucket(&self, entry: Option<&Entry<Arc<Bucket>>>, epoch: u64) -> Option<Arc<Bucket>> {
-        let Entry { local, value: bucket, .. } = entry.filter(|entry| entry.epoch == epoch)?;
+    fn current_bucket(&self, key: &BucketKey, epoch: u64) -> Option<Arc<Bucket>> {
+        let Entry { local, value: bucket, .. } = self.buckets.get(key).filter(|entry| entry.epoch == epoch)?;
         let subjects = [Subject::Bucket(bucket.id), Subject::Tenant(bucket.tenant)];
         if self.local.is_unchanged(subjects, *local) { Some(Arc::clone(bucket)) } else { None }
     }
@@ -116,31 +128,31 @@ pub(crate) struct SettingsCache {
     keys: Mutex<Arc<KeyRing>>,
     pub(crate) managed_keys: KeyCache,
     pub(super) credentials: CredentialState,
-    pub(super) policies: ParsedPolicies,
+    loader: Loader,
 }
 
 impl SettingsCache {
     pub(crate) fn new(config: SettingsConfig, keys: KeyRing) -> Self {
+        // The shares add up to 64.
+        let share = |sixty_fourths: usize| config.bytes_max / 64 * sixty_fourths;
         let state = CachedSettings {
             confirmed: None,
             changes: 0,
             changed: None,
             local: LocalChanges::new(),
-            access_keys: Cache::new(config.access_keys_max),
-            buckets: Cache::new(config.buckets_max),
-            bodies: Cache::new(config.buckets_max),
-            buckets_by_id: Cache::new(config.buckets_max),
-            store_settings: Cache::new(config.store_settings_max),
-            missing_settings: Cache::new(config.store_settings_max),
+            access_keys: ByteCache::new(share(26)),
+            buckets: ByteCache::new(share(26)),
+            store_settings: ByteCache::new(share(4)),
+            missing_settings: ByteCache::new(share(2)),
         };
         Self {
-            config,
             state: Mutex::new(state),
             refreshing: tokio::sync::Mutex::new(()),
             keys: Mutex::new(Arc::new(keys)),
-            managed_keys: KeyCache::new(),
-            credentials: CredentialState::default(),
-            policies: ParsedPolicies::default(),
+            managed_keys: KeyCache::new(share(1)),
+            credentials: CredentialState::new(share(4)),
+            loader: Loader::new(config.bytes_max, share(1)),
+            config,
         }
     }
 
@@ -171,6 +183,18 @@ impl SettingsCache {
     fn cached<T>(&self, find: impl FnOnce(&CachedSettings) -> Option<T>) -> Result<T, u64> {
         let state = self.state.lock();
         find(&state).ok_or(state.local.count)
+    }
+
+    fn evict(&self, tenant: TenantId) {
+        let mut state = self.state.lock();
+        state.access_keys.retain(|entry| entry.value.key.tenant != tenant);
+        state.buckets.retain(|entry| entry.value.tenant != tenant);
+    }
+
+    /// Waits until a load may read from the catalog. Returns the confirmation to go on with.
+    async fn confirmed_for(&self, core: &Core, load: &mut Load<'_>, earlier: Confirmed) -> StoreResult<Confirmed> {
+        load.wait_to_read().await?;
+        if load.has_turn() { self.confirmed(core).await } else { Ok(earlier) }
     }
 
     fn confirmed_within(&self, age_max: Duration) -> Option<Confirmed> {
@@ -253,32 +277,54 @@ impl SettingsCache {
             Some(expires) if expires <= confirmed.time_now() => Err(Some(EndedKey::expired(&key))),
             _ => Ok(key),
         };
-        let local = match self.cached(|state| state.current_key(access_key_id, confirmed.epoch)) {
-            Ok(cached) => return Ok(current(cached)),
-            Err(local) => local,
+        let found = match self.cached(|state| state.current_key(access_key_id, confirmed.epoch)) {
+            Ok(cached) => Ok(cached),
+            Err(_) => Box::pin(self.load_key(core, access_key_id, confirmed)).await?,
         };
+        Ok(found.and_then(current))
+    }
+
+    async fn load_key(
+        &self,
+        core: &Core,
+        access_key_id: &str,
+        mut confirmed: Confirmed,
+    ) -> StoreResult<Result<CachedKey, Option<EndedKey>>> {
         let name = AccessKeyName { access_key_id: access_key_id.to_owned() };
-        // The key is read after the epoch. If the key is newer than that epoch, the only cost is one extra read later.
-        let found = core.query(|catalog| catalog.access_key(name.clone())).await?;
+        let evict = |tenant| self.evict(tenant);
+        let mut load = self.loader.begin(&access_key_id, core.config.request_timeout, &evict);
+        let (found, local) = loop {
+            confirmed = self.confirmed_for(core, &mut load, confirmed).await?;
+            let local = match self.cached(|state| state.current_key(access_key_id, confirmed.epoch)) {
+                Ok(cached) => return Ok(Ok(cached)),
+                Err(local) => local,
+            };
+            // The key is read after the epoch. If the key is newer than that epoch, the only cost is one extra read later.
+            let found = core.query(|catalog| catalog.access_key(name.clone())).await?;
+            if found.as_ref().is_none_or(|found| load.accepts(found.record.tenant, sizes::of_stored_key(found))) {
+                break (found, local);
+            }
+        };
         let ended = found.as_ref().map(if_unusable);
-        let Some(cached) = self.usable(core, found).await? else {
+        let Some(cached) = self.usable(core, &mut load, found).await? else {
             self.state.lock().access_keys.remove(access_key_id);
             return Ok(Err(ended));
         };
         let entry = Entry { epoch: confirmed.epoch, local, value: cached.clone() };
-        self.state.lock().access_keys.insert(access_key_id.into(), entry);
-        Ok(current(cached))
+        let bytes = sizes::of_key(&cached.key);
+        self.state.lock().access_keys.insert(access_key_id.into(), entry, bytes);
+        Ok(Ok(cached))
     }
 
     /// Returns `None` for a key that is disabled, or whose user is, or whose person has no role.
-    async fn usable(&self, core: &Core, found: Option<FoundAccessKey>) -> StoreResult<Option<CachedKey>> {
+    async fn usable(&self, core: &Core, load: &mut Load<'_>, found: Option<FoundAccessKey>) -> StoreResult<Option<CachedKey>> {
         let is_enabled =
             |found: &FoundAccessKey| found.record.enabled && found.entities.first().is_none_or(|user| user.record.enabled);
         let Some(found) = found.filter(is_enabled) else { return Ok(None) };
         let tenant = found.record.tenant;
         let expires = found.record.expires;
         let person = found.record.details.origin.person().map(|id| PersonRecord::name(Some(tenant), id));
-        let mut key = self.unsealed(found)?;
+        let mut key = self.unsealed(load, found).await?;
         if let Some(name) = person {
             let stored = self.store_setting(core, <PersonRecord as Registered<OfStore>>::KIND, &name).await?;
             let Some(stored) = stored else { return Ok(None) };
@@ -289,7 +335,7 @@ impl SettingsCache {
         Ok(Some(CachedKey { key: Arc::new(key), expires }))
     }
 
-    fn unsealed(&self, found: FoundAccessKey) -> StoreResult<AccessKey> {
+    async fn unsealed(&self, load: &mut Load<'_>, found: FoundAccessKey) -> StoreResult<AccessKey> {
         let FoundAccessKey { access_key_id, record, account_name, tenant_name, entities } = found;
         let secret = self.key_ring().open(&record.sealed_secret, &access_key_id).map_err(|error| {
             tracing::error!(access_key_id, %error, "an access key cannot be used");
@@ -298,13 +344,17 @@ impl SettingsCache {
         let secret = std::str::from_utf8(&secret)
             .map_err(|_| StoreError::Internal(format!("access key {access_key_id}: the secret is not UTF-8")))?;
         let details = record.details;
+        let KeyScopeRecord { prefix, no_delete, deletable_prefix, policy } = details.scope;
+        let source = policy.as_deref().map(|text| Source::Text(text, PolicyKind::Key));
+        let policy = load.compile(record.tenant, source.as_slice()).await?.pop().transpose();
         // A policy that this version cannot evaluate makes the key unusable.
-        let scope =
-            key_scope(&details.scope).map_err(|why| StoreError::Internal(format!("access key {access_key_id}: {why}")))?;
+        let policy = policy.map_err(|why| StoreError::Internal(format!("access key {access_key_id}: {why}")))?;
+        let scope = Scope { prefix, no_delete, deletable_prefix, policy };
+        let user = owners::user(load, record.tenant, &entities).await?;
         let key = AccessKey {
             tenant_name: tenant_name.into(),
             own_buckets: details.own_buckets,
-            user: self.policies.user(&entities)?,
+            user,
             manages_users: details.origin.manages_users,
             scope: Arc::new(scope),
             created: record.created.wall,
@@ -317,38 +367,70 @@ impl SettingsCache {
     }
 
     pub(crate) async fn bucket(&self, core: &Core, tenant: TenantId, name: &str) -> StoreResult<Option<Arc<Bucket>>> {
-        let Ok(valid) = name.parse::<BucketName>() else { return Ok(None) };
-        let confirmed = self.confirmed(core).await?;
-        let key: (TenantId, Box<str>) = (tenant, name.into());
-        let local = match self.cached(|state| state.current_bucket(state.buckets.get(&key), confirmed.epoch)) {
-            Ok(bucket) => return Ok(Some(bucket)),
-            Err(local) => local,
-        };
-        let Some(found) = core.query(|catalog| catalog.bucket_by_name(tenant, valid.clone())).await? else {
-            self.state.lock().buckets.remove(&key);
-            return Ok(None);
-        };
-        let bucket = Arc::new(Bucket::from(found));
-        let entry = Entry { epoch: confirmed.epoch, local, value: Arc::clone(&bucket) };
-        let mut state = self.state.lock();
-        // The bucket is also cached by ID, because a write looks its limits up by the ID.
-        state.buckets_by_id.insert(bucket.id, entry.clone());
-        state.buckets.insert(key, entry);
-        Ok(Some(bucket))
+        let Ok(name) = name.parse::<BucketName>() else { return Ok(None) };
+        self.find_bucket(core, BucketKey::Name(tenant, name), &Some).await
     }
 
     pub(crate) async fn bucket_by_id(&self, core: &Core, id: BucketId) -> StoreResult<Option<Arc<Bucket>>> {
+        self.find_bucket(core, BucketKey::Id(id), &|found| found.record.trashed.is_none().then_some(found)).await
+    }
+
+    async fn find_bucket(&self, core: &Core, key: BucketKey, accept: &AcceptBucket<'_>) -> StoreResult<Option<Arc<Bucket>>> {
         let confirmed = self.confirmed(core).await?;
-        let local = match self.cached(|state| state.current_bucket(state.buckets_by_id.get(&id), confirmed.epoch)) {
-            Ok(bucket) => return Ok(Some(bucket)),
-            Err(local) => local,
+        match self.cached(|state| state.current_bucket(&key, confirmed.epoch)) {
+            Ok(bucket) => Ok(Some(bucket)),
+            Err(_) => Box::pin(self.load_bucket(core, key, accept, confirmed)).await,
+        }
+    }
+
+    async fn load_bucket(
+        &self,
+        core: &Core,
+        key: BucketKey,
+        accept: &AcceptBucket<'_>,
+        mut confirmed: Confirmed,
+    ) -> StoreResult<Option<Arc<Bucket>>> {
+        let evict = |tenant| self.evict(tenant);
+        let mut load = self.loader.begin(&key, core.config.request_timeout, &evict);
+        let (mut bucket, stored, local) = loop {
+            confirmed = self.confirmed_for(core, &mut load, confirmed).await?;
+            let local = match self.cached(|state| state.current_bucket(&key, confirmed.epoch)) {
+                Ok(bucket) => return Ok(Some(bucket)),
+                Err(local) => local,
+            };
+            let found = match &key {
+                BucketKey::Name(tenant, name) => core.query(|catalog| catalog.bucket_by_name(*tenant, name.clone())).await?,
+                BucketKey::Id(id) | BucketKey::Body(id) => core.query(|catalog| catalog.bucket(*id)).await?,
+            };
+            let Some(bucket) = found.and_then(accept).map(Bucket::from) else {
+                self.state.lock().buckets.remove(&key);
+                return Ok(None);
+            };
+            let mut stored = Vec::new();
+            bucket.config.write(&mut stored);
+            if load.accepts(bucket.tenant, stored.len()) {
+                break (bucket, stored, local);
+            }
         };
-        let Some(found) = core.query(|catalog| catalog.bucket(id)).await?.filter(|found| found.record.trashed.is_none()) else {
-            self.state.lock().buckets_by_id.remove(&id);
-            return Ok(None);
-        };
-        let bucket = Arc::new(Bucket::from(found));
-        self.state.lock().buckets_by_id.insert(id, Entry { epoch: confirmed.epoch, local, value: Arc::clone(&bucket) });
+        // A copy, because the catalog's records may be slices that keep much larger buffers alive.
+        let stored_bytes = stored.len();
+        bucket.config = BucketConfig::read(&mut Bytes::from(stored.into_boxed_slice())).unwrap_or(bucket.config);
+        let own_bytes = load.compute(|| sizes::of_bucket(&bucket.config, stored_bytes)).await;
+        let mut bytes = own_bytes;
+        if let Ok(Some(record)) = bucket.config.get::<PolicyRecord>() {
+            let policy = load.compile(bucket.tenant, &[Source::Bucket(record)]).await?.pop().and_then(Result::ok);
+            bytes += policy.as_ref().map_or(0, |policy| policy.memory_bytes());
+            attach_compiled(&bucket.config, policy);
+        }
+        let bucket = Arc::new(bucket);
+        load.track(&bucket, own_bytes)?;
+        let entry = Entry { epoch: confirmed.epoch, local, value: Arc::clone(&bucket) };
+        let mut state = self.state.lock();
+        // The bucket is also cached by ID, because a write looks its limits up by the ID.
+        if matches!(key, BucketKey::Name(..)) {
+            state.buckets.insert(BucketKey::Id(bucket.id), entry.clone(), bytes);
+        }
+        state.buckets.insert(key, entry, bytes);
         Ok(Some(bucket))
     }
 
@@ -373,32 +455,25 @@ impl SettingsCache {
         if let Some(value) = found.clone() {
             state.missing_settings.remove(&name);
             // No `Subject` covers a store setting, so its `local` is never read.
-            state.store_settings.insert(name, Entry { epoch, local: 0, value });
+            let bytes = name.name.len() + value.len();
+            state.store_settings.insert(name, Entry { epoch, local: 0, value }, bytes);
         } else {
             state.store_settings.remove(&name);
-            state.missing_settings.insert(name, epoch);
+            let bytes = name.name.len();
+            state.missing_settings.insert(name, epoch, bytes);
         }
         Ok(found)
     }
 
     /// Returns the bucket in this database that a name in the first database points to; `None` if it was deleted.
     pub(crate) async fn bucket_body(&self, core: &Core, name_entry: &Bucket) -> StoreResult<Option<Arc<Bucket>>> {
-        let confirmed = self.confirmed(core).await?;
-        let local = match self.cached(|state| state.current_bucket(state.bodies.get(&name_entry.id), confirmed.epoch)) {
-            Ok(bucket) => return Ok(Some(bucket)),
-            Err(local) => local,
+        let accept = |found: FoundBucket| {
+            // A database that was rolled back may have reused the id for another bucket.
+            let is_same = found.record.tenant == name_entry.tenant && found.record.name == name_entry.name;
+            // Only the first database has the accounts.
+            is_same.then(|| FoundBucket { owner_name: name_entry.owner_name.to_string(), ..found })
         };
-        let found = core.query(|catalog| catalog.bucket(name_entry.id)).await?;
-        // A database that was rolled back may have reused the id for another bucket.
-        let is_same = |found: &FoundBucket| found.record.tenant == name_entry.tenant && found.record.name == name_entry.name;
-        let Some(found) = found.filter(is_same) else {
-            self.state.lock().bodies.remove(&name_entry.id);
-            return Ok(None);
-        };
-        // Only the first database has the accounts.
-        let bucket = Arc::new(Bucket { owner_name: name_entry.owner_name.clone(), ..Bucket::from(found) });
-        self.state.lock().bodies.insert(name_entry.id, Entry { epoch: confirmed.epoch, local, value: Arc::clone(&bucket) });
-        Ok(Some(bucket))
+        self.find_bucket(core, BucketKey::Body(name_entry.id), &accept).await
     }
 }
 

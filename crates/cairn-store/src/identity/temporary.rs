@@ -16,12 +16,13 @@ use cairn_types::records::Kind;
 use cairn_types::{Now, StoreFormat, WallTime};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quick_cache::unsync::Cache;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
 use super::administration::Credentials;
+use super::byte_cache::ByteCache;
+use super::sizes;
 use crate::api::{
     AccessKey, CredentialService, EndedKey, KeyLookup, NewSession, SecretAccessKey, StoreError, StoreResult,
     TemporaryCredentials, TokenRefusal,
@@ -30,8 +31,6 @@ use crate::store::Store;
 
 /// The start of every role's id. No key can sign with such an id, because `/` separates the parts of a credential.
 pub const ROLE_ID_PREFIX: &str = "role/";
-/// The number of decrypted tokens that are kept, so that a session policy is not parsed for every request.
-const SESSIONS_CACHED_MAX: usize = 2048;
 /// The number of concurrent commits that record a last use. Further uses are recorded by a later request.
 const RECORDINGS_MAX: usize = 2;
 const TOKEN_FORMAT: u8 = 1;
@@ -132,17 +131,18 @@ struct OpenedToken {
 
 /// The state of a gateway's [`CredentialService`].
 pub(crate) struct CredentialState {
-    /// Opened tokens, by their sealed form. Only authentic tokens are cached, so a client without credentials cannot evict any.
-    tokens: Mutex<Cache<Box<[u8]>, Arc<OpenedToken>>>,
+    /// Opened tokens, by their sealed form, so that a session policy is not parsed for every request. Only authentic tokens are
+    /// cached, so a client without credentials cannot evict any.
+    tokens: Mutex<ByteCache<Box<[u8]>, Arc<OpenedToken>>>,
     /// Whether the store is known to have the current format. A format never falls (U1).
     is_finalized: AtomicBool,
     recordings: Arc<Semaphore>,
 }
 
-impl Default for CredentialState {
-    fn default() -> Self {
+impl CredentialState {
+    pub(super) fn new(tokens_bytes: usize) -> Self {
         Self {
-            tokens: Mutex::new(Cache::new(SESSIONS_CACHED_MAX)),
+            tokens: Mutex::new(ByteCache::new(tokens_bytes)),
             is_finalized: AtomicBool::new(false),
             recordings: Arc::new(Semaphore::new(RECORDINGS_MAX)),
         }
@@ -207,7 +207,8 @@ impl Store {
         let session = Arc::new(Session { name, role, policy, tags, is_federated, issued });
         let opened =
             Arc::new(OpenedToken { parent_id, parent_fingerprint, secret: SecretAccessKey::new(&secret), session, expires });
-        tokens.lock().insert(sealed.into(), Arc::clone(&opened));
+        let bytes = sealed.len() + sizes::of_session(&opened.session);
+        tokens.lock().insert(sealed.into(), Arc::clone(&opened), bytes);
         Some(opened)
     }
 

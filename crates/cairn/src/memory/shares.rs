@@ -105,6 +105,7 @@ impl Budget {
         self.shrink(&mut config.repair.blobs_at_once, 2);
         self.shrink(&mut config.conversion.blobs_at_once, 1);
         self.shrink(&mut config.replicator.copies_at_once, 2);
+        self.shrink(&mut config.settings.bytes_max, 16 * MIB);
         self.shrink(&mut config.buffers.history, 8 * MIB);
         self.shrink(&mut config.buffers.server_logs, 8 * MIB);
         self.shrink(&mut config.buffers.replication, 16 * MIB);

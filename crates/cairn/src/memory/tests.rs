@@ -44,13 +44,14 @@ fn caches_and_buffers_leave_a_quarter_of_any_budget() {
     for budget in [256, 300, 512, 1_024, 4_096, 10_000, 100_000].map(container) {
         let rows = budget.key_value();
         let engines = budget.engines(rows.clone());
-        let StoreConfig { replicator, buffers, .. } = budget.store(StoreConfig::default());
+        let StoreConfig { replicator, buffers, settings, .. } = budget.store(StoreConfig::default());
         let limits = budget.s3_limits();
         let memtables = 3 * (1 + rows.sealed_memtables as u64) * rows.memtable_bytes;
         let catalog = rows.cache_bytes + memtables + engines.log.sequencer.lag_bytes_max;
         let transfers = replicator.write_memory + replicator.download_memory + replicator.read_memory;
         let total = catalog.max(budget.chunk_cache() as u64)
             + (transfers + buffers.history + buffers.server_logs + limits.buffered_responses_bytes_max) as u64
+            + settings.bytes_max as u64
             + limits.body_bytes_max
             + limits.http2.wide_windows_bytes_max;
         assert!(total <= budget.bytes / 4 * 3, "{} MiB of {budget}", total / MIB);

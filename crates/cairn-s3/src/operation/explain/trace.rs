@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use cairn_policy::{Context, Decision, Parameter, Reason, Request, decide};
+use cairn_policy::{Allowance, Context, Decision, Parameter, Reason, Request, decide_within};
 use cairn_store::api::Bucket;
 use cairn_types::TenantId;
 use http::HeaderMap;
@@ -80,10 +80,10 @@ impl Trace {
         !self.is_confined || bucket.tenant == self.tenant
     }
 
-    pub fn decide(&self, request: &AccessRequest<'_>, context: &dyn Context) -> Decision {
+    pub fn decide(&self, request: &AccessRequest<'_>, context: &dyn Context, allowance: &Allowance) -> Decision {
         let context = NotingContext { values: context, trace: self };
         let request = request.in_context(&context);
-        let decision = decide(&request);
+        let decision = decide_within(&request, allowance);
         let cause = match decision {
             Decision::Allow(reason) | Decision::Deny(reason) => Cause::of(reason, &request),
             Decision::NeedsObject => Cause::default(),
