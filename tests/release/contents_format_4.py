@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any
 
 import webhook
-from clients import WAIT_SECONDS, admin, client, credentials, s3, tenant_admin_request
+from clients import WAIT_SECONDS, admin, admin_request, client, credentials, s3, tenant_admin_request
 from contents import KIB, RETAIN_UNTIL, create_key, put, set_versioning
 from contents_format_2 import policy
 from contents_format_3 import create_outside_bucket
@@ -122,7 +122,9 @@ def write_tenant_states() -> None:
     admin("POST", "/v1/tenants", {"name": "reused"})
     tenant_admin_request("reused", "GET", "/v1/buckets")
     admin("DELETE", "/v1/tenants/reused")
-    admin("POST", "/v1/tenants", {"name": "reused"})
+    if admin_request("POST", "/v1/tenants", {"name": "reused"})[0] == 409:
+        # Releases before 0.8.0 reject this field, and do not need it.
+        admin("POST", "/v1/tenants", {"name": "reused", "reuseName": True})
 
 
 def write_limits() -> None:

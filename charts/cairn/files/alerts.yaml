@@ -320,6 +320,10 @@ groups:
         expr: max by (namespace, job, tenant) (cairn_tenant_deletion_timestamp_seconds{job="cairn"}) - time() < 3 * 86400
         labels: {severity: warning}
         annotations: {summary: "The tenant {{ $labels.tenant }} will be deleted within three days, or its deletion is overdue."}
+      - alert: CairnPersonKeysExpiring
+        expr: max by (namespace, job) (cairn_person_keys_expiring{job="cairn"}) > 0
+        labels: {severity: warning}
+        annotations: {summary: "Access keys expire within 14 days, unless their owners sign in to the console."}
       - alert: CairnSignOnFailing
         expr: |
           increase(cairn_console_sign_ons_total{job="cairn", result="failed"}[1h]) > 0

@@ -242,6 +242,10 @@ pub struct Key {
     /// The person who made the key for themselves. It never does more than their role allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub person: Option<String>,
+    /// When the key expires unless that person signs in, ISO 8601. After that time, a sign-in makes it work again. The response
+    /// that creates the key omits it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sign_on_deadline: Option<String>,
     /// Who created the key: a person's ID, `uid N`, `token NAME`, `certificate HASH`, `key ID` or `import SOURCE`. It is
     /// recorded from store format 4 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]

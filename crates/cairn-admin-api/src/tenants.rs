@@ -12,8 +12,9 @@ crate::endpoint::endpoints! {
     GetTenant path(name: TENANT) -> Tenant, outage: Unaffected
         = get("/v1/tenants/{name}").fails(&[NotFound]).for_tenant(Selector::Path);
 
-    /// Create a tenant.
-    CreateTenant body(NewTenant) -> Tenant, outage: Unaffected = post("/v1/tenants", "create a tenant").fails(&[Exists]);
+    /// Create a tenant. The name of a deleted tenant needs `reuseName`.
+    CreateTenant body(NewTenant) -> Tenant, outage: Unaffected
+        = post("/v1/tenants", "create a tenant").fails(&[Exists, InUse]);
 
     /// Transfer a tenant and all it owns to another UID, such as a recreated namespace's.
     AdoptTenant path(name: TENANT) body(AdoptTenant) -> Tenant, outage: Unaffected
@@ -48,6 +49,9 @@ pub struct NewTenant {
     /// The UID of the tenant's owner, such as a Kubernetes namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uid: Option<String>,
+    /// Accept the name of a deleted tenant. The lines with that name in roles files and token files then apply to the new tenant.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reuse_name: bool,
 }
 
 /// A request to transfer a tenant, with all that it owns, to another UID.

@@ -523,6 +523,16 @@ fn minute_or_dash(time: Option<&str>) -> String {
     time.map_or_else(|| "-".to_owned(), minute)
 }
 
+/// The earlier of a key's own expiry and the deadline of its person.
+fn key_expiry(key: &Key) -> String {
+    match &key.sign_on_deadline {
+        Some(deadline) if key.expires.as_ref().is_none_or(|own| own > deadline) => {
+            format!("{} without a sign-in", minute(deadline))
+        }
+        _ => minute_or_dash(key.expires.as_deref()),
+    }
+}
+
 /// A table of roles.
 pub fn roles(roles: &[Role]) -> String {
     table_of(roles, "No roles.\n", ["ARN", "ACCESS", "LAST USED (UTC)", "ISSUER", "SUBJECTS", "NOTE"], |role| {
@@ -553,7 +563,8 @@ pub fn keys(keys: &[Key]) -> String {
         "No keys.\n",
         ["ACCESS KEY ID", "ACCESS", "TENANT", "ACCOUNT", "CREATED (UTC)", "EXPIRES", "LAST USED", "CREATED BY", "NOTE"],
         |key| {
-            let [expires, used] = [&key.expires, &key.last_used].map(|time| minute_or_dash(time.as_deref()));
+            let expires = key_expiry(key);
+            let used = minute_or_dash(key.last_used.as_deref());
             row([
                 &key.access_key_id,
                 &key_permissions(key),

@@ -118,6 +118,7 @@ logged_inputs! {
     description = "/description",
     expires_in_seconds = "/seconds",
     identity = "/uid",
+    reuse_name = "/reuseName",
     created = "/created",
     versioning = "/enabled",
     max_buckets = "/buckets",

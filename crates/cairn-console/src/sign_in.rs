@@ -373,8 +373,7 @@ fn with_key(owner: Owner, key: Arc<AccessKey>) -> Identity {
 
 impl Console {
     async fn find_key(&self, id: &str) -> Outcome<Option<Arc<AccessKey>>> {
-        let key = self.settings.s3.shared().store.access_key(id).await?;
-        Ok(key.filter(|key| !key.has_expired(WallTime(self.now() * 1000))))
+        Ok(self.settings.s3.shared().store.credentials().key(id, WallTime(self.now() * 1000)).await?.ok())
     }
 
     async fn tokens(&self) -> Outcome<Option<Tokens>> {

@@ -52,8 +52,11 @@ impl Tenants {
         self.lookup(gateway, &name, &uid, true).await?.ok_or_else(|| Failure::Stalled {
             reason: "TenantTaken",
             message: format!(
-                "both tenant names for the namespace {name} of the cluster {} belong to other namespaces; see `cairn admin tenant list`",
-                self.cluster
+                "both tenant names for the namespace {name} of the cluster {} belong to other namespaces or to deleted tenants; \
+                 see `cairn admin tenant list`. Take the name of a deleted tenant with \
+                 `cairn admin tenant create {} --uid {uid} --reuse-name`",
+                self.cluster,
+                self.names(&name, &uid)[1]
             ),
         })
     }
@@ -61,23 +64,27 @@ impl Tenants {
     async fn lookup(&self, gateway: &Gateway, namespace: &str, uid: &str, create: bool) -> GatewayResult<Option<Tenant>> {
         let is_ours = |found: &Tenant| found.uid.as_deref() == Some(uid);
         // Check both names before creating one: the first may have become free after the second was taken.
-        let mut free = None;
+        let mut free = Vec::new();
         for candidate in self.names(namespace, uid) {
             match gateway.tenant(&candidate).await? {
                 Some(found) if is_ours(&found) => return Ok(Some(found)),
                 Some(_) => {}
-                None => free = free.or(Some(candidate)),
+                None => free.push(candidate),
             }
         }
         if !create {
             return Ok(None);
         }
-        let Some(free) = free else { return Ok(None) };
-        match gateway.create_tenant(&free, Some(uid)).await {
-            // The first buckets of a namespace race to create its tenant.
-            Err(error @ GatewayError::Exists(_)) => gateway.tenant(&free).await?.filter(is_ours).map(Some).ok_or(error),
-            outcome => outcome.map(Some),
+        for name in free {
+            return match gateway.create_tenant(&name, Some(uid)).await {
+                // A deleted tenant had this name, and its people must not reach the namespace's new tenant (K4).
+                Err(GatewayError::InUse(_)) => continue,
+                // The first buckets of a namespace race to create its tenant.
+                Err(error @ GatewayError::Exists(_)) => gateway.tenant(&name).await?.filter(is_ours).map(Some).ok_or(error),
+                outcome => outcome.map(Some),
+            };
         }
+        Ok(None)
     }
 }
 

@@ -236,7 +236,10 @@ impl S3Error {
 
     pub(crate) fn with_ended_key(mut self, ended: Option<EndedKey>) -> Self {
         self.0.ended_key = ended;
-        self
+        match ended.and_then(|ended| ended.remedy) {
+            Some(remedy) => self.with_note(remedy),
+            None => self,
+        }
     }
 
     /// Appends sentences to the message.

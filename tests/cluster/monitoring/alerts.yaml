@@ -133,6 +133,8 @@ tests:
         values: 270000+0x240
       - series: 'cairn_s3_requests_total{job="cairn", operation="RateLimited", status="5xx"}'
         values: 0+6000x119 714000+0x120
+      - series: 'cairn_person_keys_expiring{job="cairn"}'
+        values: 0+0x119 2+0x120
       - series: 'cairn_console_sign_ons_total{job="cairn", result="succeeded"}'
         values: 0+1x119 119+0x120
       - series: 'cairn_console_sign_ons_total{job="cairn", result="failed"}'
@@ -238,6 +240,7 @@ tests:
           - {labels: '{alertname="CairnHistoryEntriesLost"}', value: 1}
           - {labels: '{alertname="CairnTenantQuota"}', value: 1}
           - {labels: '{alertname="CairnTenantDeletion"}', value: 1}
+          - {labels: '{alertname="CairnPersonKeysExpiring"}', value: 1}
           - {labels: '{alertname="CairnSignOnFailing"}', value: 1}
           - {labels: '{alertname="CairnJobPaused"}', value: 1}
           - {labels: '{alertname="CairnJobStalled"}', value: 1}

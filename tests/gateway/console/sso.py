@@ -59,11 +59,11 @@ class Provider:
         assert "ready\n" in self.process.stdout, self.log.read_text()
 
 
-def aws(gateway: Gateway, key: list[str], *arguments: str) -> subprocess.CompletedProcess[str]:
+def aws(gateway: Gateway, key: list[str], *arguments: str, **more: str) -> subprocess.CompletedProcess[str]:
     variables = {"AWS_ACCESS_KEY_ID": key[0], "AWS_SECRET_ACCESS_KEY": key[1], "AWS_CA_BUNDLE": os.environ["CAIRN_TEST_CA"]}
     variables |= {"AWS_DEFAULT_REGION": "us-east-1", "AWS_EC2_METADATA_DISABLED": "true", "HOME": os.getcwd()}
     command = [os.environ["CAIRN_TEST_AWS"], "--endpoint-url", gateway.announced("serves S3"), *arguments]
-    return subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
+    return subprocess.run(command, env=variables | more, capture_output=True, text=True, check=False)
 
 
 class PersonTest(BrowserTest):

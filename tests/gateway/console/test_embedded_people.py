@@ -7,7 +7,7 @@ from collections import Counter
 from pathlib import Path
 
 from harness import eventually
-from pages import Gateway, fetch
+from pages import Gateway, clock, fetch
 from playwright.sync_api import expect
 from sso import PEOPLE, ROLES, PersonTest, Provider, aws
 
@@ -176,6 +176,44 @@ class People(PersonTest):
         for code, status in [("any", 503), ("a\0b", 403)]:
             self.assertEqual(status, fetch(f"{gateway.url}/sso/finish", form | {"code": code}, {"origin": gateway.url}).status)
         eventually("the failures are counted", lambda: sign_ons(gateway) == Counter(failed=2, refused=1))
+
+    def test_a_persons_key_expires_90_days_after_their_sign_in_with_a_warning_first(self) -> None:
+        provider = Provider()
+        options = ["--metrics-listen=127.0.0.1:0", *provider.options()]
+        gateway = Gateway("absent", *options)
+        self.addCleanup(gateway.stop)
+        provider.register(gateway)
+        gateway.tenant("lab", "results")
+        self.sign_on("writer", gateway.url + "/admin/keys")
+        key = self.create_key("results", "read")
+        expect(self.row(key[0])).to_contain_text("Sign in again by")
+        self.assertRegex(gateway.succeeds("key list"), f"{key[0]}.* without a sign-in")
+        self.page.goto("about:blank")
+        for days, is_warned, error in [(80, True, "^$"), (91, False, "InvalidAccessKeyId.*once they sign in")]:
+            gateway.stop()
+            gateway = Gateway("absent", *options, **clock(f"+{days}d"))
+            self.addCleanup(gateway.stop)
+            status = gateway.machine.shell("cairn status --data absent").stdout
+            self.assertEqual(is_warned, "access keys of writer@example.org~" in " ".join(status.split()), status)
+            self.assertRegex(aws(gateway, key, "s3", "ls", "s3://results", **clock(f"+{days}d")).stderr, error)
+            metrics = functools.partial(fetch, gateway.announced("Metrics are").rstrip(".") + "/buckets")
+            sample = f"cairn_person_keys_expiring {int(is_warned)}"
+            eventually("the metric counts the key", lambda metrics=metrics, sample=sample: sample in metrics().text)
+
+    def test_the_people_of_a_deleted_tenant_reach_no_later_tenant_by_accident(self) -> None:
+        provider = Provider()
+        gateway = Gateway("successor", *provider.options())
+        self.addCleanup(gateway.stop)
+        gateway.tenant("lab")
+        gateway.admin("tenant", "delete", "lab")
+        gateway.stop()
+        gateway = Gateway("successor", *provider.options())
+        self.addCleanup(gateway.stop)
+        provider.register(gateway)
+        self.assertIn("--reuse-name", gateway.run("tenant create lab").stderr)
+        self.assertIn("--reuse-name", gateway.administrator().send("/admin/tenants", {"name": "lab"}).text)
+        self.log_in("lead", gateway.url)
+        expect(self.page.locator("#sso-result")).to_contain_text("has no role")
 
     def test_a_person_who_is_removed_at_the_provider_is_out_when_the_session_ends(self) -> None:
         provider = Provider()

@@ -56,9 +56,9 @@ def deny(action: Any, resource: str = "*", **elements: Any) -> dict[str, Any]:
     return allow(action, resource, Effect="Deny", **elements)
 
 
-def manager(gateway: Gateway, tenant: str) -> Caller:
+def manager(gateway: Gateway, tenant: str, options: str = "") -> Caller:
     """Creates a tenant with the object data/file."""
-    gateway.admin(f"tenant create {tenant}")
+    gateway.admin(f"tenant create {tenant} {options}")
     caller = Caller(gateway, gateway.admin(f"key create --manage-users --tenant {tenant}"))
     caller.s3.create_bucket(Bucket="data")
     caller.s3.put_object(Bucket="data", Key="file", Body=b"x")

@@ -47,6 +47,8 @@ class Trust(Changing):
         assert "apply -f FILE --tenant" not in status
         assert "a bucket of this name is in the trash" in self.admin("apply -f bucket.yaml")
         self.admin("trash restore trashed")
+        self.refused(APPLY, "tenant create shop --reuse-name")
+        self.admin("tenant create shop --reuse-name")
         self.admin(APPLY)
         assert self.names("bucket list --tenant shop") == ["later", "site"] and self.writes(self.key())
 

@@ -397,7 +397,8 @@ async fn show(client: &Client, output: Output, KeyArguments { id, tenant }: KeyA
         .optional("Person", key.person.as_ref())
         .time("Created", Some(&key.created), "")
         .optional("Created by", key.created_by.as_ref())
-        .time("Expires", key.expires.as_deref(), "never")
+        .time("Expires", key.expires.as_deref(), if key.sign_on_deadline.is_some() { "without a sign-in" } else { "never" })
+        .optional("Sign-in due", key.sign_on_deadline.as_ref().map(|time| format!("{} UTC", crate::render::minute(time))))
         .time("Last used", key.last_used.as_deref(), "not recorded")
         .add("Note", &key.description)
         .optional("Policy", key.scope.policy.as_ref());

@@ -25,6 +25,9 @@ pub enum TenantCommand {
         /// The UID of the tenant's owner, such as a Kubernetes namespace
         #[arg(long)]
         uid: Option<String>,
+        /// Accept the name of a deleted tenant. First remove that tenant's lines from every roles file and token file
+        #[arg(long)]
+        reuse_name: bool,
         /// Whether it may exist.
         #[command(flatten)]
         existing: Existing,
@@ -148,7 +151,7 @@ impl LimitOptions {
 
 /// Accepts an existing tenant in place of a new one, if it is active and has the same UID. A tenant that stores nothing yet
 /// gets the limits that it lacks. Other differences in the limits cause a warning.
-async fn reuse(client: &Client, output: Output, NewTenant { name, uid }: NewTenant, named: LimitOptions) -> ClientResult<()> {
+async fn reuse(client: &Client, output: Output, NewTenant { name, uid, .. }: NewTenant, named: LimitOptions) -> ClientResult<()> {
     let mut tenant = client.call(endpoints::GetTenant(name.clone())).await?;
     let current = client.call(endpoints::GetTenantLimits(name.clone())).await?;
     let mut found = Found::new("tenant", &name).unfinished(current.used_bytes == 0);
@@ -194,9 +197,9 @@ async fn set_state(client: &Client, output: Output, name: String, state: TenantS
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: TenantCommand) -> ClientResult<()> {
     match command {
-        TenantCommand::Create { name, uid, existing, limits } => {
+        TenantCommand::Create { name, uid, reuse_name, existing, limits } => {
             limits.validate(client).await?;
-            let request = NewTenant { name, uid };
+            let request = NewTenant { name, uid, reuse_name };
             let Some(mut made) = existing.accept(client.call(endpoints::CreateTenant(request.clone())).await)? else {
                 return reuse(client, output, request, limits).await;
             };

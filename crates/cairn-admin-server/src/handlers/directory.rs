@@ -18,8 +18,14 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::GetTenant(name)| {
             with_state(context.database()?, find_tenant(&context.database()?.store, Some(&name)).await?).await
         })
-        .on(async |context, endpoints::CreateTenant(NewTenant { name, uid })| {
-            Ok(tenant(context.directory()?.create_tenant(&context.author, &name, uid).await?, None))
+        .on(async |context, endpoints::CreateTenant(NewTenant { name, uid, reuse_name })| {
+            let directory = context.directory()?;
+            let created = if reuse_name {
+                directory.create_tenant_reusing_name(&context.author, &name, uid).await?
+            } else {
+                directory.create_tenant(&context.author, &name, uid).await?
+            };
+            Ok(tenant(created, None))
         })
         .on(async |context, endpoints::AdoptTenant(name, body)| {
             with_state(context.database()?, context.directory()?.adopt_tenant(&context.author, &name, body.uid).await?).await

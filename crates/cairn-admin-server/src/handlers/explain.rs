@@ -150,7 +150,7 @@ async fn find_client(
     };
     let key = match (query.access_key_id.as_deref(), query.role.as_deref(), query.user.as_deref()) {
         (None, None, None) => return Ok((None, tenant.id)),
-        (Some(id), None, None) => database.objects.access_key(id).await?.filter(is_usable).ok_or_else(|| {
+        (Some(id), None, None) => database.objects.credentials().key(id, now).await?.ok().filter(is_usable).ok_or_else(|| {
             ApiError::not_found(
                 "there is no such key, or it has expired, or it or its user is disabled, so all its requests are refused; see \
                  `cairn admin key list`. For temporary credentials, name their key or role.",

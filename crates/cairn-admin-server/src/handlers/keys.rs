@@ -7,7 +7,7 @@ use cairn_store::administration::{AccessKeyInfo, Credentials};
 use cairn_store::api::Author;
 use cairn_store::directory::{self, KeyName, KeyRequest, NamedGrant, NamedScope, Rotation, TenantNames};
 use cairn_types::records::{self, KeyDetails, KeyScopeRecord};
-use cairn_types::{BucketId, Now};
+use cairn_types::{BucketId, Now, WallTime};
 
 use crate::Database;
 use crate::caller::Caller;
@@ -24,6 +24,8 @@ use cairn_admin_api::{
 pub(super) struct KeyNames {
     tenants: TenantNames,
     buckets: BTreeMap<BucketId, Option<String>>,
+    /// By access key ID.
+    sign_on_deadlines: BTreeMap<String, Option<WallTime>>,
 }
 
 impl KeyNames {
@@ -31,7 +33,8 @@ impl KeyNames {
     /// only copy of the key's secret.
     pub(super) fn of_new(created: &directory::CreatedKey) -> Self {
         let buckets = created.buckets.iter().map(|(id, name)| (*id, Some(name.clone()))).collect();
-        Self { tenants: TenantNames::of(&created.tenant), buckets }
+        let sign_on_deadlines = BTreeMap::from([(created.key.access_key_id.clone(), None)]);
+        Self { tenants: TenantNames::of(&created.tenant), buckets, sign_on_deadlines }
     }
 
     /// Reads the names that these keys need, unless it has them.
@@ -39,6 +42,10 @@ impl KeyNames {
         if keys.iter().any(|key| self.tenants.get(key.tenant).is_none()) {
             self.tenants = TenantNames::read(&database.store, keys.iter().map(|key| key.tenant)).await?;
         }
+        let new: Vec<_> = keys.iter().filter(|key| !self.sign_on_deadlines.contains_key(&key.access_key_id)).collect();
+        let deadlines = database.directory.sign_on_deadlines(&new).await?;
+        self.sign_on_deadlines
+            .extend(new.iter().map(|key| (key.access_key_id.clone(), deadlines.get(&key.access_key_id).copied())));
         let unread = |grant: &records::Grant| match grant.scope {
             records::GrantScope::Bucket(id) if !self.buckets.contains_key(&id) => Some(id),
             _ => None,
@@ -80,6 +87,7 @@ impl KeyNames {
             user: found.user,
             user_disabled: found.is_user_disabled,
             person: origin.person().map(str::to_owned),
+            sign_on_deadline: self.sign_on_deadlines.get(&found.access_key_id).copied().flatten().map(|time| iso8601(time.0)),
             created_by: origin.creator,
             manage_users: origin.manages_users,
             own_buckets,

@@ -5,6 +5,7 @@ use cairn_types::StoreFormat;
 use futures::future::join_all;
 
 use crate::error::{ApiError, ApiResult};
+use crate::lookup::wall_time;
 use crate::routes::Routes;
 use crate::{Database, outage};
 
@@ -60,6 +61,8 @@ pub async fn finalize(first: &Database) -> ApiResult<UpgradeStatus> {
     for (database, outcome) in outcomes.into_iter().enumerate() {
         outcome.map_err(|error| incomplete(format!("cannot finalize catalog database {database}: {error}")))?;
     }
+    let started = first.store.start_sign_on_period(wall_time()).await;
+    started.map_err(|error| incomplete(format!("cannot set the expiry of people's keys: {error}")))?;
     if !first.additional.is_empty() {
         // The store key is created now instead of on first use, so that backups of the first database have it before any
         // additional database needs it.

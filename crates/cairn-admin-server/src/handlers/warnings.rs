@@ -1,26 +1,32 @@
-//! Checks the gateway's log and manifests, the server access logs and the tenants' quotas.
+//! Checks the gateway's log and manifests, the server access logs, the tenants' quotas and the keys of people.
 
 use std::time::Duration;
 
 use cairn_admin_api::{NEARLY_FULL, Warnings, endpoints};
-use cairn_store::directory::TenantNames;
+use cairn_store::directory::{ExpiringKeys, TenantNames};
 use cairn_store::metering::QuotaUse;
 
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
+use crate::views::iso8601;
 
 /// The deadline for each check. It is below the deadline of `cairn status`, so that a slow check does not hide the others.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(6);
+/// The most people with a warning of their own. After an upgrade, the keys of many people can expire on one day.
+const PEOPLE_NAMED_MAX: usize = 10;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::GetWarnings()| {
         let database = context.database()?;
-        let (quotas, logs) =
-            tokio::join!(check("the tenants' quotas", of_quotas(database)), check("the server access logs", of_logs(database)));
+        let (quotas, logs, people) = tokio::join!(
+            check("the tenants' quotas", of_quotas(database)),
+            check("the server access logs", of_logs(database)),
+            check("the keys of people", of_people(database))
+        );
         let own_log = context.admin.log_check.get().and_then(|check| check());
         let manifests = context.admin.manifest_findings.lock().clone();
-        Ok(Warnings { warnings: own_log.into_iter().chain(manifests).chain(quotas).chain(logs).collect() })
+        Ok(Warnings { warnings: own_log.into_iter().chain(manifests).chain(quotas).chain(logs).chain(people).collect() })
     })
 }
 
@@ -46,6 +52,24 @@ async fn of_quotas(database: &Database) -> ApiResult<Vec<String>> {
     let outage = cairn_admin_api::describe_outage(&database.stores.unavailable());
     let outdated = outage.map(|outage| format!("The tenants' quotas use the last known sizes, because {outage}."));
     Ok(quotas.into_iter().map(describe).chain(outdated).collect())
+}
+
+async fn of_people(database: &Database) -> ApiResult<Vec<String>> {
+    let mut people = database.directory.expiring_keys().await?;
+    let others = match people.len().saturating_sub(PEOPLE_NAMED_MAX) {
+        0 => None,
+        count => Some(format!("The keys of {count} more people expire soon. `cairn admin key list` shows the dates.")),
+    };
+    people.truncate(PEOPLE_NAMED_MAX);
+    let names = TenantNames::read(&database.store, people.iter().map(|person| person.tenant)).await?;
+    let describe = |ExpiringKeys { tenant, person, deadline, .. }| {
+        format!(
+            "The access keys of {person} in the tenant {} expire on {:.10}, unless that person signs in to the console.",
+            names.known(tenant),
+            iso8601(deadline.0)
+        )
+    };
+    Ok(people.into_iter().map(describe).chain(others).collect())
 }
 
 async fn of_logs(database: &Database) -> ApiResult<Vec<String>> {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cairn_types::codec::Record as _;
-use cairn_types::records::{OfStore, PersonRecord, Registered};
+use cairn_types::records::{OfStore, PersonRecord, Registered, SignOnDeadlineRecord};
 
 use super::directory::page;
 use super::reader::StateReader;
@@ -46,8 +46,12 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeStoreSett
     if current == change.value {
         return Ok(());
     }
-    let keeps_epoch =
-        change.kind == <PersonRecord as Registered<OfStore>>::KIND && is_only_sign_on(current.as_ref(), change.value.as_ref());
+    let keeps_epoch = if change.kind == <SignOnDeadlineRecord as Registered<OfStore>>::KIND {
+        // A gateway reads a cached deadline again before it refuses a key.
+        current.is_some() && change.value.is_some()
+    } else {
+        change.kind == <PersonRecord as Registered<OfStore>>::KIND && is_only_sign_on(current.as_ref(), change.value.as_ref())
+    };
     match change.value {
         Some(value) => transaction.put(STORE_SETTINGS, key, value),
         None => transaction.delete(STORE_SETTINGS, key),
@@ -55,8 +59,8 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeStoreSett
     if keeps_epoch { Ok(()) } else { transaction.settings_changed() }
 }
 
-/// Whether two person records differ only in the time of the last sign-on. No decision depends on that time, so such a change
-/// need not raise the epoch.
+/// Whether two person records differ only in the time of the last sign-on. No refusal depends on a cached time, so such a
+/// change need not raise the epoch.
 fn is_only_sign_on(old: Option<&Bytes>, new: Option<&Bytes>) -> bool {
     let without_time = |bytes: Option<&Bytes>| Some(PersonRecord { last_sign_on: None, ..PersonRecord::decode(bytes?).ok()? });
     without_time(old).is_some_and(|old| Some(old) == without_time(new))

@@ -18,7 +18,9 @@ impl Administrator<'_> {
         let tenant = InTenant { tenant: Some(tenant) };
         let name = || fields.required("name").map(str::to_owned);
         match segments {
-            ["tenants"] => self.submit(api::CreateTenant(NewTenant { name: name()?, uid: None }), "Tenant created.").await,
+            ["tenants"] => {
+                self.submit(api::CreateTenant(NewTenant { name: name()?, uid: None, reuse_name: false }), "Tenant created.").await
+            }
             ["tenants", "quota"] => self.set_tenant_quota(id).await,
             ["tenants", "limits"] => self.submit(api::SetTenantLimits(id, limits::rate(fields)?), "Limits saved.").await,
             ["buckets", "limits"] => self.submit(api::SetBucketLimits(id, tenant, limits::rate(fields)?), "Limits saved.").await,

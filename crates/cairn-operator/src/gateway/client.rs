@@ -233,9 +233,9 @@ impl Gateway {
         found(self.admin.call(endpoints::GetTenant(name.to_owned())).await)
     }
 
-    /// Creates a tenant. Errors: [`GatewayError::Exists`].
+    /// Creates a tenant. Errors: [`GatewayError::Exists`], and [`GatewayError::InUse`] for the name of a deleted tenant.
     pub(crate) async fn create_tenant(&self, name: &str, uid: Option<&str>) -> GatewayResult<Tenant> {
-        let new = NewTenant { name: name.to_owned(), uid: uid.map(str::to_owned) };
+        let new = NewTenant { name: name.to_owned(), uid: uid.map(str::to_owned), reuse_name: false };
         Ok(self.write(endpoints::CreateTenant(new)).await?)
     }
 

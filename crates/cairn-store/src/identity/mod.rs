@@ -15,6 +15,7 @@ mod resealing;
 mod root_keys;
 pub mod secrets;
 pub(crate) mod settings_cache;
+mod sign_on_deadlines;
 mod sizes;
 pub mod standing;
 mod store_settings;

@@ -21,9 +21,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_catalog::{AccessKeyName, FoundAccessKey, FoundBucket, StoreSettingName};
 use cairn_policy::{PolicyKind, Scope, attach_compiled};
-use cairn_types::codec::{Field as _, Record as _};
-use cairn_types::records::{BucketConfig, KeyScopeRecord, OfStore, PersonRecord, PolicyRecord, Registered};
-use cairn_types::{BucketId, BucketName, CatalogTime, TenantId};
+use cairn_types::codec::Field as _;
+use cairn_types::records::{BucketConfig, KeyScopeRecord, PersonRecord, PolicyRecord};
+use cairn_types::{BucketId, BucketName, CatalogTime, Now, TenantId, WallTime};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -31,6 +31,7 @@ use super::byte_cache::ByteCache;
 use super::loader::{Load, Loader, Source};
 use super::local_changes::{LocalChanges, Subject};
 use super::owners::{self, capped};
+use super::sign_on_deadlines::{has_passed, person_with_deadline};
 use super::sizes;
 use super::temporary::CredentialState;
 use crate::api::{AccessKey, Bucket, EndedKey, KeyLookup, Kind, StoreError, StoreResult};
@@ -62,6 +63,14 @@ impl Confirmed {
 struct CachedKey {
     key: Arc<AccessKey>,
     expires: Option<CatalogTime>,
+    /// The deadline of the key's person (K4).
+    sign_on_deadline: Option<Now>,
+}
+
+impl CachedKey {
+    fn awaits_sign_on(&self, confirmed: Confirmed, wall: WallTime) -> bool {
+        self.sign_on_deadline.is_some_and(|deadline| has_passed(deadline, Now { catalog: confirmed.time_now(), wall }))
+    }
 }
 
 #[derive(Clone)]
@@ -99,8 +108,11 @@ struct CachedSettings {
 }
 
 impl CachedSettings {
-    fn current_key(&self, id: &str, epoch: u64) -> Option<CachedKey> {
-        let entry = self.access_keys.get(id).filter(|entry| entry.epoch == epoch)?;
+    fn current_key(&self, id: &str, confirmed: Confirmed, wall: WallTime) -> Option<CachedKey> {
+        // A sign-on does not raise the epoch, so a person's deadline that has passed is read again.
+        let is_current =
+            |entry: &&Entry<CachedKey>| entry.epoch == confirmed.epoch && !entry.value.awaits_sign_on(confirmed, wall);
+        let entry = self.access_keys.get(id).filter(is_current)?;
         let subjects = [Subject::Key(id), Subject::Tenant(entry.value.key.tenant)];
         if self.local.is_unchanged(subjects, entry.local) { Some(entry.value.clone()) } else { None }
     }
@@ -267,19 +279,20 @@ impl SettingsCache {
 
     /// Returns an enabled key that has not expired in catalog time. A role must not be allowed to sign requests (A4).
     pub(crate) async fn key_or_role(&self, core: &Core, access_key_id: &str) -> StoreResult<Option<Arc<AccessKey>>> {
-        Ok(self.look_up_key(core, access_key_id).await?.ok())
+        Ok(self.look_up_key(core, access_key_id, WallTime::default()).await?.ok())
     }
 
-    /// Like [`Self::key_or_role`], and says why a key is unusable.
-    pub(super) async fn look_up_key(&self, core: &Core, access_key_id: &str) -> StoreResult<KeyLookup> {
+    /// Like [`Self::key_or_role`], and says why a key is unusable. It also compares `wall` with the deadline of a person (K4).
+    pub(super) async fn look_up_key(&self, core: &Core, access_key_id: &str, wall: WallTime) -> StoreResult<KeyLookup> {
         let confirmed = self.confirmed(core).await?;
-        let current = |CachedKey { key, expires }| match expires {
-            Some(expires) if expires <= confirmed.time_now() => Err(Some(EndedKey::expired(&key))),
-            _ => Ok(key),
+        let current = |cached: CachedKey| match cached.expires {
+            Some(expires) if expires <= confirmed.time_now() => Err(Some(EndedKey::expired(&cached.key))),
+            _ if cached.awaits_sign_on(confirmed, wall) => Err(Some(EndedKey::awaiting_sign_on(&cached.key))),
+            _ => Ok(cached.key),
         };
-        let found = match self.cached(|state| state.current_key(access_key_id, confirmed.epoch)) {
+        let found = match self.cached(|state| state.current_key(access_key_id, confirmed, wall)) {
             Ok(cached) => Ok(cached),
-            Err(_) => Box::pin(self.load_key(core, access_key_id, confirmed)).await?,
+            Err(_) => Box::pin(self.load_key(core, access_key_id, confirmed, wall)).await?,
         };
         Ok(found.and_then(current))
     }
@@ -289,13 +302,14 @@ impl SettingsCache {
         core: &Core,
         access_key_id: &str,
         mut confirmed: Confirmed,
+        wall: WallTime,
     ) -> StoreResult<Result<CachedKey, Option<EndedKey>>> {
         let name = AccessKeyName { access_key_id: access_key_id.to_owned() };
         let evict = |tenant| self.evict(tenant);
         let mut load = self.loader.begin(&access_key_id, core.config.request_timeout, &evict);
         let (found, local) = loop {
             confirmed = self.confirmed_for(core, &mut load, confirmed).await?;
-            let local = match self.cached(|state| state.current_key(access_key_id, confirmed.epoch)) {
+            let local = match self.cached(|state| state.current_key(access_key_id, confirmed, wall)) {
                 Ok(cached) => return Ok(Ok(cached)),
                 Err(local) => local,
             };
@@ -325,14 +339,14 @@ impl SettingsCache {
         let expires = found.record.expires;
         let person = found.record.details.origin.person().map(|id| PersonRecord::name(Some(tenant), id));
         let mut key = self.unsealed(load, found).await?;
+        let mut sign_on_deadline = None;
         if let Some(name) = person {
-            let stored = self.store_setting(core, <PersonRecord as Registered<OfStore>>::KIND, &name).await?;
-            let Some(stored) = stored else { return Ok(None) };
-            let person = PersonRecord::decode(&stored)?;
+            let Some((person, deadline)) = Box::pin(person_with_deadline(core, &name)).await? else { return Ok(None) };
+            sign_on_deadline = deadline;
             let Some(capped_key) = capped(key, &person) else { return Ok(None) };
             key = capped_key;
         }
-        Ok(Some(CachedKey { key: Arc::new(key), expires }))
+        Ok(Some(CachedKey { key: Arc::new(key), expires, sign_on_deadline }))
     }
 
     async fn unsealed(&self, load: &mut Load<'_>, found: FoundAccessKey) -> StoreResult<AccessKey> {
@@ -486,5 +500,5 @@ fn if_unusable(found: &FoundAccessKey) -> EndedKey {
     } else {
         "the person who owns the access key has no role in the tenant"
     };
-    EndedKey { tenant: found.record.tenant, cause }
+    EndedKey { tenant: found.record.tenant, cause, remedy: None }
 }

@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 use cairn_catalog::UpdateAccessKey;
@@ -134,8 +134,8 @@ pub(crate) struct CredentialState {
     /// Opened tokens, by their sealed form, so that a session policy is not parsed for every request. Only authentic tokens are
     /// cached, so a client without credentials cannot evict any.
     tokens: Mutex<ByteCache<Box<[u8]>, Arc<OpenedToken>>>,
-    /// Whether the store is known to have the current format. A format never falls (U1).
-    is_finalized: AtomicBool,
+    /// The highest format that the store is known to have. A format never falls (U1).
+    format: AtomicU32,
     recordings: Arc<Semaphore>,
 }
 
@@ -143,7 +143,7 @@ impl CredentialState {
     pub(super) fn new(tokens_bytes: usize) -> Self {
         Self {
             tokens: Mutex::new(ByteCache::new(tokens_bytes)),
-            is_finalized: AtomicBool::new(false),
+            format: AtomicU32::new(0),
             recordings: Arc::new(Semaphore::new(RECORDINGS_MAX)),
         }
     }
@@ -152,12 +152,19 @@ impl CredentialState {
 impl Store {
     /// The store's format. It asks the catalog only until the upgrade is finalized.
     pub(super) async fn known_format(&self) -> StoreResult<StoreFormat> {
-        let is_finalized = &self.settings.credentials.is_finalized;
-        if is_finalized.load(Ordering::Relaxed) {
-            return Ok(StoreFormat::CURRENT);
+        self.format_for(StoreFormat::CURRENT).await
+    }
+
+    /// The store's format, for a caller that treats all formats from `needed` on alike. It asks the catalog only until the store
+    /// has reached that format.
+    pub(super) async fn format_for(&self, needed: StoreFormat) -> StoreResult<StoreFormat> {
+        let highest = &self.settings.credentials.format;
+        let known = StoreFormat(highest.load(Ordering::Relaxed));
+        if known >= needed {
+            return Ok(known);
         }
         let format = self.format_status().await?.format;
-        is_finalized.fetch_or(format >= StoreFormat::CURRENT, Ordering::Relaxed);
+        highest.fetch_max(format.0, Ordering::Relaxed);
         Ok(format)
     }
 
@@ -167,7 +174,7 @@ impl Store {
             // The new session would lose the policy and the expiry of the first.
             return Err(StoreError::Internal("temporary credentials cannot be the parent of others".to_owned()));
         }
-        let format = self.known_format().await?;
+        let format = self.format_for(StoreFormat::V5).await?;
         if format < KIND.since {
             return Err(StoreError::UpgradeRequired(KIND));
         }
@@ -219,7 +226,7 @@ impl Store {
         now: WallTime,
     ) -> StoreResult<Result<Arc<AccessKey>, TokenRefusal>> {
         let Some(token) = self.open_token(access_key_id, sealed) else { return Ok(Err(TokenRefusal::Invalid(None))) };
-        let parent = match self.settings.look_up_key(&self.core, &token.parent_id).await? {
+        let parent = match self.settings.look_up_key(&self.core, &token.parent_id, now).await? {
             Ok(key) if fingerprint(&key) == token.parent_fingerprint => unexpired(key, now),
             // The parent was replaced by another key with its ID, or has a new secret.
             Ok(_) => Err(None),
@@ -227,7 +234,7 @@ impl Store {
         };
         if token.expires.wall <= now || token.expires.catalog <= self.settings.time(&self.core).await? {
             let ended = match parent {
-                Ok(key) => Some(EndedKey { tenant: key.tenant, cause: "the session token has expired" }),
+                Ok(key) => Some(EndedKey { tenant: key.tenant, cause: "the session token has expired", remedy: None }),
                 Err(ended) => ended,
             };
             return Ok(Err(TokenRefusal::Expired(ended)));
@@ -253,7 +260,7 @@ fn unexpired(key: Arc<AccessKey>, now: WallTime) -> KeyLookup {
 impl CredentialService for Store {
     fn key<'a>(&'a self, access_key_id: &'a str, now: WallTime) -> BoxFuture<'a, StoreResult<KeyLookup>> {
         Box::pin(async move {
-            let found = self.settings.look_up_key(&self.core, access_key_id).await?;
+            let found = self.settings.look_up_key(&self.core, access_key_id, now).await?;
             // A role never signs (A4).
             Ok(found.and_then(|key| if key.role.is_none() { unexpired(key, now) } else { Err(None) }))
         })

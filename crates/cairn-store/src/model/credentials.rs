@@ -157,11 +157,25 @@ pub struct EndedKey {
     pub tenant: TenantId,
     /// Why they cannot sign, for people.
     pub cause: &'static str,
+    /// What the client is told, because no one has ended the credentials and their holder could not guess the cause.
+    pub remedy: Option<&'static str>,
 }
 
 impl EndedKey {
     pub(crate) fn expired(key: &AccessKey) -> Self {
-        Self { tenant: key.tenant, cause: "the access key has expired" }
+        Self { tenant: key.tenant, cause: "the access key has expired", remedy: None }
+    }
+
+    /// The key's person has not signed on in time (K4).
+    pub(crate) fn awaiting_sign_on(key: &AccessKey) -> Self {
+        let remedy = "The access key has expired, because its owner has not signed in to the console for 90 days. It works again \
+                      once they sign in with single sign-on. For an application, ask an administrator for a key that belongs to \
+                      no person.";
+        Self {
+            tenant: key.tenant,
+            cause: "the person who owns the access key has not signed in for 90 days",
+            remedy: Some(remedy),
+        }
     }
 }
 

@@ -12,6 +12,7 @@ mod losses;
 mod metering;
 mod multipart;
 mod objects;
+mod people;
 mod ranges;
 mod reference;
 mod settings;

@@ -205,15 +205,30 @@ pub struct PeopleRecordedRecord {
     pub time: WallTime,
 }
 
+/// When a person's keys in one tenant expire, unless the person signs on again (K4). It is a store setting with the name of their
+/// [`PersonRecord`]. Replacing it does not advance the settings epoch (R3).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SignOnDeadlineRecord {
+    /// The deadline in each clock (T1).
+    pub deadline: crate::Now,
+}
+
+impl SignOnDeadlineRecord {
+    /// The name of the record that applies to the people who have not signed on since the upgrade.
+    pub const UPGRADE: &str = "";
+}
+
 transparent!(EntityId);
 numbered!(EntityKind, "a kind of entity" { 1 => Policy, 2 => Group, 3 => User });
 fields!(PolicyDocument { name, text, created, is_in_effect });
 fields!(EntityRecord { kind, name, path, account, created, enabled, links, documents, last_version, description, tags, source });
 fields!(PersonRecord { id, account, access, is_store_administrator, tenants, removed, last_sign_on });
 fields!(PeopleRecordedRecord { time });
+fields!(SignOnDeadlineRecord { deadline });
 record!(EntityRecord, "user, group or policy");
 record!(PersonRecord, "person");
 record!(PeopleRecordedRecord, "list of people");
+record!(SignOnDeadlineRecord, "sign-on deadline");
 
 #[cfg(test)]
 mod tests {
@@ -233,5 +248,7 @@ mod tests {
         assert_encoding(&user, &[&b"\x01\x03\x01u\x01/"[..], &[7; 32], after_account].concat());
         let person = PersonRecord { id: "a~1".into(), access: Some(Access::Write), ..PersonRecord::default() };
         assert_encoding(&person, b"\x01\x03a~1\x00\x01\x02\x00\x00\x00\x00");
+        let deadline = crate::Now { catalog: crate::CatalogTime(5), wall: WallTime(6) };
+        assert_encoding(&SignOnDeadlineRecord { deadline }, &[1, 5, 6]);
     }
 }

@@ -19,6 +19,7 @@ use super::{EncryptionRecord, KeyRecord, MasterKeyRecord, ObjectEncryptionRecord
 use super::{ImportRecord, JobRateRecord, LifecycleRecord, PausedJobRecord, RemoteRecord, StorageClassRecord};
 use super::{MetadataQuotaRecord, PeopleRecordedRecord, PersonRecord, RetiredTokenRecord, TrashPeriodRecord, TrashRecord};
 use super::{NotificationRecord, RateLimitRecord, ReplicaRecord, ReplicationRecord, TenantLimitsRecord};
+use super::{RetiredNameRecord, SignOnDeadlineRecord};
 use crate::StoreFormat;
 use crate::codec::{DecodeError, Field, Problem, Record};
 
@@ -90,6 +91,8 @@ register! { OfStore;
     31 => RootKeysRecord, "recording the root keys", V5;
     32 => DisabledUserRecord, "recording a disabled user", V5;
     33 => ScriptedKeyRecord, "recording the key of a script", V5;
+    40 => SignOnDeadlineRecord, "the expiry of people's keys", V5;
+    41 => RetiredNameRecord, "retiring a tenant's name", V5;
 }
 
 /// The scope of bucket configuration.

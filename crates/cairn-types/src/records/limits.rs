@@ -115,6 +115,14 @@ pub struct RetiredTokenRecord {
     pub tenant: TenantId,
 }
 
+/// The store setting for the name of a deleted tenant, which files outside the catalog may still refer to (K4). The setting has
+/// that name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RetiredNameRecord {
+    /// The last tenant that was deleted under this name.
+    pub tenant: TenantId,
+}
+
 impl TenantLimitsRecord {
     /// The name of a tenant's setting.
     #[must_use]
@@ -129,10 +137,12 @@ numbered!(Suspension, "a suspension" { 1 => ReadOnly, 2 => Full });
 fields!(Termination { ordered, due, lifts_locks, has_begun });
 fields!(MetadataQuotaRecord { counts_metadata });
 fields!(RetiredTokenRecord { tenant });
+fields!(RetiredNameRecord { tenant });
 record!(RateLimitRecord, "rate limit");
 record!(TenantLimitsRecord, "tenant's limits");
 record!(MetadataQuotaRecord, "quota for metadata");
 record!(RetiredTokenRecord, "retired token");
+record!(RetiredNameRecord, "retired name");
 
 #[cfg(test)]
 mod tests {
@@ -155,6 +165,7 @@ mod tests {
         assert_eq!(ended.encode()[6..], [1, 2, 0, 1, 5, 1, 6, 7, 7, 1, 0]);
         assert_eq!(TenantLimitsRecord::decode(&ended.encode()), Ok(ended));
         assert_encoding(&RetiredTokenRecord { tenant: TenantId(5) }, &[1, 5]);
+        assert_encoding(&RetiredNameRecord { tenant: TenantId(5) }, &[1, 5]);
         assert_encoding(&MetadataQuotaRecord { counts_metadata: true }, &[1, 1]);
         assert_encoding(&TrashRecord { is_withheld: true, settled: CatalogTime(9) }, &[1, 1, 9]);
         assert_encoding(&TrashPeriodRecord { since: CatalogTime(9), period_ms: 7 }, &[1, 9, 7]);

@@ -53,7 +53,7 @@ pub use encryption::{
     KeyVersion, MasterKeyRecord, ObjectEncryptionRecord, Salt, StoreEncryptionRecord, encrypted_frame_count, encrypted_length,
 };
 pub use ended_keys::{DisabledUserRecord, KeyEndRecord, RootKeysRecord, ScriptedKeyRecord};
-pub use entity::{EntityId, EntityKind, EntityRecord, PeopleRecordedRecord, PersonRecord, PolicyDocument};
+pub use entity::{EntityId, EntityKind, EntityRecord, PeopleRecordedRecord, PersonRecord, PolicyDocument, SignOnDeadlineRecord};
 pub use history::{Caller, DroppedRecord, Effect, HistoryEntry, HistoryRecord};
 pub use import::{ImportCounts, ImportPass, ImportPhase, ImportProgress, ImportRecord, ImportSurvey, ImportedKeyRecord};
 pub use jobs::{JobRateRecord, PausedJobRecord};
@@ -66,7 +66,10 @@ pub use lifecycle::{
     FilterForm, KeyScan, LifecycleCounts, LifecycleCursor, LifecycleFilter, LifecyclePass, LifecycleProgress, LifecycleRecord,
     LifecycleRule, NoncurrentSchedule, Schedule,
 };
-pub use limits::{MetadataQuotaRecord, RateLimitRecord, RetiredTokenRecord, Size, Suspension, TenantLimitsRecord, Termination};
+pub use limits::{
+    MetadataQuotaRecord, RateLimitRecord, RetiredNameRecord, RetiredTokenRecord, Size, Suspension, TenantLimitsRecord,
+    Termination,
+};
 pub use lock::{
     DefaultRetention, LegalHold, LockConfiguration, LockRefusal, ObjectLock, Retention, RetentionMode, RetentionPeriod,
     VersionChange,

@@ -268,7 +268,7 @@ async fn a_tenants_link_needs_no_admin_api_and_ends_with_its_tenant() {
     for (commands, expected) in [
         (["tenant suspend acme --read-only", "tenant resume acme"], (200, 200)),
         (["tenant suspend acme", "tenant resume acme"], (303, 403)),
-        (["tenant delete acme", "tenant create acme"], (303, 403)),
+        (["tenant delete acme", "tenant create acme --reuse-name"], (303, 403)),
     ] {
         let session = Session::of_link(&service, &service.json("console --tenant acme")).await;
         let unused = link_form(&service.json("console --tenant acme"));

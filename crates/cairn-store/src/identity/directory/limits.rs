@@ -119,8 +119,9 @@ impl Directory {
     pub async fn terminate(&self, author: &Author, tenant: &Tenant, order: TerminationOrder) -> AdministrationResult<()> {
         check_not_default(tenant)?;
         self.check_format_4("a tenant cannot be terminated").await?;
-        // The tokens are retired now, because the gateway that later deletes the tenant may have another token file.
+        // The gateway that later deletes the tenant may have another token file, or run a release that retires no name.
         self.retire_tokens(author, tenant).await?;
+        self.retire_name(author, tenant).await?;
         let now = self.now().await?;
         let change = |limits: TenantLimitsRecord| {
             let has_begun = limits.termination.is_some_and(|earlier| earlier.has_begun);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use cairn_types::TenantId;
 use cairn_types::codec::Record as _;
-use cairn_types::records::{PeopleRecordedRecord, PersonRecord};
+use cairn_types::records::{PeopleRecordedRecord, PersonRecord, SignOnDeadlineRecord};
 
 use super::keys::is_root;
 use super::{Actor, Directory, selected_tenant};
@@ -210,6 +210,9 @@ impl Directory {
 
     /// Deletes the records of a tenant that was deleted.
     pub(super) async fn forget_people(&self, author: &Author, tenant: TenantId) -> AdministrationResult<()> {
+        for (name, _) in self.store.all_settings::<SignOnDeadlineRecord>(&prefix(Some(tenant))).await? {
+            self.store.delete_setting::<SignOnDeadlineRecord>(author, &name, SettingCondition::None).await?;
+        }
         for (name, _) in records(&self.store, Some(tenant)).await? {
             self.store.delete_setting::<PersonRecord>(author, &name, SettingCondition::None).await?;
         }

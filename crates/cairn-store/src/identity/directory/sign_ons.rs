@@ -8,7 +8,7 @@ use cairn_types::{AUDIT_LOG, AccountId, TenantId, WallTime};
 
 use super::{Directory, find_tenant, has_format_4, people};
 use crate::administration::{AdministrationError, AdministrationResult, Credentials, NewAccessKey, Tenant};
-use crate::api::Author;
+use crate::api::{Author, SettingCondition};
 use crate::entities::Refusal;
 use crate::store::Store;
 
@@ -100,6 +100,8 @@ impl Directory {
                 self.revoke_session_key_above(author, *tenant, &record.id, access).await?;
             }
         }
+        // A gateway that could not record the upgrade at its start has left that to this sign-on.
+        store.start_sign_on_period(now).await?;
         Ok(of_store)
     }
 
@@ -117,7 +119,12 @@ impl Directory {
         self.store.core.random.fill(&mut account.0);
         let new = PersonRecord { id: id.to_owned(), account: Some(account), ..PersonRecord::default() };
         let has_role = access.is_some();
-        people::change(author, &self.store, &PersonRecord::name(Some(tenant), id), |old| {
+        let name = PersonRecord::name(Some(tenant), id);
+        if has_role {
+            // The deadline comes first. Without it, the time of this sign-on would count by the wall clock alone (T1).
+            self.store.set_sign_on_deadline(author, &name, now, SettingCondition::None).await?;
+        }
+        people::change(author, &self.store, &name, |old| {
             if old.is_none() && !has_role {
                 return None;
             }

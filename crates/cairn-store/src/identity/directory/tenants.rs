@@ -94,6 +94,10 @@ pub async fn selected_tenant(store: &Store, name: Option<&str>) -> Administratio
     if name.is_some() { find_tenant(store, name).await.map(Some) } else { Ok(None) }
 }
 
+fn already_exists(name: &str) -> AdministrationError {
+    Refusal::Exists.because(format!("the tenant {name:?} already exists"))
+}
+
 pub(super) fn check_not_default(tenant: &Tenant) -> AdministrationResult<()> {
     if tenant.id == TenantId::DEFAULT { Err(Refusal::InUse.because("the default tenant cannot be deleted")) } else { Ok(()) }
 }
@@ -120,14 +124,28 @@ impl Directory {
         Ok(page.map(crate::administration::tenant))
     }
 
-    /// Creates a tenant. `uid` identifies its owner, such as a Kubernetes namespace.
+    /// Creates a tenant. `uid` identifies its owner, such as a Kubernetes namespace. Errors: [`Refusal::Exists`], and
+    /// [`Refusal::InUse`] for the name of a deleted tenant (K4).
     pub async fn create_tenant(&self, author: &Author, name: &str, uid: Option<String>) -> AdministrationResult<Tenant> {
+        // A deletion retires the name first. In this order, the two reads therefore cannot both miss a concurrent deletion.
+        if self.store.tenant_by_name(name).await?.is_some() {
+            return Err(already_exists(name));
+        }
+        self.check_name_not_retired(name).await?;
+        self.create_tenant_reusing_name(author, name, uid).await
+    }
+
+    /// Like [`Self::create_tenant`], for an administrator who accepts the name of a deleted tenant.
+    pub async fn create_tenant_reusing_name(
+        &self,
+        author: &Author,
+        name: &str,
+        uid: Option<String>,
+    ) -> AdministrationResult<Tenant> {
         let parsed = name.parse::<TenantName>().map_err(|error| Refusal::Invalid.because(error.to_string()))?;
         check_line("a tenant's uid", uid.as_deref().unwrap_or_default(), UID_LENGTH_MAX)?;
         match self.store.create_tenant(author, parsed, uid).await {
-            Err(AdministrationError::Refused(Refusal::Exists, _)) => {
-                Err(Refusal::Exists.because(format!("the tenant {name:?} already exists")))
-            }
+            Err(AdministrationError::Refused(Refusal::Exists, _)) => Err(already_exists(name)),
             outcome => outcome,
         }
     }
@@ -179,9 +197,10 @@ impl Directory {
         if let Some(possession) = self.first_possession(found, &accounts).await? {
             return Err(in_use(&format!("still has {possession}. Nothing was changed.")));
         }
-        // The tokens are retired before the deletion. In the other order, a crash would leave them valid for the next tenant of
-        // this name.
+        // The tokens and the name are retired before the deletion. In the other order, a crash would leave them valid for the
+        // next tenant of this name.
         self.retire_tokens(author, found).await?;
+        self.retire_name(author, found).await?;
         let deletion = async {
             for account in &accounts {
                 store.delete_account(author, account.id).await?;

@@ -1,8 +1,11 @@
-//! Keeps a later tenant of the same name from inheriting a deleted tenant's admin tokens (K4).
+//! Keeps a later tenant of the same name from inheriting a deleted tenant's administrators and people (K4).
+//!
+//! Token files and roles files refer to a tenant by its name, and no gateway can see those of the others. The name itself is
+//! therefore retired. The tokens that the gateway can see are retired too, and stay so if an administrator reuses the name.
 
 use std::fmt::Write as _;
 
-use cairn_types::records::RetiredTokenRecord;
+use cairn_types::records::{RetiredNameRecord, RetiredTokenRecord};
 
 use super::{Directory, has_format_4};
 use crate::administration::{AdministrationResult, Tenant};
@@ -30,6 +33,27 @@ impl Directory {
             );
         }
         Ok(tenant)
+    }
+
+    /// Records the name of a tenant that is about to be deleted, if the store's format can hold that (U1).
+    pub(super) async fn retire_name(&self, author: &Author, tenant: &Tenant) -> AdministrationResult<()> {
+        let record = RetiredNameRecord { tenant: tenant.id };
+        match self.store.put_setting(author, tenant.name.as_str(), &record, SettingCondition::None).await {
+            Ok(()) | Err(StoreError::UpgradeRequired(_)) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Refuses the name of a deleted tenant.
+    pub(super) async fn check_name_not_retired(&self, name: &str) -> AdministrationResult<()> {
+        if self.store.current_setting::<RetiredNameRecord>(name).await?.is_none() {
+            return Ok(());
+        }
+        Err(Refusal::InUse.because(format!(
+            "{name:?} is the name of a deleted tenant, whose people and admin tokens could reach a new tenant of that name. Choose \
+             another name. Or remove the old tenant's lines from the roles file and the token file of every gateway, and run \
+             `cairn admin tenant create {name} --reuse-name`. Nothing was changed."
+        )))
     }
 
     /// Binds the tokens that this gateway accepts for the tenant's name to its ID.
