@@ -13,6 +13,9 @@ crate::endpoint::endpoints! {
     DeclareBucket body(NewBucket) -> Bucket, outage: Bucket
         = post("/v1/declared-buckets", "create a bucket").fails(&[TooManyBuckets, NotFound, Exists]);
 
+    /// List the buckets that have existed while a manifest declared them, including deleted ones.
+    ListDeclaredBuckets query(Page) -> List<DeclaredName>, outage: Unaffected = get("/v1/declared-buckets");
+
     /// Get what has existed of a bucket that manifests declare, even if the bucket or its tenant was deleted.
     GetDeclaredBucket path(name: BUCKET) query(InTenant) -> DeclaredBucket, outage: Unaffected
         = get("/v1/declared-buckets/{name}");
@@ -41,7 +44,7 @@ crate::endpoint::endpoints! {
         = post("/v1/declared-keys", "declare a key").fails(&[NotFound, Exists, InUse]);
 }
 
-/// The entry in [`AppliedFields`] of a bucket that does not have all settings of its manifest yet.
+/// The entry in [`AppliedFields`] of a bucket that does not have all settings and keys of its manifest yet.
 pub const UNFINISHED: &str = "unfinished";
 
 /// Where clients reach the S3 API.
@@ -100,6 +103,18 @@ pub struct DeclaredBucket {
     /// The users who have had a key, with `""` for the default user. Absent if the bucket has not existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub users: Option<Vec<String>>,
+}
+
+/// A bucket that has existed while a manifest declared it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DeclaredName {
+    /// The tenant's name.
+    pub tenant: String,
+    /// The bucket's name.
+    pub name: String,
+    /// Whether one of its users has had a key.
+    pub had_users: bool,
 }
 
 /// A request to add to what has existed of a declared bucket.

@@ -1,6 +1,8 @@
 //! The `Bucket` resource and its CRD. Doc comments on the spec and status types become the CRD's descriptions.
 
+pub(crate) mod blanks;
 mod fields;
+pub(crate) mod path;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,6 +15,7 @@ use kube::{CustomResource, CustomResourceExt as _, KubeSchema, Resource};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::blanks::Blanks;
 pub use self::fields::{
     CorsMethod, CorsRule, Encryption, LifecycleRule, Logging, Notification, ObjectOwnership, PartitionDate, Prefix, Public,
     Replication, Retention, RetentionMode, ServiceAccount, Transition, Website,
@@ -67,16 +70,44 @@ impl ApiGroup {
 
 /// A `Bucket` resource in an API group that is chosen at run time.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(try_from = "StoredBucket")]
 pub struct Bucket {
     /// Standard object metadata.
-    #[serde(default)]
     pub metadata: ObjectMeta,
     /// The desired state.
-    #[serde(default)]
     pub spec: BucketSpec,
     /// The observed state.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<BucketStatus>,
+    #[serde(skip)]
+    pub(crate) blanks: Blanks,
+}
+
+/// A resource whose spec still has its nulls.
+#[derive(Deserialize)]
+struct StoredBucket {
+    #[serde(default)]
+    metadata: ObjectMeta,
+    #[serde(default)]
+    spec: serde_json::Value,
+    status: Option<BucketStatus>,
+}
+
+impl TryFrom<StoredBucket> for Bucket {
+    type Error = serde_json::Error;
+
+    fn try_from(StoredBucket { metadata, spec, status }: StoredBucket) -> serde_json::Result<Self> {
+        let last_applied = metadata.annotations.as_ref().and_then(|annotations| annotations.get(blanks::LAST_APPLIED));
+        let (spec, blanks) = blanks::read_spec(spec, last_applied.map(String::as_str))?;
+        Ok(Self { metadata, spec, status, blanks })
+    }
+}
+
+impl Bucket {
+    /// A resource that no API server has stored.
+    pub(crate) fn new(metadata: ObjectMeta, spec: BucketSpec) -> Self {
+        Self { metadata, spec, status: None, blanks: Blanks::default() }
+    }
 }
 
 impl Resource for Bucket {
@@ -229,17 +260,6 @@ impl BucketSpec {
         self.object_ownership.is_some_and(|ownership| ownership != ObjectOwnership::BucketOwnerEnforced)
     }
 
-    /// The spec as releases before 0.7.0 read it: an empty list was an omitted field.
-    #[must_use]
-    pub fn without_empty_lists(&self) -> Self {
-        let mut spec = self.clone();
-        spec.public.take_if(|public| public.prefixes.is_empty());
-        spec.cors.take_if(|rules| rules.is_empty());
-        spec.lifecycle.take_if(|rules| rules.is_empty());
-        spec.notifications.take_if(|rules| rules.is_empty());
-        spec
-    }
-
     /// Whether versioning must be enabled or suspended. `None` leaves it as it is.
     #[must_use]
     pub fn wanted_versioning(&self) -> Option<bool> {
@@ -351,9 +371,7 @@ pub fn definition(group: &ApiGroup) -> CustomResourceDefinition {
         schema.required.iter_mut().for_each(|required| required.retain(|name| name != "spec"));
         schema.required.take_if(|required| required.is_empty());
         if let Some(spec) = schema.properties.as_mut().and_then(|properties| properties.get_mut("spec")) {
-            // Make no field nullable, so that the API server drops values such as `quota: null`, which templates often produce.
-            let fields = spec.properties.iter_mut().flat_map(|fields| fields.values_mut());
-            fields.for_each(|field| field.nullable = None);
+            blanks::refuse_in(spec, "");
             spec.default = Some(k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSON(serde_json::json!({})));
         }
     }

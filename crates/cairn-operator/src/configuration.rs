@@ -10,6 +10,7 @@
 
 pub mod document;
 mod ineffective;
+pub mod narrow;
 mod owned;
 pub mod resource;
 pub mod stored;
@@ -20,7 +21,8 @@ use cairn_types::BucketName;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-use self::owned::Parts;
+use self::narrow::Narrowed;
+pub use self::owned::Parts;
 use crate::bucket::BucketSpec;
 use crate::gateway::{Block, BlockLevel, BucketState, Field, Gateway, GatewayError};
 use crate::operator::Failure;
@@ -47,14 +49,18 @@ pub trait Record: Send {
         is_ours(state, stored)
     }
 
+    /// The parts that the spec has set.
+    fn owned(applied: &Applied, field: Field, stored: Option<&str>) -> Parts {
+        let Some(entry) = applied.get(field.name()) else { return Parts::default() };
+        match entry.split_once('/') {
+            Some((parts, _)) => Parts::parse(parts),
+            None => Parts::of(field, stored.filter(|_| Self::covers(entry, stored))),
+        }
+    }
+
     /// What remains of a stored document when the spec omits its field.
     fn remainder(applied: &Applied, field: Field, stored: &str) -> Option<String> {
-        let Some(entry) = applied.get(field.name()) else { return Some(stored.to_owned()) };
-        match entry.split_once('/') {
-            Some((parts, _)) => Parts::parse(parts).removed_from(field, stored),
-            None if Self::covers(entry, Some(stored)) => None,
-            None => Some(stored.to_owned()),
-        }
+        Self::owned(applied, field, Some(stored)).removed_from(field, stored)
     }
 
     /// Sets or removes an entry.
@@ -190,6 +196,43 @@ impl Target<'_> {
             }
         }
         record.write(field.name(), None).await
+    }
+
+    /// Withdraws from a configuration what the record lists and the spec lacks, and adds nothing (K7). If the document changes,
+    /// it returns the old and the new one.
+    pub async fn narrow<R: Record>(
+        &self,
+        field: Field,
+        spec: &BucketSpec,
+        record: &mut R,
+    ) -> Result<Option<[Option<String>; 2]>, Failure> {
+        let Self { gateway, tenant, name } = *self;
+        let wanted = document::wanted(field, spec);
+        let entry = record.applied().get(field.name()).cloned();
+        if wanted.is_none() && entry.is_none() {
+            return Ok(None);
+        }
+        let before = gateway.configuration(tenant, name, field).await?;
+        let mut after = before.clone();
+        let mut owned = R::owned(record.applied(), field, before.as_deref());
+        let state = entry.map_or_else(|| pending(before.as_deref()), |entry| state_of(&entry).to_owned());
+        if let Some(old) = &before
+            && let Some(Narrowed { document, fallback }) = narrow::narrowed(field, &owned, spec, old)
+        {
+            owned = owned.union(&Parts::of(field, document.as_deref()).difference(&Parts::of(field, Some(old))));
+            record.write(field.name(), Some(format!("{owned}/{state}"))).await?;
+            after = match gateway.reduce_configuration(tenant, name, field, old, document.clone()).await {
+                // Block Public Access refuses even a narrower prefix, for example.
+                Err(GatewayError::Invalid(_)) if document != fallback => {
+                    gateway.reduce_configuration(tenant, name, field, old, fallback.clone()).await.map(|()| fallback)?
+                }
+                result => result.map(|()| document)?,
+            };
+        }
+        // The spec also owns the parts that it names and the bucket lacks, because `cairn status` has an administrator add them.
+        let owned = owned.intersection(&Parts::of(field, after.as_deref())).union(&Parts::of(field, wanted.as_deref()));
+        record.write(field.name(), (owned != Parts::default()).then(|| format!("{owned}/{state}"))).await?;
+        Ok((before != after).then_some([before, after]))
     }
 
     /// Removes the configurations that a deleted resource applied, with all their parts. Its default encryption, its replication

@@ -100,7 +100,7 @@ pub struct Plan {
 /// Decides about one user's `keys`. `held` is the key in the user's Secret.
 ///
 /// A key with an expiry was rotated out. It is not kept in the Secret, but stays valid until it expires, unless the Secret was
-/// deleted or the user's prefix has changed.
+/// deleted, the user's prefix has changed, or the user has become read-only.
 #[must_use]
 pub fn plan(bucket: &str, permissions: &Permissions, held: Option<&Credentials>, keys: &[&Key]) -> Plan {
     let is_kept = |key: &Key| {
@@ -108,8 +108,9 @@ pub fn plan(bucket: &str, permissions: &Permissions, held: Option<&Credentials>,
         // A key grants no access to a bucket that was deleted and recreated.
         is_held && !key.expires && key.grant.as_ref().is_some_and(|(name, grant)| name == bucket && grant == permissions)
     };
-    let has_other_prefix = |key: &Key| key.grant.as_ref().is_some_and(|(_, grant)| grant.prefix != permissions.prefix);
-    let may_expire = |key: &Key| key.expires && held.is_some() && !has_other_prefix(key);
+    let is_outdated = |grant: &Permissions| grant.prefix != permissions.prefix || grant.access > permissions.access;
+    let may_expire =
+        |key: &Key| key.expires && held.is_some() && !key.grant.as_ref().is_some_and(|(_, grant)| is_outdated(grant));
     let revoke = keys.iter().filter(|key| !is_kept(key) && !may_expire(key)).map(|key| key.access_key_id.clone()).collect();
     Plan { revoke, keep: keys.iter().any(|key| is_kept(key)) }
 }
@@ -174,12 +175,14 @@ mod tests {
     }
 
     #[test]
-    fn a_new_prefix_revokes_the_held_key_and_those_that_were_rotated_out() {
+    fn a_new_restriction_revokes_the_held_key_and_those_that_were_rotated_out() {
         let wide = key("held", None, Some(("photos", Access::Write)));
         let rotated = Key { access_key_id: "rotated".to_owned(), expires: true, ..wide.clone() };
         let narrow = Permissions { prefix: Some("img/".to_owned()), ..WRITE };
         let found = plan("photos", &narrow, Some(&held("held")), &[&wide, &rotated]);
         assert_eq!(found, Plan { revoke: vec!["held".to_owned(), "rotated".to_owned()], keep: false });
+        let readonly = Permissions { access: Access::Read, prefix: None };
+        assert_eq!(plan("photos", &readonly, Some(&held("held")), &[&wide, &rotated]), found);
         let scoped = Key { grant: Some(("photos".to_owned(), narrow.clone())), ..wide };
         assert!(plan("photos", &narrow, Some(&held("held")), &[&scoped]).keep);
         assert!(!plan("photos", &WRITE, Some(&held("held")), &[&scoped]).keep);

@@ -213,6 +213,18 @@ impl Permissions {
     pub fn new(readonly: bool, prefix: Option<&Prefix>) -> Self {
         Self { access: if readonly { Access::Read } else { Access::Write }, prefix: prefix.map(|prefix| prefix.0.clone()) }
     }
+
+    /// Whether `other` allows nothing more.
+    #[must_use]
+    pub fn covers(&self, other: &Self) -> bool {
+        other.access <= self.access && self.covers_prefix(other)
+    }
+
+    /// Whether `other` reaches no further objects.
+    #[must_use]
+    pub fn covers_prefix(&self, other: &Self) -> bool {
+        other.prefix.as_deref().unwrap_or_default().starts_with(self.prefix.as_deref().unwrap_or_default())
+    }
 }
 
 /// A role, which gives temporary credentials to the holders of a service account token.

@@ -5,7 +5,6 @@
 //! one file for each field takes the place of a Secret.
 
 mod access;
-mod blanks;
 mod buckets;
 mod declared;
 mod export;
@@ -17,15 +16,19 @@ mod placeholders;
 mod read;
 mod run;
 mod schema;
+mod withdraw;
 mod yaml;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_types::BucketName;
 
 pub use self::export::{Export, export};
 pub use self::list::BucketList;
 pub use self::outcome::{Action, Change, Outcome};
-pub use self::read::{Checks, Manifests, Source, parse, read, read_at_start};
+pub use self::read::{Checks, Manifests, Source, parse, read};
 pub use self::run::{Mode, apply};
+pub use self::withdraw::Declaration;
 use crate::bucket::BucketSpec;
 use crate::gateway::Credentials;
 
@@ -49,21 +52,27 @@ pub struct Manifest {
     /// The name of the option whose [`BucketList`] declares the bucket, if there is one. Such a manifest has no file that a
     /// message could refer to.
     pub list: Option<String>,
+    /// The `--manifest` of a start that has one, as it follows `-f` in a suggested `apply`.
+    pub file: Option<String>,
     spec: BucketSpec,
     skips_default_key: bool,
-    not_exported: std::collections::BTreeSet<String>,
+    not_exported: BTreeSet<String>,
     /// The keys that Secrets supply, by user. `None` is the default user.
-    fixed_keys: std::collections::BTreeMap<Option<String>, Credentials>,
-    refused: Refused,
+    fixed_keys: BTreeMap<Option<String>, Credentials>,
+    stage: Stage,
 }
 
-/// The parts of a manifest that a gateway skips when it applies the file at startup. Release 0.6.0 accepted them, so they must
-/// not prevent the start, although a command now refuses the whole file.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Refused {
-    bucket: bool,
-    /// The users who get no key.
-    users: std::collections::BTreeSet<Option<String>>,
+/// What a starting gateway has left to do for a bucket. It repeats a run until there is nothing to report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// It withdraws what earlier versions have granted, and creates what is missing.
+    Fresh,
+    /// It withdraws nothing more, because an administrator may meanwhile apply a newer file.
+    Withdrawn,
+    /// The bucket was deleted. The gateway creates nothing, because an administrator may create it from a newer file.
+    Deleted,
+    /// The declaration no longer has the bucket, so the gateway only withdraws.
+    Dropped,
 }
 
 /// A named user in [`NOT_EXPORTED`].
@@ -72,9 +81,32 @@ fn user_path(name: &str) -> String {
 }
 
 impl Manifest {
-    /// From now on, a run only reports whether the bucket is still deleted. An administrator may create it from a newer file.
-    pub fn stop_creating(&mut self) {
-        self.refused.bucket = true;
+    fn new(tenant: String, name: BucketName) -> Self {
+        Self {
+            tenant,
+            name,
+            list: None,
+            file: None,
+            spec: BucketSpec::default(),
+            skips_default_key: false,
+            not_exported: BTreeSet::new(),
+            fixed_keys: BTreeMap::new(),
+            stage: Stage::Fresh,
+        }
+    }
+
+    /// Prepares the next run of a start.
+    pub fn advance(&mut self, outcome: &Outcome) {
+        if outcome.is_deleted && self.stage != Stage::Dropped {
+            self.stage = Stage::Deleted;
+        } else if outcome.has_withdrawn && self.stage == Stage::Fresh {
+            self.stage = Stage::Withdrawn;
+        }
+    }
+
+    /// The command that applies all of the manifest, between backticks.
+    fn apply_command(&self) -> String {
+        format!("`cairn admin apply -f {} --apply`", self.file.as_deref().unwrap_or("FILE"))
     }
 
     fn is_public(&self) -> bool {

@@ -419,17 +419,28 @@ impl<'a> Reconcile<'a> {
     /// because it must not make the Bucket unready. `report` is set even if a later step fails.
     async fn run(&self, report: &mut Option<ConfigurationReport>) -> Result<(BucketState, Option<Failure>), Failure> {
         let gateway = &self.operator.gateway;
+        let target = Target { gateway, tenant: &self.tenant, name: &self.name };
+        if let Some(failure) = self.bucket.blanks.failure().filter(|_| self.bucket.blanks.allows_only_withdrawing) {
+            if gateway.bucket(&self.tenant, &self.name).await?.is_some() {
+                let keys = gateway.keys(&self.tenant, &self.owner.description_prefix()).await?;
+                self.revoke_excess(&keys, &self.users().0).await?;
+                target.withdraw(self.operator, self.bucket).await?;
+            }
+            return Err(failure);
+        }
         let mut found = provide_bucket(gateway, &self.tenant, &self.name).await?;
         let keys = gateway.keys(&self.tenant, &self.owner.description_prefix()).await?;
-        let target = Target { gateway, tenant: &self.tenant, name: &self.name };
         // An invalid quota must not keep a bucket public, so its failure is returned later.
         let configured = target.apply_settings(&self.bucket.spec, &mut found, Some(Quota::default())).await;
         // The configurations precede the keys, so that the first object is already encrypted.
         let has_predecessor = keys.iter().any(|key| self.owner.is_predecessor_key(key));
         let (outcome, failure) = target.configure(self.operator, self.bucket, &found, has_predecessor).await?;
         *report = Some(outcome);
-        configured?;
         let (users, problem) = self.users();
+        if let Err(failure) = configured {
+            self.revoke_excess(&keys, &users).await?;
+            return Err(failure);
+        }
         let mut problem = problem.or(failure);
         let selector = ListParams::default().labels(&format!("{}={}", secrets::BUCKET_LABEL, self.owner.name));
         let listed = self.secrets().list(&selector).await?.items;
@@ -485,10 +496,10 @@ impl<'a> Reconcile<'a> {
         secrets::ownership(secret, self.bucket, &self.operator.group) == Ownership::Ours
     }
 
-    /// Returns the valid users, and a failure if any name is invalid.
+    /// Returns the valid users, and a failure if any name is invalid or a field is blank.
     fn users(&self) -> (Users<'_>, Option<Failure>) {
         let mut users = credentials::users(&self.bucket.spec);
-        let mut problem = None;
+        let mut problem = self.bucket.blanks.failure();
         let names: Vec<&str> = users.keys().copied().flatten().collect();
         for name in names {
             if let Err(cause) = credentials::check_user_name(name) {
@@ -514,6 +525,18 @@ impl<'a> Reconcile<'a> {
         }
         let outcome = gateway.probe(endpoint, &self.name, permissions, credentials).await;
         outcome.map_err(|message| Failure::Pending { reason: NOT_ANSWERING, message })
+    }
+
+    /// Revokes the keys that allow more than the spec, for a reconcile that cannot issue their successors.
+    async fn revoke_excess(&self, keys: &[Key], users: &Users<'_>) -> Result<(), Failure> {
+        for key in keys {
+            if let (Some(user), Some((_, grant))) = (self.owner.user_of(key), &key.grant)
+                && !users.get(&user).is_some_and(|permissions| permissions.covers(grant))
+            {
+                self.operator.gateway.revoke_key(&key.access_key_id).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Deletes the Secrets and keys of removed users, and the keys of earlier resources with the same name.

@@ -308,7 +308,7 @@ mod tests {
             uid: Some(uid.to_owned()),
             ..ObjectMeta::default()
         };
-        Bucket { metadata, spec: BucketSpec::default(), status: None }
+        Bucket::new(metadata, BucketSpec::default())
     }
 
     fn group() -> ApiGroup {

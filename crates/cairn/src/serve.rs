@@ -110,6 +110,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
         let keys = engines.keys().await?;
         let mut config = store_config(&engines, preference, &options);
         config.zones.names = zones.each_ref().map(|(name, _)| name.to_string());
+        config.lifecycle.is_held = manifests.as_ref().map_or_default(Startup::lifecycle_hold);
         let store = open_store(&environment, &engines, &keys, &config, options.encrypt_new_store).await?;
         let root = Box::pin(root.apply(&environment, &store, &engines.catalog())).await?;
         let services = Services::start(&environment, &engines, &store, &keys, &config, &options);

@@ -103,6 +103,7 @@ CALLS = [
     Call("DELETE domains/$run.example.com"),
     Call("POST declared-buckets/second", {"users": [""]}),
     Call("GET declared-buckets/second"),
+    Call("GET declared-buckets"),
     # Creation and deletion
     Call("POST buckets", {"name": "$spare"}),
     Call("POST buckets/$spare/trash", {}, {"trash": "id"}),

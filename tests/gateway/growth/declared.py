@@ -99,6 +99,7 @@ CALLS = [
     Call("POST declared-buckets", TENANT | {"name": "declared"}),
     Call(f"POST declared-buckets/declared?{OWN}", {"users": [""]}),
     Call(f"GET declared-buckets/declared?{OWN}"),
+    Call("GET declared-buckets?limit=10"),
     Call(f"DELETE buckets/declared?{OWN}"),
     Call("POST declared-keys", TENANT | {"grants": GRANTS, "credentials": DECLARED}),
     Call("POST declared-keys/check", DECLARED),

@@ -1,7 +1,9 @@
 """Mixes random manifests, changes by hand, restarts and exports. The oracle is what S3 requests can do (ADR 109).
 
 - After `apply`, all access is declared, or named in its output.
-- A restart changes no client's access.
+- A restart with the same manifest changes no client's access.
+- A restart with another manifest adds no access and no expiry, and leaves none that the manifest has ended (K7).
+- No restart revives a key, whatever the variables of the root key say, and none ends a root key that was not replaced (K6).
 - A bucket that is built from an export permits nothing that its source denies.
 
 `CAIRN_SEEDS` sets the number of histories, and `CAIRN_SEED` replays one.
@@ -9,10 +11,13 @@
 
 import functools
 import json
+import math
 import os
 import random
+import re
 from collections import Counter
 from collections.abc import Callable
+from email.utils import parsedate_to_datetime
 from typing import Any
 
 from botocore import UNSIGNED
@@ -73,6 +78,15 @@ def fill(gateway: Gateway, bucket: str) -> None:
         gateway.s3.put_object(Bucket=bucket, Key=f"{prefix}object")
 
 
+def days_until_expiry(gateway: Gateway) -> dict[str, float]:
+    days = dict.fromkeys(PREFIXES, math.inf)
+    for prefix in PREFIXES:
+        head = gateway.s3.head_object(Bucket=BUCKET, Key=f"{prefix}object")
+        if date := re.search(r'expiry-date="(.*?)"', head.get("Expiration", "")):
+            days[prefix] = (parsedate_to_datetime(date[1]) - head["LastModified"]).days
+    return days
+
+
 def settles(violations: Callable[[], Any]) -> None:
     """A change of a tenant's settings takes up to a second (R3)."""
     try:
@@ -92,6 +106,16 @@ class History:
         # The keys to which public access applies, as it does to an anonymous client.
         self.ungranted: list[Key] = [()]
         self.published: set[str] = set()
+        # The user of each key that a manifest has issued.
+        self.issued: dict[Key, str] = {}
+        # The keys that an administrator has deleted or disabled, and the root keys that a start has replaced.
+        self.deleted: set[Key] = set()
+        self.disabled: set[Key] = set()
+        self.replaced: list[Key] = []
+        # The root key that a start has configured last, and the one that works.
+        self.configured = self.root = self.gateway.root_key
+        # They are taken from the end. The first one replaces a key, so that a later start can name it again.
+        self.root_changes = [*self.random.sample(["same", "missing", "replaced", "deleted", "new"], 5), "new"]
         self.checks: Counter[str] = Counter()
         self.changes: list[Callable[[], Any]] = []
         self.admin("account create other")
@@ -127,18 +151,33 @@ class History:
             "users": {name[1:]: choice(permissions) for name in self.some(USERS[1:])},
             "public": {"prefixes": choice([[], [""], ["a/"], PREFIXES])},
             "objectOwnership": choice(["ObjectWriter", "ObjectWriter", "BucketOwnerEnforced"]),
+            "lifecycle": [{"prefix": prefix, "expireDays": choice([30, 60])} for prefix in self.some(["", "a/"])],
         }
         self.spec = {name: value for name, value in fields.items() if self.random.random() < 0.6}
         if self.spec.get("users") and self.random.random() < 0.3:
             self.spec["defaultUser"] = False
 
-    def apply(self) -> dict[str, Any]:
+    def save(self) -> None:
         resource = {"apiVersion": "apps.cozystack.io/v1alpha1", "kind": "Bucket", "metadata": {"name": BUCKET}, "spec": self.spec}
         (self.machine.directory / "bucket.yaml").write_text(json.dumps(resource))
         print(self.spec)
+
+    def collect_keys(self) -> None:
+        self.issued |= {key: user for user, key in self.held(self.gateway, BUCKET).items()}
+        self.keys += [key for key in self.issued if key not in self.keys]
+
+    def apply(self) -> dict[str, Any]:
+        self.save()
         (outcome,) = self.admin("apply -f bucket.yaml --apply")["buckets"]
-        self.keys += [key for key in self.held(self.gateway, BUCKET).values() if key not in self.keys]
+        self.collect_keys()
         return outcome
+
+    def change_key(self, verb: str, key: Key) -> None:
+        self.admin(f"key {verb} {key[0]}")
+        if verb == "enable":
+            self.disabled.discard(key)
+        else:
+            (self.deleted if verb == "delete" else self.disabled).add(key)
 
     def create_key(self, options: str) -> None:
         made = self.admin(f"key create {options}")
@@ -190,8 +229,8 @@ class History:
                 lambda: self.gateway.s3.delete_bucket_policy(Bucket=BUCKET),
                 lambda: self.create_key(choice([f"--bucket {BUCKET} --prefix a/", "--whole-tenant --read-only", "--root"])),
                 lambda: self.create_key(f"--own-buckets --account {choice(['root', 'other'])}"),
-                lambda: self.admin(f"key disable {choice(list(self.held(self.gateway, BUCKET).values()))[0]}"),
-                lambda: self.admin(f"key {choice(['enable', 'delete'])} {choice(self.keys[1:])[0]}"),
+                lambda: self.change_key("disable", choice(list(self.held(self.gateway, BUCKET).values()))),
+                lambda: self.change_key(choice(["enable", "delete"]), choice(self.keys[1:])),
                 self.check_export_under_a_block,
             ]
             self.random.shuffle(self.changes)
@@ -233,8 +272,7 @@ class History:
         assert outcome["errors"] == []
         if "public" in self.spec:
             self.published.clear()
-        left = self.admin(f"bucket show {BUCKET}")["settings"].get("publicPrefixes", [])
-        assert set(left) <= self.published | set(self.spec.get("public", {}).get("prefixes", []))
+        assert self.public_prefixes() <= self.published | set(self.spec.get("public", {}).get("prefixes", []))
 
         def violations() -> list[Any]:
             allowed = [(key, request) for key in self.keys for request in permitted(self.gateway, BUCKET, key)]
@@ -246,15 +284,70 @@ class History:
         strict = self.gateway.run("apply -f bucket.yaml --strict")
         assert (strict.returncode, "No difference" in strict.stdout) == ((3, False) if outcome["undeclared"] else (0, True))
 
-    def check_restart(self) -> None:
-        before = {key: permitted(self.gateway, BUCKET, key) for key in self.keys}
-        name, held = self.gateway.name, self.held(self.gateway, BUCKET)
+    def next_root_key(self) -> Key | None:
+        """The value of the next start's variables."""
+        change = self.root_changes.pop() if self.root_changes else "same"
+        print("root key:", change)
+        if change == "new":
+            self.replaced.append(self.configured)
+            self.configured = self.root = (f"root-{len(self.replaced)}", self.random.randbytes(20).hex())
+        elif change == "deleted":
+            made = self.admin("key create --root")
+            self.root = (made["accessKeyId"], made["secretAccessKey"])
+            self.gateway.succeeds(f"key delete {self.configured[0]}")
+            self.deleted.add(self.configured)
+        return {"missing": None, "replaced": self.replaced[0]}.get(change, self.configured)
+
+    def restart(self) -> None:
+        name, values = self.gateway.name, self.next_root_key() or (None, None)
+        variables = dict(zip(["CAIRN_ROOT_ACCESS_KEY_ID", "CAIRN_ROOT_SECRET_ACCESS_KEY"], values, strict=True))
         self.gateway.stop()
-        self.gateway = Gateway(self.machine, name, f"cairn serve --data {name} --manifest bucket.yaml", port=self.gateway.port)
+        command = f"cairn serve --data {name} --manifest bucket.yaml"
+        self.gateway = Gateway(self.machine, name, command, port=self.gateway.port, key=self.root, **variables)
         # The connections of the cached clients have ended.
         s3_of.cache_clear()
-        assert {key: permitted(self.gateway, BUCKET, key) for key in self.keys} == before
-        assert self.held(self.gateway, BUCKET) == held
+        self.collect_keys()
+        ended = [*self.deleted, *self.disabled, *self.replaced]
+        assert [key[0] for key in ended if permitted(self.gateway, BUCKET, key)] == []
+        self.gateway.s3.list_buckets()
+
+    def access(self) -> dict[Key, set[Request]]:
+        return {key: permitted(self.gateway, BUCKET, key) for key in self.keys}
+
+    def check_restart(self) -> None:
+        """The manifest is the one that was applied last."""
+        before, held = self.access(), self.held(self.gateway, BUCKET)
+        self.restart()
+        assert (self.access(), self.held(self.gateway, BUCKET)) == (before, held)
+
+    def check_restart_with_another_manifest(self) -> None:
+        # A Deny would hide the expiry from the root key.
+        self.gateway.s3.delete_bucket_policy(Bucket=BUCKET)
+        old, before, held = self.spec, self.access(), self.held(self.gateway, BUCKET)
+        old_prefixes, old_days = self.public_prefixes(), days_until_expiry(self.gateway)
+        self.edit()
+        self.save()
+        self.restart()
+        for key, allowed in self.access().items():
+            had = before[key] if key in before else before.get(held.get(self.issued[key], ("none",)), set())
+            assert allowed <= had, (key[:1], allowed - had)
+            self.checks.update(withdrawn=len(had - allowed))
+            if key in self.issued:
+                assert all(self.is_declared(key, request) for request in allowed), (key[0], allowed)
+            elif key not in self.ungranted:
+                assert {request for request in had - allowed if request[0] != "share"} == set(), key[0]
+
+        declared, prefixes = self.spec.get("public", {}).get("prefixes", []), self.public_prefixes()
+        assert all(prefix in self.published or prefix.startswith(tuple(declared)) for prefix in prefixes), prefixes
+        assert old_prefixes - set(old.get("public", {}).get("prefixes", [])) <= prefixes, prefixes
+        if old.get("objectOwnership") == "ObjectWriter" != self.spec.get("objectOwnership"):
+            assert attempt(lambda: self.gateway.s3.put_object(Bucket=BUCKET, Key="new", ACL="public-read"))
+        for prefix, days in days_until_expiry(self.gateway).items():
+            rules = [rule for rule in self.spec.get("lifecycle", []) if prefix.startswith(rule["prefix"])]
+            assert days == max(old_days[prefix], min((rule["expireDays"] for rule in rules), default=math.inf)), prefix
+
+    def public_prefixes(self) -> set[str]:
+        return set(self.admin(f"bucket show {BUCKET}")["settings"].get("publicPrefixes", []))
 
     def check_export(self) -> None:
         self.checks.update(["exports"])
@@ -288,10 +381,13 @@ class History:
                 self.check_export()
             if number % 8 == 0:
                 self.check_restart()
-            self.edit()
+            if number % 3 == 0:
+                self.check_restart_with_another_manifest()
+            else:
+                self.edit()
             self.check_apply()
         self.gateway.stop()
-        assert all(self.checks[kind] for kind in ["declared", "named", "copied"]), self.checks
+        assert all(self.checks[kind] for kind in ["declared", "named", "copied", "withdrawn"]), self.checks
 
 
 class Properties(Machine):

@@ -44,7 +44,7 @@ class Trust(Changing):
         status = self.status()
         for finding in ["default/photos was not", "default/empty was not", "shop/later was not", "is in the trash"]:
             assert finding in status, status
-        assert "apply -f FILE --tenant" not in status
+        assert "bucket.yaml --apply" in status and "--apply --tenant" not in status
         assert "a bucket of this name is in the trash" in self.admin("apply -f bucket.yaml")
         self.admin("trash restore trashed")
         self.refused(APPLY, "tenant create shop --reuse-name")
@@ -52,17 +52,15 @@ class Trust(Changing):
         self.admin(APPLY)
         assert self.names("bucket list --tenant shop") == ["later", "site"] and self.writes(self.key())
 
-    def test_a_start_skips_what_an_earlier_release_accepted(self) -> None:
-        users = {"guest": {"readonly": None}, "web": {}}
-        placeholder = secret(("app", "$PHOTOS_SECRET"))
-        absent = bucket("events", notifications=[{"remote": "absent"}])
-        self.save(bucket(users=users), placeholder, bucket("vault", locking=None), absent)
-        assert self.shell("cairn check bucket.yaml").returncode == 2
-        self.use(Gateway(self, "new", START))
-        assert self.names("bucket list") == ["photos"] and self.issued() == [self.key("default/photos-web-credentials")[0]]
-        status = self.status()
-        for finding in ["users.guest.readonly", "spec.locking", "accessSecretKey: has a variable", "default/events"]:
-            assert finding in status, status
+    def test_a_blank_or_a_placeholder_stops_the_start(self) -> None:
+        for resources, cause in [
+            ([bucket(users={"guest": {"readonly": None}})], "users.guest.readonly: has no value"),
+            ([bucket(locking=None)], "spec.locking: has no value"),
+            ([bucket(), secret(("app", "$PHOTOS_SECRET"))], "accessSecretKey: has a variable"),
+        ]:
+            self.save(*resources)
+            refused = Gateway(self, "new", START, wait=False)
+            assert not refused.wait_until_started() and cause in refused.output(), refused.output()
 
     def test_neither_a_description_nor_a_shared_file_proves_a_key(self) -> None:
         self.embedded()

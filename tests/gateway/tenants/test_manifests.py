@@ -330,7 +330,7 @@ class Manifests(Changing):
         # A file is in the way of the keys' directory.
         (self.directory / "keys").touch()
         self.use(self.clustered_gateway("new", CAIRN_MANIFEST="bucket.yaml", CAIRN_CREDENTIALS_DIR="keys"))
-        self.gateway.wait_for_log("cannot apply the manifests, and will retry")
+        self.gateway.wait_for_log("will retry: Cannot use keys")
         (self.directory / "keys").unlink()
         eventually("the key exists", self.issued)
         assert self.writes(self.key(directory="keys"))

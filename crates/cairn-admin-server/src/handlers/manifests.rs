@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cairn_admin_api::{
     AclGrant, AppliedField, AppliedFields, BucketAcl, Credentials, DeclaredKey, Empty, S3Endpoint, UNFINISHED, endpoints,
 };
-use cairn_admin_api::{DeclaredBucket, InTenant};
+use cairn_admin_api::{DeclaredBucket, DeclaredName, InTenant, List};
 use cairn_store::api::{Bucket, BucketConfigChange, BucketSetting, StoreError, update_bucket};
 use cairn_store::directory::find_tenant;
 use cairn_types::BucketName;
@@ -33,6 +33,15 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::DeclareBucket(body)| {
             let record = AppliedFieldsRecord { entries: vec![(UNFINISHED.to_owned(), String::new())] };
             buckets::create(&context.author, context.database()?, body, vec![BucketConfigChange::put(&record)]).await
+        })
+        .on(async |context, endpoints::ListDeclaredBuckets(query)| {
+            let page = context.directory()?.declared_buckets(query.after, query.limit.0).await?;
+            let names = page.buckets.into_iter().map(|found| DeclaredName {
+                tenant: found.tenant,
+                name: found.name,
+                had_users: found.had_users,
+            });
+            Ok(List::new(names.collect(), page.next))
         })
         .on(async |context, endpoints::GetDeclaredBucket(name, query)| {
             let (tenant, bucket) = declared_names(&query, &name)?;

@@ -188,7 +188,7 @@ pub struct Notification {
     pub remote: String,
     /// S3's names of the event types. Defaults to `s3:ObjectCreated:*` and `s3:ObjectRemoved:*`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 16))]
+    #[schemars(length(min = 1, max = 16))]
     pub events: Vec<String>,
     /// Only keys that start with this.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -145,7 +145,6 @@ mod tests {
         for field in Field::ALL {
             assert_eq!((wanted(field, &spec), is_empty_list(field, &spec)), (None, empty.get(field.name()).is_some()));
         }
-        assert_eq!(spec.without_empty_lists(), BucketSpec::default());
     }
 
     #[test]

@@ -26,14 +26,33 @@ pub struct Parts(BTreeSet<String>);
 impl Parts {
     /// All parts of a document.
     pub fn of(field: Field, document: Option<&str>) -> Self {
+        document.map_or_default(|document| Self::matching(field, document, |_| true))
+    }
+
+    /// All parts of a document, except for the lifecycle actions that only change the storage class.
+    pub fn without_transitions(field: Field, document: &str) -> Self {
+        Self::matching(field, document, |part| field != Field::Lifecycle || !part.contains("<StorageClass>"))
+    }
+
+    fn matching(field: Field, document: &str, matches: impl Fn(&str) -> bool) -> Self {
         let mut digests = BTreeSet::new();
-        if let Some(document) = document {
-            retain(field, document, &mut |part| {
-                digests.insert(digest(part));
-                true
-            });
-        }
+        retain(field, document, &mut |part| {
+            digests.extend(matches(part).then(|| digest(part)));
+            true
+        });
         Self(digests)
+    }
+
+    pub fn union(&self, other: &Self) -> Self {
+        Self(&self.0 | &other.0)
+    }
+
+    pub fn intersection(&self, other: &Self) -> Self {
+        Self(&self.0 & &other.0)
+    }
+
+    pub fn difference(&self, other: &Self) -> Self {
+        Self(&self.0 - &other.0)
     }
 
     /// The inverse of `to_string`.
@@ -44,7 +63,12 @@ impl Parts {
     /// The parts that the spec owns whether or not a write of `wanted` succeeds: the parts of `self` that are still stored, and
     /// the parts that the write adds. A stored part that an administrator has set is not among them.
     pub fn before_write(&self, wanted: &Self, stored: &Self) -> Self {
-        Self(self.0.intersection(&stored.0).chain(wanted.0.difference(&stored.0)).cloned().collect())
+        self.intersection(stored).union(&wanted.difference(stored))
+    }
+
+    /// The document with only these parts, or `None` if it has none of them.
+    pub fn selected_from(&self, field: Field, document: &str) -> Option<String> {
+        retain(field, document, &mut |part| self.0.contains(&digest(part)))
     }
 
     /// The document without these parts, or `None` if it has no others. A document that has none of them keeps its text.

@@ -6,20 +6,12 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
 use serde_json::json;
 
-use super::{Applied, Record, Target, document, state_of, stored};
-use crate::bucket::{Bucket, BucketSpec, BucketStatus};
+use super::{Applied, Record, Target, document, narrow, state_of};
+use crate::bucket::{Bucket, BucketStatus};
 use crate::gateway::{BucketState, Field};
 use crate::operator::{Failure, MANAGER, Operator};
 use crate::roles;
 use crate::status::{CONFIGURED, ConditionUpdate};
-
-/// The configurations that can expose or delete data. If an earlier resource vanished without being finalized, its record is
-/// lost, so its successor takes these over.
-const INHERITED: [Field; 4] = [Field::Public, Field::Lifecycle, Field::ObjectOwnership, Field::Website];
-
-/// The key in `status.applied` that holds the generation of the spec for which empty lists are accepted. An accepted empty list
-/// removes its configuration.
-const EMPTY_LISTS: &str = "emptyLists";
 
 /// `status.applied` stores each entry under two keys: the state alone under the field's name, and the whole entry under that name
 /// plus this suffix. After a rollback to 0.6.0, the operator thus finds its configurations up to date, and changes none.
@@ -80,17 +72,12 @@ impl Target<'_> {
     ) -> Result<(ConfigurationReport, Option<Failure>), Failure> {
         let mut record = StatusRecord::read(operator, bucket).await?;
         if has_predecessor && self.gateway.is_upgraded().await? {
-            for field in INHERITED {
+            // An earlier resource vanished without being finalized, so its record is lost.
+            for field in narrow::FIELDS {
                 record.write(field.name(), Some("inherited".to_owned())).await?;
             }
         }
-        let mut failures = if record.accept_empty_lists().await? {
-            self.apply(&Field::ALL, &bucket.spec, found, &mut record).await
-        } else {
-            let mut failures = self.apply(&Field::ALL, &bucket.spec.without_empty_lists(), found, &mut record).await;
-            failures.extend(self.check_empty_lists(&bucket.spec).await.err());
-            failures
-        };
+        let mut failures = self.apply(&Field::ALL, &bucket.spec, found, &mut record).await;
         // The gateway reports the URL only once the bucket has a website.
         let website_url = match &found.website_url {
             _ if bucket.spec.website.is_none() => None,
@@ -114,6 +101,19 @@ impl Target<'_> {
         Ok((report, failures.into_iter().find(Failure::is_request)))
     }
 
+    /// Takes the place of [`Self::configure`] for a spec that cannot be applied. It exposes and deletes nothing more.
+    pub async fn withdraw(&self, operator: &Operator, bucket: &Bucket) -> Result<(), Failure> {
+        let mut record = StatusRecord::read(operator, bucket).await?;
+        let mut failures = Vec::new();
+        if self.gateway.is_upgraded().await? {
+            for field in narrow::FIELDS {
+                failures.extend(self.narrow(field, &bucket.spec, &mut record).await.err());
+            }
+        }
+        roles::reconcile(operator, self.tenant, bucket, &mut failures).await;
+        failures.into_iter().find(Failure::is_request).map_or(Ok(()), Err)
+    }
+
     fn configured_condition(&self, failures: &[Failure], warnings: Vec<String>, lacks_website_url: bool) -> ConditionUpdate {
         let mut messages: Vec<String> = failures.iter().map(ToString::to_string).collect();
         messages.dedup();
@@ -125,24 +125,6 @@ impl Target<'_> {
         let message = cairn_config::command::complete_for(self.tenant, &messages.join("; "));
         let reason = failures.first().map_or("Applied", Failure::reason);
         ConditionUpdate::new(CONFIGURED, failures.is_empty(), reason, message)
-    }
-
-    /// Fails if the bucket has a configuration whose field is an empty list.
-    async fn check_empty_lists(&self, spec: &BucketSpec) -> Result<(), Failure> {
-        let mut differences = Vec::new();
-        for field in Field::ALL.into_iter().filter(|field| document::is_empty_list(*field, spec)) {
-            if self.gateway.is_upgraded().await?
-                && let Some(text) = self.gateway.configuration(self.tenant, self.name, field).await?
-            {
-                let value = stored::shown(field, &text).to_string();
-                differences.push(format!("spec.{} is empty, but the bucket has {value:.2000}", field.name()));
-            }
-        }
-        if differences.is_empty() {
-            return Ok(());
-        }
-        let advice = "An earlier operator ignored empty lists. The next edit of the spec removes this, unless it omits the field";
-        Err(Failure::Pending { reason: "EditRequired", message: format!("{}. {advice}", differences.join("; ")) })
     }
 
     /// Names the settings, the lifecycle rules and the CORS origins of the spec that have no effect.
@@ -179,8 +161,6 @@ struct StatusRecord<'a> {
     buckets: Api<Bucket>,
     bucket: &'a Bucket,
     applied: Applied,
-    /// The generation of the spec for which an operator last configured the bucket.
-    configured: Option<i64>,
 }
 
 impl<'a> StatusRecord<'a> {
@@ -192,27 +172,8 @@ impl<'a> StatusRecord<'a> {
         if found.uid() != bucket.uid() {
             return Err(Failure::Pending { reason: "Replaced", message: "the Bucket was deleted and created again".to_owned() });
         }
-        let BucketStatus { applied, conditions, .. } = found.status.unwrap_or_default();
-        let applied = from_stored_form(&applied);
-        let condition = conditions.iter().find(|condition| condition.type_ == CONFIGURED);
-        Ok(Self { operator, buckets, bucket, applied, configured: condition.and_then(|condition| condition.observed_generation) })
-    }
-
-    /// Returns whether the spec's empty lists remove configurations. They do not if a release that ignored empty lists has
-    /// already configured this generation, because an upgrade must change no bucket.
-    ///
-    /// The [`EMPTY_LISTS`] entry is written before the `Configured` condition. If the condition covers this generation and the
-    /// entry does not, an earlier release must have written the condition.
-    async fn accept_empty_lists(&mut self) -> Result<bool, Failure> {
-        let generation = self.bucket.metadata.generation;
-        let has_empty_list = Field::ALL.into_iter().any(|field| document::is_empty_list(field, &self.bucket.spec));
-        let entry = has_empty_list.then(|| generation.unwrap_or_default().to_string());
-        let is_configured = self.configured >= generation;
-        let was_accepted = self.applied.get(EMPTY_LISTS) == entry.as_ref();
-        if has_empty_list && is_configured && !was_accepted {
-            return Ok(false);
-        }
-        self.write(EMPTY_LISTS, entry).await.map(|()| true)
+        let applied = from_stored_form(&found.status.unwrap_or_default().applied);
+        Ok(Self { operator, buckets, bucket, applied })
     }
 }
 

@@ -7,7 +7,8 @@ use cairn_s3_wire::xml::reader::parse_any;
 use serde_json::{Value, json};
 
 use super::document;
-use crate::bucket::BucketSpec;
+use crate::bucket::blanks::without_nulls;
+use crate::bucket::{BucketSpec, LifecycleRule};
 use crate::gateway::Field;
 
 /// Whether two documents have the same effect. They may differ in the IDs of rules, and in how they write a default.
@@ -30,6 +31,14 @@ pub fn shown(field: Field, stored: &str) -> Value {
 /// Whether a document of [`Field::ObjectOwnership`] enables ACLs.
 pub fn enables_acls(stored: &str) -> bool {
     !stored.contains(">BucketOwnerEnforced<")
+}
+
+/// The enabled rules of a lifecycle configuration, without the elements that the spec's field lacks.
+pub(super) fn enabled_lifecycle_rules(stored: &str) -> Vec<LifecycleRule> {
+    let Some(mut root) = parse_any(stored.as_bytes()) else { return Vec::new() };
+    normalize(&mut root);
+    let enabled = root.children_named("Rule").filter(|rule| text(rule, "Status") == Some("Enabled"));
+    enabled.filter_map(|rule| serde_json::from_value(lifecycle_rule(rule)).ok()).collect()
 }
 
 /// A text that is equal for documents with the same effect.
@@ -152,17 +161,6 @@ fn replication(root: &Element) -> Value {
         "deleteMarkers": unless_enabled("Rule/DeleteMarkerReplication/Status"),
         "existingObjects": unless_enabled("Rule/ExistingObjectReplication/Status"),
     })
-}
-
-fn without_nulls(value: Value) -> Value {
-    match value {
-        Value::Object(fields) => {
-            let present = fields.into_iter().filter(|(_, value)| !value.is_null());
-            Value::Object(present.map(|(name, value)| (name, without_nulls(value))).collect())
-        }
-        Value::Array(items) => items.into_iter().map(without_nulls).collect(),
-        other => other,
-    }
 }
 
 #[cfg(test)]

@@ -107,6 +107,10 @@ impl Gateway {
         self.change(endpoints::DeclareKey(NewKey { credentials, ..new_key(tenant, bucket, permissions, description) })).await
     }
 
+    pub(crate) async fn disable_key(&self, id: &str) -> GatewayResult<()> {
+        self.change(endpoints::SetKeyState(id.to_owned(), api::KeyOwner::default(), api::KeyState { enabled: false })).await
+    }
+
     /// Lowers a key's access to its bucket. The key keeps its prefix.
     pub(crate) async fn narrow_key(&self, id: &str, bucket: &BucketName, permissions: &Permissions) -> GatewayResult<()> {
         let (grant, _) = grant_and_scope(bucket.as_str(), permissions);

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::Manifest;
 use super::outcome::{Action, Change};
 use super::run::Mode;
+use super::withdraw::Origin;
 use crate::bucket::BucketSpec;
 use crate::configuration::{self, Applied, Record, Target, document, state_of, stored};
 use crate::gateway::{BucketState, Field, GatewayError, Quota};
@@ -18,9 +19,9 @@ use crate::settings;
 const QUOTA: &str = "quota";
 
 /// The entries that the store keeps for a bucket.
-struct StoreRecord<'a> {
-    target: Target<'a>,
-    applied: Applied,
+pub struct StoreRecord<'a> {
+    pub target: Target<'a>,
+    pub applied: Applied,
 }
 
 impl Record for StoreRecord<'_> {
@@ -95,6 +96,8 @@ pub struct Plan<'a> {
     fields: Vec<Field>,
     /// Whether a field that was applied before stays as it is.
     only_adds: bool,
+    /// The origin to record, unless the recorded one stays.
+    origin: Option<Origin>,
     /// Whether the bucket holds no data.
     is_empty: bool,
 }
@@ -123,9 +126,14 @@ impl<'a> Plan<'a> {
             planned: PlannedSettings { is_new, ..PlannedSettings::default() },
             fields: Vec::new(),
             only_adds: false,
+            origin: None,
             is_empty: found.as_ref().is_none_or(|found| found.objects == 0 && found.bytes == 0),
         };
-        plan.only_adds = mode == Mode::CreateMissing && plan.is_unfinished();
+        plan.only_adds = mode == Mode::Start && plan.is_unfinished();
+        plan.origin = match mode {
+            Mode::Start => is_new.then(|| Origin::of_start(manifest)),
+            _ => (Origin::recorded(&plan.applied) != Some(Origin::File)).then_some(Origin::Command),
+        };
         plan.compare_settings(&found.unwrap_or_default())?;
         for field in Field::ALL {
             let stored = if is_new { None } else { gateway.configuration(tenant, name, field).await? };
@@ -277,7 +285,9 @@ impl<'a> Plan<'a> {
         let mut record = StoreRecord { target, applied: self.applied.clone() };
         if self.is_new {
             target.gateway.declare_bucket(target.tenant, target.name).await?;
-            record.applied.insert(UNFINISHED.to_owned(), String::new());
+        }
+        if let Some(origin) = self.origin {
+            record.write(Origin::ENTRY, Some(origin.name().to_owned())).await?;
         }
         let mut found = self.current().await?;
         for (field, entry) in &self.adopted {
@@ -298,9 +308,15 @@ impl<'a> Plan<'a> {
         if spec.quota.is_none() {
             record.write(QUOTA, None).await?;
         }
-        if failures.is_empty() {
-            record.write(UNFINISHED, None).await?;
-        }
         Ok(failures)
+    }
+
+    /// Records that a new bucket has its settings and its keys. From then on, a start adds nothing to it.
+    pub async fn finish(&self) -> Result<(), GatewayError> {
+        let Target { gateway, tenant, name } = self.target;
+        if self.is_new || self.applied.contains_key(UNFINISHED) {
+            gateway.set_applied_field(tenant, name, AppliedField { field: UNFINISHED.to_owned(), entry: None }).await?;
+        }
+        Ok(())
     }
 }

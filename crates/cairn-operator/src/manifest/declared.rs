@@ -12,7 +12,7 @@ use super::key_files::KeyFiles;
 use super::keys::holder;
 use super::run::{Mode, Run, Tenant};
 use crate::credentials::{check_user_name, users};
-use crate::gateway::{GatewayResult, Presence};
+use crate::gateway::{Gateway, GatewayResult, Presence};
 
 /// The admin API's limit on the number of users in a record.
 const USERS_MAX: usize = 256;
@@ -30,6 +30,21 @@ pub struct Declared<'a> {
 
 fn in_tenant(manifest: &Manifest) -> api::InTenant {
     api::InTenant { tenant: Some(manifest.tenant.clone()) }
+}
+
+pub async fn is_in_trash(gateway: &Gateway, manifest: &Manifest) -> GatewayResult<bool> {
+    let filter = api::TenantFilter::of(Some(manifest.tenant.clone()));
+    let trash = match gateway.admin.list_known(endpoints::ListTrash(filter)).await {
+        Err(failure) if failure.code == FailureCode::NotFound => return Ok(false),
+        response => response?,
+    };
+    if trash.items.iter().any(|bucket| bucket.name == manifest.name.as_str()) {
+        return Ok(true);
+    }
+    // Fail if the listing is incomplete. The bucket may be in the trash of an unavailable catalog database, and a deleted bucket
+    // must not be created again.
+    trash.complete()?;
+    Ok(false)
 }
 
 impl<'a> Declared<'a> {
@@ -65,6 +80,10 @@ impl<'a> Declared<'a> {
         self.holders.contains(name) || self.recorded_users().is_some_and(|users| users.iter().any(|user| user == name))
     }
 
+    pub fn had_users(&self) -> bool {
+        !self.holders.is_empty() || self.recorded_users().is_some_and(|users| !users.is_empty())
+    }
+
     async fn has_tenant(&self) -> GatewayResult<bool> {
         Ok(self.run.gateway.tenant(&self.manifest.tenant).await?.is_some())
     }
@@ -79,7 +98,7 @@ impl<'a> Declared<'a> {
             return Ok(None);
         }
         let has_tenant = self.has_tenant().await?;
-        let is_in_trash = has_tenant && self.is_in_trash().await?;
+        let is_in_trash = has_tenant && is_in_trash(self.run.gateway, self.manifest).await?;
         // Release 0.6.0 kept no record of buckets, but their keys show that they have existed.
         let had_bucket =
             is_in_trash || self.recorded_users().is_some() || !self.holders.is_empty() || self.has_lost_key().await?;
@@ -91,7 +110,7 @@ impl<'a> Declared<'a> {
         let had_tenant = had_bucket || self.stored.as_ref().is_some_and(|stored| stored.had_tenant);
         let (declaration, create) = match &self.manifest.list {
             Some(option) => (format!("it from {option}"), format!("`cairn admin bucket create {}`", self.manifest.name)),
-            None => ("its manifest".to_owned(), "`cairn admin apply -f FILE`".to_owned()),
+            None => ("its manifest".to_owned(), self.manifest.apply_command()),
         };
         Ok(if is_in_trash {
             Some(format!("the bucket is in the trash. Restore it (see `cairn admin trash list`), or remove {declaration}"))
@@ -100,18 +119,6 @@ impl<'a> Declared<'a> {
         } else {
             had_bucket.then(|| format!("the bucket was deleted. To create it again, run {create}"))
         })
-    }
-
-    async fn is_in_trash(&self) -> GatewayResult<bool> {
-        let filter = api::TenantFilter::of(Some(self.manifest.tenant.clone()));
-        let trash = self.run.gateway.admin.list_known(endpoints::ListTrash(filter)).await?;
-        if trash.items.iter().any(|bucket| bucket.name == self.manifest.name.as_str()) {
-            return Ok(true);
-        }
-        // Fail if the listing is incomplete. The bucket may be in the trash of an unavailable catalog database, and a deleted
-        // bucket must not be created again.
-        trash.complete()?;
-        Ok(false)
     }
 
     /// Whether the key of a Secret or of a user's files was deleted.

@@ -110,7 +110,7 @@ impl<'a> KeyFiles<'a> {
 
     fn write_fields(&self, credentials: &Credentials) -> io::Result<()> {
         let metadata = ObjectMeta { name: Some(self.manifest.name.to_string()), ..ObjectMeta::default() };
-        let bucket = Bucket { metadata, spec: self.manifest.spec.clone(), status: None };
+        let bucket = Bucket::new(metadata, self.manifest.spec.clone());
         let secret = secrets::credentials(&bucket, &ApiGroup::default(), self.user, self.endpoint, credentials);
         let mut fields: Vec<_> = secret.data.into_iter().flatten().collect();
         let has = |path: PathBuf, value: &[u8]| path.is_file() && std::fs::read(path).is_ok_and(|found| found == value);

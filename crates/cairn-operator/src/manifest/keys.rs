@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 use cairn_config::command::quoted;
 use cairn_disk::Random;
 
-use super::Manifest;
 use super::declared::Declared;
 use super::key_files::KeyFiles;
 use super::outcome::{Action, Change, Outcome};
 use super::run::{Mode, Run};
+use super::{Manifest, Stage};
 use crate::credentials::users;
-use crate::gateway::{Access, Credentials, Key, Permissions, Presence};
+use crate::gateway::{Access, Credentials, Gateway, GatewayResult, Key, Permissions, Presence};
 use crate::secrets::credentials_name;
 
 /// The start of the description of every key that a manifest has issued.
@@ -23,6 +23,7 @@ pub const DESCRIPTION_START: &str = "Manifest (";
 
 /// Why a key of a user who is still in the manifest is deleted.
 const OUTDATED: &str = "its permissions differ from the manifest's, or have ended";
+const REPLACED: &str = "the Secret has another key";
 /// The end of the description of a key from a Secret.
 const FIXED: &str = ", fixed";
 
@@ -55,6 +56,22 @@ pub fn holder(key: &Key) -> Option<Holder<'_>> {
 /// Whether the key is from a Secret, and is not being rotated out.
 fn is_lasting_fixed(key: &Key) -> bool {
     !key.expires && holder(key).is_some_and(|holder| holder.is_fixed)
+}
+
+/// Ends a key at a start, and returns what is left of it. A fixed key is only disabled, because its deletion is final (K6), and a
+/// gateway can start with an outdated or incomplete file.
+pub async fn end(gateway: &Gateway, key: &Key, subject: &str, reason: &str, outcome: &mut Outcome) -> GatewayResult<Option<Key>> {
+    let id = &key.access_key_id;
+    if key.enabled {
+        if !holder(key).is_some_and(|holder| holder.is_fixed) {
+            gateway.revoke_key(id).await?;
+            outcome.withdrawn.push(Change::new(Action::Delete, subject).because(format!("{id}: {reason}")));
+            return Ok(None);
+        }
+        gateway.disable_key(id).await?;
+        outcome.withdrawn.push(Change::new(Action::Update, subject).because(format!("{id}, disabled: {reason}")));
+    }
+    Ok(Some(Key { enabled: false, ..key.clone() }))
 }
 
 /// Generates a key whose ID and secret have the same lengths as those of AWS, which some clients insist on.
@@ -109,11 +126,6 @@ impl User<'_> {
         self.keys.iter().any(|own| own.access_key_id == key.access_key_id)
     }
 
-    /// Whether the key reaches objects outside the user's prefix. No change of the key can correct that.
-    fn exceeds_prefix(&self, grant: &Permissions) -> bool {
-        !grant.prefix.as_deref().unwrap_or_default().starts_with(self.permissions.prefix.as_deref().unwrap_or_default())
-    }
-
     /// A fixed key that works with other permissions than the spec's, or one that has ended and has no successor.
     fn differing_fixed(&self) -> Option<&Key> {
         let (valid, ended): (Vec<&Key>, Vec<&Key>) =
@@ -134,7 +146,7 @@ impl User<'_> {
             Presence::Present { key, was_declared } if self.matches(key) => Need::Keep { is_recorded: *was_declared },
             Presence::Present { key, .. } if self.grant(key).is_some_and(is_wider) => Need::Narrow,
             Presence::Present { .. } => Need::Refuse(
-                "the key has other permissions, has expired, or is for a deleted bucket. It was not changed. Choose another \
+                "the key has other permissions, has expired, or is for a deleted bucket. Choose another \
                  accessKeyID to replace it",
             ),
         }
@@ -201,6 +213,10 @@ pub struct Keys<'a> {
     pub manifest: &'a Manifest,
     /// The keys that manifests have issued for a bucket of this name.
     pub issued: &'a [Key],
+    /// The keys that a start may replace, as they were before it withdrew any.
+    pub replaceable: &'a [Key],
+    /// Whether this is a start, and the bucket has existed before it.
+    pub only_withdraws: bool,
 }
 
 impl Keys<'_> {
@@ -211,9 +227,6 @@ impl Keys<'_> {
         let user_of = |key| holder(key).and_then(|holder| holder.user);
         let issued: BTreeSet<_> = self.issued.iter().map(user_of).collect();
         for name in wanted.keys().copied().chain(issued).collect::<BTreeSet<_>>() {
-            if self.manifest.refused.users.contains(&name.map(str::to_owned)) {
-                continue;
-            }
             let keys: Vec<&Key> = self.issued.iter().filter(|key| user_of(key) == name).collect();
             let subject = format!("key {}", credentials_name(bucket, name));
             let result = match wanted.get(&name) {
@@ -239,12 +252,42 @@ impl Keys<'_> {
             match self.run.mode {
                 Mode::Preview => {}
                 Mode::Apply => self.run.gateway.revoke_key(id).await.map_err(|error| error.to_string())?,
-                Mode::CreateMissing => {
-                    outcome.note(&format!("{subject}: {id} is kept, although {reason}. `cairn admin apply -f FILE` deletes it"));
+                Mode::Start => {
+                    let apply = self.manifest.apply_command();
+                    outcome.note(&format!("{subject}: {id} still exists, although {reason}. {apply} deletes it"));
                     continue;
                 }
             }
             outcome.changes.push(Change::new(Action::Delete, subject).because(format!("{id}: {reason}")));
+        }
+        Ok(())
+    }
+
+    /// Whether a start would widen the bucket's access with a new key for this user (K7). It would not if the key succeeds one
+    /// that allowed at least as much. A generated key does not succeed one that an administrator has set to expire.
+    fn would_widen(&self, user: &User<'_>) -> bool {
+        let is_fixed = self.manifest.fixed_key(user.name).is_some();
+        let is_predecessor = |key: &Key| {
+            let is_own = holder(key).is_some_and(|holder| holder.user == user.name);
+            let covers = user.grant(key).is_some_and(|grant| grant.covers(user.permissions));
+            is_own && covers && key.enabled && (is_fixed || !key.expires)
+        };
+        self.only_withdraws && !self.replaceable.iter().any(is_predecessor)
+    }
+
+    /// Whether this is a start that may still withdraw.
+    fn withdraws(&self) -> bool {
+        self.run.mode == Mode::Start && self.manifest.stage == Stage::Fresh
+    }
+
+    /// Ends the keys that the key of a Secret replaces. A gateway with an outdated Secret, whose key is disabled or expires, must
+    /// not end that key's successor.
+    async fn end_replaced(&self, user: &User<'_>, id: &str, subject: &str, outcome: &mut Outcome) -> Result<(), String> {
+        if user.keys.iter().any(|key| key.access_key_id == id && !user.is_current(key)) {
+            return Ok(());
+        }
+        for key in user.keys.iter().filter(|key| key.access_key_id != id && !key.expires) {
+            end(self.run.gateway, key, subject, REPLACED, outcome).await.map_err(|error| error.to_string())?;
         }
         Ok(())
     }
@@ -262,7 +305,7 @@ impl Keys<'_> {
 
     /// Fails with `cause`. A starting gateway only reports the cause as skipped, because an administrator must decide what to do.
     fn refuse(&self, subject: &str, cause: String, outcome: &mut Outcome) -> Result<(), String> {
-        if self.run.mode != Mode::CreateMissing {
+        if self.run.mode != Mode::Start {
             return Err(cause);
         }
         outcome.skip(&format!("{subject}: {cause}"));
@@ -284,7 +327,7 @@ impl Keys<'_> {
             let Some(grant) = user.grant(key) else { continue };
             let id = &key.access_key_id;
             let delete = format!("`cairn admin key delete {}`", quoted(&key.access_key_id));
-            if !key.enabled && user.exceeds_prefix(grant) {
+            if !key.enabled && !user.permissions.covers_prefix(grant) {
                 let cause = format!("{id} is disabled, but would allow more than the manifest if it were enabled. Run {delete}");
                 let refused = self.refuse(subject, cause, outcome);
                 result = result.and(refused);
@@ -298,15 +341,12 @@ impl Keys<'_> {
         result
     }
 
-    /// Makes a disabled key read-only. A start only reports that the key could write.
+    /// Makes a disabled key read-only. A start has done so when it withdrew.
     async fn narrow_disabled(&self, id: &str, user: &User<'_>, subject: &str, outcome: &mut Outcome) -> Result<(), String> {
         match self.run.mode {
             Mode::Preview => {}
             Mode::Apply => self.narrow(id, user).await?,
-            Mode::CreateMissing => {
-                outcome.note(&format!("{subject}: {id} can write if it is enabled. `cairn admin apply -f FILE` narrows it"));
-                return Ok(());
-            }
+            Mode::Start => return Ok(()),
         }
         outcome.changes.push(Change::new(Action::Update, subject).because(format!("{id}, read-only and still disabled")));
         Ok(())
@@ -329,7 +369,10 @@ impl Keys<'_> {
             if is_in_store {
                 declared.add_holder(user.name);
             }
-            let reason = if is_in_store { "the Secret has another key" } else { OUTDATED };
+            if is_in_store && self.withdraws() {
+                return Ok(());
+            }
+            let reason = if is_in_store { REPLACED } else { OUTDATED };
             self.revoke(user.obsolete(is_in_store).collect(), subject, reason, outcome).await?;
             return provided.map(drop);
         }
@@ -360,12 +403,33 @@ impl Keys<'_> {
         let presence = self.presence(key).await?;
         if let Presence::Present { key, .. } = &presence {
             if !key.enabled {
-                outcome.note(&format!("{subject}: {id} is disabled, and stays so"));
+                let text =
+                    format!("{subject}: {id} is disabled, and stays so until you run `cairn admin key enable {}`", quoted(id));
+                // A start with another version of the file may have disabled it.
+                if self.run.mode == Mode::Start { outcome.skip(&text) } else { outcome.note(&text) }
             }
             if holder(key).is_none() {
                 outcome
                     .note(&format!("{subject}: no manifest has issued {id}, so it stays when its user or its Secret is removed"));
             }
+        }
+        let apply = self.manifest.apply_command();
+        // The previous key ends first. If both worked, a gateway with the previous Secret could end the new one.
+        if self.withdraws()
+            && (presence == Presence::New || matches!(user.with_fixed(&presence), Need::Keep { .. } | Need::Narrow))
+        {
+            self.end_replaced(user, id, subject, outcome).await?;
+        }
+        if presence == Presence::New && self.would_widen(user) {
+            outcome.skip(&format!("{subject}: {id} would widen the bucket's access, which a start never does. Run {apply}"));
+            return Ok(false);
+        }
+        // A key's secret cannot change, but the earlier secret must not outlive its declaration.
+        if presence == Presence::Foreign
+            && self.withdraws()
+            && let Some(old) = user.keys.iter().find(|old| old.access_key_id == *id)
+        {
+            end(self.run.gateway, old, subject, REPLACED, outcome).await.map_err(|error| error.to_string())?;
         }
         // A refused key is recorded too, or its deletion would let the next run import it.
         if self.run.mode != Mode::Preview && matches!(presence, Presence::New | Presence::Present { was_declared: false, .. }) {
@@ -373,7 +437,12 @@ impl Keys<'_> {
         }
         let change = |action: Action| Change::new(action, subject).because(format!("{id}, {}", describe(user.permissions)));
         let refusal = match user.with_fixed(&presence) {
-            Need::Narrow if self.run.mode == Mode::CreateMissing => "it can still write. `cairn admin apply -f FILE` narrows it",
+            Need::Narrow if self.withdraws() => {
+                self.narrow(id, user).await?;
+                outcome.withdrawn.push(change(Action::Update));
+                return Ok(true);
+            }
+            Need::Narrow if self.run.mode == Mode::Start => "it can write, although its user is read-only",
             Need::RefuseDeleted => {
                 "it was deleted, or its creation has failed. A manifest never creates a key again, so choose another accessKeyID"
             }
@@ -391,7 +460,8 @@ impl Keys<'_> {
             }
             _ => return Ok(true),
         };
-        self.refuse(subject, format!("{id}: {refusal}"), outcome).map(|()| false)
+        let advice = if self.only_withdraws { format!(". Then run {apply}") } else { String::new() };
+        self.refuse(subject, format!("{id}: {refusal}{advice}"), outcome).map(|()| false)
     }
 
     async fn provide_generated(
@@ -439,9 +509,10 @@ impl Keys<'_> {
             outcome.note(&format!("{subject}: {id} is disabled, so the user gets no other key"));
             return Ok(());
         }
-        if need == Need::Generate && mode == Mode::CreateMissing && declared.had_key(user.name) {
-            let cause = "its key was deleted, has expired or differs. `cairn admin apply -f FILE` issues a new one";
-            outcome.skip(&format!("{subject}: {cause}"));
+        let revives = need == Need::Generate && mode == Mode::Start && !self.only_withdraws && declared.had_key(user.name);
+        if revives || (matches!(need, Need::Generate | Need::Import) && self.would_widen(user)) {
+            let cause = "the user has no key with these permissions, and a start never widens a bucket's access";
+            outcome.skip(&format!("{subject}: {cause}. {} issues one", self.manifest.apply_command()));
             return Ok(());
         }
 

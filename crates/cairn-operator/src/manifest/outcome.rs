@@ -6,7 +6,7 @@ use cairn_config::{command, escape};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::Manifest;
+use super::{Manifest, Stage};
 use crate::operator::Failure;
 
 /// The differences between a manifest and the store.
@@ -29,7 +29,13 @@ pub struct Outcome {
     /// What a starting gateway calls the manifest, such as `manifest of default/photos`.
     #[serde(skip)]
     pub declaration: String,
-    /// What a start has not created although it is missing, or has left public, and why.
+    /// What a start has withdrawn.
+    #[serde(skip)]
+    pub withdrawn: Vec<Change>,
+    /// Whether a start has nothing left to withdraw.
+    #[serde(skip)]
+    pub has_withdrawn: bool,
+    /// What a start has left to an administrator, and why.
     #[serde(skip)]
     pub skipped: Vec<String>,
     /// Whether a start has skipped the bucket, because it or its tenant was deleted.
@@ -112,6 +118,7 @@ impl Outcome {
     pub(super) fn of(manifest: &Manifest) -> Self {
         let tenant = manifest.tenant.clone();
         let declaration = match &manifest.list {
+            _ if manifest.stage == Stage::Dropped => format!("removal of {tenant}/{} from the declaration", manifest.name),
             Some(option) => format!("entry {} of {option}", manifest.name),
             None => format!("manifest of {tenant}/{}", manifest.name),
         };
@@ -124,6 +131,8 @@ impl Outcome {
             warnings: Vec::new(),
             undeclared: Vec::new(),
             errors: Vec::new(),
+            withdrawn: Vec::new(),
+            has_withdrawn: false,
             skipped: Vec::new(),
             is_deleted: false,
         }

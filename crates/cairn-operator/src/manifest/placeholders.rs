@@ -28,15 +28,10 @@ static SET: LazyLock<RegexSet> =
 
 /// Returns what is wrong with the value, and the next step.
 pub fn fault(value: &str) -> Option<&'static str> {
-    if has_braced_variable(value) {
+    if value.contains("${") || value.contains("{{") {
         return Some(VARIABLE);
     }
     SET.matches(value.trim()).iter().next().map(|index| PATTERNS[index].1)
-}
-
-/// Whether the value contains `${` or `{{`. These are the only placeholders that release 0.6.0 refused.
-pub fn has_braced_variable(value: &str) -> bool {
-    value.contains("${") || value.contains("{{")
 }
 
 #[cfg(test)]

@@ -12,9 +12,10 @@ use k8s_openapi::ByteString;
 use serde_json::Value;
 
 use super::schema::{Schema, unindented, unknown_field};
-use super::yaml::{self, Node, Step, path_text};
-use super::{DEFAULT_KEY, DEFAULT_TENANT, Manifest, NOT_EXPORTED, Refused, SKIP, blanks, placeholders};
-use crate::bucket::{BucketSpec, GROUP};
+use super::yaml::{self, Node};
+use super::{DEFAULT_KEY, DEFAULT_TENANT, Manifest, NOT_EXPORTED, SKIP, placeholders};
+use crate::bucket::path::{Step, path_text};
+use crate::bucket::{BucketSpec, GROUP, blanks};
 use crate::configuration::document;
 use crate::credentials::{check_user_name, users};
 use crate::gateway::{Credentials, Field};
@@ -56,30 +57,11 @@ pub struct Manifests {
     pub buckets: Vec<Manifest>,
     /// What was skipped, and what has no effect.
     pub warnings: Vec<String>,
-    /// The errors that [`read_at_start`] tolerates. A run skips the bucket, the key or the document of each.
-    pub refusals: Vec<String>,
-    /// How many buckets and documents the refusals concern.
-    pub refused: usize,
-}
-
-impl Manifests {
-    fn unless_refused(self) -> Result<Self, Vec<String>> {
-        if self.refusals.is_empty() { Ok(self) } else { Err(self.refusals) }
-    }
 }
 
 /// Reads files, directories and `-` for standard input. If `tenant` is given, all buckets belong to it, and a manifest that
 /// names another tenant is an error.
 pub fn read(paths: &[PathBuf], tenant: Option<&str>, checks: Checks) -> Result<Manifests, Vec<String>> {
-    read_files(paths, tenant, checks)?.unless_refused()
-}
-
-/// Like [`read`], but it tolerates the errors that release 0.6.0 accepted, so that an upgrade stops no gateway.
-pub fn read_at_start(path: &Path, checks: Checks) -> Result<Manifests, Vec<String>> {
-    read_files(&[path.to_owned()], None, checks)
-}
-
-fn read_files(paths: &[PathBuf], tenant: Option<&str>, checks: Checks) -> Result<Manifests, Vec<String>> {
     let mut warnings = Vec::new();
     let mut sources = Vec::new();
     for path in paths {
@@ -94,9 +76,9 @@ fn read_files(paths: &[PathBuf], tenant: Option<&str>, checks: Checks) -> Result
             sources.push(Source { name: path.display().to_string(), text: text.to_string() });
         }
     }
-    let mut manifests = parse_texts(&sources, tenant, checks)?;
+    let mut manifests = parse(&sources, tenant, checks)?;
     manifests.warnings.append(&mut warnings);
-    if manifests.buckets.is_empty() && manifests.refusals.is_empty() {
+    if manifests.buckets.is_empty() {
         let names: Vec<_> = paths.iter().map(|path| path.display().to_string()).collect();
         manifests.warnings.push(format!("there is no Bucket in {}; see docs/how-to/manifests.md", names.join(", ")));
         return Err(manifests.warnings);
@@ -120,10 +102,6 @@ fn files_in(directory: &Path, warnings: &mut Vec<String>) -> std::io::Result<Vec
 
 /// Like [`read`], for texts. The result may have no bucket.
 pub fn parse(sources: &[Source], tenant: Option<&str>, checks: Checks) -> Result<Manifests, Vec<String>> {
-    parse_texts(sources, tenant, checks)?.unless_refused()
-}
-
-fn parse_texts(sources: &[Source], tenant: Option<&str>, checks: Checks) -> Result<Manifests, Vec<String>> {
     let mut reader = Reader {
         schema: Schema::new(),
         checks,
@@ -132,8 +110,6 @@ fn parse_texts(sources: &[Source], tenant: Option<&str>, checks: Checks) -> Resu
         secrets: Vec::new(),
         errors: Vec::new(),
         warnings: Vec::new(),
-        refusals: Vec::new(),
-        unread_documents: 0,
     };
     for source in sources {
         reader.source(source);
@@ -142,20 +118,11 @@ fn parse_texts(sources: &[Source], tenant: Option<&str>, checks: Checks) -> Resu
     if reader.errors.is_empty() {
         reader.assign_secrets();
     }
-    let Reader { buckets, errors, warnings, refusals, unread_documents, .. } = reader;
+    let Reader { buckets, errors, warnings, .. } = reader;
     if !errors.is_empty() {
-        return Err(shortened([errors, refusals].concat()));
+        return Err(shortened(errors));
     }
-    let mut buckets: Vec<_> = buckets.into_values().map(|found| found.value).collect();
-    let refused = unread_documents + buckets.iter().filter(|one| one.refused != Refused::default()).count();
-    if unread_documents > 0 {
-        // An unread document may be any user's Secret, so the run skips every user who has no fixed key.
-        for one in &mut buckets {
-            let without_secret = users(&one.spec).into_keys().map(|user| user.map(str::to_owned));
-            one.refused.users.extend(without_secret.filter(|user| !one.fixed_keys.contains_key(user)));
-        }
-    }
-    Ok(Manifests { buckets, warnings, refusals: shortened(refusals), refused })
+    Ok(Manifests { buckets: buckets.into_values().map(|found| found.value).collect(), warnings })
 }
 
 fn shortened(mut errors: Vec<String>) -> Vec<String> {
@@ -211,15 +178,9 @@ struct Located<T> {
 struct Secret {
     name: Name,
     /// The error is reported only if a user needs the Secret.
-    key: Result<Credentials, KeyError>,
+    key: Result<Credentials, String>,
     /// Whether the Secret has the field `accessKeyID`, which shows that it is meant for a user.
     has_key_id: bool,
-}
-
-enum KeyError {
-    Invalid(String),
-    /// Release 0.6.0 may have accepted it.
-    Refused(String),
 }
 
 /// The user that a Secret's name stands for.
@@ -236,10 +197,6 @@ struct Reader<'a> {
     secrets: Vec<Located<Secret>>,
     errors: Vec<String>,
     warnings: Vec<String>,
-    /// See [`Manifests::refusals`]. If a new check rejects something that a release has accepted, it must add its error here and
-    /// set [`Refused`].
-    refusals: Vec<String>,
-    unread_documents: usize,
 }
 
 impl Reader<'_> {
@@ -248,12 +205,7 @@ impl Reader<'_> {
             match document {
                 Ok(node) => self.document(name, &node),
                 Err(error) => {
-                    let message = format!("{name}:{}: not valid YAML or JSON: {}", error.line, error.message);
-                    if !error.was_accepted {
-                        return self.errors.push(message);
-                    }
-                    self.refusals.push(message);
-                    self.unread_documents += 1;
+                    return self.errors.push(format!("{name}:{}: not valid YAML or JSON: {}", error.line, error.message));
                 }
             }
         }
@@ -314,30 +266,18 @@ impl Reader<'_> {
         is_blank.then(|| document.at(&["metadata", "namespace"], "has no value. Name the tenant, or remove the field"))
     }
 
-    /// Reports the blank fields of a Bucket. One that concerns a single user leaves the bucket and its other users valid.
-    fn refuse_blanks(&mut self, document: &Document<'_>) -> Refused {
-        let namespace = self.blank_namespace(document);
-        let mut refused = Refused { bucket: namespace.is_some(), ..Refused::default() };
-        self.refusals.extend(namespace);
-        let mut paths = blanks::find(document.node);
+    /// The errors for the blank fields of a Bucket.
+    fn blank_fields(&self, document: &Document<'_>) -> Vec<String> {
+        let mut paths = blanks::find(&document.json["spec"]);
+        // Unlike the API server, a file shows whether `quota` is blank or spelled `null`.
+        if document.node.get("spec").and_then(|spec| spec.get("quota")).is_some_and(Node::is_blank) {
+            paths.push(vec!["spec".into(), "quota".into()]);
+        }
         if document.json["metadata"]["annotations"].get(DEFAULT_KEY).is_some_and(Value::is_null) {
             paths.push(vec!["metadata".into(), "annotations".into(), DEFAULT_KEY.into()]);
         }
-        for (index, rule) in document.json["spec"]["notifications"].as_array().into_iter().flatten().enumerate() {
-            // An empty list counts as blank, because it would select the default events.
-            if rule["events"].as_array().is_some_and(Vec::is_empty) {
-                paths.push(vec!["spec".into(), "notifications".into(), Step::Index(index), "events".into()]);
-            }
-        }
-        for path in paths {
-            self.refusals.push(document.at(&path, blanks::MESSAGE));
-            match path.as_slice() {
-                [_, Step::Key(field), Step::Key(user), _] if field == "users" => refused.users.extend([Some(user.clone())]),
-                [_, Step::Key(field), ..] if field == "defaultUser" || field == "annotations" => refused.users.extend([None]),
-                _ => refused.bucket = true,
-            }
-        }
-        refused
+        let fields = paths.iter().take(ERRORS_MAX).map(|path| document.at(path, blanks::MESSAGE));
+        self.blank_namespace(document).into_iter().chain(fields).collect()
     }
 
     fn bucket(&mut self, document: &Document<'_>) -> Result<(), Vec<String>> {
@@ -363,19 +303,13 @@ impl Reader<'_> {
             return Err(vec![document.at(&["metadata", "annotations", DEFAULT_KEY], format!("expected {SKIP}"))]);
         }
         let skips_default_key = annotation == SKIP;
-        let refused = self.refuse_blanks(document);
+        let blank = self.blank_fields(document);
+        if !blank.is_empty() {
+            return Err(blank);
+        }
         let not_exported = document.json["metadata"]["annotations"][NOT_EXPORTED].as_str().unwrap_or_default();
         let not_exported = not_exported.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
-        let value = Manifest {
-            tenant: id.tenant.clone(),
-            name,
-            list: None,
-            spec,
-            skips_default_key,
-            not_exported,
-            fixed_keys: BTreeMap::new(),
-            refused,
-        };
+        let value = Manifest { spec, skips_default_key, not_exported, ..Manifest::new(id.tenant.clone(), name) };
         match self.buckets.entry(id) {
             Entry::Occupied(first) => {
                 Err(vec![document.at(&["metadata", "name"], format!("{} declares this bucket too", first.get().position))])
@@ -425,13 +359,12 @@ impl Reader<'_> {
         Ok(())
     }
 
-    fn key_in(&self, document: &Document<'_>) -> Result<Credentials, KeyError> {
+    fn key_in(&self, document: &Document<'_>) -> Result<Credentials, String> {
         let access_key_id = secret_field(document, "accessKeyID", "accessKey")?;
         let secret_access_key = secret_field(document, "accessSecretKey", "secretKey")?;
-        (self.checks.key)(&access_key_id, &secret_access_key)
-            .map_err(|cause| KeyError::Invalid(format!("{}: {cause}", document.position())))?;
+        (self.checks.key)(&access_key_id, &secret_access_key).map_err(|cause| format!("{}: {cause}", document.position()))?;
         if let Some(error) = self.blank_namespace(document) {
-            return Err(KeyError::Refused(error));
+            return Err(error);
         }
         Ok(Credentials { access_key_id, secret_access_key })
     }
@@ -462,8 +395,7 @@ impl Reader<'_> {
             let Some(holder) = holders.get(&name) else {
                 let expected = "The name must be BUCKET-credentials or BUCKET-USER-credentials, in the Bucket's namespace";
                 let message = format!("{position}: no user has the Secret {:.80?}", name.name);
-                // If a document was not read, it may hold this Secret's Bucket, so this is then only a warning.
-                if has_key_id && self.unread_documents == 0 {
+                if has_key_id {
                     self.errors.push(format!("{message}. {expected}"));
                 } else {
                     self.warnings.push(format!("{message}, so it was skipped. {expected}"));
@@ -472,15 +404,8 @@ impl Reader<'_> {
             };
             let key = match key {
                 Ok(key) => key,
-                Err(KeyError::Invalid(error)) => {
+                Err(error) => {
                     self.errors.push(error);
-                    continue;
-                }
-                Err(KeyError::Refused(error)) => {
-                    self.refusals.push(error);
-                    if let Some(bucket) = self.buckets.get_mut(&holder.bucket) {
-                        bucket.value.refused.users.insert(holder.user.clone());
-                    }
                     continue;
                 }
             };
@@ -498,27 +423,24 @@ impl Reader<'_> {
 }
 
 /// Reads a field of a Secret, which `stringData` has as text or `data` in base64. `alias` is Cozystack's name for it.
-fn secret_field(document: &Document<'_>, name: &str, alias: &str) -> Result<String, KeyError> {
+fn secret_field(document: &Document<'_>, name: &str, alias: &str) -> Result<String, String> {
     let paths = [["stringData", name], ["stringData", alias], ["data", name], ["data", alias]];
     let Some(path @ [section, field]) = paths.into_iter().find(|[section, field]| document.json[section].get(field).is_some())
     else {
-        return Err(KeyError::Invalid(document.at(&["stringData"], format!("the field {name} is required"))));
+        return Err(document.at(&["stringData"], format!("the field {name} is required")));
     };
     let value = &document.json[section][field];
     let text = if section == "data" {
         let decoded = serde_json::from_value::<ByteString>(value.clone()).ok().and_then(|bytes| String::from_utf8(bytes.0).ok());
         let cause =
             || value.as_str().and_then(placeholders::fault).unwrap_or("expected text in base64. Use stringData for plain text");
-        decoded.ok_or_else(|| KeyError::Invalid(document.at(&path, cause())))?
+        decoded.ok_or_else(|| document.at(&path, cause()))?
     } else {
-        // Release 0.6.0 read a long hexadecimal number as a string.
-        let kind = if value.is_f64() { KeyError::Refused } else { KeyError::Invalid };
         let cause = if value.is_null() { "has no value" } else { "expected a string. Put quotes around a number" };
-        value.as_str().ok_or_else(|| kind(document.at(&path, cause)))?.to_owned()
+        value.as_str().ok_or_else(|| document.at(&path, cause))?.to_owned()
     };
-    match placeholders::fault(&text).map(|cause| document.at(&path, cause)) {
-        Some(error) if placeholders::has_braced_variable(&text) => Err(KeyError::Invalid(error)),
-        Some(error) => Err(KeyError::Refused(error)),
+    match placeholders::fault(&text) {
+        Some(cause) => Err(document.at(&path, cause)),
         None => Ok(text.trim().to_owned()),
     }
 }

@@ -11,11 +11,12 @@ use futures::{StreamExt as _, stream};
 
 use super::access::Clients;
 use super::buckets::Plan;
-use super::declared::Declared;
+use super::declared::{Declared, is_in_trash};
 use super::keys::{DESCRIPTION_START, Keys, holder};
 use super::outcome::{Action, Change, Outcome};
-use super::{CONCURRENCY, Manifest, key_files};
-use crate::configuration::Target;
+use super::withdraw::Withdrawal;
+use super::{CONCURRENCY, Manifest, Stage, key_files};
+use crate::configuration::{Target, narrow};
 use crate::gateway::{Field, Gateway, GatewayError, GatewayResult, Key};
 use crate::operator::Failure;
 use crate::secrets::Endpoint;
@@ -30,9 +31,9 @@ pub enum Mode {
     Preview,
     /// Everything that differs from the manifests.
     Apply,
-    /// The mode of a starting gateway, which comments call a *start*. It creates the tenants, buckets and keys that have never
-    /// existed. It changes no existing bucket, and revokes no key.
-    CreateMissing,
+    /// The mode of a starting gateway, which comments call a *start*. It creates the tenants and buckets that have never existed,
+    /// with their keys. It only withdraws from an existing bucket (K7).
+    Start,
 }
 
 /// What all buckets of a run share.
@@ -42,6 +43,8 @@ pub struct Run<'a> {
     pub endpoint: Endpoint,
     /// Where generated keys are.
     pub directory: Option<&'a Path>,
+    /// Why a start cannot use that directory. It must still withdraw.
+    directory_failure: Option<String>,
     pub random: Arc<dyn Random>,
     /// The access key IDs in all Secrets.
     pub fixed_ids: BTreeSet<&'a str>,
@@ -99,20 +102,25 @@ pub async fn apply(
         return Err(api::Failure::invalid("Manifests need store format 5. Run `cairn admin upgrade finalize-format` first."));
     }
     let writes_files = mode != Mode::Preview && manifests.iter().any(Manifest::needs_files);
-    let _lock = match directory {
-        Some(directory) if writes_files => Some(key_files::lock(directory).await.map_err(|error| {
-            let message = format!("Cannot use {} for keys: {error}. Choose another --credentials-dir.", directory.display());
-            api::Failure::new(FailureCode::Internal, message)
-        })?),
-        _ => None,
+    let lock = match directory {
+        Some(directory) if writes_files => key_files::lock(directory)
+            .await
+            .map(Some)
+            .map_err(|error| format!("Cannot use {} for keys: {error}. Choose another --credentials-dir.", directory.display())),
+        _ => Ok(None),
     };
-    let clients = Clients::of_manifests(gateway, if mode == Mode::CreateMissing { &[] } else { manifests }).await;
+    let directory_failure = lock.as_ref().err().cloned();
+    if let Some(message) = directory_failure.as_ref().filter(|_| mode != Mode::Start) {
+        return Err(api::Failure::new(FailureCode::Internal, message.clone()));
+    }
+    let clients = Clients::of_manifests(gateway, if mode == Mode::Start { &[] } else { manifests }).await;
     let run = Run {
         gateway,
         clients,
         mode,
         endpoint: Endpoint::parse(&url, &region, None).map_err(api::Failure::invalid)?,
         directory,
+        directory_failure,
         random: Environment::real().random,
         fixed_ids: manifests.iter().flat_map(|one| one.fixed_keys.values()).map(|key| key.access_key_id.as_str()).collect(),
         declared: manifests.iter().map(|one| ([one.tenant.as_str(), one.name.as_str()], one)).collect(),
@@ -151,6 +159,7 @@ impl Run<'_> {
         let mut outcome = Outcome::of(manifest);
         match tenant {
             Err(error) => outcome.error(&error.to_string()),
+            Ok(Tenant { is_bound: true, .. }) if manifest.stage == Stage::Dropped => {}
             Ok(Tenant { is_bound: true, .. }) => {
                 outcome.error(
                     "the tenant belongs to a Kubernetes namespace, so its buckets are left alone. Use kubectl apply there",
@@ -167,27 +176,50 @@ impl Run<'_> {
 
     async fn reconcile_and_record(&self, manifest: &Manifest, tenant: &Tenant, outcome: &mut Outcome) -> Result<(), Failure> {
         let mut declared = Declared::read(self, manifest, tenant).await?;
-        let deletion = if self.mode == Mode::CreateMissing { declared.deletion().await? } else { None };
+        let mut issued = tenant.keys_of(manifest.name.as_str()).to_vec();
+        if self.mode == Mode::Start && manifest.stage != Stage::Withdrawn {
+            let target = self.target(manifest);
+            if self.gateway.bucket(target.tenant, target.name).await?.is_some() {
+                Withdrawal { target, manifest, had_users: declared.had_users() }.carry_out(&mut issued, outcome).await?;
+            } else if manifest.stage == Stage::Dropped {
+                // An administrator can restore it with all that it was granted.
+                outcome.is_deleted = is_in_trash(self.gateway, manifest).await?;
+            }
+            if manifest.stage == Stage::Dropped || !outcome.errors.is_empty() {
+                return Ok(());
+            }
+        }
+        if let Some(failure) = self.directory_failure.as_ref().filter(|_| manifest.needs_files()) {
+            outcome.error(failure);
+            outcome.has_withdrawn = true;
+            return Ok(());
+        }
+        let deletion = if self.mode == Mode::Start { declared.deletion().await? } else { None };
         let mut result = Ok(());
         if let Some(cause) = deletion {
             outcome.skip(&cause);
             outcome.is_deleted = true;
-        } else if !manifest.refused.bucket {
-            result = Box::pin(self.reconcile(manifest, tenant, &mut declared, outcome)).await;
+        } else if manifest.stage != Stage::Deleted {
+            result = Box::pin(self.reconcile(manifest, tenant, &issued, &mut declared, outcome)).await;
         }
         // Record even after a failure, because the run may have created the tenant or the bucket.
         let recorded = declared.record().await;
         result.and(recorded.map_err(Failure::from))
     }
 
+    fn target<'a>(&'a self, manifest: &'a Manifest) -> Target<'a> {
+        Target { gateway: self.gateway, tenant: &manifest.tenant, name: &manifest.name }
+    }
+
     async fn reconcile(
         &self,
         manifest: &Manifest,
         tenant: &Tenant,
+        issued: &[Key],
         declared: &mut Declared<'_>,
         outcome: &mut Outcome,
     ) -> Result<(), Failure> {
-        let target = Target { gateway: self.gateway, tenant: &manifest.tenant, name: &manifest.name };
+        let target = self.target(manifest);
         // The first bucket of a tenant reports what concerns the tenant.
         let is_first = self.declared.range([target.tenant, ""]..).next().is_some_and(|(_, first)| first.name == manifest.name);
         if !tenant.exists {
@@ -200,7 +232,9 @@ impl Run<'_> {
         }
         let found = self.gateway.bucket(target.tenant, target.name).await?;
         let plan = Plan::new(target, manifest, found, self.mode).await?;
-        if self.mode == Mode::CreateMissing && !plan.is_unfinished() {
+        let only_withdraws = self.mode == Mode::Start && !plan.is_unfinished();
+        outcome.has_withdrawn = plan.is_unfinished();
+        if only_withdraws {
             report_differences(&plan, manifest, outcome);
         } else {
             let has_tenant = tenant.exists || self.mode != Mode::Preview;
@@ -218,8 +252,18 @@ impl Run<'_> {
         if plan.is_unfinished() && !outcome.errors.is_empty() {
             return Ok(());
         }
-        let issued = tenant.keys_of(manifest.name.as_str());
-        Keys { run: self, manifest, issued }.reconcile(declared, outcome).await;
+        let has_settings = outcome.errors.is_empty();
+        // A list has no users, and says nothing about those of `cairn admin apply`.
+        if manifest.list.is_none() {
+            let replaceable = if manifest.stage == Stage::Fresh { tenant.keys_of(manifest.name.as_str()) } else { &[] };
+            Keys { run: self, manifest, issued, replaceable, only_withdraws }.reconcile(declared, outcome).await;
+        }
+        outcome.has_withdrawn |= outcome.errors.is_empty();
+        // A start retries the keys of a new bucket, which it could not add to a finished one.
+        let is_finished = if self.mode == Mode::Start { only_withdraws || outcome.errors.is_empty() } else { has_settings };
+        if is_finished && self.mode != Mode::Preview {
+            plan.finish().await?;
+        }
         // These reads come last, so that their failure does not keep a key from being revoked.
         for warning in plan.warnings().await? {
             outcome.warn(&warning);
@@ -245,7 +289,7 @@ impl Run<'_> {
     }
 }
 
-/// Reports how an existing bucket differs from its manifest, because a start does not change it.
+/// Reports how an existing bucket still differs from its manifest after a start has withdrawn.
 fn report_differences(plan: &Plan<'_>, manifest: &Manifest, outcome: &mut Outcome) {
     let fields: Vec<_> = plan.changes.iter().map(|change| change.subject.as_str()).collect();
     if manifest.list.is_some() {
@@ -253,21 +297,27 @@ fn report_differences(plan: &Plan<'_>, manifest: &Manifest, outcome: &mut Outcom
             report_other_access(manifest, outcome);
         }
     } else if !fields.is_empty() {
-        outcome.note(&format!("the bucket differs from the manifest in {}. See `cairn admin apply -f FILE`", fields.join(", ")));
+        let (names, apply) = (fields.join(", "), manifest.apply_command());
+        let text =
+            format!("the bucket differs from the manifest in {names}, and a start only withdraws. To change it, run {apply}");
+        if narrow::FIELDS.iter().any(|field| fields.contains(&field.name())) {
+            outcome.skip(&text);
+        } else {
+            outcome.note(&text);
+        }
     }
 }
 
 /// Reports an existing bucket whose public prefixes are not those of its entry in a list.
 fn report_other_access(manifest: &Manifest, outcome: &mut Outcome) {
     let name = &manifest.name;
-    if manifest.is_public() {
-        // An administrator may have made it private on purpose.
-        outcome.note(&format!(
-            "a start changes no existing bucket. To make all of it public, run `cairn admin bucket publish {name} --all`"
-        ));
+    outcome.skip(&if manifest.is_public() {
+        format!(
+            "a start does not apply wider access. To make all of the bucket public, run `cairn admin bucket publish {name} --all`"
+        )
     } else {
-        outcome.skip(&format!(
-            "the bucket is still public, and a start does not change it. Run `cairn admin bucket make-private {name}`"
-        ));
-    }
+        format!(
+            "the bucket is still public, because an administrator has published it. Run `cairn admin bucket make-private {name}`"
+        )
+    });
 }

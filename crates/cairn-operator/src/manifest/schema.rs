@@ -6,8 +6,8 @@ use cairn_config::suggest::{did_you_mean, nearest};
 use regex::Regex;
 use serde_json::{Map, Value};
 
-use super::yaml::Step;
-use crate::bucket::{ApiGroup, definition};
+use crate::bucket::path::Step;
+use crate::bucket::{ApiGroup, blanks, definition};
 use crate::quantity;
 
 /// What is wrong with the value at a path.
@@ -83,6 +83,8 @@ fn holds(expression: &str, value: &Value) -> Option<bool> {
         ("!has(self.retention) || !has(self.locking)", !has("retention") || value["locking"] != true),
         ("!has(self.replication) || !has(self.versioning)", !has("replication") || !is_suspended),
         ("!has(self.defaultUser)", value["defaultUser"] != false || has_users),
+        // The nulls are removed by now, and the reader has reported them.
+        (blanks::RULE_START, true),
         ("isQuantity(self)", quantity::parse(text).is_ok()),
         ("!self.startsWith('/')", !text.starts_with('/') && !text.contains('*')),
         ("has(self.expireDays)", actions.into_iter().any(has)),

@@ -5,8 +5,9 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 use serde_saphyr::budget::BudgetBreach;
-use serde_saphyr::granit_parser::ErrorKind;
-use serde_saphyr::{Error, ExternalMessageSource, NonFiniteFloatPolicy, Spanned};
+use serde_saphyr::{Error, NonFiniteFloatPolicy, Spanned};
+
+use crate::bucket::path::Step;
 
 /// The limit on the documents of one file. It is above what fits into the largest file.
 const DOCUMENTS_MAX: usize = 1_000_000;
@@ -15,28 +16,6 @@ const NODES_MAX: usize = 4_000_000;
 /// The limits on what the anchors of one file hold, and on what its aliases add. Each anchor around a value has a copy of it.
 const ANCHORED_NODES_MAX: usize = 250_000;
 const ANCHORED_BYTES_MAX: usize = 16 << 20;
-
-/// One level of the way to a value.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
-    Key(String),
-    Index(usize),
-}
-
-impl From<&str> for Step {
-    fn from(key: &str) -> Self {
-        Self::Key(key.to_owned())
-    }
-}
-
-/// Writes a path as kubectl does, such as `spec.cors[0].allowedMethods`.
-pub fn path_text(path: &[Step]) -> String {
-    let step = |step: &Step| match step {
-        Step::Key(key) => format!(".{:.80}", key.escape_debug().to_string()),
-        Step::Index(index) => format!("[{index}]"),
-    };
-    path.iter().map(step).collect::<String>().trim_start_matches('.').to_owned()
-}
 
 /// A value, with the line of its key if it has one.
 pub struct Node {
@@ -67,11 +46,6 @@ impl Node {
         matches!(self.content, Content::Blank)
     }
 
-    /// Whether it is blank, or `null`.
-    pub fn is_null(&self) -> bool {
-        matches!(self.content, Content::Blank | Content::Scalar(Value::Null))
-    }
-
     pub fn get(&self, key: &str) -> Option<&Self> {
         self.entries().iter().find(|(name, _)| name == key).map(|(_, node)| node)
     }
@@ -100,13 +74,9 @@ impl Node {
 pub struct SyntaxError {
     pub line: u64,
     pub message: String,
-    /// Whether Cairn 0.6.0, which had a more lenient YAML parser, may have accepted the text. A starting gateway then skips the
-    /// document instead of failing, so that an upgrade stops no gateway.
-    pub was_accepted: bool,
 }
 
-/// Returns the documents that are not empty. An error quotes no line of the text, which may hold a secret. After an error it
-/// continues with the next document, if it can.
+/// Returns the documents that are not empty. An error quotes no line of the text, which may hold a secret.
 pub fn parse(text: &str) -> impl Iterator<Item = Result<Node, SyntaxError>> {
     // Without aliases, a text has fewer nodes and fewer bytes in scalars than this.
     let unexpanded = 2 * text.len();
@@ -131,11 +101,9 @@ pub fn parse(text: &str) -> impl Iterator<Item = Result<Node, SyntaxError>> {
     // Find a misplaced no-break space, to report its line. It looks like a space, and the parser fails only on a later line.
     let no_break = (1..).zip(text.lines()).find(|(_, line)| line.contains(":\u{a0}") || line.starts_with('\u{a0}'));
     serde_saphyr::iter_from_str_with_options::<Node>(text, options).map(move |document| {
-        document.map_err(|error| {
-            let mut error = syntax_error(&error);
-            // Blame the no-break space only for a plain syntax error, which Cairn 0.6.0 rejected too. The errors with
-            // `was_accepted`, such as an exceeded limit or a tag, have other causes and keep their own message.
-            if !error.was_accepted
+        document.map_err(|cause| {
+            let mut error = syntax_error(&cause);
+            if matches!(cause.original_error(), Error::ExternalMessage { .. })
                 && let Some((line, _)) = no_break
             {
                 error.line = line;
@@ -158,16 +126,8 @@ fn syntax_error(error: &Error) -> SyntaxError {
         Error::UnsupportedTag { .. } => "Cairn does not resolve a tag such as !ENV. Put quotes around a value that starts with !",
         _ => rendered.rsplit_once(" at line ").map_or(&*rendered, |(cause, _)| cause),
     };
-    let was_accepted = match cause {
-        // Of the parser's own errors, only an unexpected character, such as a control character, counts as accepted. The
-        // exceptions are the three characters that YAML reserves at the start of a token, which Cairn 0.6.0 rejected too.
-        Error::ExternalMessage { source, .. } => matches!(&**source, ExternalMessageSource::Parser(found)
-            if matches!(found.kind(), ErrorKind::UnexpectedCharacter { character } if !matches!(character, '%' | '@' | '`'))),
-        Error::DuplicateMappingKey { .. } | Error::UnknownAnchor { .. } | Error::Eof { .. } => false,
-        _ => true,
-    };
     let line = error.location().map_or(1, |location| location.line());
-    SyntaxError { line, message: cairn_config::escape::line(message).into_owned(), was_accepted }
+    SyntaxError { line, message: cairn_config::escape::line(message).into_owned() }
 }
 
 impl<'de> Deserialize<'de> for Node {

@@ -1,5 +1,7 @@
 //! The configuration of the lifecycle job.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use cairn_types::lifecycle::Day;
@@ -15,6 +17,8 @@ pub struct LifecycleConfig {
     /// How long the jobs wait after start-up before they apply rules that were stored earlier (E4), purge buckets in the trash
     /// (M6) or begin to delete terminated tenants (M7).
     pub start_delay: Duration,
+    /// While it is set, the job applies no rule, because the starting gateway may yet withdraw some (K7).
+    pub is_held: Arc<AtomicBool>,
     /// The rate limit.
     pub actions_per_second: u64,
     /// The most rows that one scan examines.
@@ -31,6 +35,7 @@ impl LifecycleConfig {
             day,
             check_interval: (day.length() / 10).clamp(Duration::from_millis(50), Duration::from_secs(10)),
             start_delay: day.length() / 96,
+            is_held: Arc::default(),
             actions_per_second: 1000,
             rows_max: 600,
             actions_max: 32,

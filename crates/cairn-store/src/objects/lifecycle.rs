@@ -3,6 +3,7 @@
 //! The job holds no state that matters: the catalog stores each bucket's cursor, and the commit decides every action (E1).
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -119,7 +120,7 @@ impl Lifecycle {
     /// Gives every bucket whose pass is due one turn, and further turns until the next check. Returns whether passes remain.
     async fn take_turns(&mut self) -> Result<bool, JobError> {
         let began = Instant::now();
-        if began < self.idle_until {
+        if began < self.idle_until || self.config.is_held.load(Ordering::Acquire) {
             return Ok(false);
         }
         let (mut queue, pages) = self.due_buckets().await?;

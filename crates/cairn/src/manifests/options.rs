@@ -12,15 +12,15 @@ use crate::config::Sources;
 pub struct DeclaredOptions {
     /// Buckets to create, such as uploads,media:public
     ///
-    /// It is shorthand for a manifest without keys. Anyone can download the objects of a `public` bucket. The gateway changes
-    /// and deletes no existing bucket.
+    /// It is shorthand for a manifest without keys. Anyone can download the objects of a `public` bucket, until you remove
+    /// that word or the entry. The gateway makes no existing bucket public, and deletes none.
     #[arg(id = "buckets", long = "buckets", env = "CAIRN_BUCKETS", value_name = "LIST", help_heading = STORE)]
     #[arg(value_delimiter = ',')]
     pub buckets: Vec<BucketList>,
     /// File or directory with Bucket manifests, whose buckets are created
     ///
-    /// The gateway creates the missing buckets and keys at startup, before it reports ready. It changes no existing bucket;
-    /// `cairn admin apply` does.
+    /// The gateway creates the missing buckets with their keys before it reports ready. From an existing bucket, it only
+    /// withdraws the access and the expiry that the manifests no longer declare. `cairn admin apply` makes other changes.
     #[arg(id = "manifest", long = "manifest", env = "CAIRN_MANIFEST", value_name = "PATH", help_heading = STORE)]
     pub manifest: Option<PathBuf>,
     /// Directory for the keys that are generated for those manifests

@@ -1,17 +1,19 @@
-//! Creates the missing buckets and keys of `--manifest` and `--buckets` at startup. It is a client of the gateway's admin socket.
+//! Applies `--manifest` and `--buckets` at startup: it creates the missing buckets, and withdraws what earlier versions have
+//! granted (K7). It is a client of the gateway's admin socket.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_admin_client::Client;
 use cairn_admin_server::Admin;
+use cairn_config::command;
 use cairn_engines::ServeError;
 use cairn_jobs::spawn_essential;
 use cairn_operator::Gateway;
-use cairn_operator::manifest::{self, Change, Manifest, Manifests, Mode, Outcome};
+use cairn_operator::manifest::{self, Change, Declaration, Manifest, Manifests, Mode, Outcome};
 use tokio::sync::watch;
 
 use super::{CHECKS, credentials_directory};
@@ -24,89 +26,67 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 static FAILED_BUCKETS: AtomicU64 = AtomicU64::new(0);
 
-/// How many buckets have failed or are refused. One that an administrator has deleted does not count.
+/// How many buckets have failed. One that an administrator has deleted does not count.
 pub fn failed_buckets() -> u64 {
     FAILED_BUCKETS.load(Ordering::Relaxed)
 }
 
 /// The manifests of a gateway.
 pub struct Startup {
-    /// The manifests that the next attempt applies. After the first attempt, these are the ones that have failed, or that declare
-    /// something which was deleted. A retry notices when an administrator has restored the deleted item.
+    /// The manifests that the next attempt applies. After the first attempt, these are the ones that have failed, or that leave
+    /// something to an administrator. A retry notices when the administrator has acted.
     pending: Vec<Manifest>,
-    /// The errors in the files that do not stop the gateway from starting.
-    refusals: Vec<String>,
-    /// The number of buckets that `refusals` concern.
-    refused: usize,
+    /// It is present until the gateway has found the buckets that only earlier starts have declared.
+    declared: Option<Declaration>,
+    /// Set until the first attempt has ended.
+    holds_lifecycle: Arc<AtomicBool>,
     directory: Option<PathBuf>,
     log_format: LogFormat,
     /// The warnings so far, so that a retry does not repeat them.
     logged: BTreeSet<String>,
 }
 
-/// What one attempt has achieved. A bucket is identified by its tenant and its name.
-#[derive(Default)]
-struct AttemptResults {
-    findings: Vec<String>,
-    /// The number of buckets without an error.
-    succeeded: usize,
-    /// The buckets that need no retry.
-    done: BTreeSet<[String; 2]>,
-    /// The buckets that an administrator has deleted.
-    deleted: BTreeSet<[String; 2]>,
-}
-
-impl AttemptResults {
-    fn add(&mut self, outcome: &Outcome) {
-        let finding = |cause| format!("The {} was not applied in full: {cause}", outcome.declaration);
-        self.findings.extend(outcome.errors.iter().chain(&outcome.skipped).map(finding));
-        let name = || [outcome.tenant.clone(), outcome.bucket.clone()];
-        if outcome.is_deleted {
-            self.deleted.insert(name());
-        }
-        if outcome.errors.is_empty() {
-            self.succeeded += 1;
-            if outcome.skipped.is_empty() {
-                self.done.insert(name());
-            }
-        }
-    }
+fn name_of(manifest: &Manifest) -> [String; 2] {
+    [manifest.tenant.clone(), manifest.name.to_string()]
 }
 
 impl Startup {
-    /// Reads the files before the store opens. An error in a file fails the start, unless an earlier release accepted it.
+    /// Reads the files before the store opens. An error in a file fails the start. Returns `None` if nothing is declared.
     pub fn read(options: &ServeOptions) -> Result<Option<Self>, ServeError> {
         if options.test_backup {
             return Ok(None);
         }
         let mut manifests = match &options.declared.manifest {
-            Some(path) => manifest::read_at_start(path, CHECKS)
+            Some(path) => manifest::read(std::slice::from_ref(path), None, CHECKS)
                 .map_err(|errors| ServeError(format!("{}: {}", options.sources.name("manifest"), errors.join("\n"))))?,
             None => Manifests::default(),
         };
+        let directory = options.declared.credentials_dir.clone();
         let list = options.declared.bucket_list(&options.sources).map_err(ServeError)?;
         let option = options.sources.name("buckets");
         list.add_to(&mut manifests, option, CHECKS).map_err(|error| ServeError(format!("{option}: {error}")))?;
-        if manifests.buckets.is_empty() && manifests.refusals.is_empty() {
+        if manifests.buckets.is_empty() {
             return Ok(None);
         }
+        let keys = directory.as_deref().map_or_default(|directory| command::path_option("--credentials-dir", directory));
+        let file = options.declared.manifest.as_deref().map(|path| command::quoted_path(path) + &keys);
+        manifests.buckets.iter_mut().for_each(|manifest| manifest.file.clone_from(&file));
         for warning in manifests.warnings {
             tracing::warn!("{warning}");
         }
-        let refusal = |error| format!("This start skipped a bucket or a key of a manifest, and revoked no earlier key: {error}");
-        let refusals: Vec<_> = manifests.refusals.into_iter().map(refusal).collect();
-        for refusal in &refusals {
-            tracing::warn!("{refusal}");
-        }
-        let directory = options.declared.credentials_dir.clone();
         Ok(Some(Self {
+            declared: Some(Declaration::of(&manifests.buckets)),
+            holds_lifecycle: Arc::new(AtomicBool::new(true)),
             pending: manifests.buckets,
-            refusals,
-            refused: manifests.refused,
             directory,
             log_format: options.monitoring.log_format,
             logged: BTreeSet::new(),
         }))
+    }
+
+    /// The flag that keeps the lifecycle job from applying a rule that this start is about to withdraw.
+    pub fn lifecycle_hold(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.holds_lifecycle)
     }
 
     /// Starts a task that applies the manifests, and retries until all succeed or `stop` is true. Returns once the first attempt
@@ -115,12 +95,14 @@ impl Startup {
         let gateway = Gateway::without_probes(Client::of_data(data));
         let directory = self.directory.take().unwrap_or_else(|| credentials_directory(data));
         FAILED_BUCKETS.store(self.pending.len() as u64, Ordering::Relaxed);
-        let waiting = "The buckets of the manifests are not all created yet, because the store is slow or takes no changes.";
-        admin.set_manifest_findings([self.refusals.as_slice(), &[waiting.to_owned()]].concat());
+        let waiting =
+            "The buckets of the manifests are not all created or narrowed yet, because the store is slow or takes no changes.";
+        admin.set_manifest_findings(vec![waiting.to_owned()]);
         let (progress, mut progressed) = watch::channel(());
         let attempts = async move {
             self.attempt(&admin, &gateway, &directory, Some(progress)).await;
-            while !self.pending.is_empty() {
+            self.holds_lifecycle.store(false, Ordering::Release);
+            while !self.pending.is_empty() || self.declared.is_some() {
                 tokio::time::sleep(RETRY_INTERVAL).await;
                 self.attempt(&admin, &gateway, &directory, None).await;
             }
@@ -136,7 +118,9 @@ impl Startup {
                 Ok(Ok(())) => {}
                 // The sender was dropped, so the first attempt has ended.
                 Ok(Err(_)) => return,
-                Err(_) => return tracing::warn!("the store takes no changes, so the manifests' buckets are created later"),
+                Err(_) => {
+                    return tracing::warn!("the store takes no changes, so the manifests' buckets are created or narrowed later");
+                }
             }
         }
     }
@@ -144,36 +128,56 @@ impl Startup {
     /// Reports each success on `progress`, and closes it at the end.
     async fn attempt(&mut self, admin: &Admin, gateway: &Gateway, directory: &Path, progress: Option<watch::Sender<()>>) {
         let mut pending = std::mem::take(&mut self.pending);
-        let mut results = AttemptResults { findings: self.refusals.clone(), ..AttemptResults::default() };
+        let mut failures = Vec::new();
+        if let Some(declared) = &self.declared {
+            match declared.dropped(gateway).await {
+                Ok(dropped) => {
+                    pending.extend(dropped);
+                    self.declared = None;
+                }
+                Err(failure) => failures.push(failure.message),
+            }
+        }
+        let mut outcomes = BTreeMap::new();
         let report = |outcome: Outcome| {
             self.log(&outcome);
-            results.add(&outcome);
             if outcome.errors.is_empty()
                 && let Some(progress) = &progress
             {
                 progress.send_replace(());
             }
+            outcomes.insert([outcome.tenant.clone(), outcome.bucket.clone()], outcome);
         };
-        if let Err(failure) = manifest::apply(gateway, &pending, Mode::CreateMissing, Some(directory), report).await {
-            self.warn(format!("cannot apply the manifests, and will retry: {}", failure.message));
-            results.findings.push(format!("The buckets of the manifests were not created: {}", failure.message));
+        let applied = manifest::apply(gateway, &pending, Mode::Start, Some(directory), report).await;
+        failures.extend(applied.err().map(|failure| failure.message));
+        failures.dedup();
+        let mut findings = Vec::new();
+        for failure in failures {
+            self.warn(format!("cannot apply the manifests, and will retry: {failure}"));
+            findings.push(format!("The buckets of the manifests were not created or narrowed: {failure}"));
         }
-        let AttemptResults { findings, succeeded, done, deleted } = results;
+        for outcome in outcomes.values() {
+            let finding = |cause| format!("The {} was not applied in full: {cause}", outcome.declaration);
+            findings.extend(outcome.errors.iter().chain(&outcome.skipped).map(finding));
+        }
         admin.set_manifest_findings(findings);
-        let failed = pending.len() - succeeded;
-        let name_of = |manifest: &Manifest| [manifest.tenant.clone(), manifest.name.to_string()];
-        pending.retain(|manifest| !done.contains(&name_of(manifest)));
-        for manifest in &mut pending {
-            if deleted.contains(&name_of(manifest)) {
-                manifest.stop_creating();
-            }
-        }
-        FAILED_BUCKETS.store((failed + self.refused) as u64, Ordering::Relaxed);
+        let succeeded = outcomes.values().filter(|outcome| outcome.errors.is_empty()).count();
+        let failed = (pending.len() - succeeded).max(usize::from(self.declared.is_some()));
+        FAILED_BUCKETS.store(failed as u64, Ordering::Relaxed);
+        pending.retain_mut(|manifest| {
+            let Some(outcome) = outcomes.get(&name_of(manifest)) else { return true };
+            manifest.advance(outcome);
+            !outcome.errors.is_empty() || !outcome.skipped.is_empty() || outcome.is_deleted
+        });
         self.pending = pending;
     }
 
     fn log(&mut self, outcome: &Outcome) {
         let declaration = &outcome.declaration;
+        for change in &outcome.withdrawn {
+            let text = format!("Narrowed by the {declaration}: {:.1000}", change.to_string());
+            self.log_format.announce(&cairn_config::escape::line(&text));
+        }
         if !outcome.changes.is_empty() && outcome.errors.is_empty() {
             let changes: Vec<_> = outcome.changes.iter().map(Change::summary).collect();
             self.log_format.announce(&format!("Created from the {declaration}: {}", changes.join(", ")));

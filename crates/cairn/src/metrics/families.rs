@@ -59,7 +59,7 @@ families! {
     LOG_LINES_DROPPED = "cairn_log_lines_dropped_total" Counter ["log"]
         "Lines dropped because the process's output was too slow or failed, by log: access, general or audit.";
     MANIFEST_FAILURES = "cairn_manifest_failed_buckets" Gauge []
-        "Buckets of --manifest and --buckets that this gateway could not create, or not give their keys.";
+        "Buckets of --manifest and --buckets that this gateway could not create, narrow, or give their keys.";
     LOG_STALLED = "cairn_log_stalled_seconds" Gauge [] "For how long lines have waited while standard error has accepted none.";
     ADMIN_REFUSED = "cairn_admin_refused_requests_total" Counter []
         "Admin requests and console pages that got status 429, because too many of their tenant were waiting.";

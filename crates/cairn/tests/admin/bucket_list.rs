@@ -26,10 +26,10 @@ async fn the_variable_creates_buckets_and_no_key() {
     assert!(!service.log().contains("the entry") && !warnings(&service).contains("entry"), "{}", service.log());
 }
 
-// K6: a start creates no deleted bucket again.
+// K6: a start creates no deleted bucket again. K7: it withdraws public access, and grants none.
 #[tokio::test]
-async fn a_start_changes_no_existing_bucket_and_names_the_command_that_does() {
-    let service = Service::start_with(&["--buckets", "uploads,media:public,removed,trashed,purged"], &[]);
+async fn a_start_only_narrows_an_existing_bucket_and_names_the_command_that_widens_it() {
+    let service = Service::start_with(&["--buckets", "uploads,media:public,removed:public,trashed,purged"], &[]);
     for bucket in ["uploads", "media", "removed", "trashed"] {
         succeed(&service.root, S3Request::new("PUT", format!("/{bucket}/a"))).await;
     }
@@ -37,12 +37,13 @@ async fn a_start_changes_no_existing_bucket_and_names_the_command_that_does() {
     succeed(&service.root, S3Request::new("DELETE", "/purged")).await;
 
     let service = service.stop_and_restart_with(&["--buckets", "uploads:public,media,trashed,purged"]);
-    assert_eq!((anonymous(&service, "GET", "/uploads/a").await, anonymous(&service, "GET", "/media/a").await), (403, 200));
+    for path in ["/uploads/a", "/media/a", "/removed/a"] {
+        assert_eq!(anonymous(&service, "GET", path).await, 403, "{path}");
+    }
     succeed(&service.root, S3Request::new("GET", "/removed/a")).await;
-    service.wait_for_log("bucket publish uploads --all");
     let expected = [
-        "The entry media of --buckets was not applied in full: the bucket is still public",
-        "bucket make-private media",
+        "The entry uploads of --buckets was not applied in full",
+        "bucket publish uploads --all",
         "or remove it from --buckets",
         "bucket create purged",
     ];
@@ -50,10 +51,11 @@ async fn a_start_changes_no_existing_bucket_and_names_the_command_that_does() {
     let buckets = service.text("bucket list");
     assert!(!buckets.contains("trashed") && !buckets.contains("purged"), "{buckets}");
 
-    service.text("bucket make-private media");
     service.text("bucket publish uploads --all");
     let service = service.stop_and_restart_with(&["--buckets", "uploads:public,media"]);
     assert!(!warnings(&service).contains("entry"), "{}", warnings(&service));
+    let service = service.stop_and_restart_with(&["--buckets", "uploads,media"]);
+    assert_eq!(anonymous(&service, "GET", "/uploads/a").await, 403);
 }
 
 #[test]

@@ -33,7 +33,8 @@ pub fn configure_gateway(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow
 /// Runs the scenarios of public access, of prefixes and of expiry.
 pub fn access(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("public, cors, website and objectOwnership are applied and removed", |suite| web(fixture, suite))?;
-    suite.check("an empty list means none, but after an upgrade only from the next edit", |suite| empty_lists(fixture, suite))?;
+    suite.check("an empty list means none", |suite| empty_lists(fixture, suite))?;
+    suite.check("a blank restriction grants nothing", |suite| blanks(fixture, suite))?;
     suite.check("a block keeps a bucket private, and the condition's command lifts it", |suite| block(fixture, suite))?;
     suite.check("a user with a prefix reaches only that prefix", |suite| prefix(fixture, suite))?;
     suite.check("lifecycle and encryption are applied and removed", |suite| archive(fixture, suite))?;
@@ -266,20 +267,9 @@ fn web(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
 
 fn empty_lists(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let lists = Subject::new(fixture, suite, "lists")?;
-    let mut spec = json!({ "public": { "prefixes": [] } });
+    let spec = json!({ "public": { "prefixes": [] } });
     let object = url(&lists.apply(suite, &spec, "Applied")?, "logos/a")?;
     lists.put(suite, "logos/a")?;
-    // Without this entry, the status is the one that release 0.6.0 leaves.
-    let patch = json!({ "status": { "applied": { "emptyLists": null } } });
-    fixture.shell(suite, &format!("kubectl -n lists patch s3b lists --subresource=status --type=merge -p '{patch}'"))?;
-    lists.admin(suite, "bucket publish lists --prefix logos/")?;
-    lists.touch(suite, "upgraded")?;
-    let found = lists.wait(suite, "EditRequired")?;
-    ensure!(message(&found, "Configured").contains("logos/") && condition(&found, "Stalled").status == "False", "{found}");
-    lists.expect(suite, &object, ORIGIN, 200)?;
-    spec["versioning"] = true.into();
-    lists.apply(suite, &spec, "Applied")?;
-    lists.expect(suite, &object, ORIGIN, 403)?;
     lists.admin(suite, "bucket publish lists --all")?;
     lists.touch(suite, "published")?;
     lists.expect(suite, &object, ORIGIN, 403)?;
@@ -291,6 +281,49 @@ fn empty_lists(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<(
     lists.admin(suite, "bucket publish lists --prefix logos/")?;
     lists.apply(suite, &json!({}), "Applied")?;
     lists.expect(suite, &draft, ORIGIN, 403).map(drop)
+}
+
+fn blanks(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let blank = Subject::new(fixture, suite, "blank")?;
+    let versions = json!([{ "prefix": "", "noncurrentExpireDays": 1, "keepNoncurrentVersions": null }]);
+    for spec in [
+        json!({ "users": { "web": { "readonly": null } } }),
+        json!({ "users": { "web": { "prefix": null } } }),
+        json!({ "serviceAccounts": [{ "name": "web", "readonly": null }] }),
+        json!({ "users": { "web": {} }, "defaultUser": null }),
+        json!({ "lifecycle": versions }),
+        json!({ "encryption": { "kmsKey": null } }),
+        json!({ "locking": null }),
+    ] {
+        std::fs::write(suite.scratch.join("resource.json"), bucket("blank", &spec).to_string())?;
+        for command in ["kubectl -n blank create -f", "kubectl -n blank apply --server-side -f"] {
+            suite.fails_with(&mut fixture.command(suite, &format!("{command} resource.json")), "has no value")?;
+        }
+    }
+    let harmless = json!({ "quota": null, "cors": null, "website": { "errorDocument": null } });
+    std::fs::write(suite.scratch.join("resource.json"), bucket("blank", &harmless).to_string())?;
+    fixture.shell(suite, "kubectl -n blank create --dry-run=server -f resource.json")?;
+
+    // Without --server-side, kubectl sends a null as the removal of its field.
+    let with = |readonly: Value| json!({ "users": { "web": { "readonly": readonly } } });
+    blank.apply(suite, &with(true.into()), "Applied")?;
+    fixture.apply(suite, "blank", &bucket("blank", &with(Value::Null)))?;
+    Fixture::until("the Bucket names the blank field", || {
+        let found = blank.get(suite)?;
+        Ok(condition(&found, "Stalled").is("True", "BlankField") && message(&found, "Stalled").contains("users.web.readonly"))
+    })?;
+    ensure!(fixture.permanent_keys(suite, "blank.test")? == [blank.key(suite)?.id], "the user has a key");
+    fixture.apply(suite, "blank", &bucket("blank", &with(false.into())))?;
+    Fixture::until("the Bucket is ready", || Ok(condition(&blank.get(suite)?, "Ready").status == "True"))?;
+    fixture.key(suite, "blank", "blank-web-credentials")?.put(suite, "blank/a")?.ok()?;
+
+    // A blank that has no safe reading does not keep the rest of the edit from withdrawing access.
+    let object = url(&blank.apply(suite, &json!({ "users": { "web": {} }, "public": { "prefixes": [""] } }), "Applied")?, "a")?;
+    blank.expect(suite, &object, ORIGIN, 200)?;
+    fixture.apply(suite, "blank", &bucket("blank", &json!({ "encryption": null })))?;
+    blank.expect(suite, &object, ORIGIN, 403)?;
+    ensure!(fixture.permanent_keys(suite, "blank.test")? == [blank.key(suite)?.id], "the removed user has a key");
+    Ok(())
 }
 
 fn block(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {

@@ -127,23 +127,17 @@ fn values_mean_what_kubectl_reads() {
     assert_eq!(spec["users"]["b"]["prefix"], "null");
 }
 
-fn at_start(text: &str) -> Manifests {
-    parse_texts(&[Source { name: "b.yaml".to_owned(), text: text.to_owned() }], None, CHECKS).unwrap()
-}
-
 #[test]
-fn a_blank_protection_is_an_error_and_a_start_skips_its_bucket_or_key() {
-    let bucket = Refused { bucket: true, ..Refused::default() };
-    let key = |user: Option<&str>| Refused { bucket: false, users: [user.map(str::to_owned)].into() };
-    for (rest, expected) in [
-        ("spec:\n  users:\n    a:\n      readonly:", key(Some("a"))),
-        ("spec:\n  users:\n    a:\n      prefix:", key(Some("a"))),
-        ("spec:\n  users: {a: {}}\n  defaultUser:", key(None)),
-        ("  annotations:\n    apps.cozystack.io/default-key:", key(None)),
-        ("spec:\n  locking:", bucket.clone()),
-        ("spec:\n  encryption:\n    kmsKey:", bucket.clone()),
-        ("spec:\n  quota:\n    size:", bucket.clone()),
-        ("spec:\n  lifecycle:\n  - prefix: a/\n    noncurrentExpireDays: 1\n    keepNoncurrentVersions:", bucket.clone()),
+fn a_blank_protection_is_an_error() {
+    for rest in [
+        "spec:\n  users:\n    a:\n      readonly:",
+        "spec:\n  users:\n    a:\n      prefix:",
+        "spec:\n  users: {a: {}}\n  defaultUser:",
+        "  annotations:\n    apps.cozystack.io/default-key:",
+        "spec:\n  locking:",
+        "  uid: a\nspec:\n  encryption:\n    kmsKey:",
+        "spec:\n  quota:\n    size:",
+        "spec:\n  lifecycle:\n  - prefix: a/\n    noncurrentExpireDays: 1\n    keepNoncurrentVersions:",
     ] {
         for value in ["", " ~", " null"] {
             let text = format!("{HEAD}{rest}{value}\n");
@@ -153,7 +147,6 @@ fn a_blank_protection_is_an_error_and_a_start_skips_its_bucket_or_key() {
                 errors.len() == 1 && errors[0].starts_with(&start) && errors[0].contains("has no value"),
                 "{text}: {errors:?}"
             );
-            assert_eq!(at_start(&text).buckets[0].refused, expected, "{text}");
         }
     }
     for rest in [
@@ -162,22 +155,14 @@ fn a_blank_protection_is_an_error_and_a_start_skips_its_bucket_or_key() {
         "  namespace:\n",
         "  namespace: ''\n",
         "spec: {notifications: [{remote: a, events: []}]}",
-        "  uid: a\nspec:\n  locking:\n",
     ] {
-        assert_eq!(at_start(&format!("{HEAD}{rest}")).buckets[0].refused, bucket, "{rest}");
+        assert!(parsed(&format!("{HEAD}{rest}")).is_err(), "{rest}");
     }
-    let printed =
-        format!("{HEAD}  uid: a\nspec:\n  encryption: {{kmsKey: null}}\n  users: {{a: {{prefix: null}}}}\nstatus: null\n");
-    assert!(parsed(&printed).is_ok());
 }
 
 #[test]
-fn a_start_skips_a_document_that_only_the_earlier_parser_accepted() {
-    let other = HEAD.replace("photos", "other");
+fn a_document_with_a_tag_or_a_control_character_is_an_error() {
     for rest in ["status: !note a", "status: a # \u{1b}", "status: [>a]"] {
-        let found = at_start(&format!("{HEAD}{rest}\n{SECRET}stringData: {{accessKeyID: a, accessSecretKey: b}}\n---\n{other}"));
-        let names: Vec<_> = found.buckets.iter().map(|one| one.name.as_str()).collect();
-        assert_eq!((names, found.refused), (vec!["other"], 1), "{rest}");
-        assert_eq!(found.buckets[0].refused.users, [None].into(), "the document may be its Secret");
+        assert!(parsed(&format!("{HEAD}{rest}\n")).unwrap_err()[0].contains("not valid YAML"), "{rest}");
     }
 }

@@ -24,6 +24,26 @@ pub struct DeclaredBucket {
     pub users: Option<Vec<String>>,
 }
 
+/// A bucket that has existed while a manifest declared it.
+#[derive(Debug, Clone)]
+pub struct DeclaredName {
+    /// The tenant's name.
+    pub tenant: String,
+    /// The bucket's name.
+    pub name: String,
+    /// Whether one of its users has had a key.
+    pub had_users: bool,
+}
+
+/// One page of the declared buckets.
+#[derive(Debug, Clone)]
+pub struct DeclaredPage {
+    /// It can be empty although more pages follow, because the tenants have records too.
+    pub buckets: Vec<DeclaredName>,
+    /// Where the next page begins.
+    pub next: Option<String>,
+}
+
 fn setting_name(tenant: &TenantName, bucket: &BucketName) -> String {
     format!("{tenant}/{bucket}")
 }
@@ -34,6 +54,17 @@ impl Directory {
         let found = self.store.current_setting::<DeclaredBucketRecord>(&setting_name(tenant, bucket)).await?;
         let had_tenant = found.is_some() || self.store.encoded_setting::<DeclaredBucketRecord>(tenant.as_str()).await?.is_some();
         Ok(DeclaredBucket { had_tenant, users: found.map(|record| record.users) })
+    }
+
+    /// Lists the declared buckets of all tenants.
+    pub async fn declared_buckets(&self, after: Option<String>, limit: u32) -> AdministrationResult<DeclaredPage> {
+        let page = self.store.list_settings::<DeclaredBucketRecord>("", after, limit).await?;
+        let buckets = page.entries.iter().filter_map(|(setting, record)| {
+            let (tenant, name) = setting.split_once('/')?;
+            Some(DeclaredName { tenant: tenant.to_owned(), name: name.to_owned(), had_users: !record.users.is_empty() })
+        });
+        let next = page.entries.last().filter(|_| page.is_truncated).map(|(setting, _)| setting.clone());
+        Ok(DeclaredPage { buckets: buckets.collect(), next })
     }
 
     /// Records that a tenant of a manifest has existed.
