@@ -85,6 +85,8 @@ families! {
         "When the grace period of a terminated tenant ends. Only at /metrics/buckets.";
     TENANT_SUSPENDED = "cairn_tenant_suspended" Gauge ["tenant"]
         "1 if the tenant is suspended or read-only. Only at /metrics/buckets, for tenants with a bucket.";
+    PERSON_KEYS_EXPIRING = "cairn_person_keys_expiring" Gauge []
+        "Access keys that expire within 14 days unless their owners sign in. Only at /metrics/buckets.";
     METERING_UNSAVED = "cairn_metering_unsaved_seconds" Gauge []
         "Age of the oldest request count that this gateway has not saved in the usage history.";
     BUCKET_LOG_LINES = "cairn_bucket_log_lines_total" Counter []

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use cairn_admin_server::{ApiResult, Database, TenantNames};
 use cairn_metrics::Exposition;
 
-use super::families::{BUCKET_PHYSICAL_SIZE, BUCKET_SIZE, TENANT_DELETION, TENANT_QUOTA, TENANT_SIZE, TENANT_SUSPENDED};
+use super::families::{
+    BUCKET_PHYSICAL_SIZE, BUCKET_SIZE, PERSON_KEYS_EXPIRING, TENANT_DELETION, TENANT_QUOTA, TENANT_SIZE, TENANT_SUSPENDED,
+};
 
 /// Returns the latest sample in Prometheus's text format.
 pub async fn collect(database: &Database) -> ApiResult<String> {
@@ -49,5 +51,7 @@ pub async fn collect(database: &Database) -> ApiResult<String> {
     for (tenant, termination) in limits.iter().filter_map(|(tenant, limits)| Some((*tenant, limits.termination?))) {
         samples.sample(&[&names.known(tenant)], termination.due.wall.0 / 1000);
     }
+    let expiring = database.directory.expiring_keys().await?;
+    text.family(&PERSON_KEYS_EXPIRING).sample(&[], expiring.iter().map(|person| person.keys as u64).sum::<u64>());
     Ok(text.finish())
 }
