@@ -38,7 +38,8 @@ impl Policy {
     /// Whether an `Allow` of a bucket policy names the key, or an anonymous client.
     fn may_allow(&self, key: Option<&KeyFacts<'_>>) -> bool {
         self.statements.iter().filter(|statement| statement.effect == Effect::Allow).any(|statement| {
-            let is_named = statement.principals.values.iter().any(|one| one.matches(key, false, self.binding.as_ref()));
+            let is_named =
+                statement.principals.values.iter().any(|one| one.matches(key, false, self.binding.as_ref(), &statement.holders));
             is_named != statement.principals.is_negated
         })
     }
