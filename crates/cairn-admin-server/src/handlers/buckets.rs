@@ -52,7 +52,14 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 pub async fn list(database: &Database, BucketSearch { tenant, prefix, after, limit }: BucketSearch) -> ApiResult<List<Bucket>> {
     let tenant = find_tenant(&database.store, tenant.as_deref()).await?;
-    let request = ListBuckets { tenant: tenant.id, prefix: prefix.unwrap_or_default(), after, limit: limit.0, with_owners: true };
+    let request = ListBuckets {
+        tenant: tenant.id,
+        prefix: prefix.unwrap_or_default(),
+        after,
+        limit: limit.0,
+        with_owners: true,
+        with_config: true,
+    };
     let page = database.objects.list_buckets(request).await?;
     let next = if page.is_truncated { page.entries.last().map(|last| last.name.to_string()) } else { None };
     let entries = page.entries.into_iter().map(Arc::unwrap_or_clone).collect();

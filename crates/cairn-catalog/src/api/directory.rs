@@ -407,6 +407,8 @@ pub struct ListBuckets {
     pub limit: u32,
     /// Whether to read the owners' names, which costs a round trip. Otherwise they are empty.
     pub with_owners: bool,
+    /// Whether to read each bucket's configuration, which can take megabytes. Otherwise it is empty.
+    pub with_config: bool,
 }
 
 /// See [`crate::Catalog::confirm_settings`].

@@ -20,7 +20,7 @@ use crate::{
     ApplyLifecycle, GetVersion, ImportKey, ImportedContent, ImportedRow, LifecycleTarget, Limits, ListPosition, ListScope,
     ListUploads, ListVersions, ManifestPosition, MeteredBucket, NewContent, SourceVersion, UploadName, VersionPosition,
 };
-use crate::{EntitySelection, FindEntities, ListAccessKeys, ListAfter, ListStoreSettings, SearchTenants};
+use crate::{EntitySelection, FindEntities, ListAccessKeys, ListAfter, ListBuckets, ListStoreSettings, SearchTenants};
 
 /// The scope of a listing of versions or uploads.
 pub(super) fn scope_of(query: &Query) -> Option<&ListScope> {
@@ -106,7 +106,9 @@ impl Prefetch {
             {
                 self.point(tables::PARTS, tables::part_key(ManifestId(owner), *number));
             }
-            if matches!(query, Query::ListBuckets(_) | Query::BucketByName(_)) && table == tables::BUCKETS {
+            if matches!(query, Query::ListBuckets(ListBuckets { with_config: true, .. }) | Query::BucketByName(_))
+                && table == tables::BUCKETS
+            {
                 self.bucket_config(&key);
             }
             self.point(table, key);

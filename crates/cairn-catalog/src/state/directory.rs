@@ -378,16 +378,21 @@ pub(super) fn bucket_record(reader: &(impl StateReader + ?Sized), id: BucketId) 
 }
 
 pub(super) fn bucket(reader: &(impl StateReader + ?Sized), id: BucketId) -> CatalogResult<Option<FoundBucket>> {
-    read_bucket(reader, id, true)
+    read_bucket(reader, id, true, true)
 }
 
-fn read_bucket(reader: &(impl StateReader + ?Sized), id: BucketId, with_owner: bool) -> CatalogResult<Option<FoundBucket>> {
+fn read_bucket(
+    reader: &(impl StateReader + ?Sized),
+    id: BucketId,
+    with_owner: bool,
+    with_config: bool,
+) -> CatalogResult<Option<FoundBucket>> {
     let Some(record) = record::<BucketRecord>(reader, BUCKETS, &bucket_key(id))? else {
         return Ok(None);
     };
     // Both reads are attempted before an error is returned, so that PostgreSQL fetches all missing rows in one round trip.
     let owner_name = if with_owner { account_name(reader, record.owner) } else { Ok(String::new()) };
-    let config = bucket_config::read(reader, id);
+    let config = if with_config { bucket_config::read(reader, id) } else { Ok(BucketConfig::default()) };
     Ok(Some(FoundBucket { id, record, config: config?, owner_name: owner_name? }))
 }
 
@@ -407,7 +412,7 @@ pub(super) fn list_buckets(reader: &(impl StateReader + ?Sized), request: &ListB
     let after = request.after.as_ref().map(|after| bucket_name_key(request.tenant, after.as_bytes()));
     let ids = page(reader, BUCKET_NAMES, &prefix, after.as_deref(), request.limit, |_, value| read_number(&value).map(Some))?;
     let read = |id| {
-        read_bucket(reader, BucketId(id), request.with_owners)?
+        read_bucket(reader, BucketId(id), request.with_owners, request.with_config)?
             .ok_or_else(|| CatalogError::Corrupt(format!("bucket {id} has a name and no record")))
     };
     // Every bucket is read before an error is returned, so that the round trips to PostgreSQL do not grow with the page.

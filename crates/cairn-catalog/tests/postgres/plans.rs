@@ -217,7 +217,14 @@ impl User {
         catalog.list_access_keys(request).await.expect("keys");
         let bucket = "suspended".parse().expect("a name");
         catalog.bucket_by_name(self.tenant, bucket).await.expect("a response").expect("a bucket");
-        let request = ListBuckets { tenant: self.tenant, prefix: String::new(), after: None, limit: 10, with_owners: true };
+        let request = ListBuckets {
+            tenant: self.tenant,
+            prefix: String::new(),
+            after: None,
+            limit: 10,
+            with_owners: true,
+            with_config: true,
+        };
         catalog.list_buckets(request).await.expect("buckets");
         catalog.settings_epoch().await.expect("an epoch");
         catalog.time().await.expect("a time");

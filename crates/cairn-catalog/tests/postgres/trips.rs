@@ -95,7 +95,7 @@ async fn operations_stay_within_their_round_trips() {
     for number in 0..20 {
         create_bucket(&catalog, &format!("listed-{number}"), Versioning::Unversioned).await;
     }
-    let all = ListBuckets { tenant, prefix: String::new(), after: None, limit: 100, with_owners: false };
+    let all = ListBuckets { tenant, prefix: String::new(), after: None, limit: 100, with_owners: false, with_config: true };
     trips.expect("list 23 buckets", 2, async |trips, _| trips.catalog.list_buckets(all.clone()).await.expect("buckets")).await;
     trips.expect("settings epoch", 1, async |trips, _| trips.catalog.settings_epoch().await.expect("an epoch")).await;
     trips

@@ -183,6 +183,7 @@ async fn survives_a_restart_in_an_additional_database() {
                 after: None,
                 limit: 1,
                 with_owners: false,
+                with_config: true,
             });
             let listed = listed.await.unwrap().entries.remove(0);
             assert_eq!(router.bucket_by_id(listed.id).await, router.bucket(listed.tenant, listed.name.as_str()).await);

@@ -87,7 +87,14 @@ async fn visible_buckets(
 ) -> S3Result<(Vec<Listed>, bool)> {
     let mut visible = Vec::new();
     loop {
-        let request = ListBuckets { tenant: key.tenant, prefix: prefix.to_owned(), after, limit: PAGE, with_owners: false };
+        let request = ListBuckets {
+            tenant: key.tenant,
+            prefix: prefix.to_owned(),
+            after,
+            limit: PAGE,
+            with_owners: false,
+            with_config: false,
+        };
         let page = call.store().list_buckets(request).await?;
         after = page.entries.last().map(|bucket| bucket.name.to_string());
         for bucket in page.entries {

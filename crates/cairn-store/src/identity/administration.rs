@@ -710,8 +710,14 @@ impl Store {
 
     /// Lists the restorable buckets in the trash. `after` is the previous entry's name in the trash.
     pub(crate) async fn trash(&self, after: Option<String>, limit: u32) -> AdministrationResult<Page<TrashedBucket>> {
-        let mut request =
-            catalog::ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit, with_owners: true };
+        let mut request = catalog::ListBuckets {
+            tenant: TenantId::TRASH,
+            prefix: String::new(),
+            after,
+            limit,
+            with_owners: true,
+            with_config: true,
+        };
         loop {
             let page = self.core.query(|catalog| catalog.list_buckets(request.clone())).await?;
             request.after = page.entries.last().map(|last| last.record.name.to_string());

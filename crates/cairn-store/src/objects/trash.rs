@@ -83,8 +83,14 @@ impl Trash {
         let mut after = None;
         let mut outcome = Ok(());
         loop {
-            let request =
-                ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit: BUCKETS_AT_ONCE, with_owners: false };
+            let request = ListBuckets {
+                tenant: TenantId::TRASH,
+                prefix: String::new(),
+                after,
+                limit: BUCKETS_AT_ONCE,
+                with_owners: false,
+                with_config: true,
+            };
             let page = with_timeout(self.deadline, self.core.catalog.list_buckets(request)).await?;
             for bucket in &page.entries {
                 if self.context.should_stop() {

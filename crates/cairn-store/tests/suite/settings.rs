@@ -131,7 +131,14 @@ async fn buckets_are_made_listed_and_removed() {
     assert_eq!(make("another").await.unwrap_err(), StoreError::BucketExists { owner: world.account });
     assert_eq!(world.store.bucket(TenantId::DEFAULT, "another").await.unwrap(), Some(Arc::clone(&made)));
     assert_eq!(world.store.bucket(TenantId(9), "another").await.unwrap(), None);
-    let request = ListBuckets { tenant: TenantId::DEFAULT, prefix: String::new(), after: None, limit: 10, with_owners: false };
+    let request = ListBuckets {
+        tenant: TenantId::DEFAULT,
+        prefix: String::new(),
+        after: None,
+        limit: 10,
+        with_owners: false,
+        with_config: true,
+    };
     let names: Vec<_> =
         world.store.list_buckets(request).await.unwrap().entries.iter().map(|bucket| bucket.name.to_string()).collect();
     assert_eq!(names, ["another", "bucket"]);

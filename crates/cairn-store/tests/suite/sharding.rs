@@ -73,8 +73,14 @@ impl Two {
     }
 
     async fn listed(&self) -> Vec<String> {
-        let request =
-            ListBuckets { tenant: TenantId::DEFAULT, prefix: String::new(), after: None, limit: 100, with_owners: false };
+        let request = ListBuckets {
+            tenant: TenantId::DEFAULT,
+            prefix: String::new(),
+            after: None,
+            limit: 100,
+            with_owners: false,
+            with_config: true,
+        };
         let page = self.router.list_buckets(request).await.unwrap();
         page.entries.iter().map(|bucket| bucket.name.to_string()).collect()
     }

@@ -272,6 +272,7 @@ pub async fn lists_buckets_and_keys(world: &World<'_>) {
             after: after.map(str::to_owned),
             limit,
             with_owners: true,
+            with_config: true,
         };
         let page = world.catalog.list_buckets(request).await.unwrap();
         (page.entries.iter().map(|bucket| bucket.record.name.to_string()).collect::<Vec<_>>().join(" "), page.is_truncated)

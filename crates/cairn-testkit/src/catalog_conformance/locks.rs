@@ -241,7 +241,14 @@ pub async fn restores_a_bucket_from_the_trash(world: &World<'_>) {
     let was = trashed.record.trashed.clone().expect("what it was");
     assert_eq!((was.tenant, was.name.as_str(), trashed.record.tenant), (world.tenant, "first", TenantId::TRASH));
     assert_eq!(catalog.bucket_by_name(world.tenant, was.name.clone()).await, Ok(None));
-    let listed = ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after: None, limit: 10, with_owners: true };
+    let listed = ListBuckets {
+        tenant: TenantId::TRASH,
+        prefix: String::new(),
+        after: None,
+        limit: 10,
+        with_owners: true,
+        with_config: true,
+    };
     assert_eq!(catalog.list_buckets(listed).await.unwrap().entries, [trashed]);
     let late = world.put_request("b", 2, NewContent::Inline(Bytes::from_static(b"lost")));
     expect_error(catalog.commits().put_version(late).await, &CatalogError::NoSuchBucket);

@@ -140,7 +140,14 @@ impl Directory {
     /// The names and IDs of all of a tenant's buckets outside the trash.
     pub async fn buckets(&self, tenant: TenantId) -> StoreResult<Vec<Arc<Bucket>>> {
         let list = |after| {
-            self.objects.list_buckets(ListBuckets { tenant, prefix: String::new(), after, limit: PAGE, with_owners: false })
+            self.objects.list_buckets(ListBuckets {
+                tenant,
+                prefix: String::new(),
+                after,
+                limit: PAGE,
+                with_owners: false,
+                with_config: true,
+            })
         };
         Pages::new(|bucket: &Arc<Bucket>| bucket.name.to_string(), list).all().await
     }

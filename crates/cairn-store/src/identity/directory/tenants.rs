@@ -235,7 +235,7 @@ impl Directory {
     /// Describes something that keeps a tenant from being deleted, with the next step.
     async fn first_possession(&self, found: &Tenant, accounts: &[Account]) -> AdministrationResult<Option<String>> {
         let tenant = found.id;
-        let request = ListBuckets { tenant, prefix: String::new(), after: None, limit: 1, with_owners: false };
+        let request = ListBuckets { tenant, prefix: String::new(), after: None, limit: 1, with_owners: false, with_config: true };
         if let Some(bucket) = self.objects.list_buckets(request).await?.entries.first() {
             return Ok(Some(format!("the bucket {}; delete its buckets first", bucket.name)));
         }

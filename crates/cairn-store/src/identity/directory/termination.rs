@@ -235,7 +235,14 @@ async fn expire_trash(directory: &Directory, tenant: TenantId) -> Administration
 async fn expire_trash_in(store: &Store, tenant: TenantId) -> AdministrationResult<Vec<BucketId>> {
     let mut found = Vec::new();
     let list = |after| {
-        let request = ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit: PAGE, with_owners: false };
+        let request = ListBuckets {
+            tenant: TenantId::TRASH,
+            prefix: String::new(),
+            after,
+            limit: PAGE,
+            with_owners: false,
+            with_config: true,
+        };
         store.core.catalog.list_buckets(request)
     };
     let mut pages = Pages::new(|bucket: &FoundBucket| bucket.record.name.to_string(), list);

@@ -166,7 +166,8 @@ impl Belongings {
         let people = store.list_settings::<PersonRecord>(&PersonRecord::name(Some(id), ""), None, 1).await?;
         let remote = store.setting::<RemoteRecord>("events").await?;
         let domain = format!("{name}.test");
-        let buckets = ListBuckets { tenant: id, prefix: String::new(), after: None, limit: 1, with_owners: false };
+        let buckets =
+            ListBuckets { tenant: id, prefix: String::new(), after: None, limit: 1, with_owners: false, with_config: true };
         let others = [
             ("tenant", catalog.tenant(id).await?.is_some()),
             ("account", catalog.account(self.data.owner).await?.is_some()),
