@@ -200,13 +200,17 @@ impl Entities<'_> {
     }
 
     /// Builds one user from the result of [`Self::with_links`].
-    pub(super) fn user_among(&self, id: EntityId, all: &BTreeMap<EntityId, Entity>) -> AdministrationResult<Option<Arc<User>>> {
+    pub(super) async fn user_among(
+        &self,
+        id: EntityId,
+        all: &BTreeMap<EntityId, Entity>,
+    ) -> AdministrationResult<Option<Arc<User>>> {
         let mut own = Vec::from_iter(all.get(&id).cloned());
         for kind in [EntityKind::Group, EntityKind::Policy] {
             let ids: BTreeSet<_> = own.iter().flat_map(|entity| entity.record.linked(kind)).collect();
             own.extend(ids.iter().filter_map(|id| all.get(id).cloned()));
         }
-        Ok(self.store.settings.policies.user(&own)?)
+        Ok(self.store.settings.user(&self.store.core, self.tenant, &own).await?)
     }
 
     /// Validates edits, and changes nothing.
@@ -303,7 +307,7 @@ impl Entities<'_> {
             all.extend(self.by_ids(ids.into_iter().collect()).await?);
         }
         let account = self.store.account(all[0].record.account).await?.ok_or_else(|| AdministrationError::missing("account"))?;
-        let user = self.store.settings.policies.user(&all)?;
+        let user = self.store.settings.user(&self.store.core, self.tenant, &all).await?;
         let tenant_name = self.tenant_name().await?.into();
         Ok(AccessKey { tenant_name, user, ..AccessKey::new("", "", self.tenant, account.id, &account.name, Vec::new()) })
     }

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::{AccessKeyName, FoundAccessKey, FoundBucket, StoreSettingName};
-use cairn_policy::{PolicyKind, Scope, attach_compiled};
+use cairn_catalog::{AccessKeyName, FoundAccessKey, FoundBucket, FoundEntity, StoreSettingName};
+use cairn_policy::{PolicyKind, Scope, User, attach_compiled};
 use cairn_types::codec::Field as _;
 use cairn_types::records::{BucketConfig, KeyScopeRecord, PersonRecord, PolicyRecord};
 use cairn_types::{BucketId, BucketName, CatalogTime, Now, TenantId, WallTime};
@@ -446,6 +446,12 @@ impl SettingsCache {
         }
         state.buckets.insert(key, entry, bytes);
         Ok(Some(bucket))
+    }
+
+    /// Builds a user for a report, within the same limits as for a key. `entities` has the user first.
+    pub(super) async fn user(&self, core: &Core, tenant: TenantId, entities: &[FoundEntity]) -> StoreResult<Option<Arc<User>>> {
+        let evict = |tenant| self.evict(tenant);
+        owners::user(&mut self.loader.begin(&tenant, core.config.request_timeout, &evict), tenant, entities).await
     }
 
     pub(crate) async fn store_setting(&self, core: &Core, kind: Kind, name: &str) -> StoreResult<Option<Bytes>> {

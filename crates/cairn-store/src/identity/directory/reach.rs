@@ -76,7 +76,7 @@ impl Directory {
             let entities = self.store.entities_of(tenant).with_links(batch.iter().filter_map(|(id, _)| *id).collect()).await?;
             for (id, own) in batch {
                 let user: Option<Arc<User>> = match id {
-                    Some(id) => self.store.entities_of(tenant).user_among(*id, &entities)?,
+                    Some(id) => self.store.entities_of(tenant).user_among(*id, &entities).await?,
                     None => None,
                 };
                 for key in own {
