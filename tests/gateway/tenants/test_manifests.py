@@ -184,7 +184,7 @@ class Manifests(Changing):
     def test_a_key_that_was_refused_and_then_deleted_is_not_imported(self) -> None:
         """K6."""
         self.embedded()
-        self.admin(f"key import --access-key-id {FIXED[0]} --secret-access-key {FIXED[1]}")
+        self.admin(f"key import --whole-tenant --access-key-id {FIXED[0]} --secret-access-key {FIXED[1]}")
         self.save(bucket(), secret())
         self.refused(APPLY, "other permissions")
         self.admin("key delete app")
