@@ -120,7 +120,7 @@ impl Configuration {
         Ok(Self { key: load(data)?, data: data.to_owned(), has_served: !last_store::may_create(data) })
     }
 
-    /// Applies the configured key to the store (K7). Without one, an embedded or a new store gets a generated key.
+    /// Applies the configured key to the store (K8). Without one, an embedded or a new store gets a generated key.
     pub async fn apply(self, environment: &Environment, store: &Store, catalog: &Catalog) -> Result<Applied, ServeError> {
         let failed = |error: AdministrationError| ServeError(format!("cannot store the root key: {error}"));
         let sets_up = sets_up_store(store, catalog).await.map_err(failed)?;

@@ -1,4 +1,4 @@
-"""No start, script or import brings back a key that was deleted, disabled or replaced (K6, K7)."""
+"""No start, script or import brings back a key that was deleted, disabled or replaced (K6, K8)."""
 
 import json
 import secrets

@@ -1,4 +1,4 @@
-//! The root key in a gateway's configuration (K7, ADR 111).
+//! The root key in a gateway's configuration (K8, ADR 111).
 //!
 //! Only a value that the store has not seen before changes anything. It becomes a root key, and the keys that it replaces are
 //! disabled. A gateway that starts with an earlier value therefore neither revives that key nor ends its successor.

@@ -151,7 +151,7 @@ async fn buckets_are_made_listed_and_removed() {
     assert_ne!(make("another").await.unwrap().id, made.id);
 }
 
-/// K7.
+/// K8.
 #[tokio::test(start_paused = true)]
 async fn the_root_key_takes_the_configured_secret_and_stays_disabled() {
     let world = World::new().await;

@@ -1,4 +1,4 @@
-//! What the store remembers so that no start and no import revives a key (K6, K7). No S3 request reads these records.
+//! What the store remembers so that no start and no import revives a key (K6, K8). No S3 request reads these records.
 
 use super::EntityId;
 use crate::TenantId;
