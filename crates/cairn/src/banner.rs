@@ -83,15 +83,12 @@ impl Banner<'_> {
     }
 
     fn example(&self, root: &RootKey) -> String {
-        let credentials = match &root.file {
-            Some(file) => format!("AWS_SHARED_CREDENTIALS_FILE={}", quoted(&file.to_string_lossy())),
-            None => {
-                let secret = match cairn_config::variable(&file_variable(SECRET_VARIABLE)) {
-                    Some(path) => format!("$(cat {})", quoted(&path)),
-                    None => format!("${SECRET_VARIABLE}"),
-                };
-                format!("AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY=\"{secret}\"", quoted(&root.credentials.access_key_id))
-            }
+        let credentials = if let Some(file) = &root.file {
+            format!("AWS_SHARED_CREDENTIALS_FILE={}", quoted(&file.to_string_lossy()))
+        } else {
+            let of_file = cairn_config::variable(&file_variable(SECRET_VARIABLE)).map(|path| format!("$(cat {})", quoted(&path)));
+            let secret = of_file.unwrap_or_else(|| format!("${SECRET_VARIABLE}"));
+            format!("AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY=\"{secret}\"", quoted(&root.credentials.access_key_id))
         };
         let region = quoted(self.region);
         let aws = format!("aws --endpoint-url {}", quoted(&self.endpoint()));
