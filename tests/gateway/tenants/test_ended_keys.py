@@ -3,6 +3,7 @@
 import json
 import secrets
 import time
+from pathlib import Path
 from typing import Any
 
 from harness import KEY, SECRET, Gateway, GatewayTest, client, eventually, status_of
@@ -11,6 +12,8 @@ type Key = tuple[str, str]
 
 FIRST: Key = (KEY, SECRET)
 NO_VARIABLES: dict[str, Any] = {"CAIRN_ROOT_ACCESS_KEY_ID": None, "CAIRN_ROOT_SECRET_ACCESS_KEY": None}
+OLDER_STORE = Path(__file__).parents[2] / "fixtures/release-0.7.0/embedded.tar.xz"
+OLDER_KEY: Key = ("AKIDCAIRNE2E00000001", "e2e/secret+of=a/throwaway-service0000000")
 # R3 allows another gateway this long.
 PROPAGATION = 1.1
 
@@ -76,6 +79,15 @@ class RootKeys(KeyTest):
         self.output("rm new/root-credentials")
         self.start(None)
         assert self.works(FIRST, lost, removed, self.generated()) == [True, False, False, True]
+
+    def test_the_first_start_after_an_upgrade_disables_no_key(self) -> None:
+        self.output(f"tar -xf {OLDER_STORE} && mv data new")
+        for _ in range(2):
+            assert f"{OLDER_KEY[0]} was replaced, but still works" in self.start(FIRST)
+            assert self.works(OLDER_KEY, FIRST) == [True, True]
+        second = new_key()
+        self.start(second)
+        assert self.works(OLDER_KEY, FIRST, second) == [False, False, True]
 
     def test_gateways_that_restart_in_turn_agree_on_the_newest_value(self) -> None:
         self.clustered()
