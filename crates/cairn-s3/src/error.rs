@@ -236,10 +236,10 @@ impl S3Error {
 
     pub(crate) fn with_ended_key(mut self, ended: Option<EndedKey>) -> Self {
         self.0.ended_key = ended;
-        match ended.and_then(|ended| ended.remedy) {
-            Some(remedy) => self.with_note(remedy),
-            None => self,
+        if let Some(remedy) = ended.and_then(|ended| ended.remedy) {
+            self.0.message = Cow::Borrowed(remedy);
         }
+        self
     }
 
     /// Appends sentences to the message.
