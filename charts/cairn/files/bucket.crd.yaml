@@ -105,15 +105,18 @@ spec:
                 description: |-
                   `false` leaves only the keys of `users`: it revokes the default user's read-write key, and deletes the Secrets
                   `BUCKET-credentials` and `bucket-BUCKET`. Defaults to `true`.
+                nullable: true
                 type: boolean
               deletionPolicy:
                 description: What happens to a bucket when its resource is deleted.
                 enum:
                 - Delete
                 - Retain
+                nullable: true
                 type: string
               encryption:
                 description: Encrypts new objects by default. `{}` selects SSE-S3.
+                nullable: true
                 properties:
                   kmsKey:
                     description: >-
@@ -125,6 +128,11 @@ spec:
                     pattern: ^[A-Za-z0-9._-]+$
                     type: string
                 type: object
+                x-kubernetes-validations:
+                - message: >-
+                    kmsKey has no value, and its absence would widen access or drop a protection.
+                    Give it one, or remove the field
+                  rule: size(dyn(self)) == size([has(self.kmsKey)].filter(found, found))
               lifecycle:
                 description: >-
                   Lifecycle rules, which delete old objects, versions and uploads. An empty list
@@ -137,7 +145,6 @@ spec:
                       format: int32
                       maximum: 36500.0
                       minimum: 1.0
-                      nullable: true
                       type: integer
                     expireDays:
                       description: >-
@@ -146,7 +153,6 @@ spec:
                       format: int32
                       maximum: 36500.0
                       minimum: 1.0
-                      nullable: true
                       type: integer
                     keepNoncurrentVersions:
                       description: >-
@@ -162,13 +168,11 @@ spec:
                       format: int32
                       maximum: 36500.0
                       minimum: 1.0
-                      nullable: true
                       type: integer
                     noncurrentTransition:
                       description: >-
                         Moves a version to another storage class, counted from when it was overwritten
                         or deleted.
-                      nullable: true
                       properties:
                         days:
                           description: The days until the change. They must be fewer than those until the expiration.
@@ -204,7 +208,6 @@ spec:
                       description: >-
                         Moves an object to another storage class, counted from when it was written.
                         Objects below 128 KiB keep their class.
-                      nullable: true
                       properties:
                         days:
                           description: The days until the change. They must be fewer than those until the expiration.
@@ -238,15 +241,24 @@ spec:
                       has(self.abortUploadDays) || has(self.transition) || has(self.noncurrentTransition)
                   - message: keepNoncurrentVersions requires noncurrentExpireDays
                     rule: "!has(self.keepNoncurrentVersions) || has(self.noncurrentExpireDays)"
+                  - message: >-
+                      keepNoncurrentVersions has no value, and its absence would widen access or drop
+                      a protection. Give it one, or remove the field
+                    rule: >-
+                      size(dyn(self)) == size([has(self.abortUploadDays), has(self.expireDays),
+                      has(self.keepNoncurrentVersions), has(self.noncurrentExpireDays),
+                      has(self.noncurrentTransition), has(self.prefix), has(self.transition)].filter(found, found))
                 maxItems: 32
                 type: array
               locking:
                 description: "Enables Object Lock in compliance mode: no one can delete a version for 365 days. It cannot change after creation."
+                nullable: true
                 type: boolean
               logging:
                 description: >-
                   Writes a log of the requests to this bucket into another one, in the format of
                   S3's server access logs.
+                nullable: true
                 properties:
                   bucket:
                     description: Another bucket of this namespace.
@@ -289,6 +301,8 @@ spec:
                       items:
                         type: string
                       maxItems: 16
+                      minItems: 1
+                      nullable: true
                       type: array
                     prefix:
                       description: Only keys that start with this.
@@ -315,6 +329,13 @@ spec:
                   required:
                   - remote
                   type: object
+                  x-kubernetes-validations:
+                  - message: >-
+                      events or prefix or suffix has no value, and its absence would widen access or
+                      drop a protection. Give it one, or remove the field
+                    rule: >-
+                      size(dyn(self)) == size([has(self.events), has(self.prefix), has(self.remote),
+                      has(self.suffix)].filter(found, found))
                 maxItems: 16
                 type: array
               objectOwnership:
@@ -324,6 +345,7 @@ spec:
                 - BucketOwnerPreferred
                 - ObjectWriter
                 - null
+                nullable: true
                 type: string
               public:
                 description: >-
@@ -369,8 +391,16 @@ spec:
                         isQuantity(self) &&
                         self.matches('^[0-9.]+([kMGTPE]|[KMGTPE]i|[eE][+]?[0-9]+)?$')
                 type: object
+                x-kubernetes-validations:
+                - message: >-
+                    objects or size has no value, and its absence would widen access or drop a
+                    protection. Give it one, or remove the field
+                  rule: >-
+                    size(dyn(self)) == size([has(self.objects), has(self.size)].filter(found,
+                    found))
               replication:
                 description: Keeps a copy in a bucket of another S3 service. It enables versioning.
+                nullable: true
                 properties:
                   bucket:
                     description: A versioned bucket of the remote that the namespace's tenant may use.
@@ -406,10 +436,18 @@ spec:
                 - bucket
                 - remote
                 type: object
+                x-kubernetes-validations:
+                - message: >-
+                    deleteMarkers or existingObjects or prefix has no value, and its absence would
+                    widen access or drop a protection. Give it one, or remove the field
+                  rule: >-
+                    size(dyn(self)) == size([has(self.bucket), has(self.deleteMarkers),
+                    has(self.existingObjects), has(self.prefix), has(self.remote)].filter(found, found))
               retention:
                 description: |-
                   Enables Object Lock with this default retention. A change applies only to new versions. Without the field, the bucket
                   keeps its Object Lock and its default retention.
+                nullable: true
                 properties:
                   days:
                     description: How long each new version is locked.
@@ -454,10 +492,18 @@ spec:
                     readonly:
                       default: false
                       description: Restricts it to reading and listing.
+                      nullable: true
                       type: boolean
                   required:
                   - name
                   type: object
+                  x-kubernetes-validations:
+                  - message: >-
+                      prefix or readonly has no value, and its absence would widen access or drop a
+                      protection. Give it one, or remove the field
+                    rule: >-
+                      size(dyn(self)) == size([has(self.name), has(self.prefix),
+                      has(self.readonly)].filter(found, found))
                 maxItems: 64
                 type: array
                 x-kubernetes-list-map-keys:
@@ -489,8 +535,16 @@ spec:
                       description: >-
                         Restricts the user to reading and listing. Changing this issues a new access
                         key.
+                      nullable: true
                       type: boolean
                   type: object
+                  x-kubernetes-validations:
+                  - message: >-
+                      prefix or readonly has no value, and its absence would widen access or drop a
+                      protection. Give it one, or remove the field
+                    rule: >-
+                      size(dyn(self)) == size([has(self.prefix), has(self.readonly)].filter(found,
+                      found))
                 description: >-
                   Additional users by name. Each gets its own access key in the Secret
                   `BUCKET-USER-credentials`.
@@ -500,6 +554,7 @@ spec:
                 description: |-
                   `true` enables versioning. `false` suspends it and keeps existing versions. If unset, the bucket's setting stays as it is,
                   and a new bucket is unversioned.
+                nullable: true
                 type: boolean
               website:
                 description: Serves the public objects as a static website at `status.websiteURL`.
@@ -535,6 +590,17 @@ spec:
               rule: "!has(self.replication) || !has(self.versioning) || self.versioning"
             - message: "defaultUser: false requires at least one entry in users"
               rule: "!has(self.defaultUser) || self.defaultUser || (has(self.users) && size(self.users) > 0)"
+            - message: >-
+                defaultUser or deletionPolicy or encryption or locking or logging or
+                objectOwnership or replication or retention or versioning has no value, and its absence
+                would widen access or drop a protection. Give it one, or remove the field
+              rule: >-
+                size(dyn(self)) == size([has(self.cors), has(self.defaultUser),
+                has(self.deletionPolicy), has(self.encryption), has(self.lifecycle), has(self.locking),
+                has(self.logging), has(self.notifications), has(self.objectOwnership), has(self.public),
+                has(self.quota), has(self.replication), has(self.retention),
+                has(self.serviceAccounts), has(self.storagePool), has(self.users), has(self.versioning),
+                has(self.website)].filter(found, found))
           status:
             description: The observed state of the bucket.
             nullable: true
