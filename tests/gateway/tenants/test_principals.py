@@ -218,6 +218,7 @@ class Principals(Provider):
     def edits(self) -> None:
         """Only a statement that is added names the current user."""
         self.user("kim")
+        self.acme.s3.put_object(Bucket="data", Key="kim")
         old = self.naming("Allow", "user/kim")
         self.set_policy(old)
         self.delete_user("kim")
@@ -227,8 +228,7 @@ class Principals(Provider):
         self.assertIn("add beside this one", self.admin("bucket set data --policy edited.json --tenant acme"))
         self.assertEqual([kim.read(), lee.read()], ["AccessDenied", "OK"])
         added = old | {"Resource": "arn:aws:s3:::data/kim"}
-        self.acme.s3.put_object(Bucket="data", Key="kim")
-        for statements in [[edited, added], [added | {"Sid": "Kim"}, edited], [added]]:
+        for statements in [[edited, added], [added | {"Sid": "Kim"}, edited], [added | {"Sid": "Kim", "Action": "s3:Get*"}]]:
             self.set_policy(*statements)
             self.assertEqual([kim.read(), kim.read("kim")], ["AccessDenied", "OK"], statements)
 
