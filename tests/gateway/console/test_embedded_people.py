@@ -211,7 +211,7 @@ class People(PersonTest):
         self.addCleanup(gateway.stop)
         provider.register(gateway)
         self.assertIn("--reuse-name", gateway.run("tenant create lab").stderr)
-        self.assertIn("--reuse-name", gateway.administrator().send("/admin/tenants", {"name": "lab"}).text)
+        self.assertIn("Choose another name", gateway.administrator().send("/admin/tenants", {"name": "lab"}).text)
         self.log_in("lead", gateway.url)
         expect(self.page.locator("#sso-result")).to_contain_text("has no role")
 
