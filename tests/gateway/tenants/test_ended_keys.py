@@ -131,7 +131,7 @@ class Imports(KeyTest):
     def test_a_script_does_not_import_a_key_again_however_it_was_deleted(self) -> None:
         self.admin("user create ann")
         self.admin("user create bob")
-        iam = client(self.url, service="iam")
+        iam = client(self.url, service="iam", parameter_validation=False)
         for key_id, access, delete in [
             ("by-command", "--whole-tenant", lambda: self.admin("key delete by-command")),
             ("by-iam", "--user ann", lambda: iam.delete_access_key(UserName="ann", AccessKeyId="by-iam")),
