@@ -58,8 +58,8 @@ class Termination(Provider):
         tables = set(query("SELECT schemaname || '.' || tablename FROM pg_tables WHERE schemaname !~ '^(pg_|information_)'"))
         counted = [table for table in tables if table.split(".")[1] not in OTHER_TABLES]
         counted += [f"{table} WHERE refs > 0" for table in tables if table.endswith(".blobs")]
-        # The IDs of deleted keys, which are the settings of kind 30, outlive their tenant (K6).
-        counted = [f"{table} WHERE get_byte(key, 0) <> 30" if table.endswith(".store_settings") else table for table in counted]
+        # The IDs of deleted keys (K6) and the tenant's retired name outlive the tenant. They are settings of these kinds.
+        counted = [f"{one} WHERE get_byte(key, 0) NOT IN (30, 41)" if one.endswith(".store_settings") else one for one in counted]
         counts = query(" UNION ALL ".join(f"SELECT '{table.split()[0]}', count(*) FROM {table}" for table in counted))
         return {table: int(count) for table, count in (line.split("|") for line in counts)}
 
