@@ -225,7 +225,8 @@ impl Key {
             (Self::PrincipalTag(name), _, Some(key)) => {
                 (name, key.session.map_or(0, |session| session.tags.len()) + key.user.map_or(0, |user| user.tags.len()))
             }
-            _ if self.names_account() || *self == Self::RemainingRetentionDays => return STEPS_PER_FORMATTED_VALUE,
+            (Self::CurrentTime | Self::TokenIssueTime | Self::RemainingRetentionDays, ..) => return STEPS_PER_FORMATTED_VALUE,
+            _ if self.names_account() => return STEPS_PER_FORMATTED_VALUE,
             _ => return STEPS_PER_VALUE,
         };
         STEPS_PER_VALUE + tags * (1 + name.len() / BYTES_PER_STEP)
