@@ -11,6 +11,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+from botocore.auth import S3SigV4QueryAuth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 from gateway.tenants import costly_policies
 from gateway.tenants.costly import Administered, Call
 from gateway.tenants.iam import Caller, busy_user, manager
@@ -88,7 +91,9 @@ def repeat(requests: list[Connection], seconds: float) -> None:
 
     def send(connection: Connection) -> None:
         while time.monotonic() < end:
-            assert connection.send()[0] in {200, 403}
+            # Policies that exceed their tenant's share of the memory get 503.
+            status, _ = connection.send()
+            assert status in {200, 403, 503}, status
 
     with ThreadPoolExecutor(len(requests)) as pool:
         list(pool.map(send, requests))
@@ -118,8 +123,10 @@ class PolicyBenchmark(Provider):
         signer = client(self.url, key=user.key, signature_version="s3v4")
         upload = signer.generate_presigned_url("put_object", {"Bucket": "data", "Key": key, "Tagging": headers["x-amz-tagging"]})
         batch = f"<Delete>{f'<Object><Key>{key}</Key></Object>' * 1000}</Delete>".encode()
-        digest = {"Content-MD5": base64.b64encode(hashlib.md5(batch).digest()).decode(), "Referer": headers["Referer"]}
-        deletion = signer.generate_presigned_url("delete_objects", {"Bucket": "data", "Delete": {"Objects": []}})
+        digest = {"Content-MD5": base64.b64encode(hashlib.md5(batch).digest()).decode()}
+        headers_of_batch = digest | {name: headers[name] for name in ["Referer", "User-Agent"]}
+        deletion = AWSRequest("POST", f"{self.url}/data?delete")
+        S3SigV4QueryAuth(Credentials(*user.key), "s3", "us-east-1").add_auth(deletion)
         print("\n| Policies | GETs of another tenant | Median, ms | Slowest, ms | Peak memory, MiB |")
         slowest = []
         for name, shape in costly_policies.SHAPES.items():
@@ -131,7 +138,7 @@ class PolicyBenchmark(Provider):
             self.quiet = Connection(url)
             requests = [Connection(upload, b"", **headers) for _ in range(POLICY_CLIENTS - 6)]
             requests += [Connection(f"{self.url}/{alias}/{key}", b"", **headers) for _ in range(4)]
-            requests += [Connection(deletion, batch, "POST", **digest) for _ in range(2)]
+            requests += [Connection(deletion.url, batch, "POST", **headers_of_batch) for _ in range(2)]
             slowest.append(self.measure(name, requests))
         print(f"the slowest GET took {max(slowest):.3f} s; the target is {WAIT_MAX} s", flush=True)
         self.assertLess(costly_policies.peak_mib(self.gateway), costly_policies.BUDGET_MIB)
@@ -229,7 +236,8 @@ class Benchmark(Provider):
         for name, binary in {"other": other, "current": "cairn"}.items():
             self.use(Gateway(self, name, f"{binary} serve --data {name}"))
             tenant = self.tenant("acme")
-            key = busy_user(Caller(self.gateway, self.gateway.admin("key create --manage-users --tenant acme")).iam, "busy", "data")
+            owner = Caller(self.gateway, self.gateway.admin("key create --manage-users --tenant acme"))
+            key = busy_user(owner.iam, "busy", "data")
             user = {"AWS_ACCESS_KEY_ID": key["AccessKeyId"], "AWS_SECRET_ACCESS_KEY": key["SecretAccessKey"]}
             subjects.append((self.gateway, tenant, {"a plain key": tenant.keys, "a user with ten policies": user}))
 

@@ -16,7 +16,7 @@ POLICY_BYTES, GROUPS, ATTACHED = 20 << 10, 10, 20
 KEY = "a" * 1023 + "b"
 LONG_TAG = "\N{GREEK CAPITAL LETTER SIGMA}" * 120
 TAGGING = urlencode({f"{LONG_TAG}{number}": "1" for number in range(10)})
-HEADERS = {"Referer": "a" * 7999 + "b", "x-amz-tagging": TAGGING}
+HEADERS = {"User-Agent": "x", "Referer": "a" * 7999 + "b", "x-amz-tagging": TAGGING}
 
 Statements = list[dict[str, Any]]
 
@@ -59,7 +59,7 @@ SHAPES: dict[str, Callable[[int], Statements]] = {
     "searches in a header": lambda n: unless("StringLike", {"aws:Referer": ["*ba*"] * n}),
     "searches in tags": lambda n: unless("ForAnyValue:StringLike", {"s3:RequestObjectTagKeys": ["*x*"] * n}),
     "prefixes of tags": lambda n: unless("ForAnyValue:StringLike", {"s3:RequestObjectTagKeys": ["x*"] * n}),
-    "searches in the key": lambda n: resources(["data/" + "*a" * min(n, 1000) + "*c*"] * (n // 1000 + 1)),
+    "searches in the key": lambda n: resources([f"data/*a*a*a*{i}*" for i in range(n)]),
     "prefixes of the key": lambda n: resources([f"data/{i}*" for i in range(n)]),
     "statements": lambda n: resources(["x"]) * n,
     "conditions": lambda n: unless("Null", {f"s3:RequestObjectTag/{i}": True for i in range(n)} | {"s3:x-amz-acl": False}),

@@ -64,8 +64,8 @@ class Work(Provider):
         owner.s3.put_bucket_policy(Bucket="data", Policy=text_of([ordinary[0] | {"Principal": "*"}]))
         self.assertEqual(len(owner.s3.delete_objects(Bucket="data", Delete=batch)["Deleted"]), 1000)
 
-        costly = largest(lambda count: resources(["data/*" + "a" * 500 + "ba*"] * count), Principal="*")
-        owner.s3.put_bucket_policy(Bucket="data", Policy=text_of(costly))
+        costly = resources([f"data/*{'a' * length}ba*" for length in range(500, 530)])
+        owner.s3.put_bucket_policy(Bucket="data", Policy=text_of([costly[0] | {"Principal": "*"}]))
         result = owner.s3.delete_objects(Bucket="data", Delete=batch)
         self.assertIn(len(result["Deleted"]), range(1, 100))
         self.assertEqual({TOO_COSTLY in error["Message"] for error in result["Errors"]}, {True})
