@@ -305,8 +305,8 @@ clusters:
 gateway:
   # Gateways per zone. `mode: directories` runs at most one. 0 stops all gateways.
   replicas: 2
-  # Secret with the root key in `accessKeyID` and `secretAccessKey`. Generated if empty. `mode: clusters` reads it only
-  # at the first start; later, use `cairn admin key create --root`.
+  # Secret with the root key in `accessKeyID` and `secretAccessKey`. Generated if empty. A gateway that starts with a
+  # new value replaces the root key.
   rootCredentialsSecret: ""
   # Whether a store that this release creates encrypts every new object. Losing the master key then loses the objects.
   # It has no effect on an existing store.
