@@ -443,6 +443,13 @@ impl RequestPermit {
         Ok(())
     }
 
+    /// Waits for another turn before a decision, if `party` has recently done costly work (A9).
+    pub(crate) async fn wait_if_costly(&self, party: Party) {
+        if let Some(turnstile) = self.admission.turnstiles.of_costly(party) {
+            during(Wait::Admission, Box::pin(turnstile.pass())).await;
+        }
+    }
+
     fn party(&self) -> Party {
         self.claim.lock().requester.party
     }

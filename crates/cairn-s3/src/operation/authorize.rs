@@ -26,6 +26,8 @@ use crate::observe::{AllowedByAcl, RequestInfo};
 
 /// How many times a change is attempted if the version changes between its authorization and its commit.
 const ATTEMPTS: u32 = 4;
+/// A decision of fewer steps is not costly, even if the kernel has interrupted it for long.
+const COSTLY_STEPS_MIN: usize = 2048;
 
 /// The state of a request's authorization.
 pub(super) struct Authorization {
@@ -115,6 +117,7 @@ impl S3Call<'_> {
         {
             let waited = self.permit.wait_undecided(self.party_in(bucket.tenant), bucket.tenant).await;
             waited.map_err(|refused| self.shared.slow_down(refused))?;
+            self.wait_to_decide(bucket).await;
         }
         let found = self.allow(addressed).await;
         // A client that retries DeleteBucket treats NoSuchBucket as success, so every gateway must know of the deletion first.
@@ -273,6 +276,11 @@ impl S3Call<'_> {
         Ok(authorizer::bucket_facts(bucket, self.shared.store.inherited_block(bucket.tenant).await?).block)
     }
 
+    /// Call it between a lookup and a decision. Otherwise the costly decisions of many requests could run back to back (A9).
+    pub(super) async fn wait_to_decide(&self, bucket: &Bucket) {
+        self.permit.wait_if_costly(self.party_in(bucket.tenant)).await;
+    }
+
     /// Makes an access decision. `values` replaces the values of condition keys for this one decision.
     pub(super) fn decide(&self, request: &AccessRequest<'_>, values: Option<&Values>) -> Decision {
         let context = RequestContext::new(self, request, values);
@@ -282,7 +290,7 @@ impl S3Call<'_> {
             None => decide_within(&request.in_context(&context), allowance),
             Some(trace) => trace.decide(request, &context, allowance),
         };
-        if allowance.remaining() != remaining {
+        if allowance.remaining() + COSTLY_STEPS_MIN <= remaining {
             self.permit.count_work(self.party_in(request.bucket.map_or(self.tenant(), |bucket| bucket.tenant)), began);
         }
         if matches!(decision, Decision::Allow(Reason::BucketAcl(_) | Reason::ObjectAcl(_))) && request.action == self.action() {
@@ -341,18 +349,19 @@ impl S3Call<'_> {
         let request =
             GetObject { bucket: bucket.id, key: self.key()?.clone(), version_id: self.version_id(bucket)?, part_number: None };
         let found = self.shared.store.head_object(request).await;
-        self.check_lookup(bucket, found.as_ref())?;
+        self.check_lookup(bucket, found.as_ref()).await?;
         Ok(found)
     }
 
     /// Decides the request with the result of its lookup. Call it before anything about that result reaches the client.
-    pub(super) fn check_lookup(&self, bucket: &Bucket, found: Result<&ObjectHead, &StoreError>) -> S3Result<()> {
+    pub(super) async fn check_lookup(&self, bucket: &Bucket, found: Result<&ObjectHead, &StoreError>) -> S3Result<()> {
         let object = match found {
             Ok(_) if !self.authorization.is_pending() && self.authorization.body.get().is_none() => return Ok(()),
             Ok(head) => authorizer::found(head),
             Err(error) if is_missing(error) => Object::Missing,
             Err(_) => return Ok(()),
         };
+        self.wait_to_decide(bucket).await;
         let request = self.access_request(self.action(), Some(bucket), Some(self.key()?.as_str()));
         let outcome = self.check(&AccessRequest { object, ..request }, None);
         self.authorization.set_pending(outcome.is_err());
@@ -378,7 +387,7 @@ impl S3Call<'_> {
                 };
                 let changed = self.store().change_object(self.author(), request).await;
                 if let Err(error) = &changed {
-                    self.check_lookup(bucket, Err(error))?;
+                    self.check_lookup(bucket, Err(error)).await?;
                 }
                 changed.map_err(tagging::version_error)
             }

@@ -91,6 +91,7 @@ impl SourceObject {
         };
         let is_of_caller = call.key_in(&bucket).is_some();
         *recorded = Some(CopySource { bucket: Arc::clone(&bucket), key: name.key.to_string(), version_id, is_of_caller });
+        call.wait_to_decide(&bucket).await;
         let source = Self { bucket, name, version_id };
         let request = source.access_request(call, read_action(version_id), Object::Unknown);
         let values = values_of(&source.name);
@@ -126,6 +127,7 @@ impl SourceObject {
     /// Looks up the source, and decides the read with what it finds. The outer error is a denial or a failure of the store.
     pub(super) async fn lookup(&self, call: &S3Call<'_>) -> S3Result<Result<ObjectHead, StoreError>> {
         let found = call.store().head_object(self.request(self.version_id)).await;
+        call.wait_to_decide(&self.bucket).await;
         let object = match &found {
             Ok(head) => authorizer::found(head),
             Err(error) if is_missing(error) => Object::Missing,

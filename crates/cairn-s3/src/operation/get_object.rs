@@ -58,7 +58,8 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, wants: Wants) -> S3R
         }
         Wants::Head => call.shared.store.head_object(request).await.map(|head| (head, None)),
     };
-    call.check_lookup(bucket, found.as_ref().map(|(head, _)| head))?;
+    let found_head = found.as_ref().map(|(head, _)| head);
+    call.check_lookup(bucket, found_head).await?;
     let found = match found {
         Err(StoreError::NoSuchPart) => return Err(no_such_part(call, bucket, part_number.unwrap_or_default()).await),
         other => other,

@@ -68,7 +68,7 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
         let page = Page { entries: Vec::new(), is_truncated: false };
         call.shared.store.head_object(request).await.map(|head| FoundParts { head, part_count: 0, page })
     };
-    call.check_lookup(bucket, found.as_ref().map(|found| &found.head))?;
+    call.check_lookup(bucket, found.as_ref().map(|found| &found.head)).await?;
     let mut found = found.map_err(|error| match error {
         StoreError::IsDeleteMarker { version_id: marker, last_modified_ms } => {
             delete_marker_error(marker, last_modified_ms, version_id.is_some())

@@ -7,7 +7,8 @@
 //! A request passes when it starts, and again before it responds, because one commit can finish hundreds of requests at once.
 //!
 //! Turns are fair only while requests cost about the same. After costly work on policies, the party's turnstile therefore closes
-//! for long enough that such work takes at most half of the threads' time (A9).
+//! for long enough that such work takes at most half of the threads' time (A9). The party's requests then also pass
+//! before each decision that follows a lookup, because one load can release many requests at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +24,8 @@ use super::Party;
 const CONTENTION: Duration = Duration::from_secs(2);
 /// Ordinary policies take a few microseconds.
 const COSTLY: Duration = Duration::from_micros(250);
+/// How long a party counts as costly after its turnstile has opened again. It is less than [`CONTENTION`].
+const COSTLY_FOR: Duration = Duration::from_secs(1);
 
 /// The turnstiles of the parties that are active.
 #[derive(Debug, Default)]
@@ -51,7 +54,7 @@ fn workers() -> usize {
 impl TurnstilesState {
     fn turnstile(&mut self, party: Party) -> Arc<Turnstile> {
         if self.each.len() >= self.each_max {
-            self.each.retain(|_, turnstile| Arc::strong_count(turnstile) > 1 || turnstile.opens().is_some());
+            self.each.retain(|_, turnstile| Arc::strong_count(turnstile) > 1 || turnstile.is_costly());
             // Doubling the threshold keeps the average cost of this cleanup constant.
             self.each_max = 2 * self.each.len() + 16;
         }
@@ -77,6 +80,11 @@ impl Turnstiles {
         Some(state.turnstile(party))
     }
 
+    /// Returns the turnstile of `party` if it has recently done costly work.
+    pub fn of_costly(&self, party: Party) -> Option<Arc<Turnstile>> {
+        self.0.lock().each.get(&party).filter(|turnstile| turnstile.is_costly()).cloned()
+    }
+
     /// Records that a request of `party` has computed since `began`, if that was long. It applies even to a party that is alone,
     /// because the first request of another party would otherwise wait behind all of its requests.
     pub fn count_work(&self, party: Party, began: Instant) {
@@ -98,9 +106,13 @@ impl Turnstile {
         Some(*self.closed_until.lock()).filter(|until| *until > Instant::now())
     }
 
-    /// Waits for the request's turn.
+    fn is_costly(&self) -> bool {
+        *self.closed_until.lock() + COSTLY_FOR > Instant::now()
+    }
+
+    /// Waits for the request's turn. A costly party gets half as many turns.
     pub async fn pass(self: Arc<Self>) {
-        let _turn = self.turns.acquire().await;
+        let _turn = self.turns.acquire_many(if self.is_costly() && workers() > 1 { 2 } else { 1 }).await;
         if let Some(time) = self.opens() {
             tokio::time::sleep_until(time).await;
         }
