@@ -15,7 +15,7 @@ use cairn_config::variable;
 use cairn_disk::{Environment, Random};
 use cairn_engines::ServeError;
 use cairn_store::Store;
-use cairn_store::administration::{AdministrationError, ConfiguredRootKey, Credentials, RootKeySource};
+use cairn_store::administration::{AdministrationError, ConfiguredRootKey, Credentials, ReplacedRootKeys, RootKeySource};
 use cairn_types::records::TenantName;
 use cairn_types::{AUDIT_LOG, StoreFormat, WallTime};
 use zeroize::Zeroizing;
@@ -55,8 +55,7 @@ pub struct Applied {
     /// The configured or generated key.
     pub key: Option<RootKey>,
     pub works: bool,
-    /// The IDs of the keys that it has replaced.
-    disabled: Vec<String>,
+    replaced: ReplacedRootKeys,
 }
 
 /// The variable that holds the path of a file with the value of the variable `name`.
@@ -154,24 +153,24 @@ impl Configuration {
             && store.format_status().await.map_err(|error| failed(error.into()))?.format < StoreFormat::V6;
         let now = WallTime::default().after(environment.clock.wall());
         let configured = ConfiguredRootKey { credentials, source, follows_older_release, now };
-        let disabled = match Box::pin(store.configure_root_key(configured)).await {
-            Ok(disabled) => {
+        let replaced = match Box::pin(store.configure_root_key(configured)).await {
+            Ok(replaced) => {
                 mark(&self.data);
-                disabled
+                replaced
             }
             // A rollout must not stop every gateway while the catalog only reads.
             Err(AdministrationError::Store(error)) if catalog.is_shared() => {
                 tracing::warn!(%error, "cannot apply the configured root key; start this gateway again once the catalog writes");
-                Vec::new()
+                ReplacedRootKeys::default()
             }
             Err(error) => return Err(failed(error)),
         };
-        for id in &disabled {
+        for id in &replaced.disabled {
             let successor = credentials.access_key_id.as_str();
             tracing::info!(target: AUDIT_LOG, access_key_id = id, successor, "administration: replaced root key disabled");
         }
         let works = store.root_key_problem(credentials, now).await.map_err(failed)?.is_none();
-        Ok(Applied { key: Some(key), works, disabled })
+        Ok(Applied { key: Some(key), works, replaced })
     }
 }
 
@@ -212,7 +211,14 @@ impl Applied {
     /// Names the root keys that this start has disabled, a configured key that does not work, and each earlier one that does. A
     /// slow catalog delays the start only briefly.
     pub async fn report(&self, admin: &Admin, data: &Path, format: LogFormat) {
-        for id in &self.disabled {
+        let with_new_secret = match &self.key {
+            Some(key) if self.replaced.has_new_secret => Some(&key.credentials.access_key_id),
+            _ => None,
+        };
+        if let Some(id) = with_new_secret {
+            format.announce(&format!("The root key {id} has a new secret, which replaces the previous one."));
+        }
+        for id in &self.replaced.disabled {
             let enable = format!("`cairn admin key enable {}`", quoted(id));
             format.announce(&format!(
                 "The root key {id} was replaced, and is now disabled. If clients still need it, run {enable}."
@@ -220,7 +226,7 @@ impl Applied {
         }
         let check = async {
             let mut warnings = cairn_admin_client::root_key_warnings(&admin.root_keys().await.ok()?);
-            for id in &self.disabled {
+            for id in self.replaced.disabled.iter().chain(with_new_secret) {
                 let filter = KeyFilter { created_by_key: Some(id.clone()), ..KeyFilter::default() };
                 let created = Client::of_data(data).list(endpoints::ListKeys(filter)).await.ok()?;
                 warnings.extend(cairn_admin_client::created_keys(id, &created));

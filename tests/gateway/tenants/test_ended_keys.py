@@ -67,6 +67,25 @@ class RootKeys(KeyTest):
             self.start(key)
             assert self.works(FIRST, second, third) == [expected == each for each in [FIRST, second, third]]
 
+    def test_two_ids_take_turns_with_new_secrets(self) -> None:
+        self.start(FIRST)
+        second, third = new_key(), new_key(KEY)
+        self.start(second)
+        self.start(third)
+        assert self.works(FIRST, second, third) == [False, False, True]
+        self.admin(f"key disable {KEY}")
+        fourth = new_key(KEY)
+        self.start(fourth)
+        assert self.works(third, fourth) == [False, False]
+
+    def test_a_new_secret_names_the_keys_that_the_old_one_has_created(self) -> None:
+        self.start(FIRST)
+        iam = client(self.gateway.endpoint, service="iam")
+        iam.create_user(UserName="intruder")
+        created = iam.create_access_key(UserName="intruder")["AccessKey"]["AccessKeyId"]
+        output = self.start(new_key(KEY))
+        assert "has a new secret" in output and created in output, output
+
     def test_missing_variables_and_a_lost_file_replace_nothing(self) -> None:
         self.start(FIRST)
         self.start(None)

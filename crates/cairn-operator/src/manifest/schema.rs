@@ -174,7 +174,7 @@ impl Walk<'_> {
             });
         }
         for name in strings(&schema["required"]).filter(|name| !fields.contains_key(*name)) {
-            let hint = if name == "prefix" { ". Write prefix: \"\" for the whole bucket" } else { "" };
+            let hint = if name == "prefix" { ". Name one. Write prefix: \"\" only if the rule is for every object" } else { "" };
             self.fault(format!("the field {name} is required{hint}"));
         }
     }

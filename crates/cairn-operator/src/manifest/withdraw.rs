@@ -206,7 +206,7 @@ impl Withdrawal<'_> {
             }
             Some(_) => "it reaches beyond the user's prefix",
             None if holder.user.is_some() && self.manifest.leaves_keys_of(holder.user) => return Ok(Some(key.clone())),
-            None => "its user is not declared",
+            None => "its user or its bucket is not declared",
         };
         keys::end(gateway, key, &subject, reason, outcome).await
     }

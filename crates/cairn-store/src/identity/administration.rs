@@ -19,7 +19,7 @@ pub use cairn_catalog::{KeySource, KeysOf};
 
 use super::entities::Refusal;
 use super::local_changes::Subject;
-pub use super::root_keys::{ConfiguredRootKey, RootKeyProblem, RootKeySource};
+pub use super::root_keys::{ConfiguredRootKey, ReplacedRootKeys, RootKeyProblem, RootKeySource};
 pub use super::temporary::{ROLE_ID_PREFIX, role_id};
 use crate::api::{Author, Bucket, SecretAccessKey, StoreError, StoreResult, retry_on_conflict};
 use crate::error::store_error;

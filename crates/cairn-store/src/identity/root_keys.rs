@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use cairn_catalog::{FoundAccessKey, KeySource, ListAfter, Pages, UpdateAccessKey, notes};
+use cairn_catalog::{KeySource, ListAfter, Pages, UpdateAccessKey, notes};
 use cairn_types::records::{
     Access, AccessKeyRecord, Grant, GrantScope, KeyDetails, OfStore, Registered, RootKeysRecord, TenantName,
 };
@@ -68,9 +68,19 @@ pub enum RootKeyProblem {
     Expired,
 }
 
+/// What a configured root key has ended.
+#[derive(Debug, Default)]
+pub struct ReplacedRootKeys {
+    /// The IDs of the keys that it has disabled.
+    pub disabled: Vec<String>,
+    /// Whether it has replaced the secret of its own ID.
+    pub has_new_secret: bool,
+}
+
 /// What a start has found out about its value.
 enum Novelty {
-    New,
+    NewId,
+    NewSecret,
     Known,
     /// It is not the secret of its key, and must never become that.
     IgnoredSecret,
@@ -157,23 +167,24 @@ impl Store {
         Ok(account)
     }
 
-    /// Applies a gateway's configuration, and returns the IDs of the keys that it has disabled. After a crash, a repetition
-    /// completes the change. Errors: [`Refusal::Invalid`] if an embedded store has another kind of key under this ID.
-    pub async fn configure_root_key(&self, key: ConfiguredRootKey<'_>) -> AdministrationResult<Vec<String>> {
+    /// Applies a gateway's configuration. After a crash, a repetition completes the change.
+    /// Errors: [`Refusal::Invalid`] if an embedded store has another kind of key under this ID.
+    pub async fn configure_root_key(&self, key: ConfiguredRootKey<'_>) -> AdministrationResult<ReplacedRootKeys> {
         let ConfiguredRootKey { credentials, source, now, .. } = key;
         let id = credentials.access_key_id.as_str();
         let (novelty, history) = retry_on_conflict(|| self.register_root_key(key)).await?;
         let works = self.root_key_problem(credentials, now).await?.is_none();
+        let has_new_secret = matches!(novelty, Novelty::NewSecret);
+        let is_new = has_new_secret || matches!(novelty, Novelty::NewId);
         // The only gateway of an embedded store cannot be a straggler, so its variables always name the current key.
-        let is_current =
-            matches!(novelty, Novelty::New) || (source == RootKeySource::Variables && !self.core.catalog.is_shared());
+        let is_current = is_new || (source == RootKeySource::Variables && !self.core.catalog.is_shared());
         let mut replaced = Vec::new();
         if works && is_current && history.is_stored && !key.follows_older_release && source != RootKeySource::Substitute {
             replaced.extend(history.record.of_files.iter().cloned());
             if source == RootKeySource::Variables {
                 replaced.extend(history.record.of_variables.iter().cloned());
                 // Clients may have used these keys since before the upgrade, so only a change of the variables ends them.
-                if matches!(novelty, Novelty::New) {
+                if is_new {
                     replaced.extend(history.record.inherited.iter().cloned());
                 }
             }
@@ -206,7 +217,7 @@ impl Store {
         if let Err(error) = self.update_root_keys(&history.record, record).await {
             tracing::warn!(%error, "cannot record the root key; the next start tries again");
         }
-        Ok(disabled)
+        Ok(ReplacedRootKeys { disabled, has_new_secret })
     }
 
     /// Starts the record at the first start of a gateway without a root key, so that a key that it gets later counts as new.
@@ -233,7 +244,7 @@ impl Store {
                 return Ok(Some((Novelty::Known, history)));
             }
             return match self.create_root_key(ROOT, credentials).await {
-                Ok(_) => Ok(Some((Novelty::New, history))),
+                Ok(_) => Ok(Some((Novelty::NewId, history))),
                 Err(AdministrationError::Refused(Refusal::InUse, _)) => Ok(Some((Novelty::Known, history))),
                 Err(AdministrationError::Refused(Refusal::Exists, _)) => Ok(None),
                 Err(error) => Err(error),
@@ -246,7 +257,7 @@ impl Store {
         let is_retired = history.record.retired_secrets.contains(&fingerprint(id, credentials.secret.expose()));
         let novelty = match self.settings.key_ring().open(&found.record.sealed_secret, id) {
             Ok(secret) if secret.as_slice() == credentials.secret.expose() => {
-                return Ok(Some((if is_known { Novelty::Known } else { Novelty::New }, history)));
+                return Ok(Some((if is_known { Novelty::Known } else { Novelty::NewId }, history)));
             }
             _ if is_retired => return Ok(Some((Novelty::Known, history))),
             // Older releases have ignored another secret in a clustered store, so this one may be stale.
@@ -256,7 +267,7 @@ impl Store {
             Ok(secret) => {
                 let old = fingerprint(id, secret.as_slice());
                 self.update_root_keys(&history.record, |record| remember(&mut record.retired_secrets, old, SECRETS_MAX)).await?;
-                Novelty::New
+                Novelty::NewSecret
             }
             // Other gateways may have the master key that this one lacks.
             Err(SecretError::UnknownKey(_)) if is_shared => return Ok(Some((Novelty::Known, history))),
@@ -264,7 +275,11 @@ impl Store {
             Err(SecretError::UnknownKey(_)) => Novelty::Known,
             Err(error) => return Err(error.into()),
         };
-        match self.replace_secret(&found, credentials).await {
+        // Two IDs can take turns. The secret that was replaced does not return with its ID.
+        let was_replaced = history.record.earlier.iter().any(|earlier| earlier == id);
+        let enabled = if was_replaced && matches!(novelty, Novelty::NewSecret) { Some(true) } else { None };
+        let request = UpdateAccessKey { enabled, ..UpdateAccessKey::derived_from(&found) };
+        match self.replace_secret(request, credentials).await {
             Ok(()) => Ok(Some((novelty, history))),
             Err(
                 AdministrationError::Store(StoreError::PreconditionFailed) | AdministrationError::Refused(Refusal::Missing, _),
@@ -273,13 +288,13 @@ impl Store {
         }
     }
 
-    /// A disabled key stays disabled, and an expiry stays in effect.
-    async fn replace_secret(&self, found: &FoundAccessKey, credentials: &Credentials) -> AdministrationResult<()> {
+    /// Makes `change` together with the new secret. An expiry stays in effect.
+    async fn replace_secret(&self, change: UpdateAccessKey, credentials: &Credentials) -> AdministrationResult<()> {
+        let id = &credentials.access_key_id;
         let _guard = self.changing_secrets.lock().await;
-        self.end_sessions_of_key(&found.access_key_id).await?;
-        let request =
-            UpdateAccessKey { sealed_secret: Some(self.seal(credentials).await?), ..UpdateAccessKey::derived_from(found) };
-        self.change_key(Author::SETUP, &found.access_key_id, |catalog| catalog.update_access_key(request.clone())).await.map(drop)
+        self.end_sessions_of_key(id).await?;
+        let request = UpdateAccessKey { sealed_secret: Some(self.seal(credentials).await?), ..change };
+        self.change_key(Author::SETUP, id, |catalog| catalog.update_access_key(request.clone())).await.map(drop)
     }
 
     async fn can_record_root_keys(&self) -> AdministrationResult<bool> {
