@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::common::faulty_catalog::Fault;
 use crate::common::{World, limits, new_bucket, quick};
-use cairn_catalog::{AccessKeyName, ChangeStoreSetting, DeleteBucket, UpdateAccessKey};
+use cairn_catalog::{AccessKeyName, ChangeStoreSetting, DeleteAccessKey, DeleteBucket, UpdateAccessKey};
 use cairn_store::StoreConfig;
 use cairn_store::administration::{
     AccessKeyChange, AdministrationError, ConfiguredRootKey, Credentials, NewAccessKey, Resealed, RootKeyProblem, RootKeySource,
@@ -80,7 +80,7 @@ async fn a_change_by_another_gateway_is_seen_within_a_second() {
     assert!(world.store.access_key(&made.access_key_id).await.unwrap().is_some());
     assert!(seen("bucket").await.unwrap().is_some());
     // Bypasses this store, as another gateway would.
-    let name = AccessKeyName { access_key_id: made.access_key_id.clone() };
+    let name = DeleteAccessKey::of(&made.access_key_id);
     world.catalog.commits().delete_access_key(name).await.unwrap();
     world.catalog.commits().delete_bucket(DeleteBucket { bucket: world.bucket.id, abort_uploads: true }).await.unwrap();
     tokio::time::sleep(Duration::from_millis(1_000)).await;
