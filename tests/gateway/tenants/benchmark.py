@@ -6,6 +6,7 @@ import json
 import multiprocessing
 import os
 import statistics
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -144,6 +145,17 @@ class PolicyBenchmark(Provider):
         self.assertLess(costly_policies.peak_mib(self.gateway), costly_policies.BUDGET_MIB)
 
 
+class GatewayOfBinary(Gateway):
+    """An embedded store whose commands run the gateway's own binary."""
+
+    def __init__(self, machine: Provider, name: str, binary: str) -> None:
+        self.binary = binary
+        super().__init__(machine, name, f"{binary} serve --data {name}")
+
+    def run(self, command: str) -> subprocess.CompletedProcess[str]:
+        return self.machine.shell(f"{self.binary} admin --data {self.name} {command}")
+
+
 class Benchmark(Provider):
     def load(self, tenant: Tenant, options: str) -> dict[str, Any]:
         """Linux schedules each session as one group. A client with 256 threads then gets no more CPU time than one with 4."""
@@ -234,7 +246,8 @@ class Benchmark(Provider):
             self.skipTest("CAIRN_TEST_RELEASED_BINARY names no binary to compare with")
         subjects = []
         for name, binary in {"other": other, "current": "cairn"}.items():
-            self.use(Gateway(self, name, f"{binary} serve --data {name}"))
+            self.gateway = self.opened(GatewayOfBinary(self, name, binary))
+            self.url = self.gateway.endpoint
             tenant = self.tenant("acme")
             owner = Caller(self.gateway, self.gateway.admin("key create --manage-users --tenant acme"))
             key = busy_user(owner.iam, "busy", "data")
