@@ -242,10 +242,8 @@ class Benchmark(Provider):
 
     def test_cpu_time_of_a_get(self) -> None:
         """Both binaries must have the same build profile."""
-        if not (other := os.environ.get("CAIRN_TEST_RELEASED_BINARY")):
-            self.skipTest("CAIRN_TEST_RELEASED_BINARY names no binary to compare with")
         subjects = []
-        for name, binary in {"other": other, "current": "cairn"}.items():
+        for name, binary in {"other": os.environ["CAIRN_TEST_RELEASED_BINARY"], "current": "cairn"}.items():
             self.gateway = self.opened(GatewayOfBinary(self, name, binary))
             self.url = self.gateway.endpoint
             tenant = self.tenant("acme")

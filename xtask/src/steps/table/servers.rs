@@ -406,8 +406,8 @@ pub const STEPS: &[Step] = &[
         name: "tenant-benchmark",
         what: "measures a quiet tenant's latency beside a flood, the accuracy and cost of limits, and the time to export a month",
         needs: WITH_NGINX,
-        minutes_max: 20,
-        run: |context| run_with_load(context, all(&["gateway/tenants/benchmark.py"], 1)),
+        minutes_max: 45,
+        run: |context| run_beside(context, "0.7.0", all(&["gateway/tenants/benchmark.py"], 1)),
         ..BENCHMARK
     },
     Step {
