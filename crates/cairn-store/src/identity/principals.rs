@@ -34,9 +34,9 @@ fn stored_policy(config: &BucketConfig) -> Option<Policy> {
 }
 
 impl Entities<'_> {
-    /// Binds a new bucket policy to the users and accounts that it names. `replaced` is the bucket's current configuration. Before store
-    /// format 5 the policy stays without a binding, which means that finalizing the upgrade binds it.
-    /// With `keeps_binding`, even the names in an added statement mean what they do in the replaced policy.
+    /// Binds a new bucket policy to the users and accounts that it names. `replaced` is the bucket's current configuration.
+    /// Before store format 5 the policy stays without a binding, which means that finalizing the upgrade binds it. With
+    /// `keeps_binding`, even the names in an added statement mean what they do in the replaced policy.
     pub async fn bind(&self, policy: Policy, replaced: &BucketConfig, keeps_binding: bool) -> StoreResult<Policy> {
         let replaced = stored_policy(replaced);
         if let Some(replaced) = replaced.as_ref().filter(|replaced| keeps_binding && replaced.needs_binding()) {

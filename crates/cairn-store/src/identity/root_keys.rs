@@ -229,7 +229,8 @@ impl Store {
     async fn register_root_key(&self, key: ConfiguredRootKey<'_>) -> AdministrationResult<Option<(Novelty, History)>> {
         let credentials = key.credentials;
         let id = credentials.access_key_id.as_str();
-        // The key is read first. A secret is retired before it is replaced, so the history then has every secret that it has lost.
+        // The key is read first. A secret is retired before it is replaced, so the history then has every secret that it has
+        // lost.
         let found = self.stored_key(id).await?;
         let history = self.root_key_history().await?;
         let only_records = !history.is_stored || key.follows_older_release;

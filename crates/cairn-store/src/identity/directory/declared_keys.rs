@@ -1,7 +1,7 @@
 //! The access keys that manifests and setup scripts declare (K6).
 //!
-//! The record of a manifest's ID shows which keys a manifest has issued. It also stands for the deletions by releases before 0.8.0,
-//! of which the catalog has no record.
+//! The record of a manifest's ID shows which keys a manifest has issued. It also stands for the deletions by releases before
+//! 0.8.0, of which the catalog has no record.
 
 use cairn_types::TenantId;
 use cairn_types::records::{DeclaredKeyRecord, OfStore, Registered, ScriptedKeyRecord};

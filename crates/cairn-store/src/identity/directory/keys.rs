@@ -313,7 +313,8 @@ impl Directory {
         self.store.entities_of(key.tenant).change_key_state(author, &key, request).await.map(drop)
     }
 
-    /// Who has deleted, rotated or disabled the key with this ID, as far as the store knows. The catalog enforces the consequences (K6).
+    /// Who has deleted, rotated or disabled the key with this ID, as far as the store knows. The catalog enforces the
+    /// consequences (K6).
     pub async fn key_end(&self, id: &str) -> AdministrationResult<Option<KeyEnd>> {
         if self.store.known_format().await? < <KeyEndRecord as Registered<OfStore>>::KIND.since {
             return Ok(None);
