@@ -41,7 +41,7 @@ pub use self::rotation::Rotation;
 pub use self::sign_ons::{SignOn, session_grants};
 pub use self::tenants::{TenantNames, find_tenant, selected_tenant};
 pub use self::trash::{DeletedBy, trash_cancelled_import, trash_id};
-use super::administration::{AdministrationResult, Tenant};
+use super::administration::{AdministrationError, AdministrationResult, Tenant};
 use super::entities::Refusal;
 use crate::api::{Bucket, ListBuckets, ObjectStore, StoreResult};
 use crate::databases::Databases;
@@ -179,9 +179,11 @@ pub async fn bucket_by_name(store: &Store, tenant: TenantId, name: &BucketName) 
 /// Finds a tenant's bucket by name.
 pub async fn find_bucket(store: &Store, tenant: &Tenant, name: &str) -> AdministrationResult<Bucket> {
     let parsed = name.parse::<BucketName>().map_err(|error| Refusal::Invalid.because(error.to_string()))?;
-    let found = store.find_bucket(tenant.id, &parsed).await?;
-    let missing = || format!("the tenant {} has no bucket {name:?}; check the name and --tenant", tenant.name);
-    found.ok_or_else(|| Refusal::Missing.because(missing()))
+    store.find_bucket(tenant.id, &parsed).await?.ok_or_else(|| missing_bucket(tenant, name))
+}
+
+fn missing_bucket(tenant: &Tenant, name: &str) -> AdministrationError {
+    Refusal::Missing.because(format!("the tenant {} has no bucket {name:?}; check the name and --tenant", tenant.name))
 }
 
 /// Checks that a text fits on one line of a table or log.

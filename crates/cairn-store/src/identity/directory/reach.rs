@@ -7,7 +7,7 @@ use cairn_catalog::Pages;
 use cairn_policy::{Authority, BucketFacts, KeyFacts, Scope, User};
 use cairn_types::records::{EntityId, GrantScope, PublicAccessBlock};
 
-use super::{Directory, PAGE, find_bucket};
+use super::{Directory, PAGE, missing_bucket};
 use crate::administration::{AccessKeyInfo, AdministrationResult, KeysOf, Tenant, key_scope};
 use crate::api::{Bucket, StoreSettings as _};
 
@@ -16,14 +16,14 @@ const USERS_AT_ONCE: usize = 50;
 
 /// A bucket with all that decides who reaches it.
 pub(super) struct Target {
-    bucket: Bucket,
+    bucket: Arc<Bucket>,
     block: PublicAccessBlock,
     tenant_name: String,
 }
 
 impl Target {
     fn facts(&self) -> BucketFacts<'_> {
-        let Bucket { tenant, name, owner, config, .. } = &self.bucket;
+        let Bucket { tenant, name, owner, config, .. } = &*self.bucket;
         BucketFacts { tenant: *tenant, name: name.as_str(), owner: *owner, config, block: self.block }
     }
 
@@ -57,7 +57,8 @@ impl Target {
 
 impl Directory {
     pub(super) async fn target(&self, tenant: &Tenant, name: &str) -> AdministrationResult<Target> {
-        let bucket = self.objects.current_bucket(find_bucket(&self.store, tenant, name).await?.id).await?;
+        // The cached bucket is the one by which S3 requests are decided.
+        let bucket = self.objects.bucket(tenant.id, name).await?.ok_or_else(|| missing_bucket(tenant, name))?;
         let own = bucket.public_access_block.unwrap_or(PublicAccessBlock::NONE);
         let block = own.union(self.store.inherited_block(tenant.id).await?);
         Ok(Target { bucket, block, tenant_name: tenant.name.to_string() })
