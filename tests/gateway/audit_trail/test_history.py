@@ -120,7 +120,7 @@ class History(Trail):
 
         self.admin("tenant terminate other --grace 0s --apply")
         eventually("the tenant is deleted", lambda: "other" not in self.admin("tenant list"))
-        Tenant(self.gateway, "other")
+        Tenant(self.gateway, "other", "--reuse-name")
         self.assertEqual(summary(self.history("data", "--tenant", "other")), [("CreateBucket", "changed", None)])
 
     @pytest.mark.extended

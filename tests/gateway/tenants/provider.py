@@ -15,8 +15,8 @@ TRAFFIC = ["reads", "writes", "lists", "deletes", "bytesIn", "bytesOut"]
 class Tenant:
     """A tenant with one key and the bucket `data`."""
 
-    def __init__(self, gateway: Gateway, name: str) -> None:
-        gateway.admin(f"tenant create {name}")
+    def __init__(self, gateway: Gateway, name: str, options: str = "") -> None:
+        gateway.admin(f"tenant create {name} {options}")
         key = gateway.admin(f"key create --whole-tenant --tenant {name}")
         self.keys = {"AWS_ACCESS_KEY_ID": key["accessKeyId"], "AWS_SECRET_ACCESS_KEY": key["secretAccessKey"]}
         self.s3 = self.client(gateway)
