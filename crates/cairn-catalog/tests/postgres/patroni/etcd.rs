@@ -39,7 +39,10 @@ impl Server {
             format!("--initial-cluster=one={peers}"),
         ]);
         let process = Process::start(&mut command, directory.path());
-        WAIT.until("etcd", async || tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_ok()).await;
+        // A connection proves nothing. Another test's child can hold the listener that has probed the port, until its `exec`.
+        let log = directory.path().join("log");
+        let is_ready = || std::fs::read_to_string(&log).is_ok_and(|text| text.contains("ready to serve client requests"));
+        WAIT.until("etcd", async || is_ready()).await;
         Self { port, url, _process: process, _directory: directory }
     }
 
