@@ -12,7 +12,7 @@ def public_prefixes() -> list[str]:
 
 
 def has_lifecycle_rules() -> bool:
-    return any(status["bucket"] == "assets" for status in admin("GET", "/v1/lifecycle?tenant=declared")["items"])
+    return "document" in admin("GET", "/v1/buckets/assets/config/lifecycle?tenant=declared")
 
 
 class Declarations(StoreTest):
