@@ -26,7 +26,8 @@ pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
 
 fn mirror(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let script = format!(
-        "helm package chart/ --version 1.0.0+0123456789ab --destination flux
+        "kubectl create priorityclass storage --value=1000
+         helm package chart/ --version 1.0.0+0123456789ab --destination flux
          helm install flux flux/*.tgz --namespace {NAMESPACE} --values chart/ci/trial-values.yaml --set crd.install=false
          helm upgrade flux flux/*.tgz --namespace {NAMESPACE} --reuse-values --values chart/ci/platform-values.yaml"
     );
