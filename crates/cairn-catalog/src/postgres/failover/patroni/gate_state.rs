@@ -8,7 +8,7 @@ use crate::postgres::gate::Record;
 use crate::postgres::gate_view::{GateView, OFF_KEY, RECORD_KEY, SERVERS_KEY, TAG, VIEWS_FOLDER};
 use crate::postgres::{Blocked, GateState};
 
-const MEMBERS: usize = 3;
+pub(super) const MEMBERS: usize = 3;
 
 pub(super) fn parse_record(entry: &Value) -> Result<Record<String>, String> {
     serde_json::from_slice(&row(entry)?.1).map_err(|_| parse_error(&format!("the promotion gate's key {RECORD_KEY}")))
@@ -65,7 +65,7 @@ fn read(response: &Value) -> Result<GateState, String> {
 }
 
 /// The value of an etcd entry; `None` unless it is valid JSON.
-fn json_value(entry: &Value) -> Option<Value> {
+pub(super) fn json_value(entry: &Value) -> Option<Value> {
     let (_, value) = row(entry).ok()?;
     serde_json::from_slice(&value).ok()
 }
