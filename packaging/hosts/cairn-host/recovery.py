@@ -100,6 +100,9 @@ def recover(machine: Machine, target: Target, data: Path, keeps_wal: bool) -> It
     options = [f"--pg1-path={data}", f"--set={backup.label}", f"--target-timeline={timeline}"]
     if target.time is not None:
         options += ["--type=time", f"--target={utc(target.time).replace(' UTC', '+00')}", "--target-action=promote"]
+    # These releases stop at the first page with a wrong checksum, and older ones refuse the option.
+    if versions.numbers(versions.of_pgbackrest()) >= (2, 60):
+        options.append("--no-checksum-page-error")
     archive.pgbackrest(*options, "restore", timeout=None)
     # Patroni 4.0.7 can write an invalid value, with which PostgreSQL does not start. Patroni writes this file anew.
     run(["sed", "--in-place", "/^synchronous_standby_names/d", data / "postgresql.conf"], user="postgres")

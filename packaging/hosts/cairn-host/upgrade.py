@@ -52,7 +52,7 @@ def check_host(machine: Machine, major: int) -> None:
     run([versions.programs_of(major) / "postgres", "--version"], user="postgres")
     found = {"Patroni": machine.request(machine.own, 8008, "/patroni")["patroni"]["version"]}
     if machine.backup_interval_seconds:
-        found["pgBackRest"] = run([PROGRAMS / "pgbackrest", "version"])
+        found["pgBackRest"] = versions.of_pgbackrest()
     for program, version in found.items():
         if problem := versions.problem(program, version, [f"PostgreSQL {major}"]):
             raise Failure(problem)

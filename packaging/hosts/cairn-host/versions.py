@@ -44,6 +44,10 @@ def warning(program: str, version: str) -> str | None:
     return None
 
 
+def of_pgbackrest() -> str:
+    return run([PROGRAMS / "pgbackrest", "version"])
+
+
 def programs_of(major: int) -> Path:
     """The directory of a major version's programs."""
     places = [f"{PROGRAMS}/postgresql", f"{LINKS}/{major}", f"/usr/lib/postgresql/{major}/bin", f"/usr/pgsql-{major}/bin"]

@@ -10,8 +10,10 @@ from unittest import mock
 import etcd
 import installation
 import pytest
+import recovery
 import restore
 import survey
+from archive import Backup, History, Segment
 from machine import Failure, Machine, Peer, Unreachable
 
 HOSTS = [*(Peer(name, name, name, "/var/lib", 1) for name in "abc"), Peer("d", "a", "192.0.2.2", None, 1)]
@@ -122,6 +124,25 @@ def test_a_host_starts_once_for_each_restore() -> None:
             for machine in (FIRST, further):
                 survey.respond(machine, restore.SURVEY, restore.start_services)
     assert [call.args[2:] for call in systemctl.call_args_list] == [("cairn-patroni", "cairn"), ("cairn",)] * 2
+
+
+@pytest.mark.parametrize(("version", "has_option"), [("2.45", False), ("2.59.3", False), ("2.60.0", True), ("3.0.0", True)])
+def test_a_backup_with_a_wrong_page_checksum_is_restored(version: str, has_option: bool, tmp_path: Path) -> None:
+    """From 2.60 on, pgBackRest stops at such a page unless an option says otherwise. Older releases refuse that option."""
+    corrupt = Backup("20270131-140500F", True, 1, 2, Segment(1, 1), 1, 1, "18-1", "7", is_corrupt=True)
+    pgbackrest = mock.Mock()
+    repository = {"backups": lambda: [corrupt], "timelines": lambda _: {1: 0}, "history": lambda *_: History(1, {})}
+    with (
+        mock.patch.multiple("archive", **repository, listing=lambda _: {}, pgbackrest=pgbackrest),
+        mock.patch.multiple("versions", programs_of=mock.Mock(), run=lambda _: f"pgBackRest {version}\n"),
+        mock.patch.multiple(recovery, run=mock.Mock(), server=lambda *_: contextlib.nullcontext(tmp_path)),
+        mock.patch("shutil.disk_usage", return_value=mock.Mock(total=100, free=100)),
+        mock.patch.object(Machine, "query", return_value=[["3", "0/2000000"]]),
+        recovery.recover(FIRST, recovery.Target(), tmp_path / "data", keeps_wal=True) as recovered,
+    ):
+        assert recovered.is_corrupt
+    assert pgbackrest.call_args.args[-1] == "restore"
+    assert ("--no-checksum-page-error" in pgbackrest.call_args.args) == has_option
 
 
 def test_a_host_that_does_not_start_is_named_and_the_restore_continues(capfd: pytest.CaptureFixture[str]) -> None:
