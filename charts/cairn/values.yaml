@@ -527,7 +527,7 @@ networkPolicy:
   enabled: true
   # NetworkPolicy peers that may reach the admin API, besides the operator and the COSI driver.
   adminFrom: []
-  # NetworkPolicy peers that may scrape the gateways. Defaults to all.
+  # NetworkPolicy peers that may read the metrics. Defaults to the pods of the release's namespace.
   metricsFrom: []
   # Allows SeaweedFS in a Cozystack tenant's namespace, where other pods can reach it despite these policies.
   acceptCozystackTenant: false

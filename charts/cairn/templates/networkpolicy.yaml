@@ -3,6 +3,8 @@
 {{- $gateway := include "cairn.selector" (dict "root" . "component" "gateway") -}}
 {{- $operator := include "cairn.selector" (dict "root" . "component" "operator") -}}
 {{- $hasCosi := (.Values.cosi).enabled -}}
+{{- /* The metrics have no authentication, and name every tenant's buckets. */ -}}
+{{- $scrapers := .Values.networkPolicy.metricsFrom | default (list (dict "podSelector" dict)) -}}
 {{- with .Values.networkPolicy -}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -32,9 +34,7 @@ spec:
     {{- end }}
     {{- if $.Values.metrics.enabled }}
     - ports: [{port: metrics}]
-      {{- with .metricsFrom }}
-      from: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      from: {{- toYaml $scrapers | nindent 8 }}
     {{- end }}
 {{- range $component, $isEnabled := dict "operator" $.Values.operator.enabled "cosi" $hasCosi }}
 {{- if $isEnabled }}
@@ -50,6 +50,7 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: metrics}]
+      from: {{- toYaml $scrapers | nindent 8 }}
 {{- end }}
 {{- end }}
 {{- if include "cairn.hasSeaweedfs" $ }}

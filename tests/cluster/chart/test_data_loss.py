@@ -44,6 +44,16 @@ def test_without_lookups_the_chart_neither_changes_nor_guesses_the_image(image: 
     assert resources["Deployment/cairn-backup-reporter"]["metadata"]["annotations"]["cairn/postgresql-image"] == image
 
 
+@pytest.mark.parametrize(
+    "peers", [[], [{"namespaceSelector": {"matchLabels": {"team": "monitoring"}}}]], ids=["default", "named"]
+)
+def test_other_namespaces_read_the_metrics_only_if_they_are_named(peers: list[Resource]) -> None:
+    resources = render(example("cosi"), values={"networkPolicy": {"metricsFrom": peers}})
+    for name in ("cairn", "cairn-operator", "cairn-cosi"):
+        (rule,) = (rule for rule in resources[f"NetworkPolicy/{name}"]["spec"]["ingress"] if {"port": "metrics"} in rule["ports"])
+        assert rule.get("from") == (peers or [{"podSelector": {}}]), name
+
+
 def test_seaweedfs_is_refused_in_a_cozystack_tenant() -> None:
     with pytest.raises(RefusedError, match="tenant-shop belongs to a Cozystack tenant"):
         render(example("trial"), COZYSTACK, "--namespace=tenant-shop")
