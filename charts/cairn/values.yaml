@@ -264,7 +264,7 @@ clusters:
       # built into CloudNativePG up to 1.31. A change restarts PostgreSQL.
       method: barmanObjectStore
       # The plugin's sidecar image, in which the backup reporter runs with `method: plugin`.
-      image: ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.15.1
+      image: ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.16.0
       # Merged over the backup reporter's resources: requests of 10m CPU and 96Mi, and a limit of 512Mi.
       resources: {}
       # Bucket and path, such as `s3://backups/cairn`. The bucket must exist. If empty, the chart configures no backup.
@@ -297,6 +297,8 @@ clusters:
       from: ""
       # Time to restore to, such as `2026-05-04T13:30:00Z`. Defaults to the latest state.
       time: ""
+      # Base backup to start from, such as `20260504T020000`. Defaults to the last one before `time`.
+      backupID: ""
     # Merged over the Cluster's spec. `bootstrap.recovery` replaces the chart's `initdb`.
     # Without `imageName` or `imageCatalogRef`, a new Cluster gets PostgreSQL 18 and an existing one keeps its image.
     spec: {}

@@ -7,12 +7,12 @@ spec:
       containers: [{name: manager, volumeMounts: [{name: plugins, mountPath: /plugins}]}]
       initContainers:
         - name: barman-cloud
-          image: ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.15.1
+          image: ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.16.0
           restartPolicy: Always
           args: [operator, --plugin-path=/plugins]
           env:
             - name: SIDECAR_IMAGE
-              value: ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.15.1
+              value: ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.16.0
           volumeMounts: [{name: plugins, mountPath: /plugins}]
           resources: {requests: {cpu: 50m, memory: 64Mi}}
           startupProbe:  # the operator looks for the socket only when it starts

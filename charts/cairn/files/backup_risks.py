@@ -23,7 +23,7 @@ LOOKUP_SECONDS_MAX = 2
 LOOKUP_TIMEOUT_SECONDS = 20
 MISSING_SEGMENT = "FFFFFFFF0000000000000001"
 HOOK_FAILURE = re.compile("the fast WAL lookup failed, so Barman Cloud starts: (.*)")
-PLUGIN_MIN = "0.15.1"
+PLUGIN_MIN = "0.16.0"
 
 
 @dataclass(frozen=True)

@@ -31,7 +31,7 @@ def describe(source: Repository, target: datetime | None) -> dict[str, Any]:
     backups = list(source.backups(None))
     if not backups:
         return {"problem": f"{source.url} has no completed base backup"}
-    # CloudNativePG makes the same choice.
+    # The recovery is given this backup's ID. On its own, a plugin before 0.16.0 could choose a failed backup.
     backup = next((backup for backup in backups if not target or datetime.fromisoformat(backup["end_time"]) <= target), None)
     if not backup:
         return {"problem": f"the oldest base backup in {source.url} ends at {backups[-1]['end_time']}, after the chosen time"}
@@ -51,6 +51,7 @@ def describe(source: Repository, target: datetime | None) -> dict[str, Any]:
     history = [Fork(number, int(position), "") for number, position in timelines.items() if number != latest]
     return {
         "base_backup": backup["end_time"],
+        "backup_id": backup["backup_id"],
         "uploaded": uploaded.isoformat(),
         "gap": missing if any(segment_start(name, size) > reached for name in segments) else None,
         "timeline": latest,

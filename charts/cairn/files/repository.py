@@ -96,7 +96,7 @@ class Repository:
             if f"{directory}/backup.info" in keys:
                 backup = dict(line.partition("=")[::2] for line in self.read(f"{directory}/backup.info").decode().splitlines())
                 if backup["status"] == "DONE" and system in (None, backup["systemid"]):
-                    yield backup
+                    yield backup | {"backup_id": posixpath.basename(directory)}
 
     def wal(self, first: str = "") -> dict[str, str]:
         """Returns the keys of the segments from `first` on, and of later timeline histories, by their names."""

@@ -102,32 +102,40 @@ def recovery_obstacle(release: Release, cluster: Any, pods: list[Any], advice: s
     return "; ".join(f"{name_of(pod)} {state_of(pod)}" for pod in pods if not is_ready(pod)) or f"the Cluster {name} is not ready"
 
 
-def scratch_resources(release: Release, live: Any, name: str) -> list[Any]:
-    """A Cluster with one instance that recovers the backup of `live` and archives nothing, after its ObjectStore if any."""
-    spec, resources = live["spec"], []
+def scratch_source(release: Release, live: Any, name: str) -> tuple[Any, list[Any]]:
+    """The entry of externalClusters that reads the backup of `live`, and the ObjectStore that it needs, if any."""
+    spec, stores = live["spec"], []
     source: dict[str, Any] = {"name": name_of(live)}
     parameters = next((entry["parameters"] for entry in spec.get("plugins", []) if entry["name"] == PLUGIN), None)
     if parameters:
         store = json.loads(release.kubectl("get", OBJECT_STORES, parameters["barmanObjectName"], "--output=json"))
         settings = {key: value for key, value in store["spec"].items() if key != "retentionPolicy"}
         settings["configuration"]["wal"] = {"maxParallel": 8}
-        resources.append({"apiVersion": store["apiVersion"], "kind": "ObjectStore", "spec": settings})
+        stores.append(
+            {"apiVersion": store["apiVersion"], "kind": "ObjectStore", "metadata": release.metadata(name), "spec": settings}
+        )
         server = parameters.get("serverName", name_of(live))
         source["plugin"] = {"name": PLUGIN, "parameters": {"barmanObjectName": name, "serverName": server}}
     elif store := dig(spec, "backup", "barmanObjectStore"):
         source["barmanObjectStore"] = {"serverName": name_of(live)} | store | {"wal": {"maxParallel": 8}}
     else:
         raise Failure("the backup is suspended. Set clusters.cloudNativePG.backup.suspend=false, and wait for a base backup")
+    return source, stores
+
+
+def scratch_cluster(release: Release, live: Any, name: str, source: Any, backup_id: str) -> Any:
+    """A Cluster with one instance that recovers this base backup and its WAL, and archives nothing."""
+    spec = live["spec"]
+    recovery = {"source": source["name"], "recoveryTarget": {"backupID": backup_id}, "database": "cairn", "owner": "cairn"}
     scratch = {key: spec[key] for key in COPIED_FIELDS if key in spec} | {
         "instances": 1,
         "enablePDB": False,
         "smartShutdownTimeout": 0,
         "postgresql": {key: value for key, value in spec["postgresql"].items() if key in COPIED_SETTINGS},
-        "bootstrap": {"recovery": {"source": source["name"], "database": "cairn", "owner": "cairn"}},
+        "bootstrap": {"recovery": recovery},
         "externalClusters": [source],
     }
-    resources.append({"apiVersion": live["apiVersion"], "kind": "Cluster", "spec": scratch})
-    return [resource | {"metadata": release.metadata(name)} for resource in resources]
+    return {"apiVersion": live["apiVersion"], "kind": "Cluster", "metadata": release.metadata(name), "spec": scratch}
 
 
 def delete_scratch(release: Release, name: str, has_store: bool) -> None:
@@ -182,7 +190,7 @@ def test_backup(release: Release, _: argparse.Namespace) -> int:
     live, reporter = release.get(CLUSTERS, release.require_cluster()), reporter_of(release)
     if not live:
         raise Failure(f"the Cluster {release.cluster} is gone. To see what its backup can restore, preview restore-catalog")
-    resources = scratch_resources(release, live, name)
+    source, stores = scratch_source(release, live, name)
     command = reporter["spec"]["template"]["spec"]["containers"][0]["command"]
     schema = next((word.partition("=")[2] for word in command if word.startswith("--schema=")), "cairn").replace('"', '""')
     statement = f"""
@@ -199,13 +207,13 @@ def test_backup(release: Release, _: argparse.Namespace) -> int:
             raise Failure(f"{problem}. See {CHECK_GUIDE}")
         say(f"Restoring the base backup of {utc(archive['base_backup'])} and its WAL into the temporary Cluster {name}.")
         # A killed run leaves its Cluster behind.
-        delete_scratch(release, name, len(resources) > 1)
+        delete_scratch(release, name, bool(stores))
         try:
-            for resource in resources:
+            for resource in [*stores, scratch_cluster(release, live, name, source, archive["backup_id"])]:
                 release.kubectl("create", "--filename=-", stdin=resource)
             result = check_recovery(archive, query_scratch(release, name, statement), started)
         finally:
             lock.renew()
-            delete_scratch(release, name, len(resources) > 1)
+            delete_scratch(release, name, bool(stores))
     say(result)
     return 0

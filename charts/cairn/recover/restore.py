@@ -42,13 +42,16 @@ class Plan:
     settings: list[str]
     gateways: int
     segment_bytes: int = 0
+    backup_id: str = ""
     # From here on, the gateways may serve the new Cluster.
     is_verified: bool = False
     # Only the audit remains.
     has_taken_over: bool = False
 
     def values(self) -> dict[str, Any]:
-        return {"clusters": {"cloudNativePG": {"name": self.name, "restore": {"from": self.source, "time": self.time}}}}
+        # The ID leaves the release's values after the recovery. A later restore with --reuse-values would inherit it.
+        restore = {"from": self.source, "time": self.time, "backupID": "" if self.is_verified else self.backup_id}
+        return {"clusters": {"cloudNativePG": {"name": self.name, "restore": restore}}}
 
     def with_gateways(self, replicas: int) -> list[str]:
         return [*self.settings, f"gateway.replicas={replicas}"]
@@ -141,8 +144,9 @@ def planned(release: Release, values: Any, abandoned: Plan | None, options: argp
             f"Put that segment back. To lose all writes after about {uploaded}, add --accept-incomplete-restore"
         )
     plan.name, plan.segment_bytes = unused_name(archive["directories"]), archive["segment_bytes"]
+    plan.backup_id = archive["backup_id"]
     is_present = release.get(CLUSTERS, current)
-    say(f"  Backup:       {archive['url']}, from the base backup of {utc(archive['base_backup'])}")
+    say(f"  Backup:       {archive['url']}, from the base backup {plan.backup_id} of {utc(archive['base_backup'])}")
     say(f"  Restores to:  {plan.time or f'the end of the WAL archive, whose last usable segment arrived at {uploaded}'}")
     say(f"  Old Cluster:  {current} {'is shut down, and keeps its volumes and its backups' if is_present else 'is gone'}")
     say(f"  New Cluster:  {plan.name}")

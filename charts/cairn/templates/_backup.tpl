@@ -5,7 +5,7 @@ the same files to the same directory, so either restores the backups of the othe
 
 {{- /* clusters.cloudNativePG.backup, with the defaults that an upgrade with --reuse-values lacks. */ -}}
 {{- define "cairn.backup" -}}
-{{- $defaults := dict "schedule" "0 2 * * *" "retention" "14d" "image" "ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.15.1" -}}
+{{- $defaults := dict "schedule" "0 2 * * *" "retention" "14d" "image" "ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.16.0" -}}
 {{- $_ := set $defaults "resources" (dict "requests" (dict "cpu" "10m" "memory" "96Mi") "limits" (dict "memory" "512Mi")) -}}
 {{- $backup := merge (deepCopy (.Values.clusters.cloudNativePG.backup | default dict)) $defaults -}}
 {{- toYaml (set $backup "destination" (regexReplaceAll "/+$" ($backup.destination | default "") "")) -}}
@@ -306,6 +306,7 @@ cannot see the operator, which needs cluster-wide permissions.
 {{- end -}}
 {{- with .Values.clusters.cloudNativePG.restore -}}
   {{- if and .time (not .from) }}{{ fail "clusters.cloudNativePG.restore.time needs clusters.cloudNativePG.restore.from" }}{{ end -}}
+  {{- if and .backupID (not .from) }}{{ fail "clusters.cloudNativePG.restore.backupID needs clusters.cloudNativePG.restore.from" }}{{ end -}}
   {{- /* Go's parser checks the calendar, but also accepts forms that are not RFC 3339, such as an hour of one digit. */ -}}
   {{- $time := regexFind `^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$` (.time | default "") -}}
   {{- if and .time (toDate "2006-01-02T15:04:05Z07:00" $time).IsZero -}}

@@ -299,6 +299,9 @@ yes
     {{- fail (printf "clusters.cloudNativePG.restore.from conflicts with the source in %s.recovery. Remove one of them" $key) -}}
   {{- end -}}
   {{- with $.Values.clusters.cloudNativePG.restore.time }}{{ $_ := set $recovery "recoveryTarget" (dict "targetTime" .) }}{{ end -}}
+  {{- with $.Values.clusters.cloudNativePG.restore.backupID -}}
+    {{- $_ := set $recovery "recoveryTarget" (set ($recovery.recoveryTarget | default dict) "backupID" .) -}}
+  {{- end -}}
   {{- $methods = set (omit $methods "initdb") "recovery" (set $recovery "source" .) -}}
 {{- end -}}
 {{- if gt (len $methods) 1 -}}
@@ -399,8 +402,12 @@ acknowledged commits. An existing catalog only gets a warning of the latter, bec
   {{- $isEmpty := hasKey (include "cairn.bootstrap" . | fromYaml) "initdb" -}}
   {{- $isIgnored := and (not $isEmpty) (dig "spec" "bootstrap" "initdb" dict $existing) -}}
   {{- if and $existing (include "cairn.restoreSource" .) -}}
-    {{- $done := pick (dig "spec" "bootstrap" "recovery" dict $existing) "source" "recoveryTarget" -}}
-    {{- $isIgnored = not (deepEqual $done (pick (include "cairn.bootstrap" . | fromYaml).recovery "source" "recoveryTarget")) -}}
+    {{- $done := dig "spec" "bootstrap" "recovery" dict $existing -}}
+    {{- $wanted := (include "cairn.bootstrap" . | fromYaml).recovery -}}
+    {{- $target := $wanted.recoveryTarget | default dict -}}
+    {{- /* Values that name no base backup agree with any. */ -}}
+    {{- $doneTarget := omit ($done.recoveryTarget | default dict) (ternary "" "backupID" (hasKey $target "backupID")) -}}
+    {{- $isIgnored = not (and (deepEqual $done.source $wanted.source) (deepEqual $doneTarget $target)) -}}
   {{- end -}}
   {{- if $isIgnored -}}
     {{- fail (printf "the Cluster %s already exists, so CloudNativePG would ignore the restore. Set clusters.cloudNativePG.name to a new name. %s" $name $guide) -}}

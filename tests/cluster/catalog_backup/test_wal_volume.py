@@ -77,9 +77,10 @@ class Risks(unittest.TestCase):
         self.assertEqual(self.hours_left(50, 40)[-1], 4)
 
     def test_an_old_or_unknown_plugin_is_a_risk(self) -> None:
-        image = "registry.example:5000/sidecar:v0.15.1"
-        self.assertIsNone(plugin("0.15.1", image))
+        image = "registry.example:5000/sidecar:v0.16.0"
+        self.assertIsNone(plugin("0.16.0", image))
         self.assertIsNone(plugin("1.0.0", "sidecar:own"))
         self.assertIn("a restore can fail", plugin("0.9.0", image))
+        self.assertIn("a restore can fail", plugin("0.15.1", image))
         self.assertIn("unknown", plugin("", image))
-        self.assertIn("backup.image", plugin("0.16.0", image))
+        self.assertIn("backup.image", plugin("0.17.0", image))

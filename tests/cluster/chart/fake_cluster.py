@@ -46,6 +46,9 @@ class FakeCluster:
         self.replicas = 3
         self.archive = {"url": "s3://backups/cairn-catalog", "base_backup": "2026-05-04T02:00:00Z", "gap": None}
         self.archive |= {"uploaded": "2026-05-04T13:00:00Z", "directories": ["cairn-catalog"], "segment_bytes": 1 << 24}
+        self.archive |= {"backup_id": "20260504T015900"}
+        # The `restore` values of each upgrade.
+        self.restores: list[Any] = []
         self.verdict = {"state": "complete", "detail": "the detail"}
         self.catalog = {"primary": {"timeline": 1}, "mayLack": False, "generation": 2}
         self.preview: Any = {"servers": [], "wholeZone": False}
@@ -130,6 +133,7 @@ class FakeCluster:
             if replicas:
                 self.add("pod", "gateway", labels("gateway", "geneva"), status=status())
             self.replicas = replicas
+            self.restores.append(settings["restore"])
             self.change(f"{name} from {settings['restore']['from']} with {replicas} gateways")
         else:
             self.change(" ".join(zone["topologyZone"] for zone in json.loads(stdin)["clusters"]["zones"]))

@@ -67,6 +67,14 @@ def test_a_base_backup_must_be_complete_early_enough_and_have_its_wal(bucket: Bu
     assert "needs the WAL segment 000000010000000000000003" in bucket.describe()["problem"]
 
 
+def test_the_chosen_base_backup_is_named_and_has_not_failed(bucket: Bucket) -> None:
+    bucket.add_backup(2)
+    bucket.add_backup(3)
+    bucket.add_backup(4, status="FAILED")
+    bucket.add_wal(1, 2, 3, 4)
+    assert [bucket.describe(target)["backup_id"] for target in (at(2), at(4), None)] == ["02", "03", "03"]
+
+
 def test_a_gap_matters_only_after_the_chosen_base_backup(bucket: Bucket) -> None:
     bucket.add_backup(2)
     bucket.add_backup(6)

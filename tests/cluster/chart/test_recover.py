@@ -49,6 +49,14 @@ def test_an_interrupted_restore_continues(cluster: FakeCluster, step: str) -> No
     assert "the catalog is not lost" in cluster.recover("restore-catalog --apply", 1)
 
 
+def test_the_recovery_starts_from_the_inspected_base_backup(cluster: FakeCluster) -> None:
+    cluster.interrupt_at = RESTORE[0]
+    cluster.recover("restore-catalog --stop-store --apply", 130)
+    cluster.archive["backup_id"] = "20260504T140000"
+    cluster.recover("restore-catalog --apply")
+    assert [restore.get("backupID") for restore in cluster.restores] == ["20260504T015900", ""]
+
+
 @pytest.mark.parametrize(
     ("options", "state", "cause"),
     [
@@ -128,7 +136,10 @@ def test_a_second_restore_is_refused(cluster: FakeCluster) -> None:
 def test_the_temporary_cluster_cannot_write_to_the_backup(cluster: FakeCluster, backups: Any) -> None:
     cluster.monkeypatch.setattr("kube.run", cluster.run)
     live = cluster.items["cluster/cairn-catalog"]
-    store, scratch = backups.scratch_resources(backups.Release("cairn", "storage", None), live, "cairn-test")
+    release = backups.Release("cairn", "storage", None)
+    source, (store,) = backups.scratch_source(release, live, "cairn-test")
+    scratch = backups.scratch_cluster(release, live, "cairn-test", source, "20260504T015900")
+    assert scratch["spec"]["bootstrap"]["recovery"]["recoveryTarget"] == {"backupID": "20260504T015900"}
     assert live["spec"]["plugins"] and "retentionPolicy" not in store["spec"]
     assert not {"plugins", "backup"} & scratch["spec"].keys() and "synchronous" not in scratch["spec"]["postgresql"]
     (source,) = scratch["spec"]["externalClusters"]
