@@ -10,8 +10,11 @@
 //!
 //! `Name` is the cluster manager's name for a server.
 
+mod contest;
+
 use serde::{Deserialize, Serialize};
 
+pub use self::contest::Contest;
 use super::decisions::Lsn;
 
 /// Identifies one run of the process that promotes a server. A promotion that has not happened yet ends with that run.
@@ -78,6 +81,14 @@ impl<Name: PartialEq> Record<Name> {
         for excluded in &mut self.excluded {
             excluded.take_if(|excluded| excluded == server);
         }
+    }
+
+    /// The record without the approval in force, if there is a previous one.
+    fn withdrawn(&self) -> Option<Self>
+    where
+        Name: Clone,
+    {
+        Some(Self { approved: self.previous.clone()?, previous: None, ..self.clone() })
     }
 
     /// If both other servers are excluded, neither can have been approved since the override. The approved server then needs no
@@ -293,7 +304,7 @@ fn approve<Name: Clone + PartialEq>(
 /// shows that it has not started the timeline, and no longer can.
 fn withdraw<Name: Clone + PartialEq>(record: &Record<Name>, observation: &Observation<'_, Name>) -> Decision<Name> {
     let approved = &record.approved;
-    let Some(previous) = &record.previous else {
+    let Some(withdrawn) = record.withdrawn() else {
         return redirect(record, observation);
     };
     if observation.reports.iter().any(|report| report.newest_timeline == approved.timeline) {
@@ -303,11 +314,11 @@ fn withdraw<Name: Clone + PartialEq>(record: &Record<Name>, observation: &Observ
         return Decision::Refuse(Refusal::Silent(approved.server.clone()));
     };
     // A promotion deletes `standby.signal` first. After a crash at that point, the server can continue the old timeline.
-    if report.is_primary && report.server != previous.server {
+    if report.is_primary && report.server != withdrawn.approved.server {
         return Decision::Refuse(Refusal::Unapproved(report.server.clone()));
     }
     if approved.permit.excludes(report) {
-        return Decision::Withdraw(Record { approved: previous.clone(), previous: None, ..record.clone() });
+        return Decision::Withdraw(withdrawn);
     }
     match approved.permit {
         // No restart ends this permit. The server responds, so it can use the approval instead.

@@ -1,13 +1,15 @@
 //! A model of the promotion gate under an arbitrary cluster manager (ADR 108). It calls the product's decisions.
 
 mod driver;
+mod giving_way;
 mod recovery;
 mod scenario;
 mod server;
 mod state;
 mod unmodelled;
 
-use self::scenario::Event::{LateOverride, NewDisk, Override, Read, SlowReplay, TornPromotion};
+use self::giving_way::Fault;
+use self::scenario::Event::{BrokenCandidate, LateOverride, NewDisk, Override, Read, SlowReplay, TornPromotion};
 use self::scenario::{Condition, Scenario};
 
 /// Exhaustive searches. Each one also checks from every state that elections resume.
@@ -24,6 +26,17 @@ mod safety {
     fn two_promotions() {
         Scenario::patroni(&[TornPromotion, NewDisk]).promotions(2).verify();
         Scenario::cloudnativepg(&[TornPromotion]).promotions(2).verify();
+    }
+
+    #[test]
+    fn a_failed_promotion() {
+        Scenario::patroni(&[TornPromotion, BrokenCandidate]).verify();
+    }
+
+    #[test]
+    #[ignore = "suite: failover-model"]
+    fn a_failed_promotion_after_two_others() {
+        Scenario::patroni(&[BrokenCandidate]).promotions(2).verify();
     }
 
     #[test]
@@ -173,6 +186,21 @@ mod without {
     fn withdrawals() {
         let scenario = Scenario::patroni(&[]).without(Condition::Withdrawal);
         scenario.find(|scenario, state| !recovery::keeps_running_primary(scenario, state));
+    }
+
+    #[test]
+    fn the_record_of_failed_promotions() {
+        let scenario = Scenario::patroni(&[]).without(Condition::Failures);
+        scenario.clone().find(|scenario, state| !giving_way::resumes_despite(scenario, state, Fault::Crash));
+        scenario.clone().find(|scenario, state| !giving_way::resumes_despite(scenario, state, Fault::HookFails));
+        scenario.find(|scenario, state| !giving_way::resumes_despite(scenario, state, Fault::FullDisk));
+    }
+
+    #[test]
+    fn the_revocation_of_a_hung_members_lock() {
+        let scenario = Scenario::patroni(&[]).without(Condition::Revocation);
+        scenario.clone().find(|scenario, state| !giving_way::resumes_despite(scenario, state, Fault::HookHangsBeforeApproval));
+        scenario.find(|scenario, state| !giving_way::resumes_despite(scenario, state, Fault::HookHangsAfterApproval));
     }
 
     #[test]

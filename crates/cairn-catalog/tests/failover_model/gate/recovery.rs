@@ -62,16 +62,7 @@ fn resumes_with(scenario: &Scenario, start: &GateModelState, running: &[Name]) -
 /// Follows the gate's decisions on one candidate. Returns whether a gateway gets a lease.
 fn elect(scenario: &Scenario, state: &mut GateModelState, running: &[Name], candidate: Name) -> bool {
     for _ in 0..DECISIONS_MAX {
-        for &name in running {
-            if state[name].role == Role::Promoting {
-                state.take(scenario, Action::Promote(name));
-            }
-            // Patroni demotes a primary that lacks the leader lock.
-            if scenario.manager == Manager::Patroni && name != candidate && state[name].is_primary() {
-                state.take(scenario, Action::Restart(name));
-            }
-            state[name].replay_all();
-        }
+        settle(scenario, state, running, candidate);
         let reports = running.iter().map(|name| state[*name].report(*name)).collect();
         let decision = driver::ask(scenario, state.record, candidate, true, reports);
         if let Some((record, is_approval)) = driver::to_write(decision) {
@@ -93,8 +84,22 @@ fn elect(scenario: &Scenario, state: &mut GateModelState, running: &[Name], cand
     false
 }
 
+/// Finishes every promotion and every replay.
+pub fn settle(scenario: &Scenario, state: &mut GateModelState, running: &[Name], candidate: Name) {
+    for &name in running {
+        if state[name].role == Role::Promoting {
+            state.take(scenario, Action::Promote(name));
+        }
+        // Patroni demotes a primary that lacks the leader lock.
+        if scenario.manager == Manager::Patroni && name != candidate && state[name].is_primary() {
+            state.take(scenario, Action::Restart(name));
+        }
+        state[name].replay_all();
+    }
+}
+
 /// Every running server must be able to follow the primary.
-fn serve(scenario: &Scenario, state: &mut GateModelState, running: &[Name], primary: Name) -> bool {
+pub fn serve(scenario: &Scenario, state: &mut GateModelState, running: &[Name], primary: Name) -> bool {
     for &standby in running.iter().filter(|name| **name != primary) {
         if state.record.excludes(&standby) {
             state.take(scenario, Action::Copy { target: standby, source: primary });

@@ -2,8 +2,8 @@
 
 use stateright::{Checker, Expectation, HasDiscoveries, Model, Path, Property};
 
-use super::recovery;
 use super::state::{Action, GateModelState};
+use super::{giving_way, recovery};
 use crate::scenario::Manager;
 use crate::servers::NAMES;
 
@@ -22,6 +22,8 @@ pub enum Event {
     Override,
     /// The same, after that approval.
     LateOverride,
+    /// From any state on, one server fails in every promotion. This adds runs from each state, and no states.
+    BrokenCandidate,
 }
 
 /// What a search can remove. To remove a condition of `decide`, the driver falsifies the input that the condition tests.
@@ -48,6 +50,8 @@ pub enum Condition {
     BothExcluded,
     OthersStopped,
     NoReadsWhileExcluded,
+    Failures,
+    Revocation,
 }
 
 #[derive(Clone)]
@@ -110,6 +114,9 @@ impl Scenario {
                 Property::<Self>::always("an unused approval yields to the running primary", recovery::keeps_running_primary),
                 Property::<Self>::sometimes("an approval is withdrawn", |_, state| state.is_withdrawing()),
             ]);
+        }
+        if self.allows(Event::BrokenCandidate) {
+            self.properties.push(Property::<Self>::always("elections resume after a failed promotion", giving_way::resumes));
         }
         if self.allows(Event::Read) {
             self.properties.push(Property::<Self>::sometimes("the standbys serve a write", |scenario, state| {
