@@ -113,6 +113,28 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "Zone {{ $labels.zone }} has a SeaweedFS volume server whose writes may not be durable."}
+      - alert: CairnStandbyDown
+        # In this rule and the next two, the average covers a member that keeps crashing, and the scrapes without a count. The
+        # minimum ignores a gateway that is cut off from a member.
+        expr: min by (namespace, job, database) (avg_over_time(cairn_catalog_quorum_missing_members{job="cairn", kind="postgresql"}[5m])) > 0.5
+        for: 10m
+        labels: {severity: page}
+        annotations: {summary: "A PostgreSQL standby of catalog database {{ $labels.database }} is down or behind. Writes stop if another server fails."}
+      - alert: CairnEtcdMemberDown
+        expr: min by (namespace, job, database) (avg_over_time(cairn_catalog_quorum_missing_members{job="cairn", kind="etcd"}[5m])) > 0.5
+        for: 10m
+        labels: {severity: page}
+        annotations: {summary: "An etcd member of catalog database {{ $labels.database }} is down. Writes stop if etcd loses its majority."}
+      - alert: CairnGateWatcherDown
+        expr: min by (namespace, job, database) (avg_over_time(cairn_catalog_quorum_missing_members{job="cairn", kind="watchers"}[5m])) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "A promotion gate watcher of catalog database {{ $labels.database }} is down, so a failover may not finish."}
+      - alert: CairnRedundancyUnknown
+        expr: max by (namespace, job, database, kind) (cairn_catalog_quorum_known{job="cairn"}) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "No gateway can count the members ({{ $labels.kind }}) of catalog database {{ $labels.database }}."}
       - alert: CairnPromotionBlocked
         expr: max by (namespace, job, database) (cairn_catalog_gate_blocked{job="cairn"}) == 1
         for: 2m

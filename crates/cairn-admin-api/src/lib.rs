@@ -35,6 +35,7 @@ mod openapi;
 mod parameters;
 mod promotion;
 mod public_access;
+mod quorums;
 mod redundancy;
 mod remotes;
 mod revision;
@@ -60,6 +61,7 @@ pub use self::endpoint::{
 };
 pub use self::gate::{PromotionGate, PromotionGateState};
 pub use self::parameters::*;
+pub use self::quorums::{Quorum, QuorumKind, QuorumMembers};
 pub use self::revision::{IF_REVISION_HEADER, REVISION_HEADER, Revision, Setting};
 pub use self::unreachable::UnreachableBucket;
 

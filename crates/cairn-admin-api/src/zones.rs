@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{DataState, Drain, ErasureCoding, Figures, PromotionGate, Verdict};
+use crate::{DataState, Drain, ErasureCoding, Figures, PromotionGate, Quorum, Verdict};
 
 crate::endpoint::endpoints! {
     /// Get the status of the store and its three zones.
@@ -84,6 +84,10 @@ pub struct StoreStatus {
     /// The promotion gate of each catalog database, in the order of their numbers. Empty in embedded mode.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub promotion_gates: Vec<PromotionGate>,
+    /// The groups of servers that the catalog databases need. Embedded mode has none, and neither has an available database
+    /// whose replication is waived. Gateways before 0.8.0 give none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub quorums: Vec<Quorum>,
     /// The additional catalog databases that are unavailable. The state of their data and of their drains is unknown, and the
     /// sizes of the zones may lack their share.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -110,7 +114,32 @@ impl StoreStatus {
         }
     }
 
-    /// Whether all three zones are healthy and repair has nothing to do, so that any one zone can go offline.
+    /// Whether nothing is down or waits for repair, so that work on any one zone can start.
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        self.is_fully_replicated() && self.quorums.iter().all(Quorum::is_complete)
+    }
+
+    /// What the groups of servers lack.
+    #[must_use]
+    pub fn quorum_findings(&self) -> Vec<String> {
+        self.quorums.iter().filter_map(Quorum::finding).collect()
+    }
+
+    /// Adds this status's findings to the `reasons` of [`crate::WeakPoints`], which are `None` if unknown. Those come from
+    /// another request, which may have been too early or too slow for a fault that this status shows.
+    #[must_use]
+    pub fn weak_points(&self, reasons: Option<Vec<String>>) -> Option<Vec<String>> {
+        let mut all = self.quorum_findings();
+        if all.is_empty() {
+            return reasons;
+        }
+        let others: Vec<_> = reasons.into_iter().flatten().filter(|reason| !all.contains(reason)).collect();
+        all.extend(others);
+        Some(all)
+    }
+
+    /// Whether all three zones are healthy and repair has nothing to do.
     #[must_use]
     pub fn is_fully_replicated(&self) -> bool {
         let is_repaired = self.data_state() == DataState::Healthy;

@@ -215,6 +215,7 @@ fn store_with_rows(status: &StoreStatus, row: impl Fn(&Zone) -> Vec<String>) -> 
     }
     text.extend(status.zones.iter().map(|zone| zone_findings(zone, status)));
     text.extend(status.zones.iter().map(kept_directories));
+    text.extend(status.quorum_findings().into_iter().map(|finding| finding + "\n"));
     if let Some(notice) = catalog_time_notice(status) {
         let _ = writeln!(text, "{notice}");
     }

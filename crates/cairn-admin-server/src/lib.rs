@@ -145,8 +145,8 @@ pub trait LinkIssuer: Send + Sync {
     fn issue(&self, holder: caller::LinkHolder, tenant: Option<String>) -> BoxFuture<'_, Result<ConsoleLink, String>>;
 }
 
-/// Describes what would keep the store from surviving the loss of a zone. It gets the numbers of the unavailable databases.
-pub type WeakPointCheck = Box<dyn Fn(&[usize]) -> BoxFuture<'static, cairn_admin_api::WeakPoints> + Send + Sync>;
+/// Describes what would keep the store from surviving the loss of a zone, although all its servers work.
+pub type WeakPointCheck = Box<dyn Fn() -> BoxFuture<'static, cairn_admin_api::WeakPoints> + Send + Sync>;
 
 /// The gateway's state, as the admin server sees it.
 pub struct Admin {
@@ -232,7 +232,7 @@ impl Admin {
         let _ = self.catalog_settings.set(settings);
     }
 
-    /// Sets the check of the disks, or of the standbys and the placement. Only the first call has an effect.
+    /// Sets the check of the disks, or of the replication and the placement. Only the first call has an effect.
     pub fn set_weak_points(&self, check: WeakPointCheck) {
         let _ = self.weak_points.set(check);
     }

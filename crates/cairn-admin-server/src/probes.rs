@@ -27,7 +27,7 @@ impl Probes {
         Arc::new(Self { admin, replicated: Mutex::default() })
     }
 
-    async fn is_fully_replicated(&self) -> bool {
+    async fn is_healthy(&self) -> bool {
         let mut cached = self.replicated.lock().await;
         if let Some((_, result)) = cached.filter(|(checked, _)| checked.elapsed() < CACHE_TIME) {
             return result;
@@ -35,7 +35,7 @@ impl Probes {
         // A failure is cached before the check starts, so that a client cannot bypass the cache by disconnecting during the
         // check.
         *cached = Some((Instant::now(), false));
-        let result = zone_status(&self.admin).await.is_ok_and(|status| status.is_fully_replicated());
+        let result = zone_status(&self.admin).await.is_ok_and(|status| status.is_healthy());
         *cached = Some((Instant::now(), result));
         result
     }
@@ -60,7 +60,7 @@ impl Health for Probes {
                         && database.databases().all(has_read_quorum)
                 }
                 // This probe always fails for an embedded store, because no other gateway could serve during the maintenance.
-                Probe::Maintenance => matches!(database.backend.form, Mode::Clusters { .. }) && self.is_fully_replicated().await,
+                Probe::Maintenance => matches!(database.backend.form, Mode::Clusters { .. }) && self.is_healthy().await,
             }
         })
     }

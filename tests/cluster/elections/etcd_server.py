@@ -1,9 +1,11 @@
-"""One etcd member, which stands for the majority that survives the loss of a datacentre."""
+"""etcd. By default it has one member, which stands for the majority that survives the loss of a datacentre."""
 
 import base64
 import json
 import os
 import ssl
+from collections.abc import Sequence
+from subprocess import Popen
 from typing import Any
 from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
@@ -28,29 +30,40 @@ def issue_certificates(machine: Sandbox) -> tuple[str, str, str]:
 
 
 class Etcd:
-    """With `tls` it requires a client certificate. Keys are named relative to Patroni's prefix."""
+    """With `tls` it requires a client certificate. Keys are named relative to Patroni's prefix.
 
-    def __init__(self, machine: Sandbox, *, tls: bool = False, password: bool = False) -> None:
-        self.machine, self.address, self.peer = machine, machine.free_address(), f"http://{machine.free_address()}"
+    `address`, `url` and `process` are the first member's. Only gateways use the `others`, which are names.
+    """
+
+    def __init__(self, machine: Sandbox, *, tls: bool = False, password: bool = False, others: Sequence[str] = ()) -> None:
+        self.machine, self.address = machine, machine.free_address()
         self.scheme, self.tls_files = ("https", issue_certificates(machine)) if tls else ("http", ())
         self.url, self.has_password = f"{self.scheme}://{self.address}", False
+        self.urls = {"default": self.url} | {name: f"{self.scheme}://{machine.free_address()}" for name in others}
+        self.peers = {name: f"http://{machine.free_address()}" for name in self.urls}
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         if tls:
             context.load_verify_locations(self.tls_files[0])
             context.load_cert_chain(*self.tls_files[1:])
         self.client = build_opener(ProxyHandler({}), HTTPSHandler(context=context))
+        self.others = {name: self.spawn(name) for name in others}
         self.start()
         if password:
             self.require_password()
 
-    def start(self) -> None:
-        command = [os.environ["CAIRN_TEST_ETCD"], f"--initial-cluster=default={self.peer}", "--bcrypt-cost=4"]
-        command += ["--heartbeat-interval=50", "--election-timeout=250"]
-        command += [f"--{name}-urls={self.url}" for name in ["listen-client", "advertise-client"]]
-        command += [f"--{name}-urls={self.peer}" for name in ["listen-peer", "initial-advertise-peer"]]
+    def spawn(self, member: str) -> Popen[bytes]:
+        cluster = ",".join(f"{name}={peer}" for name, peer in self.peers.items())
+        command = [os.environ["CAIRN_TEST_ETCD"], f"--name={member}", f"--initial-cluster={cluster}", "--bcrypt-cost=4"]
+        # On a busy machine, several members would keep electing each other with the short timeout.
+        command += ["--heartbeat-interval=50", f"--election-timeout={250 if len(self.peers) == 1 else 1500}"]
+        command += [f"--{name}-urls={self.urls[member]}" for name in ["listen-client", "advertise-client"]]
+        command += [f"--{name}-urls={self.peers[member]}" for name in ["listen-peer", "initial-advertise-peer"]]
         if self.tls_files:
             command += ["--client-cert-auth", "--trusted-ca-file=ca.crt", "--cert-file=host.crt", "--key-file=host.key"]
-        self.process = self.machine.spawn("etcd", command)
+        return self.machine.spawn("etcd" if member == "default" else f"etcd-{member}", command)
+
+    def start(self) -> None:
+        self.process = self.spawn("default")
         eventually("etcd runs", self.is_up)
 
     def is_up(self) -> bool:

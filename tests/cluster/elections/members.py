@@ -297,11 +297,12 @@ class PatroniCluster:
         tls: bool = False,
         password: bool = False,
         names: Sequence[str] = ZONES,
+        other_etcd_members: Sequence[str] = (),
         start: bool = True,
         **settings: Any,
     ) -> None:
         self.machine, self.settings = machine, hosts_settings() | settings
-        self.etcd = Etcd(machine, tls=tls, password=password)
+        self.etcd = Etcd(machine, tls=tls, password=password, others=other_etcd_members)
         self.members = [Member(self, name) for name in names]
         if gate:
             for member in self.members:
@@ -327,7 +328,11 @@ class PatroniCluster:
                     member.wake()
             return value
 
-        return eventually(what, check, seconds=180, interval_max=1)
+        try:
+            return eventually(what, check, seconds=180, interval_max=1)
+        except AssertionError as error:
+            logs = {member.name: member.log()[-600:] for member in self.members if member.patroni}
+            raise AssertionError(f"{error}. The logs end with {logs}") from None
 
     def record(self) -> dict[str, Any]:
         """The gate's approval record, which is empty while the gate is off."""

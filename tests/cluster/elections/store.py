@@ -1,5 +1,6 @@
 """A clustered store whose catalog is under Patroni."""
 
+import json
 from typing import Any
 
 from botocore.exceptions import BotoCoreError, ClientError
@@ -41,7 +42,7 @@ class Store:
             f'connection = "host={hosts} port={ports} user=cairn dbname=cairn"',
             f'password_file = "{self.secret_file("postgresql-password", SECRET)}"',
             "[patroni]",
-            f'etcd = ["{etcd.url}"]',
+            f"etcd = {json.dumps(list(etcd.urls.values()))}",
             'scope = "cairn"',
             f"early_failover = {str(self.early_failover).lower()}",
             *(f'etcd_{key} = "{file}"' for key, file in zip(["ca", "cert", "key"], etcd.tls_files, strict=False)),

@@ -51,6 +51,14 @@ tests:
         values: _x200 1+0x3 stale _x5 1+0x3 stale _x5 1+0x3 stale
       - series: 'cairn_zone_unsupported_servers{job="cairn", zone="a"}'
         values: 0+0x119 1+0x120
+      - series: 'cairn_catalog_quorum_missing_members{job="cairn", database="0", kind="postgresql"}'
+        values: 0+0x59 1+0x5 0+0x53 1+0x120
+      - series: 'cairn_catalog_quorum_missing_members{job="cairn", database="0", kind="etcd"}'
+        values: 0+0x59 1+0x5 0+0x53 1+0x120
+      - series: 'cairn_catalog_quorum_missing_members{job="cairn", database="0", kind="watchers"}'
+        values: 0+0x59 1+0x5 0+0x53 1+0x120
+      - series: 'cairn_catalog_quorum_known{job="cairn", database="1", kind="etcd"}'
+        values: 1+0x59 0+0x9 1+0x49 0+0x120
       - series: 'cairn_catalog_gate_blocked{job="cairn", database="0"}'
         values: 0+0x59 1 0+0x58 1+0x120
       - series: 'cairn_catalog_gate_protects{job="cairn", database="0"}'
@@ -205,6 +213,10 @@ tests:
           - {labels: '{alertname="CairnDiskSlowerThanPeers"}', value: 2}
           - {labels: '{alertname="CairnZoneReadOnly"}', value: 1}
           - {labels: '{alertname="CairnUnsupportedVolumeServer"}', value: 1}
+          - {labels: '{alertname="CairnStandbyDown"}', value: 1}
+          - {labels: '{alertname="CairnEtcdMemberDown"}', value: 1}
+          - {labels: '{alertname="CairnGateWatcherDown"}', value: 1}
+          - {labels: '{alertname="CairnRedundancyUnknown"}', value: 1}
           - {labels: '{alertname="CairnPromotionBlocked"}', value: 1}
           - {labels: '{alertname="CairnPromotionGateOff"}', value: 1}
           - {labels: '{alertname="CairnPrimaryHeld"}', value: 1}
@@ -283,6 +295,21 @@ tests:
           - {labels: '{alertname="CairnDataAtRisk"}', value: 1}
           - {labels: '{alertname="CairnDataWithoutCopy"}', value: 1}
       - {expr: 'count(ALERTS{alertname=~"CairnData.*"})', eval_time: 65m, exp_samples: []}
+  - name: a member that keeps crashing raises its own alert, and a gateway that is cut off raises none
+    interval: 1m
+    input_series:
+      - series: 'cairn_catalog_quorum_missing_members{job="cairn", instance="a", database="1", kind="postgresql"}'
+        values: 1 1 1 stale 1 0 1 1 1 1 0 1 1 1 1 0 1 1 1 1 0 1 1 1 1 0 1 1 1 1 0
+      - series: 'cairn_catalog_quorum_missing_members{job="cairn", instance="a", database="0", kind="postgresql"}'
+        values: 0+0x30
+      - {series: 'cairn_catalog_quorum_missing_members{job="cairn", instance="a", database="0", kind="etcd"}', values: 0+0x30}
+      - {series: 'cairn_catalog_quorum_missing_members{job="cairn", instance="b", database="0", kind="etcd"}', values: 1+0x30}
+      - {series: 'cairn_catalog_quorum_known{job="cairn", instance="a", database="0", kind="watchers"}', values: 1+0x30}
+      - {series: 'cairn_catalog_quorum_known{job="cairn", instance="b", database="0", kind="watchers"}', values: 0+0x30}
+    promql_expr_test:
+      - expr: count by (alertname, database) (ALERTS{alertname!="CairnDown", alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="CairnStandbyDown", database="1"}', value: 1}]
   - name: an overdue deletion raises an alert, and one that is a month away does not
     interval: 1m
     input_series:

@@ -184,6 +184,15 @@ class Placement(Machine):
         self.databases[0].lose("gland")
         self.expect(datacentres, hosts, ["A PostgreSQL server of catalog database 0 is not connected, so its place is unknown."])
 
+        # Each database's standbys count, also without a witness.
+        self.databases[1].lose("gland")
+        for number, name in enumerate(["The catalog database", "Catalog database 1"]):
+            sample = f'cairn_catalog_quorum_missing_members{{database="{number}",kind="postgresql"}} 1\n'
+            eventually(sample, lambda sample=sample: sample in http_get(f"http://{self.metrics}/metrics"), 60)
+            finding = f"{name} has 1 of 2 synchronous standbys"
+            eventually(finding, lambda finding=finding: finding in self.gateway.succeeds("zone status"), 60)
+        self.assertEqual(self.gateway.run("zone wait --timeout 1s").returncode, 1)
+
     def serve_endpoint_slices(self) -> None:
         """Imitates the API server, because a real one refuses loopback addresses in an EndpointSlice."""
         test, released = self, threading.Event()

@@ -134,6 +134,7 @@ fn selectors(text: &str) -> anyhow::Result<Vec<String>> {
         "cairn_catalog_backup_",
         "cairn_catalog_database_",
         "cairn_catalog_gate_",
+        "cairn_catalog_quorum_",
         "cairn_catalog_wal_",
         "cairn_catalog_stuck_",
         "cairn_placement_",

@@ -83,12 +83,14 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     };
     let (status, checks) = tokio::try_join!(client.call(endpoints::GetZones()), Box::pin(checks))?;
     let (weak_points, usage, traffic, upgrade, of_services, warnings) = checks;
-    let has_weak_points = weak_points.as_ref().ok().map(|found| !found.reasons.is_empty());
+    let reasons = status.weak_points(weak_points.as_ref().ok().map(|found| found.reasons.clone()));
+    let has_weak_points = reasons.as_ref().map(|reasons| !reasons.is_empty());
     let placement = weak_points.as_ref().ok().and_then(|found| found.placement.clone());
     let has_unknown_places = placement.as_ref().is_some_and(|placement| !placement.unknown.is_empty());
     let is_catalog_silent = usage.as_ref().is_err_and(|failure| failure.code == FailureCode::Unavailable);
     let mut attention = attention::of_zones(&status);
-    attention.extend(attention::of("the disks and the standbys", weak_points, |found| found.reasons));
+    attention.extend(reasons.into_iter().flatten());
+    attention.extend(attention::of("the disks and the standbys", weak_points, |_| None));
     attention.extend(of_services);
     let of_overload = |traffic: &Traffic| attention::of_overload(traffic.counts, &traffic.totals);
     attention.extend(attention::of("the load", traffic.as_ref().map_err(Clone::clone), of_overload));
@@ -108,7 +110,7 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
         facts.add("Repair", pace);
     }
     let report = StatusReport {
-        safe: status.is_fully_replicated() && status.repair.wrong_versions == 0 && has_weak_points == Some(false),
+        safe: status.is_healthy() && status.repair.wrong_versions == 0 && has_weak_points == Some(false),
         usage: facts.fetched("Stored", usage, stored).map(|found| found.usage),
         traffic: facts.fetched("Traffic", traffic, Traffic::text),
         upgrade: facts.fetched("Upgrade", upgrade, pending_upgrade),
@@ -124,7 +126,7 @@ fn exit_status(status: &StoreStatus) -> ExitCode {
     let has_damaged_data = status.data_state() == DataState::Unreadable || status.repair.wrong_versions > 0;
     if !status.ready || has_damaged_data {
         ExitCode::FAILURE
-    } else if status.is_fully_replicated() {
+    } else if status.is_healthy() {
         ExitCode::SUCCESS
     } else {
         ExitCode::from(3)

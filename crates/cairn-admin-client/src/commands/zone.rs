@@ -19,7 +19,7 @@ use crate::{Client, ClientResult, render};
 pub enum ZoneCommand {
     /// Show the state of each zone, the progress of repair, and what to do next
     Status,
-    /// Wait until all three zones are healthy and repair is complete, then show their state
+    /// Wait until all three zones and the catalog's servers are healthy and repair is complete, then show their state
     Wait {
         /// How long to wait.
         #[command(flatten)]

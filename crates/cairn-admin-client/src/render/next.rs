@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use cairn_admin_api::{DataState, StoreStatus, Zone, ZoneOpening, ZonePhase};
+use cairn_admin_api::{DataState, Quorum, StoreStatus, Zone, ZoneOpening, ZonePhase};
 
 use crate::older_gateways;
 
@@ -24,6 +24,8 @@ pub fn steps(status: &StoreStatus) -> String {
         text.push_str("Do not take any zone offline until the state of the data is known.\n");
     } else if let Some(reason) = status.placement_wait() {
         let _ = writeln!(text, "{reason} Do not take a zone offline until `cairn admin zone wait` succeeds.");
+    } else if !status.quorums.iter().all(Quorum::is_complete) {
+        text.push_str("Do not take a zone offline until `cairn admin zone wait` succeeds.\n");
     }
     text
 }

@@ -31,6 +31,7 @@ pub fn status(zones: Vec<Zone>) -> StoreStatus {
         verdict: None,
         erasure_coding: None,
         promotion_gates: Vec::new(),
+        quorums: Vec::new(),
         unavailable_databases: Vec::new(),
         store: "0".repeat(32),
         ready: true,
@@ -39,6 +40,27 @@ pub fn status(zones: Vec<Zone>) -> StoreStatus {
         zones,
         repair,
         catalog_time_lag_seconds: Some(0),
+    }
+}
+
+#[test]
+fn a_missing_standby_is_named_although_the_zones_are_healthy() {
+    use cairn_admin_api::{Quorum, QuorumKind, QuorumMembers};
+    let with = |servers| {
+        let members = QuorumMembers { expected: 3, needed: 2, working: vec![String::new(); servers], missing: Vec::new() };
+        let quorums = vec![Quorum { database: 1, kind: QuorumKind::Postgresql, members: Some(members), problem: None }];
+        StoreStatus { quorums, ..status(vec![voting("geneva", 1, 1)]) }
+    };
+    assert!(with(3).is_healthy() && !store_health(&with(3)).contains("Do not"));
+    let degraded = with(2);
+    assert!(degraded.is_fully_replicated() && !degraded.is_healthy());
+    let text = store_health(&degraded);
+    assert!(text.contains("database 1 has 1 of 2 synchronous standbys") && text.contains("Do not take a zone offline"), "{text}");
+
+    let findings = degraded.quorum_findings();
+    for reasons in [None, Some(Vec::new()), Some(findings.clone())] {
+        assert_eq!(with(3).weak_points(reasons.clone()), reasons);
+        assert_eq!(degraded.weak_points(reasons).as_ref(), Some(&findings));
     }
 }
 

@@ -19,13 +19,17 @@ const SCAN_TIME: Duration = Duration::from_secs(2);
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::GetWeakPoints()| {
-            let check = context.admin.weak_points.get().ok_or_else(|| ApiError::unavailable("the gateway is starting"))?;
-            let unavailable = context.database().map_or_default(|database| database.stores.unavailable());
-            Ok(check(&unavailable).await)
-        })
+        .on(async |context, endpoints::GetWeakPoints()| weak_points(&context.admin).await)
         .on(async |context, endpoints::ListLosses(query)| list(context.database()?, query.after.as_deref(), query.limit.0).await)
         .on(async |context, endpoints::AcceptLosses(body)| accept(&context.admin, context.database()?, body).await)
+}
+
+async fn weak_points(admin: &Admin) -> ApiResult<api::WeakPoints> {
+    let check = admin.weak_points.get().ok_or_else(|| ApiError::unavailable("the gateway is starting"))?;
+    let first = admin.database()?;
+    let (mut found, quorums) = tokio::join!(check(), Box::pin(super::quorums::all(first)));
+    found.reasons.splice(..0, quorums.iter().filter_map(api::Quorum::finding));
+    Ok(found)
 }
 
 /// The worse of two states. `Unknown` sorts after `AtRisk`, but must not hide a known risk (B16).

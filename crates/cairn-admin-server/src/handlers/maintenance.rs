@@ -1,18 +1,13 @@
-//! Decides whether a zone can be stopped: the other two must have the data, the catalog's servers and a majority of etcd.
+//! Decides whether a zone can be stopped: the other two must have the data, and enough of the catalog's servers.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use cairn_admin_api::{DataState, StopVerdict, StoreStatus, Zone, ZonePhase, endpoints};
-use cairn_catalog::postgres::Quorum;
-use cairn_store::api::StoreResult;
+use cairn_admin_api::{DataState, Quorum, StopVerdict, StoreStatus, Zone, ZonePhase, endpoints};
+use cairn_catalog::postgres::{PostgresSettings, Replication};
 
+use crate::Admin;
 use crate::error::{ApiError, ApiResult};
 use crate::routes::Routes;
-use crate::{Admin, Database, Mode};
-
-/// The deadline for the servers of one catalog database.
-const CATALOG_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::CanStopZone(name)| can_stop(&context.admin, &name).await)
@@ -27,33 +22,34 @@ async fn can_stop(admin: &Arc<Admin>, name: &str) -> ApiResult<StopVerdict> {
     let mut reasons = of_data(&status, zone);
     let site = |(other, masters): (&Zone, &Vec<String>)| Site { stops: other.name == zone.name, masters: masters.clone() };
     let sites: Vec<_> = status.zones.iter().zip(admin.masters.get().into_iter().flatten()).map(site).collect();
-    for (number, database) in admin.database()?.databases().enumerate() {
-        reasons.extend(of_catalog(database, number, &sites).await);
-    }
+    let databases = admin.catalog_settings.get().into_iter().flatten().enumerate();
+    reasons.extend(databases.filter_map(|(number, settings)| of_settings(number, settings)));
+    reasons.extend(status.quorums.iter().filter_map(|quorum| of_quorum(quorum, &sites)));
     Ok(StopVerdict { can_stop: reasons.is_empty(), reasons })
 }
 
-/// Why one catalog database might lack a quorum without the zone that stops.
-async fn of_catalog(database: &Database, number: usize, sites: &[Site]) -> Vec<String> {
-    let Mode::Clusters { catalog, .. } = &database.backend.form else { return Vec::new() };
-    let catalog_name = if number == 0 { "the catalog".to_owned() } else { format!("catalog database {number}") };
-    let reading = async { StoreResult::Ok(tokio::time::timeout(CATALOG_TIMEOUT, catalog.machine().quorums()).await) };
-    let Ok(in_time) = database.store.if_available(Box::pin(reading)).await else {
-        return vec![format!("The servers of {catalog_name} are unknown, because it is unavailable.")];
-    };
-    let quorums = match in_time {
-        Ok(Ok(quorums)) => quorums,
-        Ok(Err(error)) => return vec![format!("The servers of {catalog_name} are unknown: {error}.")],
-        Err(_) => return vec![format!("The servers of {catalog_name} did not respond in time.")],
-    };
-    let mut reasons = Vec::new();
-    for Quorum { kind, needed, working, .. } in &quorums {
-        let left = left_without(sites, working);
-        if left < *needed {
-            reasons.push(format!("Only {left} of the {kind} of {catalog_name} would be left, and it needs {needed}."));
-        }
+fn catalog_name(number: usize) -> String {
+    if number == 0 { "the catalog".to_owned() } else { format!("catalog database {number}") }
+}
+
+/// Why a catalog database might have no failover, however many of its servers work.
+fn of_settings(number: usize, settings: &PostgresSettings) -> Option<String> {
+    let name = catalog_name(number);
+    if settings.witness.is_none() {
+        Some(format!("The servers of {name} are unknown: no witness shows whether a failover would work."))
+    } else if settings.replication == Replication::Waived {
+        Some(format!("The replication of {name} is waived, so a standby may lack its writes."))
+    } else {
+        None
     }
-    reasons
+}
+
+/// Why a group might have too few members without the zone that stops.
+fn of_quorum(quorum: &Quorum, sites: &[Site]) -> Option<String> {
+    let Some(members) = &quorum.members else { return quorum.finding() };
+    let left = left_without(sites, &members.working);
+    let (kind, name, needed) = (quorum.kind.members(), catalog_name(quorum.database), members.needed);
+    (left < needed).then(|| format!("Only {left} of the {kind} of {name} would be left, and it needs {needed}."))
 }
 
 /// Why the other zones might not serve every object, or take every write.
@@ -132,7 +128,31 @@ fn left_without(zones: &[Site], hosts: &[String]) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use cairn_admin_api::{QuorumKind, QuorumMembers};
+
     use super::*;
+
+    /// `zone wait` succeeds if the group is complete. The members run beside the masters, or where Cairn cannot see them.
+    #[test]
+    fn every_zone_can_stop_only_if_the_group_is_complete() {
+        for (hosts, needed) in [(&["a", "b", "c"][..], 2), (&["", "", ""], 2), (&["", ""], 1)] {
+            for alive in 0..1_u32 << hosts.len() {
+                let working = (0..).zip(hosts).filter(|(bit, _)| alive & (1 << bit) != 0).map(|(_, host)| (*host).to_owned());
+                let members = QuorumMembers { expected: hosts.len(), needed, working: working.collect(), missing: Vec::new() };
+                let quorum = Quorum { database: 1, kind: QuorumKind::Watchers, members: Some(members), problem: None };
+                let can_stop = |stopped| {
+                    let sites =
+                        ["a", "b", "c"].map(|host| Site { stops: host == stopped, masters: vec![format!("{host}:9333")] });
+                    of_quorum(&quorum, &sites).is_none()
+                };
+                let are_all_alive = alive.count_ones() as usize == hosts.len();
+                assert_eq!(["a", "b", "c"].into_iter().all(can_stop), are_all_alive, "{quorum:?}");
+                assert_eq!(quorum.is_complete(), are_all_alive, "{quorum:?}");
+            }
+        }
+        let unknown = Quorum { database: 0, kind: QuorumKind::Etcd, members: None, problem: Some("no response".to_owned()) };
+        assert!(of_quorum(&unknown, &[]).unwrap().contains("no response"));
+    }
 
     #[test]
     fn a_server_of_an_unknown_zone_may_be_the_one_that_stops() {

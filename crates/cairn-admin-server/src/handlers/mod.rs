@@ -36,6 +36,7 @@ pub mod prefixes;
 pub mod private;
 mod promotion;
 pub mod public_access;
+mod quorums;
 pub mod remotes;
 pub mod roles;
 

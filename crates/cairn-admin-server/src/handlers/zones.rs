@@ -46,8 +46,12 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
     let hold = if first.backend.divergence().holders.is_empty() { None } else { first.catalog.outage_cause() };
     let reason = hold.map(str::to_owned).or_else(|| admin.readiness().err());
     let others: Vec<_> = first.additional.iter().map(|additional| status_of_additional(admin, additional)).collect();
-    let (mut status, others) =
-        tokio::join!(Box::pin(status_of(admin, first, reason, CATALOG_TIMEOUT)), futures::future::join_all(others));
+    let (mut status, others, quorums) = tokio::join!(
+        Box::pin(status_of(admin, first, reason, CATALOG_TIMEOUT)),
+        futures::future::join_all(others),
+        Box::pin(super::quorums::all(first))
+    );
+    status.quorums = quorums;
     for (number, (other, is_available)) in (1..).zip(others) {
         if is_available {
             merge(&mut status, number, other);
@@ -302,6 +306,7 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, w
         catalog_time_lag_seconds,
         erasure_coding: None,
         promotion_gates: gate.into_iter().collect(),
+        quorums: Vec::new(),
         unavailable_databases: Vec::new(),
     }
 }

@@ -194,7 +194,7 @@ impl PostgresMachine {
     }
 
     /// The groups of servers that writes and a failover need. It takes a few seconds if a server does not respond.
-    pub async fn quorums(&self) -> CatalogResult<Vec<super::Quorum>> {
+    pub async fn quorums(&self) -> Vec<super::Quorum> {
         super::failover::members::quorums(&self.inner.pool).await
     }
 

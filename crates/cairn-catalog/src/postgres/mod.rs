@@ -27,6 +27,7 @@ mod inspect;
 mod locks;
 mod lookups;
 mod machine;
+mod peek;
 mod pool;
 mod pooler;
 mod prefetch;
@@ -44,7 +45,7 @@ mod tls;
 mod upkeep;
 mod writes;
 
-pub use failover::members::Quorum;
+pub use failover::members::{Members, Quorum, QuorumKind};
 pub use machine::PostgresMachine;
 
 pub use crate::Generations;
@@ -64,7 +65,8 @@ pub use failover::server_reports::{ServerReport, ServerRole};
 pub use failover::witness::{Confirmation, EarlyFailover, Witness};
 pub use housekeeping::{Housekeeping, UsagePass};
 pub use inspect::{InactiveSlot, Inspected, ServerAddresses, inspect, server_addresses};
-pub use schema::{has_schema, migrate};
+pub use peek::peek_note;
+pub use schema::migrate;
 pub use settings::{ConnectionString, Endpoint, PostgresSettings, Primary, Replication, ServerInstance};
 pub use test_commits::TestCommits;
 pub use tls::TlsSettings;

@@ -44,6 +44,7 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
         tokio::join!(administrator.call(endpoints::GetZones()), catalog, weak_points, upgrade, root_keys);
     let status = status?;
     let (weak_points, placement) = weak_points.map(|found| (found.reasons, found.placement)).unzip();
+    let weak_points = status.weak_points(weak_points);
     let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).cloned().collect();
     let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
     // The page shows a notice only once if all zones report it.

@@ -519,6 +519,7 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
     findings.extend(super::redundancy::additional_databases(&status));
     findings.extend(status.zones.iter().map(zone_state));
     findings.push(super::redundancy::data(&status));
+    findings.extend(super::redundancy::quorums(&status));
     findings.extend(status.erasure_coding.as_ref().map(super::redundancy::erasure_coding));
     let refuses_writes = status.reason.is_some();
     if refuses_writes {

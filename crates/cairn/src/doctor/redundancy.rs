@@ -13,6 +13,7 @@ use cairn_catalog::embedded::log::zone_log::{OpenError, ZoneLog};
 use cairn_catalog::postgres::{PostgresSettings, Replication};
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::{self, Inspection, ZoneState};
+use futures::future::OptionFuture;
 
 use super::checks;
 use super::finding::{Finding, Level};
@@ -22,13 +23,13 @@ use crate::placement::{GATEWAY_TIMEOUT, PlacementCheck};
 /// The alert `CairnCatalogBackup` has the same limit.
 const BACKUP_AGE_SECONDS_MAX: u64 = 15 * 60;
 
-/// Builds the check for weak points that the admin server runs. It looks for a shared disk in embedded mode, and for missing
-/// standbys and shared datacentres in clustered mode. `places` is the check of a clustered store's placement.
+/// Builds the check for weak points that the admin server runs. It looks for a shared disk in embedded mode, and for waived
+/// replication and shared datacentres in clustered mode. `places` is the check of a clustered store's placement.
 pub fn weak_points(environment: &Environment, foundation: &Foundation, places: Option<Arc<PlacementCheck>>) -> WeakPointCheck {
     if let Foundation::Directories(locations, _) = foundation {
         let environment = environment.clone();
         let locations = locations.clone();
-        return Box::new(move |_| {
+        return Box::new(move || {
             let environment = environment.clone();
             let locations = locations.clone();
             Box::pin(async move {
@@ -36,20 +37,13 @@ pub fn weak_points(environment: &Environment, foundation: &Foundation, places: O
             })
         });
     }
-    let databases = foundation.catalog_settings();
-    Box::new(move |unavailable| {
-        let mut checks = Vec::new();
-        for (number, settings) in databases.iter().enumerate() {
-            checks.push(standbys(number, settings.clone(), unavailable.contains(&number)));
-        }
-        let checks = futures::future::join_all(checks);
+    let waivers: Vec<String> = foundation.catalog_settings().iter().enumerate().filter_map(waiver).collect();
+    Box::new(move || {
+        let mut all_reasons = waivers.clone();
         let places = places.clone();
         Box::pin(async move {
-            let locating = async { Some(places.as_ref()?.run(GATEWAY_TIMEOUT).await) };
-            let (of_standbys, found) = tokio::join!(checks, locating);
-            let placement_findings = found.as_ref().map_or_default(placement);
-            let mut all_reasons: Vec<String> = of_standbys.into_iter().flatten().collect();
-            all_reasons.extend(reasons(&placement_findings));
+            let found = OptionFuture::from(places.as_ref().map(|places| places.run(GATEWAY_TIMEOUT))).await;
+            all_reasons.extend(reasons(&found.as_ref().map_or_default(placement)));
             WeakPoints { reasons: all_reasons, placement: found }
         })
     })
@@ -266,19 +260,16 @@ pub(super) fn erasure_coding(coding: &cairn_admin_api::ErasureCoding) -> Finding
     report("erasureCoding", found, "While a zone is lost, one more failed disk loses data.", remedy)
 }
 
-/// Describes the weak point in a database's synchronous standbys. Returns `None` if it has at least two.
-async fn standbys(number: usize, settings: PostgresSettings, is_unavailable: bool) -> Option<String> {
+/// The servers that a catalog database lacks, as the running gateway counts them.
+pub(super) fn quorums(status: &StoreStatus) -> impl Iterator<Item = Finding> {
+    status.quorum_findings().into_iter().map(|found| {
+        let remedy = "Stop a zone only if `cairn admin zone can-stop` permits it.";
+        Finding::warning("catalogServers", found, "The loss of a datacentre may stop the store.", remedy)
+    })
+}
+
+fn waiver((number, settings): (usize, &PostgresSettings)) -> Option<String> {
     let name = if number == 0 { "The catalog database".to_owned() } else { format!("Catalog database {number}") };
-    if is_unavailable {
-        return Some(format!("{name} is unavailable, so its standbys are unknown."));
-    }
-    if settings.replication == Replication::Waived {
-        return Some(format!("{name} runs with replication waived. Losing its server loses the store."));
-    }
-    match super::clusters::inspect_database(&settings, number).await.map(|inspected| inspected.synchronous_standbys) {
-        Ok(2..) => None,
-        Ok(1) => Some(format!("{name} has 1 of 2 synchronous standbys. If one more server fails, its writes fail.")),
-        Ok(_) => Some(format!("{name} has no synchronous standby, so its writes wait and then fail.")),
-        Err(error) => Some(format!("{name} did not report its standbys: {error}.")),
-    }
+    let is_waived = settings.replication == Replication::Waived;
+    is_waived.then(|| format!("{name} runs with replication waived. Losing its server loses the store."))
 }

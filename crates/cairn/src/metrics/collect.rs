@@ -78,6 +78,7 @@ pub async fn collect(
             let stores: Vec<_> = first.databases().map(|database| database.store.status()).collect();
             zones(&mut text, first, &status, &stores);
             catalog(&mut text, first);
+            quorums(&mut text, &status.quorums);
             load(&mut text, first).await;
             review(&mut text, first).await;
             shards(&mut text, first).await;
@@ -376,9 +377,27 @@ fn promotion_gates(text: &mut Exposition, gates: &[api::PromotionGate]) {
         }
     }
     let mut samples = text.family(&CATALOG_GATE_BLOCKED);
-    for (number, gate) in gates.iter().enumerate().filter(|(_, gate)| gate.server.is_some()) {
+    for (number, gate) in gates.iter().enumerate().filter(|(_, gate)| gate.server.is_some() || gate.blocked.is_some()) {
         samples.sample(&[&number.to_string()], u8::from(gate.blocked.is_some()));
     }
+}
+
+fn quorums(text: &mut Exposition, quorums: &[api::Quorum]) {
+    let mut each = |family, value: &dyn Fn(&api::Quorum) -> Option<usize>| {
+        let mut samples = text.family(family);
+        for quorum in quorums {
+            let kind = match quorum.kind {
+                api::QuorumKind::Postgresql => "postgresql",
+                api::QuorumKind::Etcd => "etcd",
+                api::QuorumKind::Watchers => "watchers",
+            };
+            if let Some(value) = value(quorum) {
+                samples.sample(&[&quorum.database.to_string(), kind], value);
+            }
+        }
+    };
+    each(&CATALOG_QUORUM_KNOWN, &|quorum| Some(quorum.members.is_some().into()));
+    each(&CATALOG_QUORUM_MISSING, &api::Quorum::missing);
 }
 
 fn catalog(text: &mut Exposition, first: &Database) {

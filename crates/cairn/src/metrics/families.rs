@@ -167,7 +167,11 @@ families! {
     CATALOG_GATE_PROTECTS = "cairn_catalog_gate_protects" Gauge ["database"]
         "1 if the promotion gate protects a catalog database. Absent if that is unknown, or if the database cannot have the gate.";
     CATALOG_GATE_BLOCKED = "cairn_catalog_gate_blocked" Gauge ["database"]
-        "1 while the promotion gate can approve no server as a catalog database's primary. Absent without the gate.";
+        "1 while the promotion gate can approve no server, or an election has lasted over 30 s. Absent without the gate.";
+    CATALOG_QUORUM_MISSING = "cairn_catalog_quorum_missing_members" Gauge ["database", "kind"]
+        "Members that do not work, by kind: postgresql, etcd, or the promotion gate's watchers. Absent if unknown.";
+    CATALOG_QUORUM_KNOWN = "cairn_catalog_quorum_known" Gauge ["database", "kind"]
+        "1 if the gateway could count those members. Absent if the database has none of that kind, or waives replication.";
     CATALOG_HELD = "cairn_catalog_primary_held" Gauge []
         "1 while requests fail because a PostgreSQL primary lacks acknowledged changes that another server has.";
     CATALOG_SERVERS_AHEAD = "cairn_catalog_servers_ahead" Gauge []

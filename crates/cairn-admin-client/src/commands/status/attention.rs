@@ -50,7 +50,7 @@ pub fn of_zones(status: &StoreStatus) -> Vec<String> {
     }
     findings.extend(status.notices.iter().map(|notice| format!("{notice}.")));
     findings.extend(status.placement_wait().map(str::to_owned));
-    if !status.is_fully_replicated() {
+    if !status.is_healthy() {
         findings.push("Do not take a zone offline until `cairn admin zone wait` succeeds.".to_owned());
     }
     findings.extend(catalog_time_notice(status));

@@ -43,7 +43,8 @@ pub async fn run(
         return Ok(());
     }
     let time_left = timeout.map(|timeout| timeout.saturating_sub(started.elapsed()));
-    if wait::poll(client, Progress::new(output), time_left).await?.is_fully_replicated() {
+    let is_done = cairn_admin_api::StoreStatus::is_fully_replicated;
+    if is_done(&wait::poll(client, Progress::new(output), time_left, is_done).await?) {
         output.remark("All three zones are healthy, and all data is fully replicated.");
         return Ok(());
     }

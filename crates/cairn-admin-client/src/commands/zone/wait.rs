@@ -1,4 +1,4 @@
-//! `cairn admin zone wait`: shows the progress of repair until the store is fully replicated.
+//! `cairn admin zone wait`: shows the progress of repair until the zones, the data and the catalog's servers are healthy.
 
 use std::time::Duration;
 
@@ -14,23 +14,28 @@ use crate::{Client, ClientResult};
 const UNAVAILABLE_MAX: Duration = Duration::from_secs(30);
 
 pub async fn run(client: &Client, output: Output, timeout: Option<Duration>) -> ClientResult<()> {
-    let status = poll(client, Progress::new(output), timeout).await?;
+    let status = poll(client, Progress::new(output), timeout, StoreStatus::is_healthy).await?;
     output.result(&status, || render::store_health(&status))?;
-    if status.is_fully_replicated() {
+    if status.is_healthy() {
         return Ok(());
     }
     let message = "Timed out before the store was fully replicated; see above. Do not take another zone offline.";
     Err(Failure::new(FailureCode::Unavailable, message))
 }
 
-/// Returns the first status that is fully replicated, or the status at the timeout.
-pub async fn poll(client: &Client, mut display: Progress, timeout: Option<Duration>) -> ClientResult<StoreStatus> {
+/// Returns the first status that `is_done`, or the status at the timeout.
+pub async fn poll(
+    client: &Client,
+    mut display: Progress,
+    timeout: Option<Duration>,
+    is_done: fn(&StoreStatus) -> bool,
+) -> ClientResult<StoreStatus> {
     let started = Instant::now();
     let mut last_response = started;
     loop {
         let response = client.call(endpoints::GetZones()).await;
         match &response {
-            Ok(status) if !status.is_fully_replicated() => {
+            Ok(status) if !is_done(status) => {
                 last_response = Instant::now();
                 let (message, percent) = remaining(status);
                 let time_left = status.repair.seconds_left.map(|seconds| format!(" About {} left.", render::span(seconds)));
@@ -52,6 +57,11 @@ pub async fn poll(client: &Client, mut display: Progress, timeout: Option<Durati
 
 /// What the command is waiting for, and how much of that is done.
 fn remaining(status: &StoreStatus) -> (String, Option<u64>) {
+    if status.is_fully_replicated()
+        && let Some(quorum) = status.quorums.iter().find(|quorum| !quorum.is_complete())
+    {
+        return (format!("Waiting for the catalog's {}; see `cairn status`.", quorum.kind.members()), None);
+    }
     if let Some(zone) = status.zones.iter().find(|zone| !zone.is_healthy()) {
         let name = &zone.name;
         return match &zone.phase {

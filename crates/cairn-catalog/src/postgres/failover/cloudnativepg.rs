@@ -13,6 +13,7 @@ mod promotion;
 mod receivers;
 mod rejoin;
 mod status;
+mod watchers;
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,7 +38,7 @@ use self::status::{ClusterStatus, Verdict};
 use crate::StandbyRepairs;
 use crate::postgres::promote::Situation;
 use crate::postgres::settings::{LEASE_DURATION, PostgresSettings, Primary, ServerInstance};
-use crate::postgres::{Approvals, Confirmation, EarlyFailover, GateState, Witness};
+use crate::postgres::{Approvals, Confirmation, EarlyFailover, GateState, Members, Witness};
 
 /// What `cairn doctor` reports about CloudNativePG.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -207,6 +208,17 @@ impl Witness for CloudNativePg {
 
     fn gate(&self) -> BoxFuture<'_, GateState> {
         Box::pin(async move { self.gate_state().await.unwrap_or_else(GateState::Unknown) })
+    }
+
+    fn watchers(&self) -> BoxFuture<'_, Result<Option<Members>, String>> {
+        Box::pin(self.read_watchers())
+    }
+
+    fn reports_primary(&self) -> BoxFuture<'_, Option<bool>> {
+        Box::pin(async {
+            let status = self.status_with_lease().await.ok()?;
+            Some(status.settled_primary().is_some() && status.lease.holder() == Some(status.current_primary.as_str()))
+        })
     }
 
     fn obeys_gate(&self) -> bool {

@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::witness::Witness;
 use crate::postgres::pool::Pool;
+use crate::postgres::settings::Replication;
 use crate::{CatalogError, CatalogResult};
 
+/// The deadline for counting one group. A scrape of the metrics waits for it.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a standby may take to replay what the primary has written.
 const REPLAY_WAIT_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -16,22 +20,63 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STANDBYS: &str = "SELECT coalesce(array_agg(coalesce(host(client_addr), '')) FILTER (WHERE replay_lsn >= $1::text::pg_lsn), \
     '{}'), count(*) FROM pg_stat_replication WHERE sync_state <> 'async'";
 
-/// A group of servers that works while enough of them do.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Quorum {
-    /// What the servers are, in the plural.
-    pub kind: &'static str,
-    /// How many must work.
-    pub needed: usize,
-    /// The host of each that has just shown that it works.
-    pub working: Vec<String>,
+/// What the members of a [`Quorum`] are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum QuorumKind {
+    /// The primary and its synchronous standbys.
+    Postgres,
+    /// The voting members of Patroni's etcd.
+    Etcd,
+    /// The processes that keep an election going under the promotion gate (P14).
+    Watchers,
 }
 
-/// The PostgreSQL servers, and those of the witness. Fails if either is unknown.
-pub(in crate::postgres) async fn quorums(pool: &Pool) -> CatalogResult<Vec<Quorum>> {
+/// A group that works while enough of its members do.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Quorum {
+    /// What the members are.
+    pub kind: QuorumKind,
+    /// The members, or why they are unknown.
+    pub members: Result<Members, String>,
+}
+
+/// The members of a [`Quorum`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Members {
+    /// How many the group should have.
+    pub expected: usize,
+    /// How many must work.
+    pub needed: usize,
+    /// The host of each that has just shown that it works. A host that is not known is an empty string.
+    pub working: Vec<String>,
+    /// The names of the others, as far as they are known.
+    pub missing: Vec<String>,
+}
+
+/// Counts each group separately, so that a fault of one hides no other. A database whose replication is waived has no group.
+pub(in crate::postgres) async fn quorums(pool: &Pool) -> Vec<Quorum> {
+    if pool.settings().replication == Replication::Waived {
+        return Vec::new();
+    }
+    let witness = pool.settings().witness.as_deref();
+    let (postgres, etcd, watchers) = futures::join!(
+        count(QuorumKind::Postgres, Some(async { servers(pool).await.map(Some).map_err(|error| error.to_string()) })),
+        count(QuorumKind::Etcd, witness.map(Witness::etcd_members)),
+        count(QuorumKind::Watchers, witness.map(Witness::watchers)),
+    );
+    [postgres, etcd, watchers].into_iter().flatten().collect()
+}
+
+/// Returns `None` if the database has no such group.
+async fn count(kind: QuorumKind, members: Option<impl Future<Output = Result<Option<Members>, String>>>) -> Option<Quorum> {
+    let late = |_| Err(format!("no response within {} s", COUNT_TIMEOUT.as_secs()));
+    let members = timeout(COUNT_TIMEOUT, Box::pin(members?)).await.unwrap_or_else(late).transpose()?;
+    Some(Quorum { kind, members })
+}
+
+async fn servers(pool: &Pool) -> CatalogResult<Members> {
     let unknown = |reason: &str| CatalogError::Unavailable(reason.to_owned());
     let primary = pool.monitor().verified_primary().ok_or_else(|| unknown("there is no verified primary"))?;
-    let witness = pool.settings().witness.as_ref().ok_or_else(|| unknown("no witness shows whether a failover would work"))?;
     let written: String = pool.read_row("SELECT pg_current_wal_flush_lsn()::text", &[]).await?.get(0);
     let until = Instant::now() + REPLAY_WAIT_MAX;
     let mut working = loop {
@@ -46,6 +91,5 @@ pub(in crate::postgres) async fn quorums(pool: &Pool) -> CatalogResult<Vec<Quoru
         return Err(unknown("the primary has just changed"));
     }
     working.push(primary.endpoint.address.map_or_default(|address| address.ip().to_string()));
-    let servers = Quorum { kind: "PostgreSQL servers", needed: 2, working };
-    Ok(std::iter::once(servers).chain(witness.quorum().await.map_err(CatalogError::Unavailable)?).collect())
+    Ok(Members { expected: 3, needed: 2, working, missing: Vec::new() })
 }

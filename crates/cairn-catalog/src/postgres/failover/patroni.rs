@@ -17,6 +17,7 @@ mod early_failover;
 pub mod etcd;
 mod gate_state;
 mod promote;
+mod watchers;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -37,7 +38,7 @@ use super::primary_monitor::POLL_INTERVAL;
 use super::promote::Situation;
 use crate::postgres::settings::Primary;
 use crate::postgres::tls::TlsSettings;
-use crate::postgres::{Approvals, Confirmation, EarlyFailover, GateState, Witness};
+use crate::postgres::{Approvals, Confirmation, EarlyFailover, GateState, Members, Witness};
 
 /// Allows for clock drift and for rounding to whole seconds.
 const MARGIN: Duration = Duration::from_secs(1);
@@ -188,6 +189,13 @@ impl LeaderState {
         self.record.clone().map(|record| Approvals { record, server: self.leader.clone() })
     }
 
+    /// A candidate holds the lock already while its hook runs, and keeps it if its promotion crashes.
+    fn has_approved_primary(&self) -> bool {
+        let fields = &self.member.fields;
+        let is_primary = (fields["role"] == "primary" || fields["role"] == "master") && fields["state"] == "running";
+        is_primary && self.record.as_ref().is_none_or(|record| record.approved.server == self.leader)
+    }
+
     /// Whether Patroni has published this timeline, so that `check_timeline` excludes the earlier ones.
     ///
     /// Patroni derives the required timeline from the parent timeline in its history. The result is too low if the primary has
@@ -329,8 +337,22 @@ impl Witness for Patroni {
         Box::pin(async { self.state().await.ok().map(|state| state.election) })
     }
 
-    fn quorum(&self) -> BoxFuture<'_, Result<Option<crate::postgres::Quorum>, String>> {
-        Box::pin(async { self.etcd.quorum(&self.key("leader")).await.map(Some) })
+    fn etcd_members(&self) -> BoxFuture<'_, Result<Option<Members>, String>> {
+        Box::pin(async { self.etcd.members(&self.key("leader")).await.map(Some) })
+    }
+
+    fn watchers(&self) -> BoxFuture<'_, Result<Option<Members>, String>> {
+        Box::pin(self.read_watchers())
+    }
+
+    fn reports_primary(&self) -> BoxFuture<'_, Option<bool>> {
+        Box::pin(async {
+            match self.state().await {
+                Ok(state) => Some(state.has_approved_primary()),
+                Err(LeaderLockError::NoLeader { .. }) => Some(false),
+                Err(_) => None,
+            }
+        })
     }
 
     fn situation(&self) -> BoxFuture<'_, Result<Situation, String>> {

@@ -1,11 +1,14 @@
 //! Whether the promotion gate protects the store (P14), for administrators.
 
+mod stall;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use self::stall::Stall;
 use super::gate::{Approval, Record};
 use super::primary_monitor::PrimaryMonitor;
 use crate::postgres::settings::{PostgresSettings, Replication};
@@ -115,9 +118,25 @@ impl PostgresSettings {
 
 /// Keeps the monitor's view of the gate current, so that a status or a metric waits for no witness.
 pub(super) async fn watch(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings) {
+    let mut stall = Stall::default();
     loop {
         let state = settings.gate().await;
-        monitor.gate.lock().state = state;
+        let is_gated = {
+            let mut gate = monitor.gate.lock();
+            gate.state = state;
+            gate.is_on()
+        };
+        let overdue = if is_gated
+            && monitor.verified_primary().is_none()
+            && let Some(witness) = &settings.witness
+        {
+            let reports_primary = timeout(READ_TIMEOUT, witness.reports_primary()).await.ok().flatten();
+            stall.observe(reports_primary, Instant::now())
+        } else {
+            stall = Stall::default();
+            None
+        };
+        monitor.gate.lock().overdue = overdue;
         sleep(READ_INTERVAL).await;
     }
 }
@@ -126,6 +145,8 @@ pub(super) async fn watch(monitor: Arc<PrimaryMonitor>, settings: PostgresSettin
 pub(super) struct GateView {
     /// From [`watch`].
     state: GateState,
+    /// From [`watch`] too. Set while an election does not end, whatever the state of the gate.
+    overdue: Option<Blocked>,
     /// The record with which the witness last confirmed a primary.
     pub record: Option<Record<String>>,
     /// From the last heartbeat.
@@ -135,7 +156,8 @@ pub(super) struct GateView {
 impl GateView {
     pub(super) fn new(settings: &PostgresSettings) -> Self {
         let unread = || GateState::Unknown("this gateway has not read the witness yet".to_owned());
-        Self { state: settings.unsupported_gate().unwrap_or_else(unread), record: None, has_ungated_sessions: None }
+        let state = settings.unsupported_gate().unwrap_or_else(unread);
+        Self { state, overdue: None, record: None, has_ungated_sessions: None }
     }
 
     /// Whether the record existed at the last confirmation, or at the last read.
@@ -146,6 +168,7 @@ impl GateView {
     /// A published refusal can outlast the outage by a few seconds, so it does not count while the gateway `has_lease`.
     pub(super) fn protection(&self, has_lease: bool) -> Protection {
         let protection = Protection::of(self.state.clone(), self.has_ungated_sessions);
-        if has_lease { Protection { blocked: None, ..protection } } else { protection }
+        let blocked = if has_lease { None } else { protection.blocked.or_else(|| self.overdue.clone()) };
+        Protection { blocked, ..protection }
     }
 }

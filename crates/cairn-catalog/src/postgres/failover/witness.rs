@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 
 use super::promote::{Situation, UNSUPPORTED};
 use crate::StandbyRepairs;
-use crate::postgres::{Approvals, CloudNativePgState, ElectionSettings, GateState, Primary, Quorum, ServerInstance};
+use crate::postgres::{Approvals, CloudNativePgState, ElectionSettings, GateState, Members, Primary, ServerInstance};
 
 /// A witness's proof that a server is the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,9 +118,19 @@ pub trait Witness: Send + Sync {
         Box::pin(std::future::ready(None))
     }
 
-    /// The servers of the lock service. `None` if it is not part of the store, as Kubernetes' API server is not.
-    fn quorum(&self) -> BoxFuture<'_, Result<Option<Quorum>, String>> {
+    /// The members of etcd. `None` if the lock service is not part of the store, as Kubernetes' API server is not.
+    fn etcd_members(&self) -> BoxFuture<'_, Result<Option<Members>, String>> {
         Box::pin(std::future::ready(Ok(None)))
+    }
+
+    /// The watchers of the promotion gate. `None` while the gate is off.
+    fn watchers(&self) -> BoxFuture<'_, Result<Option<Members>, String>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
+    /// Whether the cluster manager reports that the approved server runs as the primary; `None` if unknown. It proves nothing.
+    fn reports_primary(&self) -> BoxFuture<'_, Option<bool>> {
+        Box::pin(std::future::ready(None))
     }
 
     /// The servers, for an administrator who chooses the primary.

@@ -65,7 +65,7 @@ impl GateDriver {
 
     /// Never returns.
     pub async fn run(self) {
-        futures::join!(self.follow_elections(), self.maintain_record());
+        futures::join!(self.follow_elections(), self.maintain_record(), self.api.announce_watcher());
     }
 
     async fn follow_elections(&self) {

@@ -12,7 +12,7 @@ use http::{Request, StatusCode};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
-use crate::postgres::Quorum;
+use crate::postgres::Members;
 use crate::postgres::tls::TlsSettings;
 
 /// etcd's client port.
@@ -112,24 +112,25 @@ impl Etcd {
     }
 
     /// The voting members that serve a linearizable read of this key. Only the configured endpoints are asked.
-    pub(super) async fn quorum(&self, key: &str) -> Result<Quorum, String> {
+    pub(super) async fn members(&self, key: &str) -> Result<Members, String> {
         let list = self.post("/v3/cluster/member/list", json!({})).await?;
         let members = list["members"].as_array().ok_or_else(|| parse_error("the members"))?;
-        let mut voters: Vec<_> =
-            members.iter().filter(|member| member["isLearner"] != true).map(|member| &member["ID"]).collect();
-        let needed = voters.len() / 2 + 1;
+        let mut voters: Vec<_> = members.iter().filter(|member| member["isLearner"] != true).collect();
+        let expected = voters.len();
         let query = json!({ "key": key });
         let mut working = Vec::new();
         let reads = self.endpoints.iter().map(|endpoint| endpoint.post_as(self.user.as_ref(), "/v3/kv/range", &query));
         for (endpoint, response) in self.endpoints.iter().zip(futures::future::join_all(reads).await) {
             let Ok(response) = response else { continue };
             // Two endpoints can reach one member.
-            if let Some(at) = voters.iter().position(|id| **id == response["header"]["member_id"]) {
-                voters.swap_remove(at);
+            if let Some(at) = voters.iter().position(|voter| voter["ID"] == response["header"]["member_id"]) {
+                voters.remove(at);
                 working.push(endpoint.origin.host.clone());
             }
         }
-        Ok(Quorum { kind: "etcd members", needed, working })
+        // A member that has never started has no name.
+        let missing = voters.iter().filter_map(|voter| voter["name"].as_str().map(str::to_owned)).collect();
+        Ok(Members { expected, needed: expected / 2 + 1, working, missing })
     }
 }
 

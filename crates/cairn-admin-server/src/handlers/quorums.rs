@@ -1,0 +1,43 @@
+//! Counts the servers of each catalog database. The status, the weak points, `can-stop` and the metrics all use this count.
+
+use cairn_admin_api as api;
+use cairn_catalog::postgres::{Members, Quorum, QuorumKind};
+use cairn_store::api::StoreResult;
+use futures::FutureExt as _;
+
+use crate::{Database, Mode};
+
+/// The groups of all databases. It takes a few seconds if a server does not respond.
+pub(super) async fn all(first: &Database) -> Vec<api::Quorum> {
+    // Without the boxes, the futures of the callers nest deeper than the compiler's limit.
+    let counts: Vec<_> = first.databases().enumerate().map(|(number, database)| of(database, number).boxed()).collect();
+    futures::future::join_all(counts).await.into_iter().flatten().collect()
+}
+
+/// An unavailable database is not queried, so that it delays no report.
+async fn of(database: &Database, number: usize) -> Vec<api::Quorum> {
+    let Mode::Clusters { catalog, .. } = &database.backend.form else { return Vec::new() };
+    let counting = async { StoreResult::Ok(catalog.machine().quorums().await) };
+    let Ok(quorums) = database.store.if_available(Box::pin(counting)).await else {
+        let problem = Some("it is unavailable".to_owned());
+        return vec![api::Quorum { database: number, kind: api::QuorumKind::Postgresql, members: None, problem }];
+    };
+    quorums.into_iter().map(|quorum| view(quorum, number)).collect()
+}
+
+fn view(quorum: Quorum, database: usize) -> api::Quorum {
+    let kind = match quorum.kind {
+        QuorumKind::Postgres => api::QuorumKind::Postgresql,
+        QuorumKind::Etcd => api::QuorumKind::Etcd,
+        QuorumKind::Watchers => api::QuorumKind::Watchers,
+    };
+    match quorum.members {
+        Ok(Members { expected, needed, working, missing }) => api::Quorum {
+            database,
+            kind,
+            members: Some(api::QuorumMembers { expected, needed, working, missing }),
+            problem: None,
+        },
+        Err(problem) => api::Quorum { database, kind, members: None, problem: Some(problem) },
+    }
+}
