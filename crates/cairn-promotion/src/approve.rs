@@ -11,6 +11,7 @@ use crate::keys::Change;
 use crate::member::Member;
 use crate::refusal::explain;
 use crate::survey::Survey;
+use crate::{disk, failures};
 
 /// The length of a gateway's lease (P4).
 pub const LEASE: Duration = Duration::from_secs(3);
@@ -31,7 +32,7 @@ enum Outcome {
 /// for the refusal.
 pub async fn run(member: &Member) -> Result<(), String> {
     let start = Instant::now();
-    let mut hook = Hook { member, lock: None, timeout: Cluster::default().ttl() };
+    let mut hook = Hook { member, lock: None, timeout: Cluster::default().ttl(), has_reported_disk: false };
     let mut logged = String::new();
     loop {
         let reason = match hook.attempt().await {
@@ -57,6 +58,7 @@ struct Hook<'a> {
     /// How long the hook retries. This is Patroni's `ttl`, because a refusal keeps the member out of the leader race for that
     /// long.
     timeout: Duration,
+    has_reported_disk: bool,
 }
 
 impl Hook<'_> {
@@ -73,7 +75,7 @@ impl Hook<'_> {
             Ok(None) => return Ok(Outcome::Refused("the promotion gate is off, so it approves nothing".to_owned())),
             Err(reason) => return Ok(Outcome::Refused(reason)),
         };
-        if let Err(reason) = cluster.check_size() {
+        if let Err(reason) = cluster.check_size().and_then(|()| crate::settings::check_candidate(&self.member.config, &cluster)) {
             return Ok(Outcome::Refused(reason));
         }
         // Every lease on the old primary has ended one lease length after this member got the lock. If the leader key has
@@ -89,14 +91,17 @@ impl Hook<'_> {
         match survey.decide(&record, name) {
             Decision::Keep => Ok(Outcome::Approved),
             Decision::Approve(next) => {
-                if !keys.write_record(&cluster, &next).await? {
+                if let Some(outcome) = self.give_way(&cluster, &record).await? {
+                    return Ok(outcome);
+                }
+                if !failures::write_record(keys, &cluster, &record, &next).await? {
                     return Ok(Outcome::Pending("the record or the leader lock has changed".to_owned()));
                 }
                 tracing::info!("{name} is approved for timeline {}", next.approved.timeline);
                 Ok(Outcome::Approved)
             }
             Decision::Withdraw(next) => {
-                keys.write_record(&cluster, &next).await?;
+                failures::write_record(keys, &cluster, &record, &next).await?;
                 Ok(Outcome::Pending(format!("the unused approval of {} is being withdrawn", record.approved.server)))
             }
             Decision::Restart(server) => {
@@ -112,6 +117,25 @@ impl Hook<'_> {
         }
     }
 
+    /// Returns an outcome if this member could be approved, but its promotion has failed before or would fail now (ADR 118).
+    async fn give_way(&mut self, cluster: &Cluster, record: &Record<String>) -> Result<Option<Outcome>, String> {
+        let Member { name, keys, config, .. } = self.member;
+        let shortage = config.data_dir.as_deref().and_then(|data_dir| disk::check(name, data_dir).err());
+        if let Some(reason) = &shortage
+            && !self.has_reported_disk
+        {
+            self.has_reported_disk = keys.transact(cluster, &[LEADER], &[failures::entry(keys, name, reason).await?]).await?;
+        } else if let Some((_, reason)) = failures::list(cluster).into_iter().find(|(failed, _)| failed == name) {
+            let successor = |survey: &Survey| failures::contest(cluster, record, survey).successor(name).cloned();
+            let survey = Survey::until(self.member, cluster, CATCH_UP, |survey| successor(survey).is_some()).await;
+            if let Some(successor) = successor(&survey) {
+                return self.release(cluster, format!("{successor} can take over, and {reason}")).await.map(Some);
+            }
+        }
+        // While this member holds the lock, the others stream its WAL, and can become successors.
+        Ok(shortage.map(Outcome::Pending))
+    }
+
     async fn refuse(
         &self,
         cluster: &Cluster,
@@ -119,7 +143,7 @@ impl Hook<'_> {
         survey: &Survey,
         refusal: &Refusal<String>,
     ) -> Result<Outcome, String> {
-        let Member { name, keys, .. } = self.member;
+        let name = &self.member.name;
         let (reason, _) = explain(refusal, name, record, survey);
         let timeline = record.approved.timeline;
         let is_heading_for_timeline =
@@ -128,16 +152,19 @@ impl Hook<'_> {
         Ok(match refusal {
             Refusal::Silent(_) | Refusal::NoSecondServer | Refusal::NotFenced => Outcome::Pending(reason),
             Refusal::WrongTimeline(_) if may_catch_up => Outcome::Pending(reason),
-            Refusal::Behind(_) | Refusal::WrongTimeline(_) | Refusal::Unapproved(_) => {
-                // Delete Patroni's failover key. While it exists, Patroni would shut this server down before it releases the
-                // lock, and that shutdown never ends while a server with more WAL streams from this one. The watchers propose a
-                // server once the lock is free.
-                if cluster.entry(FAILOVER).is_some() && !cluster.is_paused() {
-                    keys.transact(cluster, &[LEADER], &[Change::Delete(FAILOVER.to_owned())]).await?;
-                }
-                Outcome::Refused(reason)
-            }
+            Refusal::Behind(_) | Refusal::WrongTimeline(_) | Refusal::Unapproved(_) => self.release(cluster, reason).await?,
         })
+    }
+
+    /// Refuses this member in favour of another, so that Patroni releases the lock.
+    async fn release(&self, cluster: &Cluster, reason: String) -> Result<Outcome, String> {
+        // Delete Patroni's failover key. While it exists, Patroni would shut this server down before it releases the lock, and
+        // that shutdown never ends while a server with more WAL streams from this one. The watchers propose a server once the
+        // lock is free.
+        if cluster.entry(FAILOVER).is_some() && !cluster.is_paused() {
+            self.member.keys.transact(cluster, &[LEADER], &[Change::Delete(FAILOVER.to_owned())]).await?;
+        }
+        Ok(Outcome::Refused(reason))
     }
 }
 

@@ -5,6 +5,7 @@ mod document;
 use std::path::{Path, PathBuf};
 
 use cairn_catalog::postgres::{EtcdUser, key_prefix};
+use serde_json::Value;
 
 use self::document::Document;
 use crate::address::{decode, split_port};
@@ -38,6 +39,8 @@ pub struct PatroniConfig {
     /// `NAME:PASSWORD` for Patroni's REST API.
     pub api_user: Option<String>,
     pub api_tls: Tls,
+    /// The section `postgresql`, with Patroni's Booleans. Each of its settings overrides the one in etcd.
+    pub postgresql: Value,
 }
 
 pub struct EtcdConfig {
@@ -45,6 +48,9 @@ pub struct EtcdConfig {
     pub endpoints: Vec<String>,
     pub tls: Option<Tls>,
     pub user: Option<EtcdUser>,
+    /// The setting with which Patroni 5 verifies less of etcd's certificate. The hook and the gateways have no such setting, so
+    /// the gate does not follow it.
+    pub relaxation: Option<&'static str>,
 }
 
 /// A role in PostgreSQL.
@@ -63,11 +69,12 @@ impl PatroniConfig {
     }
 
     fn load_with(path: &Path, variables: &[(String, String)]) -> Result<Self, String> {
-        let document = Document::read(path)?;
-        Self::of(&document, variables).map_err(|error| format!("{}: {error}", path.display()))
+        let document = Document::read(path, true)?;
+        let postgresql = Document::read(path, false)?.get("postgresql").clone();
+        Self::of(&document, postgresql, variables).map_err(|error| format!("{}: {error}", path.display()))
     }
 
-    fn of(document: &Document, variables: &[(String, String)]) -> Result<Self, String> {
+    fn of(document: &Document, postgresql: Value, variables: &[(String, String)]) -> Result<Self, String> {
         let mut etcdctl_user = None;
         for (name, value) in variables.iter().filter(|(_, value)| !value.is_empty()) {
             if VARIABLES.iter().any(|start| name.starts_with(start)) {
@@ -100,6 +107,7 @@ impl PatroniConfig {
                 identity: identity(document, "ctl.certfile", "ctl.keyfile")?,
                 verification: api_verification(document),
             },
+            postgresql,
         })
     }
 }
@@ -153,8 +161,14 @@ impl EtcdConfig {
             endpoints,
             tls: (protocol == "https").then_some(tls),
             user: user.map(|(name, password)| EtcdUser { name, password }),
+            relaxation: relaxation(document),
         })
     }
+}
+
+fn relaxation(document: &Document) -> Option<&'static str> {
+    let defaults = [("etcd3.verify", true), ("etcd3.verify_hostname", true), ("etcd3.hostname_checks_common_name", false)];
+    defaults.into_iter().find(|(key, default)| document.has(key) && document.is_on(key) != *default).map(|(key, _)| key)
 }
 
 /// The member on this host comes first. A lost member at the start of the list would delay each promotion by a timeout.

@@ -28,8 +28,6 @@ const SEARCH_PATH: &str = "SET search_path = pg_catalog";
 const SCHEMAS: &str = "SELECT quote_ident(nspname), bool_or(relname = 'holds') \
     FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace WHERE relkind = 'r' \
     GROUP BY nspname HAVING array_agg(relname::text) @> '{identity, timelines, lanes}'";
-/// With these settings, Patroni deletes the data that the wrapper has refused to rewind.
-const REMOVALS: [&str; 2] = ["remove_data_directory_on_rewind_failure", "remove_data_directory_on_diverged_timelines"];
 
 /// The progress towards creating the record. It is reset when the leader key changes, and while a condition of [`ready_leader`]
 /// fails, for example because a member lacks the gate's tag.
@@ -100,9 +98,7 @@ fn ready_leader(cluster: &Cluster) -> Result<&str, String> {
     if !is_synchronous || !is_on(&settings["synchronous_mode_strict"]) {
         return Err("Patroni's synchronous_mode or synchronous_mode_strict is off".to_owned());
     }
-    if let Some(setting) = REMOVALS.iter().find(|setting| is_on(&settings["postgresql"][**setting])) {
-        return Err(format!("Patroni's {setting} is on"));
-    }
+    crate::settings::check_cluster(cluster)?;
     if let Some(name) = members.iter().find(|name| is_on(&cluster.member(name)["tags"]["clonefrom"])) {
         return Err(format!("{name} has the Patroni tag clonefrom, and the gate permits only copies of the primary"));
     }

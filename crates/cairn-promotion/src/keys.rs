@@ -2,7 +2,6 @@
 
 use cairn_catalog::postgres::TlsSettings;
 use cairn_catalog::postgres::etcd::{Etcd, encode, row, text};
-use cairn_catalog::postgres::gate::Record;
 use cairn_catalog::postgres::gate_view::RECORD_KEY;
 use serde_json::{Value, json};
 
@@ -21,8 +20,10 @@ const SETTINGS: [(&str, &str); 3] = [
 pub struct Keys {
     etcd: Etcd,
     prefix: String,
+    relaxation: Option<&'static str>,
 }
 
+#[derive(Debug, PartialEq, Eq)]
 pub enum Change {
     Put { key: String, value: String, lease: Option<String> },
     Delete(String),
@@ -40,12 +41,20 @@ impl Keys {
         Ok(Self {
             etcd: Etcd::new(&config.etcd.endpoints, tls.as_ref(), config.etcd.user.clone())?,
             prefix: config.prefix.clone(),
+            relaxation: config.etcd.relaxation,
         })
     }
 
     /// A request to etcd's JSON API. It may run more than once.
     pub async fn post(&self, path: &str, query: Value) -> Result<Value, String> {
-        let response = self.etcd.post(path, query).await.map_err(String::from);
+        let response = self.etcd.post(path, query).await.map_err(|error| match (String::from(error), self.relaxation) {
+            (error, Some(setting)) if error.contains("not trusted") => {
+                format!(
+                    "{error}. The gate ignores {setting}: give etcd a certificate from etcd3.cacert with its address as a SAN"
+                )
+            }
+            (error, _) => error,
+        });
         response.map_err(|error| SETTINGS.iter().fold(error, |error, (gateway, patroni)| error.replace(gateway, patroni)))
     }
 
@@ -88,11 +97,6 @@ impl Keys {
     /// Returns the ID of a new lease.
     pub async fn grant(&self, seconds: u64) -> Result<String, String> {
         text(&self.post("/v3/lease/grant", json!({ "TTL": seconds })).await?, "/ID").map(str::to_owned)
-    }
-
-    /// The compare-and-swap of a driver. The leader key is the fence.
-    pub async fn write_record(&self, cluster: &Cluster, record: &Record<String>) -> Result<bool, String> {
-        self.transact(cluster, &[RECORD_KEY, LEADER], &[Change::put(RECORD_KEY, json!(record).to_string())]).await
     }
 
     /// Asks Patroni for a failover to this member. Returns whether that is a new request.

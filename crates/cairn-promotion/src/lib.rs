@@ -4,6 +4,9 @@
 //!
 //! - **Processes:** `approve` is Patroni's `pre_promote` hook. `wrapper` guards rewinds and copies. `watch` runs all the time,
 //!   and calls `creation` while there is no record. It also runs `overriding` and `readmission`, for an administrator's choice.
+//! - **Upkeep:** `watch` also runs `rejoining` after a failed rewind, `settings` against unsafe ones, and `compaction` of etcd.
+//! - **Failed promotions** (ADR 118): `failures` orders the candidates. The hook checks its `disk`, and the watcher ends a hung
+//!   promotion with a `revocation`.
 //! - **Clients:** `config` reads Patroni's file, from which `member` makes the clients. `keys` reads a `cluster` from etcd, and
 //!   writes to it. `survey` queries the servers.
 //!
@@ -12,13 +15,20 @@
 mod address;
 mod approve;
 mod cluster;
+mod compaction;
 mod config;
 mod creation;
+mod disk;
+mod failures;
 mod keys;
 mod member;
+mod new_copy;
 mod overriding;
 mod readmission;
 mod refusal;
+mod rejoining;
+mod revocation;
+mod settings;
 mod survey;
 mod tls;
 mod watch;
@@ -44,6 +54,7 @@ pub fn watch(config: &Path) -> Result<(), String> {
 }
 
 /// Replaces this process with `pg_rewind` or `pg_basebackup`, if the record permits the source in the arguments.
+/// Returns `Ok` for a refused rewind.
 pub fn run(config: &Path, program: &Path, arguments: &[OsString]) -> Result<(), String> {
     wrapper::run(config, program, arguments)
 }

@@ -1,8 +1,7 @@
 //! Gives this member a new copy of the database after an override has excluded it, and then ends its exclusion (ADR 108).
 //!
-//! The member renames its data directory. Patroni then stops PostgreSQL and copies the primary, which the wrapper must permit.
-//! The renamed directory keeps the writes that the override gave up. It also shows a restarted process that the data is a new
-//! copy.
+//! The directory that [`new_copy`] renames keeps the writes that the override gave up. It also shows a restarted process that the
+//! data is a new copy.
 
 use std::fs;
 use std::io;
@@ -16,6 +15,7 @@ use serde_json::json;
 use crate::cluster::Cluster;
 use crate::keys::Change;
 use crate::member::Member;
+use crate::new_copy;
 
 /// The etcd key that names the member whose turn it is to copy the primary. The key has the lease of that member's Patroni, so a
 /// lost member delays no other.
@@ -23,7 +23,7 @@ const TURN_KEY: &str = "cairn-readmission";
 
 pub async fn round(member: &Member, cluster: &Cluster) -> Result<(), String> {
     let Some(record) = cluster.record()?.filter(|record| record.excludes(&member.name)) else { return Ok(()) };
-    let data = member.config.data_dir.as_deref().filter(|path| path.is_absolute());
+    let data = new_copy::data_directory(&member.config);
     let data = data.ok_or("this member needs a new copy. Set postgresql.data_dir in Patroni's file to an absolute path")?;
     let aside = aside(data, &record);
     if aside.exists() {
@@ -38,14 +38,11 @@ pub async fn round(member: &Member, cluster: &Cluster) -> Result<(), String> {
         // There is no old data to move. The empty directory only marks that any later data is a new copy.
         return fs::create_dir(&aside).map_err(failed);
     }
-    // The copy would replace the link, and so be on another disk.
-    if data.is_symlink() {
-        return Err(failed(io::Error::other("it is a symbolic link")));
-    }
+    new_copy::reject_link(data).map_err(failed)?;
     if !take_turn(member, cluster, &record).await? {
         return Ok(());
     }
-    if let Err(error) = fs::rename(data, &aside).and_then(|()| fs::File::open(aside.join(".."))?.sync_all()) {
+    if let Err(error) = new_copy::move_aside(data, &aside) {
         member.keys.transact(cluster, &[], &[Change::Delete(TURN_KEY.to_owned())]).await?;
         return Err(failed(error));
     }
@@ -57,8 +54,7 @@ pub async fn round(member: &Member, cluster: &Cluster) -> Result<(), String> {
 /// approval proves nothing under another.
 fn aside(data: &Path, record: &Record<String>) -> PathBuf {
     let incarnation = if let Permit::Only(incarnation) = record.approved.permit { incarnation } else { 0 };
-    let name = data.file_name().unwrap_or_default().to_string_lossy();
-    data.with_file_name(format!("{name}.old-{incarnation}-{}-excluded", record.approved.timeline))
+    new_copy::beside(data, &format!("old-{incarnation}-{}-excluded", record.approved.timeline))
 }
 
 fn is_empty(directory: &Path) -> io::Result<bool> {
@@ -70,18 +66,15 @@ fn is_empty(directory: &Path) -> io::Result<bool> {
 
 /// Takes the turn if Patroni can copy the permitted primary now, and no other member is doing so. Returns whether it was taken.
 async fn take_turn(member: &Member, cluster: &Cluster, record: &Record<String>) -> Result<bool, String> {
-    let source = &record.approved.server;
-    let own = cluster.entry(&format!("members/{}", member.name));
     let is_taken = cluster.entry(TURN_KEY).is_some_and(|turn| turn.value != member.name && record.excludes(&turn.value));
-    if is_taken || cluster.is_paused() || cluster.leader() != Some(source.as_str()) {
+    if is_taken
+        || !new_copy::is_possible(&member.name, cluster, record)
+        || !new_copy::is_source_ready(member, cluster, record).await?
+    {
         return Ok(false);
     }
-    let Some(own) = own else { return Ok(false) };
-    let report = member.report(cluster, source).await?;
-    if !report.is_primary || !record.permits(report.system, source, report.timeline) {
-        return Ok(false);
-    }
-    let turn = Change::Put { key: TURN_KEY.to_owned(), value: member.name.clone(), lease: own.lease.clone() };
+    let lease = cluster.entry(&format!("members/{}", member.name)).and_then(|own| own.lease.clone());
+    let turn = Change::Put { key: TURN_KEY.to_owned(), value: member.name.clone(), lease };
     member.keys.transact(cluster, &[RECORD_KEY, TURN_KEY], &[turn]).await
 }
 
@@ -97,7 +90,7 @@ async fn readmit(
         return Ok(());
     }
     let Ok(own) = member.report(cluster, &member.name).await else { return Ok(()) };
-    if own.is_primary || own.received.is_none() || !record.permits(own.system, &record.approved.server, own.timeline) {
+    if !new_copy::follows(&own, &record) {
         return Ok(());
     }
     if !runs_new_copy(data, aside, own.incarnation) {

@@ -1,6 +1,6 @@
 //! The *watcher*, which runs on each member all the time. It does what no hook can: Patroni runs no hook for a primary that
-//! resumes, nor while no member wants the leader lock. The watcher also publishes what it sees to etcd, as its *view*. It
-//! approves no candidate.
+//! resumes, nor while no member wants the leader lock, and a hook can hang. The watcher also publishes what it sees to etcd, as
+//! its *view*. It approves no candidate.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,13 +11,15 @@ use cairn_catalog::postgres::gate_view::{GateView, RECORD_KEY, SERVERS_KEY, VIEW
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, FAILOVER, LEADER, SERVERS, is_on};
+use crate::cluster::{Cluster, LEADER, SERVERS};
 use crate::creation::Creation;
 use crate::keys::Change;
 use crate::member::Member;
 use crate::refusal::explain;
+use crate::rejoining::Rejoining;
+use crate::revocation::LockTimer;
 use crate::survey::Survey;
-use crate::{overriding, readmission};
+use crate::{compaction, failures, overriding, readmission, settings};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the watcher rereads its files, and queries the servers of a healthy cluster.
@@ -32,10 +34,16 @@ pub async fn run(path: &Path) -> Result<(), String> {
     let name = Member::load(path)?.name;
     tracing::info!("watching the promotion gate as the member {name}");
     let mut watcher = Watcher::default();
+    let mut rejoining = Rejoining::default();
     tokio::join!(
         repeat(path, async |member, cluster| watcher.round(member, cluster).await),
         repeat(path, overriding::round),
-        repeat(path, readmission::round)
+        repeat(path, async |member, cluster| readmission::round(member, cluster)
+            .await
+            .and(rejoining.round(member, cluster).await)),
+        repeat(path, async |member, cluster| settings::round(member, cluster)
+            .await
+            .and(compaction::round(member, cluster).await))
     );
     Ok(())
 }
@@ -68,6 +76,11 @@ async fn repeat(path: &Path, mut round: impl AsyncFnMut(&Member, &Cluster) -> Re
 struct Watcher {
     creation: Creation,
     leaderless_since: Option<Instant>,
+    /// Since when no approved primary has run.
+    outage_since: Option<Instant>,
+    lock: LockTimer,
+    /// The candidate that this watcher proposes, and since when.
+    proposal: Option<(String, Instant)>,
     /// When the last view was published, and its problem.
     published: Option<(Instant, Option<String>)>,
     /// When each server last responded.
@@ -97,6 +110,8 @@ impl Watcher {
             }
             Err(reason) => Some(reason),
         };
+        (self.outage_since, self.proposal, self.lock) = (None, None, LockTimer::default());
+        failures::clear(&member.keys, cluster).await?;
         if self.published.as_ref().is_some_and(|(time, last)| *last == problem && time.elapsed() < REFRESH_INTERVAL) {
             return Ok(());
         }
@@ -105,13 +120,15 @@ impl Watcher {
 
     async fn intervene(&mut self, member: &Member, cluster: &Cluster, record: &Record<String>) -> Result<(), String> {
         let survey = Survey::take(member, cluster).await;
+        let best = failures::contest(cluster, record, &survey).best().cloned();
         let candidate = match cluster.leader() {
             Some(leader) if cluster.members().contains(&leader) => leader,
             // An override holds the leader key.
             Some(_) => return self.publish(member, cluster, survey, None, Vec::new()).await.map(drop),
-            None => best_candidate(cluster, record, &survey).unwrap_or(&record.approved.server),
+            None => best.as_ref().unwrap_or(&record.approved.server),
         };
         let decision = survey.decide(record, candidate);
+        let outage = self.outage_since.get_or_insert_with(Instant::now).elapsed();
         let (problem, waits_for) = match &decision {
             Decision::Refuse(refusal) => {
                 let (reason, servers) = explain(refusal, candidate, record, &survey);
@@ -120,22 +137,38 @@ impl Watcher {
             Decision::Restart(name) => {
                 (Some(format!("{name} must restart before its approval can be withdrawn")), vec![name.clone()])
             }
-            _ => (None, Vec::new()),
+            Decision::Approve(_) | Decision::Withdraw(_) => match explain_delay(cluster, candidate, outage) {
+                Some(reason) => (Some(reason), vec![candidate.to_owned()]),
+                None => (None, Vec::new()),
+            },
+            Decision::Keep => {
+                self.outage_since = None;
+                (None, Vec::new())
+            }
         };
+        let revocation = self.lock.observe(cluster, record, &survey, Instant::now());
         let is_primary = survey.report(candidate).is_some_and(|report| report.is_primary);
         let is_current = self.publish(member, cluster, survey, problem, waits_for).await?;
         if !is_current || !may_act(cluster) {
             return Ok(());
         }
+        if let Some(revocation) = revocation {
+            return revocation.execute(&member.keys, cluster).await;
+        }
         let is_overdue = self.leaderless_since.is_some_and(|since| since.elapsed() >= ELECTION_TIME);
         let better = match &decision {
             Decision::Withdraw(next) => {
-                if member.keys.write_record(cluster, next).await? {
+                if failures::write_record(&member.keys, cluster, record, next).await? {
                     tracing::info!("the unused approval of {} is withdrawn", record.approved.server);
                 }
                 return Ok(());
             }
             Decision::Restart(name) if *name == member.name => return member.restart(cluster, name).await,
+            Decision::Approve(_) if is_overdue && self.has_missed_turn(candidate, failures::turn(cluster), Instant::now()) => {
+                let reason = format!("Patroni has not promoted {candidate} on request. Check its log and its pre_promote hook");
+                let failure = failures::entry(&member.keys, candidate, &reason).await?;
+                return member.keys.transact(cluster, &[RECORD_KEY, LEADER], &[failure]).await.map(drop);
+            }
             Decision::Keep | Decision::Approve(_) if is_overdue => candidate,
             // A standby with the leader lock runs the hook, which may still approve it.
             Decision::Refuse(Refusal::Behind(name) | Refusal::WrongTimeline(name)) if is_primary || is_overdue => name,
@@ -145,6 +178,14 @@ impl Watcher {
             tracing::info!("asked Patroni for a failover to {better}");
         }
         Ok(())
+    }
+
+    /// Whether the candidate has been proposed for a whole turn. Its hook may fail before it reaches the gate, and the other
+    /// members defer to a proposed one for ever.
+    fn has_missed_turn(&mut self, candidate: &str, turn: Duration, now: Instant) -> bool {
+        self.proposal.take_if(|(proposed, _)| proposed != candidate);
+        self.proposal.get_or_insert_with(|| (candidate.to_owned(), now));
+        self.proposal.take_if(|(_, since)| now >= *since + turn).is_some()
     }
 
     /// Publishes this member's view if the record and the leader are unchanged, and returns whether they are. An outdated view is
@@ -160,7 +201,8 @@ impl Watcher {
         let observed_ms = jiff::Timestamp::now().as_millisecond().cast_unsigned();
         self.responded_ms.extend(reports.iter().map(|report| (report.server.clone(), observed_ms)));
         let silent_since_ms = silent.keys().filter_map(|name| Some((name.clone(), *self.responded_ms.get(name)?))).collect();
-        let view = GateView { observed_ms, problem, waits_for, reports, silent, silent_since_ms };
+        let unsafe_setting = settings::in_file(&member.config, cluster);
+        let view = GateView { observed_ms, problem, unsafe_setting, waits_for, reports, silent, silent_since_ms };
         let lease = Some(member.keys.grant(VIEW_SECONDS).await?);
         let change = Change::Put { key: format!("{VIEWS_FOLDER}/{}", member.name), value: json!(view).to_string(), lease };
         if !member.keys.transact(cluster, &[RECORD_KEY, LEADER], &[change]).await? {
@@ -195,21 +237,36 @@ fn is_settled(cluster: &Cluster, record: &Record<String>) -> bool {
     is_primary && record.permits(system, &leader.into(), timeline)
 }
 
-/// The member that is closest to an approval. Among equals, an earlier proposal stands, so that the watchers agree.
-fn best_candidate<'a>(cluster: &'a Cluster, record: &Record<String>, survey: &Survey) -> Option<&'a str> {
-    let proposal = cluster.json(FAILOVER);
-    let may_lead = |name: &&str| {
-        let tags = &cluster.member(name)["tags"];
-        survey.report(name).is_some() && !is_on(&tags["nofailover"]) && tags["failover_priority"] != 0
-    };
-    cluster.members().into_iter().filter(may_lead).max_by_key(|name| {
-        let progress = match survey.decide(record, name) {
-            Decision::Keep | Decision::Approve(_) => 4,
-            Decision::Withdraw(_) => 3,
-            Decision::Restart(_) => 2,
-            Decision::Refuse(Refusal::Behind(_) | Refusal::WrongTimeline(_)) => 0,
-            Decision::Refuse(_) => 1,
-        };
-        (progress, proposal["member"] == *name, survey.report(name).map(|report| (report.timeline, report.replayed)))
-    })
+/// Why the store is blocked although the gate refuses nothing. Without this, the view would show no problem between two failed
+/// promotions, or during a hung one.
+fn explain_delay(cluster: &Cluster, candidate: &str, outage: Duration) -> Option<String> {
+    if let Some((_, reason)) = failures::list(cluster).pop() {
+        return Some(reason.to_owned());
+    }
+    let seconds = cluster.ttl().as_secs();
+    let advice = settings::reported(cluster, candidate).unwrap_or_else(|| "See its log".to_owned());
+    (outage >= cluster.ttl()).then(|| format!("Patroni has not promoted {candidate} within {seconds} s. {advice}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_proposed_candidate_gets_a_whole_turn() {
+        let (mut watcher, start) = (Watcher::default(), Instant::now());
+        let rounds = [("b", 0), ("b", 29), ("c", 30), ("c", 59), ("c", 60), ("c", 61)];
+        let mut round =
+            |(name, seconds)| watcher.has_missed_turn(name, Duration::from_secs(30), start + Duration::from_secs(seconds));
+        assert_eq!(rounds.map(&mut round), [false, false, false, false, true, false]);
+    }
+
+    #[test]
+    fn a_failure_or_a_long_outage_is_a_problem() {
+        let config = ("config", r#"{"ttl": 20}"#);
+        let delay = |entries: &[_], seconds| explain_delay(&Cluster::of(entries), "b", Duration::from_secs(seconds));
+        assert_eq!(delay(&[config], 19), None);
+        assert!(delay(&[config], 20).unwrap().contains("not promoted b within 20 s"));
+        assert_eq!(delay(&[config, ("cairn-gate-failures/c", "older"), ("cairn-gate-failures/b", "newer")], 0).unwrap(), "newer");
+    }
 }

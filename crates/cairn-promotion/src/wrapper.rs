@@ -1,49 +1,126 @@
 //! Runs `pg_rewind` or `pg_basebackup` only if the record permits the source. Both replace a server's data with the source's.
 //!
-//! The wrapper never retries. Patroni stops a server before a rewind, and that may be the server that the store waits for.
+//! Patroni deletes or strands a server whose rewind has failed. A refused rewind therefore exits with 0, and a rewind waits for
+//! a source that is only slow (ADR 120).
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
+
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep};
 
 use crate::address::Address;
 use crate::member::Member;
+use crate::{new_copy, rejoining};
 
+/// How long a rewind waits for etcd. Patroni has stopped this server, and it may be the one that the store waits for.
+const ETCD_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a rewind waits for an approved leader. Patroni logs the wrapper's error only after its exit.
+const SOURCE_TIMEOUT: Duration = Duration::from_mins(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Both programs act on these only as their first argument. Patroni disables rewinds if `--help` fails.
 const HARMLESS: [&str; 4] = ["--help", "-?", "--version", "-V"];
 const REWIND_OPTION: &str = "--source-server";
 const SOURCE_OPTIONS: [&str; 3] = [REWIND_OPTION, "--dbname", "-d"];
 
+enum Objection {
+    Unreadable(String),
+    /// The source is approved and holds the leader lock, so no election needs this member.
+    SilentLeader(String),
+    Refused(String),
+}
+
+impl From<Objection> for String {
+    fn from(objection: Objection) -> Self {
+        let (Objection::Unreadable(reason) | Objection::SilentLeader(reason) | Objection::Refused(reason)) = objection;
+        reason
+    }
+}
+
 pub fn run(config: &Path, program: &Path, arguments: &[OsString]) -> Result<(), String> {
-    let is_harmless = matches!(arguments, [only] if HARMLESS.iter().any(|harmless| only == harmless));
-    if !is_harmless {
-        let checked = Member::load(config).and_then(|member| crate::block_on(check(&member, arguments)));
-        checked.map_err(|reason| format!("the promotion gate refuses to run {}: {reason}", program.display()))?;
+    let refusal = |reason: String| format!("the promotion gate refuses to run {}: {reason}", program.display());
+    let mut command = Command::new(program);
+    if is_rewind(arguments) {
+        match crate::block_on(permit_rewind(config, arguments)) {
+            // The program inherits the marker's lock with this descriptor. It reads no input.
+            Ok(Some(marker)) => drop(command.stdin(marker)),
+            Ok(None) => {}
+            Err(reason) => {
+                tracing::error!("{}. The exit status is 0, so that Patroni keeps the unchanged data", refusal(reason));
+                return Ok(());
+            }
+        }
+    } else if !matches!(arguments, [only] if HARMLESS.iter().any(|harmless| only == harmless)) {
+        // Patroni repeats a copy by itself.
+        crate::block_on(async { Ok(check(&Member::load(config)?, arguments).await?) }).map_err(refusal)?;
     }
     // This returns only if the program cannot replace the process.
-    let error = Command::new(program).args(arguments).exec();
+    let error = command.args(arguments).exec();
     Err(format!("cannot run {}: {error}", program.display()))
 }
 
-async fn check(member: &Member, arguments: &[OsString]) -> Result<(), String> {
-    let cluster = member.keys.read().await?;
-    let Some(record) = cluster.record()? else { return Ok(()) };
-    if record.excludes(&member.name) && arguments.iter().any(|argument| argument.to_string_lossy().starts_with(REWIND_OPTION)) {
-        return Err("an override has excluded this member, which keeps its data until it gets a new copy".to_owned());
+fn is_rewind(arguments: &[OsString]) -> bool {
+    arguments.iter().any(|argument| argument.to_string_lossy().starts_with(REWIND_OPTION))
+}
+
+/// Returns the marker of [`rejoining`], if it can be created.
+async fn permit_rewind(config: &Path, arguments: &[OsString]) -> Result<Option<File>, String> {
+    // Patroni cancels a rewind with this signal, and would take death by it for a failure.
+    let mut cancelled = signal(SignalKind::terminate()).map_err(|error| format!("cannot handle SIGTERM: {error}"))?;
+    let member = Member::load(config)?;
+    let marker = new_copy::data_directory(&member.config).and_then(|data| {
+        let warn =
+            |error: &_| tracing::warn!("cannot write beside {}, so a failed rewind will need you: {error}", data.display());
+        rejoining::mark(data).inspect_err(warn).ok()
+    });
+    tokio::select! {
+        result = retry(async || check(&member, arguments).await) => result.map(|()| marker),
+        _ = cancelled.recv() => Err("the rewind was cancelled".to_owned()),
     }
-    let source = source(arguments).ok_or("the arguments must name one server with --source-server or --dbname")?;
+}
+
+async fn retry(mut check: impl AsyncFnMut() -> Result<(), Objection>) -> Result<(), String> {
+    let start = Instant::now();
+    let mut read_at = start;
+    loop {
+        match check().await {
+            Err(Objection::Unreadable(_)) if read_at.elapsed() < ETCD_TIMEOUT => {}
+            Err(Objection::SilentLeader(_)) if start.elapsed() < SOURCE_TIMEOUT => read_at = Instant::now(),
+            result => return Ok(result?),
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+async fn check(member: &Member, arguments: &[OsString]) -> Result<(), Objection> {
+    let refuse = |reason: &str| Err(Objection::Refused(reason.to_owned()));
+    let cluster = member.keys.read().await.map_err(Objection::Unreadable)?;
+    let Some(record) = cluster.record().map_err(Objection::Refused)? else { return Ok(()) };
+    if record.excludes(&member.name) && is_rewind(arguments) {
+        return refuse("an override has excluded this member, which keeps its data until it gets a new copy");
+    }
+    let Some(source) = source(arguments) else {
+        return refuse("the arguments must name one server with --source-server or --dbname");
+    };
     let name = &record.approved.server;
     let timeline = record.approved.timeline;
     if cluster.servers().get(name).and_then(|url| Address::of(url)).as_ref() != Some(&source) {
-        return Err(format!("the source {source} is not the approved server {name}"));
+        return refuse(&format!("the source {source} is not the approved server {name}"));
     }
-    let report = member.report(&cluster, name).await.map_err(|error| format!("{name} does not respond ({error})"))?;
+    let report = member.report(&cluster, name).await.map_err(|error| {
+        let reason = format!("{name} does not respond ({error})");
+        let is_leader = cluster.leader() == Some(name) && *name != member.name;
+        if is_leader { Objection::SilentLeader(reason) } else { Objection::Refused(reason) }
+    })?;
     if report.system != record.system {
-        return Err(format!("{name} has another system identifier than the approval record"));
+        return refuse(&format!("{name} has another system identifier than the approval record"));
     }
     if !report.is_primary || !record.permits(report.system, name, report.timeline) {
-        return Err(format!("{name} is not the primary of the approved timeline {timeline}"));
+        return refuse(&format!("{name} is not the primary of the approved timeline {timeline}"));
     }
     Ok(())
 }
@@ -60,4 +137,34 @@ fn source(arguments: &[OsString]) -> Option<Address> {
         }
     }
     Address::of(&connection?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The result and the seconds until it, for a check whose outcome depends on the second.
+    async fn outcome(check: impl Fn(u64) -> Option<fn(String) -> Objection>) -> (bool, u64) {
+        let start = Instant::now();
+        let result = retry(async || check(start.elapsed().as_secs()).map_or(Ok(()), |kind| Err(kind(String::new())))).await;
+        (result.is_ok(), start.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_rewind_outlasts_a_slow_leader_and_a_slow_etcd() {
+        let slow = outcome(|second| match second {
+            ..20 | 100..120 => Some(Objection::Unreadable),
+            20..100 => Some(Objection::SilentLeader),
+            _ => None,
+        });
+        assert_eq!(slow.await, (true, 120));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn every_wait_ends() {
+        assert_eq!(outcome(|_| Some(Objection::Unreadable)).await, (false, 30));
+        assert_eq!(outcome(|_| Some(Objection::SilentLeader)).await, (false, 300));
+        let lost = outcome(|second| Some(if second < 7 { Objection::SilentLeader } else { Objection::Refused }));
+        assert_eq!(lost.await, (false, 7));
+    }
 }

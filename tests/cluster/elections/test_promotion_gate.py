@@ -134,11 +134,13 @@ class PromotionGate(Machine):
         cluster = self.cluster = PatroniCluster(self, gate=True)
         geneva, gland, lucerne = cluster.members
 
-        def rewind(source: Member) -> str:
+        def rewind(source: Member, option: str = "--source-server") -> str:
             """Returns the refusal, or what the program has printed."""
             dsn = f"dbname=postgres user=rewinder host=127.0.0.1 port={source.proxy.port}"
-            result = lucerne.gate("run", "/bin/echo", "-D", "data", "--source-server", dsn)
-            assert (result.returncode, bool(result.stdout)) in [(0, True), (1, False)], result
+            result = lucerne.gate("run", "/bin/echo", "-D", "data", option, dsn)
+            # Patroni could delete the data if a refused rewind failed.
+            assert result.returncode == (1 if option == "--dbname" and not result.stdout else 0), result
+            assert bool(result.stdout) != ("the promotion gate refuses" in result.stderr), result
             return result.stdout or result.stderr
 
         eventually("the wrapper runs the program", lambda: rewind(geneva).startswith("-D data --source-server"))
@@ -159,5 +161,5 @@ class PromotionGate(Machine):
 
         cluster.etcd.process.send_signal(signal.SIGSTOP)
         self.addCleanup(cluster.etcd.process.send_signal, signal.SIGCONT)
-        assert "timed out" in rewind(geneva)
+        assert "timed out" in rewind(geneva, "--dbname")
         assert "--source-server" in lucerne.gate("run", str(PROGRAMS / "pg_rewind"), "--help").stdout

@@ -11,8 +11,9 @@ use crate::cluster::is_on;
 pub struct Document(Value);
 
 impl Document {
-    /// Merges the files of a directory in the order of their names, as Patroni does.
-    pub fn read(path: &Path) -> Result<Self, String> {
+    /// Merges the files of a directory in the order of their names, as Patroni does. With `strict_booleans`, an unquoted word such
+    /// as `no` or `off` is text. Otherwise it is a Boolean, as in Patroni.
+    pub fn read(path: &Path, strict_booleans: bool) -> Result<Self, String> {
         let unreadable = |path: &Path, error: std::io::Error| {
             format!("cannot read {}: {error}. Name Patroni's configuration, and run as Patroni's user", path.display())
         };
@@ -26,7 +27,8 @@ impl Document {
         let mut merged = Value::Null;
         for file in files {
             let text = std::fs::read_to_string(&file).map_err(|error| unreadable(&file, error))?;
-            let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins, strict_booleans: true };
+            let options =
+                serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins, strict_booleans: strict_booleans };
             let parsed: Value =
                 serde_saphyr::from_str_with_options(text.trim_start_matches('\u{feff}'), options).map_err(|error| {
                     let line = error.location().map_or_default(|location| format!(" in line {}", location.line()));
@@ -40,7 +42,7 @@ impl Document {
         Ok(Self(merged))
     }
 
-    fn get(&self, key: &str) -> &Value {
+    pub fn get(&self, key: &str) -> &Value {
         key.split('.').fold(&self.0, |section, name| &section[name])
     }
 

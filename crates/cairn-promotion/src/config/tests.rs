@@ -49,6 +49,19 @@ fn a_messy_file_is_read_as_patroni_reads_it() {
 }
 
 #[test]
+fn a_relaxed_verification_of_etcd_is_noticed_but_not_followed() {
+    for (setting, expected) in [
+        ("verify: false", Some("etcd3.verify")),
+        ("verify_hostname: off", Some("etcd3.verify_hostname")),
+        ("hostname_checks_common_name: true", Some("etcd3.hostname_checks_common_name")),
+        ("verify: true, hostname_checks_common_name: false", None),
+    ] {
+        let etcd = load(&format!("{BASE}etcd3: {{host: one, protocol: https, {setting}}}")).unwrap().etcd;
+        assert_eq!((etcd.relaxation, etcd.tls.unwrap().verification), (expected, Verification::Full));
+    }
+}
+
+#[test]
 fn later_files_of_a_directory_take_precedence() {
     let later = "etcd3: {host: two}\npostgresql: {authentication: {superuser: {password: null}}}";
     let files = [("b.yaml", later), ("a.yml", &format!("{BASE}{ETCD}")), ("c.yml.old", "name: old"), ("ca.crt", "[")];

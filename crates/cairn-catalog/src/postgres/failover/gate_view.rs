@@ -25,6 +25,8 @@ pub struct GateView {
     pub observed_ms: u64,
     /// Why no server can be approved, or why the record does not exist yet. It is a clause without a final period.
     pub problem: Option<String>,
+    /// A setting in this member's Patroni file that the gate cannot guard, as a clause with the next step.
+    pub unsafe_setting: Option<String>,
     /// The servers that the store waits for.
     pub waits_for: Vec<String>,
     /// The reports of the servers that responded.

@@ -34,7 +34,8 @@ fn read(response: &Value) -> Result<GateState, String> {
     let [record, off, servers, config, members, views] = std::array::from_fn(|index| rows(response, index));
     let settings = config.first().and_then(json_value).ok_or_else(|| parse_error("Patroni's configuration"))?;
     let view = newest_view(views).unwrap_or_default();
-    let missing = missing_prerequisite(&settings, members);
+    let missing =
+        missing_prerequisite(&settings, members).or_else(|| views.iter().find_map(|view| parse_view(view)?.unsafe_setting));
     if let Some(entry) = record.first() {
         let record = parse_record(entry)?;
         if members.len() > MEMBERS {
@@ -73,7 +74,11 @@ pub(super) fn json_value(entry: &Value) -> Option<Value> {
 /// The view that a member has written last.
 fn newest_view(views: &[Value]) -> Option<GateView> {
     let newest = views.iter().max_by_key(|view| text(view, "/mod_revision").ok()?.parse::<i64>().ok())?;
-    serde_json::from_value(json_value(newest)?).ok()
+    parse_view(newest)
+}
+
+fn parse_view(entry: &Value) -> Option<GateView> {
+    serde_json::from_value(json_value(entry)?).ok()
 }
 
 /// What an administrator must change in Patroni before the gate can work.
@@ -127,13 +132,14 @@ mod tests {
     #[test]
     fn each_missing_part_of_the_gate_is_named() {
         let waiting = r#"{"problem":"a is silent","waits_for":["a"]}"#;
-        let cases: [(&[(&str, &str)], &str); 13] = [
+        let cases: [(&[(&str, &str)], &str); 14] = [
             (&[(RECORD_KEY, RECORD)], "blocked: None"),
             (&[(RECORD_KEY, RECORD), ("cairn-gate/b", waiting)], r#"waits_for: ["a"], reason: "a is silent""#),
             (&[(RECORD_KEY, RECORD), ("cairn-gate/c", waiting), ("cairn-gate/b", "{}")], "blocked: None"),
             (&[(RECORD_KEY, RECORD), ("members/b", "{}")], r#"Off("the Patroni tag cairn_gate is missing on b."#),
             (&[(RECORD_KEY, RECORD), ("config", "{}")], r#"Off("Patroni's synchronous_mode"#),
             (&[(RECORD_KEY, RECORD), ("members/d", TAGGED), ("cairn-gate/b", waiting)], r#"Off("the gate needs 3"#),
+            (&[(RECORD_KEY, RECORD), ("cairn-gate/c", r#"{"unsafe_setting":"c's"}"#), ("cairn-gate/b", "{}")], r#"Off("c's"#),
             (&[(RECORD_KEY, "{}")], r#"Err("cannot parse the promotion gate's key"#),
             (&[("config", "")], "Err("),
             (&[], r#"Off("no member has created"#),
