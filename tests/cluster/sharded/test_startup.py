@@ -44,6 +44,12 @@ def test_a_gateway_starts_while_an_additional_database_is_down(store: Store, buc
     assert_recovers(store, buckets[1])
 
 
+def contents(store: Store) -> list[str]:
+    """The schema and the rows of database 1. pg_dump adds psql commands with a random key."""
+    dump = store.output(f"pg_dump '{store.connections[1]}'")
+    return [line for line in dump.splitlines() if not re.match(r"\\(un)?restrict ", line)]
+
+
 @contextmanager
 def impostor(store: Store, dump: Path | None) -> Iterator[None]:
     """Starts a gateway while database 1 is down. The server returns with an empty database, or with the one in `dump`."""
@@ -54,10 +60,12 @@ def impostor(store: Store, dump: Path | None) -> Iterator[None]:
         server.create(CATALOG)
         if dump:
             server.load(CATALOG, dump)
+        before = contents(store)
         server.stop()
         store.serve()
         server.start()
         yield
+        assert contents(store) == before, "the gateway has written to a database that is not its own"
     finally:
         server.heal()
         server.execute(f"DROP DATABASE {CATALOG} WITH (FORCE)")

@@ -265,7 +265,7 @@ impl<T: Send + 'static> Note<T> {
         Box::pin(with_timeout(deadline, request))
     }
 
-    fn decoded(&self, found: Option<FoundNote>) -> CatalogResult<(u64, Option<T>)> {
+    pub(crate) fn decoded(&self, found: Option<FoundNote>) -> CatalogResult<(u64, Option<T>)> {
         let Some(FoundNote { revision, text }) = found else { return Ok((0, None)) };
         match (self.decode)(self.kind, &text) {
             Err(why) if self.kind.unreadable == Unreadable::Refuse => {

@@ -58,16 +58,6 @@ fn unopened(failure: Failure) -> CatalogError {
     }
 }
 
-/// Whether the primary has a catalog's schema, of any version. It changes nothing, and does not wait for a failover.
-pub fn has_schema(settings: &PostgresSettings) -> BoxFuture<'_, CatalogResult<bool>> {
-    Box::pin(async move {
-        let raw = open(settings).await.map_err(unopened)?;
-        let query = "SELECT EXISTS (SELECT FROM pg_tables WHERE schemaname = $1::text AND tablename = 'migrations')";
-        let row = raw.client().query_one(query, &[&settings.schema]).await;
-        Ok(row.map_err(|error| CatalogError::Unavailable(describe(&error)))?.get(0))
-    })
-}
-
 /// Creates or upgrades the schema. Errors: [`CatalogError::Refused`] if the schema is too new for this binary.
 pub fn migrate(settings: &PostgresSettings) -> BoxFuture<'_, CatalogResult<()>> {
     Box::pin(async move {

@@ -21,9 +21,13 @@ pub(super) const ENTRIES: Kind = Kind { number: 0, name: "a record for each volu
 
 /// See [`crate::Catalog::note`].
 pub(super) fn find(reader: &(impl StateReader + ?Sized), name: &str) -> CatalogResult<Option<FoundNote>> {
-    let Some(row) = reader.get(NOTES, name.as_bytes())? else { return Ok(None) };
+    reader.get(NOTES, name.as_bytes())?.as_ref().map(from_row).transpose()
+}
+
+/// Splits the value of a note's row into its revision and its text.
+pub(crate) fn from_row(row: &Bytes) -> CatalogResult<FoundNote> {
     let revision = row.get(..8).ok_or_else(|| CatalogError::Corrupt("a note has no revision".to_owned()))?;
-    Ok(Some(FoundNote { revision: read_number(revision)?, text: row.slice(8..) }))
+    Ok(FoundNote { revision: read_number(revision)?, text: row.slice(8..) })
 }
 
 /// See [`crate::Catalog::save_note`].

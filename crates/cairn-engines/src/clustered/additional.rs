@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::CatalogError;
-use cairn_catalog::postgres::{PostgresCatalog, has_schema};
+use cairn_catalog::postgres::PostgresCatalog;
 use cairn_jobs::{Job, Registration, Round};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Incarnation, StoreId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{CheckedDatabase, Engines, Incarnations, Member, RETRY_INTERVAL, Site, membership};
+use super::{CheckedDatabase, Engines, Incarnations, Member, RETRY_INTERVAL, Site, identity, membership};
 use crate::ServeError;
 
 /// How long a starting gateway waits for the checks of the databases that accept connections.
@@ -54,7 +54,8 @@ pub(super) async fn open_all(site: &Arc<Site>, first: &mut Engines) -> Result<()
         let engines = if let Some(store) = listed_store {
             let incarnations = watch::Sender::new([Incarnation(0); ZONE_COUNT]);
             let engines = site.start(database, catalog.clone(), store, incarnations.clone(), Some(&*first));
-            let check = IdentityCheck { site: site.clone(), member, catalog, incarnations, checked: watch::Sender::new(None) };
+            let checked = watch::Sender::new(None);
+            let check = IdentityCheck { site: site.clone(), member, listed: store, catalog, incarnations, checked };
             checks.push((number, check.checked.subscribe()));
             engines.jobs.start(Registration::new("identity-check", RETRY_INTERVAL, move |_| check.clone()).cancellable());
             engines
@@ -99,6 +100,7 @@ async fn wait_for(checks: Vec<(usize, watch::Receiver<Option<Checked>>)>, additi
 struct IdentityCheck {
     site: Arc<Site>,
     member: Member,
+    listed: StoreId,
     catalog: Arc<PostgresCatalog>,
     incarnations: watch::Sender<Incarnations>,
     checked: watch::Sender<Option<Checked>>,
@@ -107,14 +109,17 @@ struct IdentityCheck {
 impl IdentityCheck {
     async fn check(&self) -> Checked {
         let database = &self.site.settings.additional[self.member.number - 1];
-        // An empty database must not reach `Site::check`, which would create the schema. That schema would be in the way of the
-        // database's restore.
-        let Ok(has_tables) = timeout(RESPONSE_TIMEOUT, has_schema(&database.postgres)).await else {
+        // `Site::check` writes, so only the listed store may reach it. In an empty database, the schema would be in the way of a
+        // restore. After heartbeats in another store's database, the right one would seem to have lost them (P5).
+        let Ok(found) = timeout(RESPONSE_TIMEOUT, identity::peek(&database.postgres)).await else {
             return Checked::Unavailable(format!("it did not respond within {} s", RESPONSE_TIMEOUT.as_secs()));
         };
-        let checked = match has_tables {
-            Ok(true) => self.site.check(database, Some(&self.member)).await,
-            Ok(false) => Err(self.member.empty_error()),
+        let checked = match found {
+            Ok(Some(store)) => match membership::ensure_listed(self.member.number, self.listed, store) {
+                Ok(()) => self.site.check(database, Some(&self.member)).await,
+                Err(error) => Err(error),
+            },
+            Ok(None) => Err(self.member.empty_error()),
             Err(CatalogError::Unavailable(cause)) => return Checked::Unavailable(cause),
             Err(error) => Err(ServeError(format!("cannot use additional catalog database {}: {error}", self.member.number))),
         };

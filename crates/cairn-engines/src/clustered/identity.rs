@@ -1,8 +1,9 @@
 //! The identity of the store in a catalog. The first gateway records it and every other gateway compares it with its own
 //! configuration, so that a misconfigured gateway serves nothing.
 
-use cairn_catalog::Catalog;
 use cairn_catalog::notes::{IDENTITY, Note, NoteAccess};
+use cairn_catalog::postgres::{PostgresSettings, peek_note};
+use cairn_catalog::{Catalog, CatalogResult};
 use cairn_disk::Random;
 use cairn_store::secrets::{KeyRing, MasterKeyId};
 use cairn_types::ids::ZONE_COUNT;
@@ -52,6 +53,11 @@ pub async fn load_or_create<Attempt: Future<Output = Result<(), ServeError>>>(
         with_retries("cannot create a store in this catalog", || NOTE.save(catalog, 0, &own)).await?;
         // Another gateway may have won the race, so read the identity back.
     }
+}
+
+/// The ID of the store in a database, without any change to that database.
+pub async fn peek(settings: &PostgresSettings) -> CatalogResult<Option<StoreId>> {
+    Ok(peek_note(settings, NOTE).await?.map(|identity| identity.store))
 }
 
 async fn load(catalog: &Catalog) -> Result<Option<Identity>, ServeError> {

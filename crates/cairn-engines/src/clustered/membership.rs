@@ -89,10 +89,7 @@ async fn add_to_list(first: &Catalog, number: usize, store: StoreId) -> Result<(
         let (revision, list) = with_retries(CANNOT_READ, || LIST.load(first)).await?;
         let mut list = list.unwrap_or_default();
         if let Some(listed) = list.stores.get(number - 1) {
-            if *listed == store {
-                return Ok(());
-            }
-            return mismatch(&format!("the store's database {number} is {listed}, but the configured one is {store}"));
+            return ensure_listed(number, *listed, store);
         }
         let count = list.stores.len();
         if count + 1 != number {
@@ -102,6 +99,14 @@ async fn add_to_list(first: &Catalog, number: usize, store: StoreId) -> Result<(
         list.stores.push(store);
         with_retries(CANNOT_SAVE, || LIST.save(first, revision, &list)).await?;
     }
+}
+
+/// Checks that the configured database with this number holds the store that the first database lists for it.
+pub fn ensure_listed(number: usize, listed: StoreId, configured: StoreId) -> Result<(), ServeError> {
+    if listed == configured {
+        return Ok(());
+    }
+    mismatch(&format!("the store's database {number} is {listed}, but the configured one is {configured}"))
 }
 
 fn mismatch(message: &str) -> Result<(), ServeError> {
