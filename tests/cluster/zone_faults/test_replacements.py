@@ -24,7 +24,7 @@ class Replacements(Store):
 
     def assert_rebuilt(self, zone: Zone) -> None:
         """The files of the zone's running servers have every replicated object, whatever Cairn reports."""
-        self.assertEqual([key for key in self.named("replicated") if not zone.find(content(key)[1000:1032])], [])
+        self.assertEqual([key for key in self.named("replicated") if not zone.servers_of(key)], [])
         self.assert_recovered()
 
     def test_a_disk_is_abandoned_only_when_its_server_runs_without_it(self) -> None:

@@ -4,6 +4,7 @@ import hashlib
 import itertools
 import random
 import subprocess
+from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
@@ -13,10 +14,14 @@ from harness import BUCKET, ZONES, Gateway, Machine, Master, Postgres, VolumeSer
 
 MIB = 1 << 20
 SIZES = {"inline": 3_000, "replicated": 300_000, "multipart": 6 * MIB, "coded": 1_500_000}
+# The objects that a test may pass to `Zone.server_of`.
+TARGETS = {f"replicated-{number}" for number in range(3)}
+# How often each of them has been replaced with other bytes.
+REWRITES: Counter[str] = Counter()
 
 
 def content(key: str) -> bytes:
-    return random.Random(key).randbytes(SIZES[key.split("-")[0]])
+    return random.Random(f"{key} {REWRITES[key]}").randbytes(SIZES[key.split("-")[0]])
 
 
 class Server(VolumeServer):
@@ -72,9 +77,14 @@ class Zone(Master):
         places = [(server, path, path.read_bytes().find(data)) for server in self.servers for path in server.files()]
         return [place for place in places if place[2] >= 0]
 
+    def servers_of(self, key: str) -> set[Server]:
+        """The servers with the bytes of a replicated object."""
+        return {server for server, _, _ in self.find(content(key)[1000:1032])}
+
     def server_of(self, key: str) -> Server:
-        """The server with the copy of a replicated object."""
-        return self.find(content(key)[1000:1032])[0][0]
+        """The server with the copy of one of `TARGETS`."""
+        (server,) = self.servers_of(key)
+        return server
 
     def corrupt(self, key: str, start: int = 1000) -> None:
         """Zeroes a sector in the object's copy, or in one of its data shards."""
@@ -136,7 +146,16 @@ class Store(Machine):
             self.succeeds("storage-class set GLACIER --layout erasure-coded")
             size = len(self.named("coded")) * SIZES["coded"]
             eventually("the objects are converted", lambda: self.status().get("erasureCoding", {}).get("bytes") == size, 240)
+        eventually("each target has one copy in each zone", lambda: not self.rewrite_hedged(TARGETS.intersection(new)))
+
+    def rewrite_hedged(self, keys: Iterable[str]) -> list[str]:
+        """A slow write is repeated on another server (ADR 91), and the files do not show which of the two copies counts."""
         self.succeeds("zone wait --timeout 120s")
+        hedged = [key for key in keys if any(len(zone.servers_of(key)) > 1 for zone in self.zones)]
+        for key in hedged:
+            REWRITES[key] += 1
+            self.gateway.s3.put_object(Bucket=BUCKET, Key=key, Body=content(key))
+        return hedged
 
     def named(self, kind: str) -> list[str]:
         return [key for key in self.keys if key.startswith(kind)]
