@@ -13,7 +13,7 @@ use crate::views::iso8601;
 
 /// The gateway's wall clock.
 pub fn wall_time() -> cairn_types::WallTime {
-    cairn_types::WallTime(cairn_disk::Environment::real().clock.wall().as_millis() as u64)
+    cairn_disk::Environment::real().clock.wall_time()
 }
 
 /// Reads catalog time and the wall clock.

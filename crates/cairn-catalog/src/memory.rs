@@ -55,7 +55,7 @@ impl InMemoryCatalog {
 
 impl MemoryMachine {
     fn now(&self) -> Now {
-        let milliseconds = u64::try_from(self.clock.wall().as_millis()).unwrap_or(u64::MAX);
+        let milliseconds = self.clock.wall_time().0;
         Now { catalog: CatalogTime(milliseconds + self.ahead_ms.load(Ordering::Relaxed)), wall: WallTime(milliseconds) }
     }
 

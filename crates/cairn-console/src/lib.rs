@@ -80,7 +80,7 @@ impl Console {
     }
 
     fn now_ms(&self) -> u64 {
-        self.settings.s3.shared().clock.wall().as_millis() as u64
+        self.settings.s3.shared().clock.wall_time().0
     }
 }
 

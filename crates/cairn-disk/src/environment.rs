@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use cairn_types::WallTime;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::Rng;
@@ -43,6 +44,11 @@ pub trait Clock: Send + Sync {
     fn monotonic(&self) -> Duration;
     /// Wall time since 1970-01-01T00:00:00Z; may jump.
     fn wall(&self) -> Duration;
+
+    /// [`Self::wall`] in milliseconds, as records store it.
+    fn wall_time(&self) -> WallTime {
+        WallTime::default().after(self.wall())
+    }
 }
 
 /// A source of random bytes.

@@ -68,7 +68,7 @@ impl History {
         let core = Arc::clone(&databases.first().core);
         let history = Arc::new(Self {
             writer: core.random.next_u64(),
-            started: WallTime::default().after(clock.wall()),
+            started: clock.wall_time(),
             core,
             clock,
             config,
@@ -98,6 +98,6 @@ impl History {
     }
 
     fn now(&self) -> WallTime {
-        WallTime::default().after(self.clock.wall())
+        self.clock.wall_time()
     }
 }

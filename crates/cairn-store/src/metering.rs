@@ -97,6 +97,6 @@ impl Metering {
     }
 
     fn now(&self) -> WallTime {
-        WallTime::default().after(self.clock.wall())
+        self.clock.wall_time()
     }
 }

@@ -17,7 +17,7 @@ use cairn_engines::ServeError;
 use cairn_store::Store;
 use cairn_store::administration::{AdministrationError, ConfiguredRootKey, Credentials, ReplacedRootKeys, RootKeySource};
 use cairn_types::records::TenantName;
-use cairn_types::{AUDIT_LOG, StoreFormat, WallTime};
+use cairn_types::{AUDIT_LOG, StoreFormat};
 use zeroize::Zeroizing;
 
 use crate::data_directory::last_store;
@@ -151,7 +151,7 @@ impl Configuration {
             && self.has_served
             && !is_marked
             && store.format_status().await.map_err(|error| failed(error.into()))?.format < StoreFormat::V6;
-        let now = WallTime::default().after(environment.clock.wall());
+        let now = environment.clock.wall_time();
         let configured = ConfiguredRootKey { credentials, source, follows_older_release, now };
         let replaced = match Box::pin(store.configure_root_key(configured)).await {
             Ok(replaced) => {

@@ -117,7 +117,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
         services.databases.follow().await;
         let lacks_key_backup = encryption::prepare(&store, &engines).await?;
         services.history.register().await;
-        if let Err(error) = store.start_sign_on_period(cairn_types::WallTime::default().after(environment.clock.wall())).await {
+        if let Err(error) = store.start_sign_on_period(environment.clock.wall_time()).await {
             tracing::warn!(%error, "cannot set the expiry of people's keys; the next sign-on or start sets it");
         }
         if options.deliver_changes && !options.test_backup {

@@ -160,7 +160,7 @@ impl BackupRun {
         let _lock = self.claim(store).await?;
         // The hold comes first, so that it covers every blob of the snapshot (S5).
         let hold = store.storage().replicator().hold(hold);
-        let taken_ms = self.environment.clock.wall().as_millis() as u64;
+        let taken_ms = self.environment.clock.wall_time().0;
         let keys = store.key_ring();
         let WrittenRows { mut manifest, keys: mut needed, mut shortfall } = self.write_catalog(store, snapshot, taken_ms).await?;
         // The manifest lists only keys that the store holds, because a lost key cannot be exported and must not prevent a

@@ -150,7 +150,7 @@ impl Gateway {
 
     /// The current time in ISO 8601.
     pub(super) fn now(&self) -> String {
-        iso8601_string(u64::try_from(self.clock.wall().as_millis()).unwrap_or(u64::MAX))
+        iso8601_string(self.clock.wall_time().0)
     }
 
     /// Sends a mutation, after passing the failpoint.

@@ -81,7 +81,7 @@ impl Remotes {
     }
 
     pub(super) fn now(&self) -> WallTime {
-        WallTime(self.environment.clock.wall().as_millis() as u64)
+        self.environment.clock.wall_time()
     }
 }
 

@@ -69,7 +69,7 @@ impl Webhook {
 
     /// Sends the message with which AWS tests a destination.
     pub async fn test(&self) -> RemoteResult<()> {
-        let time = date::iso8601_string(self.clock.wall().as_millis() as u64);
+        let time = date::iso8601_string(self.clock.wall_time().0);
         self.send(serde_json::json!({ "Service": "Cairn", "Event": "s3:TestEvent", "Time": time }).to_string()).await
     }
 

@@ -247,7 +247,7 @@ impl Imports {
                     return Err(RemoteError::Conflict(why.clone()));
                 }
                 let source_time = self.refresh(author, id).await.map_err(advise_force)?;
-                let now = source_time.unwrap_or(WallTime(self.remotes.environment.clock.wall().as_millis() as u64));
+                let now = source_time.unwrap_or(self.remotes.environment.clock.wall_time());
                 // During the first pass, the baseline lacks the versions of the page that is being copied. Raise it now, before
                 // clients add their own versions (I7).
                 if progress.finished.is_none() {

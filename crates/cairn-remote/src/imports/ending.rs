@@ -50,7 +50,7 @@ impl Imports {
         let mut notes = vec![format!("The source is lost: {fault}")];
         notes.push(match self.note(id).await?.copied_at {
             Some(time) => {
-                let age = (self.remotes.environment.clock.wall().as_millis() as u64).saturating_sub(time) / 60_000;
+                let age = self.remotes.environment.clock.wall_time().0.saturating_sub(time) / 60_000;
                 let time = date::iso8601_string(time);
                 format!("The copy may lack every change since {time}, which was {} h {} min ago", age / 60, age % 60)
             }

@@ -489,7 +489,7 @@ async fn begin_pass(imports: &Imports, import: &Import, pass: &ImportPass) -> Re
     if pass.phase != ImportPhase::Complete {
         import.check_before_pass().await?;
     }
-    let now = imports.remotes.environment.clock.wall().as_millis() as u64;
+    let now = imports.remotes.environment.clock.wall_time().0;
     imports.change_note(id, |note| note.begin_pass(now)).await?;
     if pass.phase == ImportPhase::Copying {
         copy::abort_uploads(&import.store, id).await?;

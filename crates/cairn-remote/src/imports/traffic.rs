@@ -76,6 +76,6 @@ impl Import {
     }
 
     fn now(&self) -> WallTime {
-        WallTime::default().after(self.remotes.environment.clock.wall())
+        self.remotes.environment.clock.wall_time()
     }
 }

@@ -61,7 +61,7 @@ pub(crate) async fn run(incoming: &mut Incoming<'_>, key: &AccessKey, form: &Que
     let mut remaining = Remaining::new(incoming.request.query, form)?;
     let action = remaining.action(VERSION)?;
     let revoked = revoked_key(action, &remaining);
-    let now = WallTime(u64::try_from(incoming.shared.clock.wall().as_millis()).unwrap_or(u64::MAX));
+    let now = incoming.shared.clock.wall_time();
     let entities = incoming.shared.store.credentials().entities(key.tenant);
     let mut call = Call { entities, key, parameters: Parameters::new(action, remaining), now };
     let logged = call.parameters.logged();

@@ -122,7 +122,7 @@ impl Context for RequestContext<'_> {
     }
 
     fn now_ms(&self) -> u64 {
-        u64::try_from(self.call.shared.clock.wall().as_millis()).unwrap_or(u64::MAX)
+        self.call.shared.clock.wall_time().0
     }
 
     fn header(&self, name: &str) -> Option<Cow<'_, str>> {

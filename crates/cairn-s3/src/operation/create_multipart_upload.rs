@@ -53,7 +53,7 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
     writer.value("UploadId", upload_id);
     writer.close("InitiateMultipartUploadResult");
     let mut response = response::xml(writer);
-    super::lifecycle::set_abort(response.headers_mut(), bucket, &key, call.shared.clock.wall().as_millis() as u64);
+    super::lifecycle::set_abort(response.headers_mut(), bucket, &key, call.shared.clock.wall_time().0);
     if let Some((algorithm, kind)) = checksum {
         response.headers_mut().insert("x-amz-checksum-algorithm", HeaderValue::from_static(algorithm.name()));
         response.headers_mut().insert("x-amz-checksum-type", HeaderValue::from_static(kind.name()));

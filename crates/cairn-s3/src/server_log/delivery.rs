@@ -112,7 +112,7 @@ impl ServerLogs {
     }
 
     pub(super) fn now(&self) -> WallTime {
-        WallTime::default().after(self.config.environment.clock.wall())
+        self.config.environment.clock.wall_time()
     }
 
     async fn save_gaps(&self) -> StoreResult<()> {
@@ -346,7 +346,7 @@ impl ServerLogs {
         let (prefix, format) = logging_of(source).map_or(("", None), |logging| (&logging.prefix, logging.key_format));
         let time = match format {
             Some(LogKeyFormat::PartitionedByEventTime) => day.0,
-            _ => environment.clock.wall().as_millis() as u64,
+            _ => environment.clock.wall_time().0,
         };
         let time = date::iso8601_string(time);
         let timestamp = time[.."YYYY-MM-DDThh:mm:ss".len()].replace(['T', ':'], "-");

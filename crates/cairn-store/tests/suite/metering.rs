@@ -6,8 +6,8 @@ use std::time::Duration;
 use cairn_disk::Clock as _;
 use cairn_store::api::{Author, ObjectStore as _, PutObject};
 use cairn_store::metering::{HistoryQuery, Metering, Step};
+use cairn_types::StoreFormat;
 use cairn_types::records::{Hour, StorageClass};
-use cairn_types::{StoreFormat, WallTime};
 use tokio::time::sleep;
 
 use crate::common::{Body, World, limits, new_bucket, quick, sample};
@@ -32,7 +32,7 @@ async fn an_hour_has_the_size_of_each_storage_class_once() {
         }
     }
     sleep(Duration::from_mins(2)).await;
-    let now = WallTime::default().after(world.clock.wall());
+    let now = world.clock.wall_time();
     let hour = Hour(Hour::of(now).0 + 1);
     sleep(Duration::from_millis(hour.start().0 - now.0) + Duration::from_mins(2)).await;
 

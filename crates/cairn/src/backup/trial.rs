@@ -19,7 +19,6 @@ use cairn_maintenance::backup::{Backup, NamedObject};
 use cairn_store::Store;
 use cairn_store::api::Author;
 use cairn_store::secrets::MasterKey;
-use cairn_types::WallTime;
 use cairn_types::ids::ZONE_COUNT;
 use serde::Serialize;
 
@@ -136,7 +135,7 @@ async fn audit(store: &Store, output: Output) -> ClientResult<AuditReport> {
     // The audit needs no rate limit, because no client competes for the disk. It need not wait for writes to settle either,
     // because none is in progress.
     let options = AuditOptions { bytes_per_second: 1 << 40, settle: Duration::ZERO, ..AuditOptions::default() };
-    audits.start(options, WallTime(SystemClock::new().wall().as_millis() as u64)).await.map_err(failed)?;
+    audits.start(options, SystemClock::new().wall_time()).await.map_err(failed)?;
     let mut progress = Progress::new(output);
     loop {
         progress.show("Auditing the restored store.", None);

@@ -141,7 +141,7 @@ impl World {
     }
 
     fn now(&self) -> WallTime {
-        WallTime::default().after(self.environment.clock.wall())
+        self.environment.clock.wall_time()
     }
 
     async fn start(self: &Arc<Self>) -> Gateway {

@@ -68,7 +68,7 @@ impl Observed {
     }
 
     async fn now(&self) -> CatalogResult<Now> {
-        Ok(Now { catalog: self.catalog().time().await?, wall: WallTime(self.clock.wall().as_millis() as u64) })
+        Ok(Now { catalog: self.catalog().time().await?, wall: self.clock.wall_time() })
     }
 
     /// Checks the last commit. After a power loss, its outcome is known only in the next run.

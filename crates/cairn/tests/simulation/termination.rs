@@ -153,7 +153,7 @@ impl Process {
     async fn now(&mut self) -> Checked<Now> {
         let sent = Instant::now();
         self.last_read = (self.catalog().time().await?, sent);
-        Ok(Now { catalog: self.last_read.0, wall: WallTime::default().after(self.clock.wall()) })
+        Ok(Now { catalog: self.last_read.0, wall: self.clock.wall_time() })
     }
 }
 

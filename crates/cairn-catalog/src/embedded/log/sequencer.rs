@@ -497,7 +497,7 @@ impl<M: Machine> Sequencer<M> {
     fn begin_batch(&mut self, zone: ZoneIndex, state: Arc<dyn KeyValue>) -> Work<M> {
         let context = Context {
             time_ms: self.now_ms(),
-            wall_ms: u64::try_from(self.clock.wall().as_millis()).unwrap_or(u64::MAX),
+            wall_ms: self.clock.wall_time().0,
             incarnations: self.marks.map(|mark| Incarnation(mark.incarnation)),
             index: self.last.index + 1,
         };

@@ -163,7 +163,7 @@ async fn form_now(
         };
         let directory = Arc::new(ZoneDirectory::create_with(disk.clone(), &location.path, identity, lock.take()).await?);
         *lock = Some(directory.lock().clone());
-        let time_ms = u64::try_from(environment.clock.wall().as_millis()).unwrap_or(u64::MAX);
+        let time_ms = environment.clock.wall_time().0;
         let mut base = Base { time_ms, ..Base::default() };
         for mark in &mut base.marks {
             mark.incarnation = 1;

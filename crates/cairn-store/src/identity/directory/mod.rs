@@ -157,7 +157,7 @@ impl Directory {
     }
 
     fn wall_time(&self) -> WallTime {
-        WallTime::default().after(self.clock.wall())
+        self.clock.wall_time()
     }
 }
 

@@ -74,7 +74,7 @@ async fn wait_before_the_switch(seed: u64, world: &World, id: BucketId) -> usize
     let administrator = async {
         let mut named = 0;
         for _ in 0..2 {
-            let began = date::iso8601_string(world.environment.clock.wall().as_millis() as u64);
+            let began = date::iso8601_string(world.environment.clock.wall_time().0);
             let status = wait(seed, &world.imports, id).await;
             let reported = world.imports.reported_keys(id, None, 100).await.unwrap().items;
             assert!(status.last_pass.unwrap().failed_keys == 0 && reported.is_empty(), "seed {seed}: {reported:?}");
