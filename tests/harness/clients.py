@@ -1,5 +1,6 @@
 """The root key of every server, and clients that use it."""
 
+import gc
 import threading
 import urllib.request
 from collections.abc import Callable
@@ -12,6 +13,8 @@ from botocore.exceptions import ClientError
 # The stores in tests/fixtures/retired-zones have this key.
 KEY, SECRET = "CATALOGCOPIESROOTKEY", "catalog-copies-secret".ljust(40, "0")
 CREDENTIALS = {"AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET}
+# boto3's models are many small objects. At the default threshold, collections take a seventh of a test's CPU time.
+gc.set_threshold(200_000)
 # A new session loads S3's model again, which takes a quarter of a second. A session is not thread-safe.
 SESSION, SESSION_LOCK = boto3.session.Session(region_name="us-east-1"), threading.Lock()
 

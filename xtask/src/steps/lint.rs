@@ -112,11 +112,20 @@ fn ruff(context: &Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
     Ok(vec![command(context, &program, &options, files)])
 }
 
-/// One command for each file, because mypy rejects two scripts with the same module name.
+/// One command for each directory, because mypy rejects two scripts with the same module name.
 fn mypy(context: &Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
     let program = path_of(context, &provision::MYPY);
     let cache = format!("--cache-dir={}", context.workspace.target().join("mypy").display());
-    Ok(files.iter().map(|file| command(context, &program, &["--strict", "--ignore-missing-imports", &cache], &[file])).collect())
+    let options = ["--strict", "--ignore-missing-imports", "--scripts-are-modules", &cache];
+    Ok(by_directory(files).values().map(|files| command(context, &program, &options, files)).collect())
+}
+
+fn by_directory<'file>(files: &[&'file str]) -> BTreeMap<&'file str, Vec<&'file str>> {
+    let mut directories: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for file in files {
+        directories.entry(file.rsplit_once('/').unwrap_or_default().0).or_default().push(*file);
+    }
+    directories
 }
 
 fn eslint(context: &Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
@@ -137,11 +146,9 @@ fn tsc(context: &Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
 /// `go vet` checks whole packages, so it also sees the exempt files in the directory of a new one.
 fn go_vet(context: &Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
     let root = context.workspace.root();
-    let mut packages: BTreeMap<PathBuf, Vec<PathBuf>> = BTreeMap::new();
-    for path in files.iter().map(|file| root.join(file)) {
-        packages.entry(path.parent().unwrap_or(root).to_path_buf()).or_default().push(path);
-    }
-    let commands = packages.into_iter().map(|(directory, files)| {
+    let commands = by_directory(files).into_iter().map(|(directory, files)| {
+        let directory = root.join(directory);
+        let files = files.iter().map(|file| root.join(file)).collect();
         let in_module = directory.ancestors().any(|parent| parent.join("go.mod").exists());
         let mut command = recipes::go(context, &directory);
         command.arg("vet").args(if in_module { vec![PathBuf::from(".")] } else { files });

@@ -15,6 +15,7 @@ use crate::steps::{BENCHMARK, Load, SUITE, Step, Tier};
 
 const CLUSTER: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS];
 const WITH_MINIO: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MC];
+const WITH_PATRONI: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &ETCD, &PATRONI];
 const WITH_NGINX: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &NGINX];
 
 /// What the behaviour of a catalog with several databases depends on.
@@ -43,11 +44,23 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "elections",
         what: "Patroni promotes no server that lacks an acknowledged write, with or without the gate, and elections resume",
-        needs: &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &ETCD, &PATRONI],
+        needs: WITH_PATRONI,
         seconds: 180,
         cpu_seconds: 240,
         minutes_max: 30,
-        run: |context| run(context, all(&["cluster/elections"], 5)),
+        run: |context| run(context, unmarked(&["cluster/elections"], 4)),
+        ..SUITE
+    },
+    Step {
+        name: "elections-extended",
+        what: "a failed candidate gives way, a returning server rejoins, and every loss of redundancy is reported",
+        tier: Tier::Extended,
+        paths: &["tests/cluster/elections/", "crates/cairn-promotion/", "crates/cairn-catalog/src/postgres/failover/"],
+        needs: WITH_PATRONI,
+        seconds: 600,
+        cpu_seconds: 400,
+        minutes_max: 30,
+        run: |context| run(context, extended(&["cluster/elections"], 3)),
         ..SUITE
     },
     Step {
@@ -221,6 +234,7 @@ pub const STEPS: &[Step] = &[
         paths: &[
             "tests/harness/",
             "tests/cluster/many_disks/",
+            "crates/cairn-engines/src/clustered/volume_servers.rs",
             "crates/cairn/src/doctor/hardware/",
             "tests/cluster/zone_faults/zones.py",
             "crates/cairn-replica/src/zones",
