@@ -47,7 +47,7 @@ nodeSelector: {}
 tolerations: []
 # Added to the chart's rules, which keep the zones on different nodes.
 affinity: {}
-# Replaces the chart's constraints, which spread the gateways and the operator.
+# Replaces the chart's constraints, except the one that keeps the operator's replicas in different datacentres.
 topologySpreadConstraints: []
 # PriorityClass.
 priorityClassName: ""
@@ -158,16 +158,19 @@ clusters:
   # Exactly three zones. Their names and order cannot change.
   zones: [{name: geneva}, {name: gland}, {name: lucerne}]
   # - name: geneva
-  #   # Runs the zone's pods on nodes with this `topology.kubernetes.io/zone` label. By default, a new installation
-  #   # chooses a label for each zone if the nodes have three.
+  #   # Runs the zone's pods on nodes with this `topology.kubernetes.io/zone` label. By default, each zone gets a
+  #   # label that no other has.
   #   topologyZone: europe-1a
   #   # `HOST:PORT` of the masters of an existing SeaweedFS cluster. If empty, the chart runs a cluster.
   #   masters: []
   #   # SeaweedFS replication within the zone. A cluster that the chart runs supports `00N`, with more than N volume
   #   # servers.
   #   replication: ""
+  # Datacentres, or values of the nodes' label `topology.kubernetes.io/zone`, that the store has. With fewer than 3,
+  # the zones and the PostgreSQL instances need only different nodes, and losing a datacentre can lose data.
+  datacentres: 3
   # `required` keeps the zones' SeaweedFS pods, and the PostgreSQL instances, on different nodes. `preferred` lets them
-  # share a node and is only for trials.
+  # share a node or a datacentre, and is only for trials.
   antiAffinity: required
   # Whether to set the sysctl `net.ipv4.tcp_slow_start_after_idle=0` in the pods of the gateways and of SeaweedFS. The
   # pods fail unless every kubelet and the namespace allow it. `auto` means false.
@@ -213,13 +216,12 @@ clusters:
       earlyFailover: false
     # Set to true only if the existing PostgreSQL primary is guaranteed to stop when its cluster manager fails.
     watchdog: false
-  # The catalog database that the chart creates. It needs CloudNativePG 1.30.3 or later, whose operator must have
+  # The catalog database that the chart creates. It needs CloudNativePG 1.31 or later, whose operator must have
   # replicas in at least two zones.
   cloudNativePG:
     # Name of the Cluster. Defaults to the release's resource name plus `-catalog`. Change it only to restore a backup.
     name: ""
-    # PostgreSQL instances, at least 3. Each needs its own topology zone if the chart keeps the instances in different
-    # datacentres, and otherwise its own node.
+    # PostgreSQL instances. The promotion gate needs exactly 3.
     instances: 3
     # Volume size of each instance. `max_slot_wal_keep_size` is set to a quarter of it, or to half of
     # `spec.walStorage.size`. A new Cluster gets a tenth of the WAL's volume as `max_wal_size`, from 1 to 16 GiB.
@@ -229,32 +231,18 @@ clusters:
     # A new Cluster gets a quarter of the memory request as `shared_buffers`, from 128 MiB to 8 GiB.
     resources:
       requests: {cpu: 500m, memory: 1Gi}
-    # Whether the gateways connect to every instance and verify the primary with the API server. If false, they use the
-    # `-rw` Service, and reads wait during a failover. `auto` is true unless `spec.certificates.serverTLSSecret` is set:
-    # add the DNS name `NAME-instances` to that certificate, and then set true.
+    # Set true once the certificate in `spec.certificates.serverTLSSecret` has the DNS name `NAME-instances`, through
+    # which the gateways reach every instance. `false` is refused.
     witness: auto
-    # Whether the chart sets the Cluster's `primaryLease`, so that a successor polls it every second. That needs
-    # CloudNativePG 1.30. `auto` is true unless the chart finds an older version. Set false for an older version under a
-    # plain `helm template`.
-    primaryLease: auto
-    # Whether a lost primary is replaced within seconds, before Kubernetes notices its node. It needs the witness and
-    # the operator, which may then delete pods in the release's namespace. No other application may use the Cluster.
-    earlyFailover: true
-    # Whether the operator may clone a stuck standby, and rewind one that CloudNativePG has stopped. It needs early
-    # failover. The operator may then patch pods in the release's namespace, which exposes the master key to it. `auto`
-    # is true unless `operator.watchNamespaces` excludes that namespace.
+    # Whether the operator may clone a stuck standby, and rewind one that CloudNativePG has stopped. The operator may
+    # then patch pods in the release's namespace, which exposes the master key to it. `auto` is true unless
+    # `operator.watchNamespaces` excludes that namespace.
     repairStandbys: auto
-    # Whether the operator must approve every promotion, so that no election loses an acknowledged write. The chart then
-    # creates a cluster-wide ValidatingAdmissionPolicy, and the operator may log in to PostgreSQL. It needs CloudNativePG
-    # 1.31, early failover, three instances and two replicas of the operator. `auto` is true for a new installation that
-    # has these, unless `operator.watchNamespaces` excludes the release's namespace. An upgrade does not turn it on. Set
-    # true under Argo CD or a plain `helm template`.
-    promotionGate: auto
-    # Whether the chart lists the Nodes and reads CloudNativePG's pods. It then places a new installation's zones, and
-    # checks the zones of the Kubernetes control plane, and the zones and the version of CloudNativePG's operator.
+    # The catalog always has the promotion gate. `false` is refused.
+    promotionGate: true
+    # Whether the chart lists the Nodes and CloudNativePG's endpoints. It then chooses a new installation's
+    # `topologyZone` values, and checks the zones of the Kubernetes control plane and of CloudNativePG's operator.
     checkControlPlane: true
-    # Lets a new installation use a CloudNativePG before 1.30.3, with which a failover can lose acknowledged writes.
-    acceptLostWrites: false
     # Whether a Job creates Cairn's SQL functions in a catalog that may lack them. The Job's service account may run
     # commands in PostgreSQL's pods.
     installFunctions: true
@@ -336,7 +324,7 @@ admin:
 
 # The operator, which reconciles Bucket resources.
 operator:
-  # Whether to run the operator.
+  # Whether to run the operator. The chart's catalog needs it, with at least 2 replicas.
   enabled: true
   # Operator pods. One is the leader and the others stand by.
   replicas: 2
@@ -351,7 +339,7 @@ operator:
   apiGroup: apps.cozystack.io
   # How long the old access key stays valid after a rotation.
   credentialsOverlapSeconds: 86400
-  # The Job that generates Secrets has these too.
+  # The hooks' Jobs have these too.
   resources:
     requests: {cpu: 50m, memory: 64Mi}
     limits: {memory: 256Mi}

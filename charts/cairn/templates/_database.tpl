@@ -9,44 +9,24 @@
 {{- end }}
 
 {{- /*
-Whether the gateways connect to every instance and verify the primary (ADR 32). The chart cannot add the Service's name to a
-certificate that the administrator supplies.
+Refuses the values with which the promotion gate cannot work (ADR 121). The gateways connect to every instance (ADR 32), and the chart
+cannot add that Service's name to a certificate that the administrator supplies.
 */ -}}
-{{- define "cairn.hasWitness" -}}
-{{- if include "cairn.hasDatabase" . -}}
-  {{- $witness := dig "witness" "auto" .Values.clusters.cloudNativePG | toString -}}
-  {{- $certificate := dig "certificates" "serverTLSSecret" "" .Values.clusters.cloudNativePG.spec -}}
-  {{- if or (eq $witness "true") (and (eq $witness "auto") (not $certificate)) }}yes{{ end -}}
+{{- define "cairn.checkPromotionGate" -}}
+{{- $key := "clusters.cloudNativePG" -}}
+{{- $settings := .Values.clusters.cloudNativePG -}}
+{{- $steps := list -}}
+{{- range $name, $unsafe := dict "promotionGate" "false" "witness" "false" "earlyFailover" "false" "primaryLease" "false" "acceptLostWrites" "true" -}}
+  {{- if eq (get $settings $name | toString) $unsafe }}{{ $steps = append $steps (printf "remove %s.%s=%s" $key $name $unsafe) }}{{ end -}}
 {{- end -}}
-{{- end }}
-
-{{- /* Whether the gateways vote against a lost primary, and the operator deletes its pod (ADR 39). */ -}}
-{{- define "cairn.hasEarlyFailover" -}}
-{{- if and (include "cairn.hasWitness" .) .Values.operator.enabled (dig "earlyFailover" true .Values.clusters.cloudNativePG) }}yes{{ end -}}
-{{- end }}
-
-{{- /*
-Whether the operator approves every promotion (ADR 108). `auto` never adds the cluster-wide policy to an existing release, and lets
-the operator read no Secret that it could not read anyway. CloudNativePG 1.31 added immediateShutdownTimeout.
-*/ -}}
-{{- define "cairn.hasPromotionGate" -}}
-{{- if include "cairn.hasDatabase" . -}}
-  {{- $settings := .Values.clusters.cloudNativePG -}}
-  {{- $choice := dig "promotionGate" "auto" $settings | toString -}}
-  {{- $hasThree := eq (int (dig "instances" $settings.instances $settings.spec)) 3 -}}
-  {{- $isPossible := and (include "cairn.hasEarlyFailover" .) $hasThree (ge (int .Values.operator.replicas) 2) -}}
-  {{- if eq $choice "true" -}}
-    {{- if not $isPossible -}}
-      {{- fail "clusters.cloudNativePG.promotionGate needs earlyFailover with the witness, exactly 3 instances and operator.replicas of at least 2. Change those values, or set promotionGate=false" -}}
-    {{- end -}}
-yes
-  {{- else if and (eq $choice "auto") $isPossible (has .Release.Namespace (.Values.operator.watchNamespaces | default (list .Release.Namespace))) -}}
-    {{- if .Release.IsInstall -}}
-      {{- if hasKey (include "cairn.clusterFields" . | fromJson) "immediateShutdownTimeout" }}yes{{ end -}}
-    {{- else if lookup "rbac.authorization.k8s.io/v1" "Role" .Release.Namespace (printf "%s-promotion-gate" (include "cairn.name" .)) -}}
-yes
-    {{- end -}}
-  {{- end -}}
+{{- if and (dig "certificates" "serverTLSSecret" "" $settings.spec) (ne (toString $settings.witness) "true") -}}
+  {{- $steps = append $steps (printf "add the DNS name %s to the certificate in serverTLSSecret, and then set %s.witness=true" (include "cairn.databaseHost" .) $key) -}}
+{{- end -}}
+{{- if ne (int (dig "instances" $settings.instances $settings.spec)) 3 }}{{ $steps = append $steps (printf "set %s.instances=3" $key) }}{{ end -}}
+{{- if not .Values.operator.enabled }}{{ $steps = append $steps "set operator.enabled=true" }}{{ end -}}
+{{- if lt (int .Values.operator.replicas) 2 }}{{ $steps = append $steps "set operator.replicas=2" }}{{ end -}}
+{{- with $steps -}}
+  {{- fail (printf "the catalog needs the promotion gate, without which a failover can lose acknowledged writes: %s. See docs/operations/kubernetes.md#the-promotion-gate" (join "; " .)) -}}
 {{- end -}}
 {{- end }}
 
@@ -75,12 +55,8 @@ control plane has none.
 {{- if $risks }}{{ first $risks }}{{ else if and $isChecked (not $zones) }}The chart cannot see the control plane's nodes.{{ end -}}
 {{- end }}
 
-{{- /*
-The `version` of CloudNativePG's operator and the number of its `zones`, as JSON. Each is absent if it is unknown. The pods behind
-its webhook are its replicas.
-*/ -}}
-{{- define "cairn.cloudNativePGReport" -}}
-{{- $report := dict -}}
+{{- /* The number of zones that run CloudNativePG's operator, if it is known. The pods behind its webhook are its replicas. */ -}}
+{{- define "cairn.cloudNativePGZones" -}}
 {{- if and (dig "checkControlPlane" true .Values.clusters.cloudNativePG) (include "cairn.clusterFields" . | fromJson) -}}
   {{- $configuration := lookup "admissionregistration.k8s.io/v1" "ValidatingWebhookConfiguration" "" "cnpg-validating-webhook-configuration" -}}
   {{- with dig "clientConfig" "service" dict (first ($configuration.webhooks | default (list dict))) -}}
@@ -90,22 +66,16 @@ its webhook are its replicas.
       {{- if eq (dig "metadata" "labels" "kubernetes.io/service-name" "" .) $service.name -}}
         {{- range .endpoints -}}
           {{- if dig "conditions" "ready" true . }}{{ $zones = append $zones (.zone | default .nodeName) }}{{ end -}}
-          {{- $pod := lookup "v1" "Pod" $service.namespace (dig "targetRef" "name" "unknown" .) -}}
-          {{- range dig "spec" "containers" list $pod -}}
-            {{- $version := regexFind "^v?[0-9]+[.][0-9]+[.][0-9]+" (splitList "@" .image | first | splitList ":" | last) -}}
-            {{- if and (eq .name "manager") $version }}{{ $_ := set $report "version" $version }}{{ end -}}
-          {{- end -}}
         {{- end -}}
       {{- end -}}
     {{- end -}}
-    {{- $_ := set $report "zones" (len (uniq $zones)) -}}
+    {{- len (uniq $zones) -}}
   {{- end -}}
 {{- end -}}
-{{- toJson $report -}}
 {{- end }}
 
 {{- define "cairn.databaseHost" -}}
-{{ include "cairn.databaseName" . }}-{{ ternary "rw" "instances" (empty (include "cairn.hasWitness" .)) }}
+{{ include "cairn.databaseName" . }}-instances
 {{- end }}
 
 {{- /* The chart's defaults, with clusters.cloudNativePG.spec merged over them. */ -}}
@@ -113,7 +83,14 @@ its webhook are its replicas.
 {{- $spec := mergeOverwrite (include "cairn.databaseDefaults" . | fromYaml) (include "cairn.databasePods" . | fromYaml) (include "cairn.backupSpec" . | fromYaml) -}}
 {{- $spec = mergeOverwrite $spec (deepCopy .Values.clusters.cloudNativePG.spec) -}}
 {{- with include "cairn.pullSecrets" (dict "root" . "component" "catalog") | fromJsonArray }}{{ $_ := set $spec "imagePullSecrets" . }}{{ end -}}
-{{- if (include "cairn.placement" . | fromJson).catalog }}{{ include "cairn.requireDatacentre" $spec.affinity }}{{ end -}}
+{{- if include "cairn.separatesDatacentres" . -}}
+  {{- with $spec.affinity -}}
+    {{- if or (ne .topologyKey "topology.kubernetes.io/zone") (ne .podAntiAffinityType "required") (eq (toString .enablePodAntiAffinity) "false") -}}
+      {{- fail "clusters.cloudNativePG.spec.affinity would let two instances share a datacentre. Remove its topologyKey, podAntiAffinityType and enablePodAntiAffinity, or state a lower number in clusters.datacentres" -}}
+    {{- end -}}
+  {{- end -}}
+  {{- include "cairn.requireDatacentre" (dict "affinity" $spec.affinity) -}}
+{{- end -}}
 {{- include "cairn.selectArchiver" (dict "root" . "spec" $spec) -}}
 {{- include "cairn.addBackupParameters" (dict "root" . "spec" $spec) -}}
 {{- include "cairn.addWalLookup" (dict "root" . "spec" $spec) -}}
@@ -181,7 +158,7 @@ resources: {{- toYaml . | nindent 2 }}
 {{- end }}
 affinity:
   podAntiAffinityType: {{ include "cairn.antiAffinity" $ }}
-  topologyKey: {{ ternary "kubernetes.io/hostname" "topology.kubernetes.io/zone" (empty (include "cairn.spreadsCatalog" $)) }}
+  topologyKey: {{ include "cairn.failureDomain" $ }}
 postgresql:
   synchronous: {method: any, number: 1, dataDurability: required, failoverQuorum: true}
   parameters:
@@ -193,16 +170,15 @@ postgresql:
     wal_retrieve_retry_interval: 1s
 probes:
   liveness:
-    # The check stops a healthy primary that reaches neither the API server nor one standby. From 1.31 on, a primary that cannot
-    # renew its Lease also stops without it, once a peer reports a failover. Other applications would still need it (ADR 65).
-    {{- $is131 := hasKey (include "cairn.clusterFields" $ | fromJson) "immediateShutdownTimeout" }}
-    isolationCheck: {enabled: {{ not (and $is131 (include "cairn.hasEarlyFailover" $)) }}}
-    # A hung instance manager ignores SIGTERM. Before 1.31 it would block the failover for the pod's grace period of 30 minutes.
+    # The check stops a healthy primary that reaches neither the API server nor one standby. A primary that cannot renew its Lease
+    # also stops without it, once a peer reports a failover. Other applications would still need it (ADR 65).
+    isolationCheck: {enabled: false}
+    # A hung instance manager ignores SIGTERM.
     terminationGracePeriodSeconds: 10
   # The operator fails over only from an unready pod, and standbys reach only a ready primary.
   readiness: {periodSeconds: 2, failureThreshold: 5}
 smartShutdownTimeout: 0
-{{- if and (include "cairn.hasWitness" $) (include "cairn.setsPrimaryLease" $) (not .spec.primaryLease) }}
+{{- if not .spec.primaryLease }}
 # The Lease must outlast the grace period above by 5 s. An early failover does not wait for it, and a switchover polls it.
 primaryLease: {leaseDurationSeconds: 15, renewDeadlineSeconds: 10, retryPeriodSeconds: 1}
 {{- end }}
@@ -248,23 +224,6 @@ imageName: {{ include "cairn.pinnedDatabaseImage" . }}
 {{- define "cairn.pinnedDatabaseImage" -}}
 {{- $flavour := ternary "system" "standard" (empty (include "cairn.backupPlugin" .)) -}}
 {{ include "cairn.imageReference" (dict "root" . "image" (printf "ghcr.io/cloudnative-pg/postgresql:18.7-%s-trixie" $flavour)) }}
-{{- end }}
-
-{{- /*
-Whether the Cluster gets primaryLease, which CloudNativePG has from 1.30 on. If the CRD cannot be read, the kind DatabaseRole, which
-the same version added, stands for it. A plain `helm template` knows no kinds and assumes a current version.
-*/ -}}
-{{- define "cairn.setsPrimaryLease" -}}
-{{- $choice := dig "primaryLease" "auto" .Values.clusters.cloudNativePG | toString -}}
-{{- $fields := include "cairn.clusterFields" . | fromJson -}}
-{{- $kinds := .Capabilities.APIVersions -}}
-{{- if ne $choice "auto" -}}
-  {{- if eq $choice "true" }}yes{{ end -}}
-{{- else if $fields -}}
-  {{- if hasKey $fields "primaryLease" }}yes{{ end -}}
-{{- else if or ($kinds.Has "postgresql.cnpg.io/v1/DatabaseRole") (not ($kinds.Has "postgresql.cnpg.io/v1/Cluster")) -}}
-yes
-{{- end -}}
 {{- end }}
 
 {{- /* The Cluster that the installed release's gateways connect to, if any. */ -}}
@@ -374,21 +333,11 @@ with only namespaced resources gets none.
 {{- toJson $fields -}}
 {{- end }}
 
-{{- /*
-Before 1.28 the API server drops failoverQuorum, and before 1.30.3 CloudNativePG can miscount the quorum. A failover could then lose
-acknowledged commits. An existing catalog only gets a warning of the latter, because a refusal would not protect it.
-*/ -}}
+{{- /* The promotion gate needs the primary Lease of CloudNativePG 1.31, which also added immediateShutdownTimeout. */ -}}
 {{- define "cairn.checkCloudNativePG" -}}
 {{- with include "cairn.clusterFields" . | fromJson -}}
-  {{- if not (dig "postgresql" "properties" "synchronous" "properties" "failoverQuorum" dict .) -}}
-    {{- fail "the catalog needs CloudNativePG 1.28 or later: the installed version has no failoverQuorum, so a failover could lose acknowledged writes. Upgrade CloudNativePG first" -}}
-  {{- end -}}
-  {{- if and (include "cairn.isNewStore" $) (not $.Values.clusters.cloudNativePG.acceptLostWrites) -}}
-    {{- $version := (include "cairn.cloudNativePGReport" $ | fromJson).version -}}
-    {{- /* The CRD has primaryLease from 1.30 on. */ -}}
-    {{- if or (and $version (semverCompare "<1.30.3" $version)) (not (hasKey . "primaryLease")) -}}
-      {{- fail (printf "with CloudNativePG %s, a failover can lose acknowledged writes. Upgrade it to 1.31, or to at least 1.30.3. To install anyway, set clusters.cloudNativePG.acceptLostWrites=true" ($version | default "before 1.30")) -}}
-    {{- end -}}
+  {{- if not (hasKey . "immediateShutdownTimeout") -}}
+    {{- fail "the catalog needs CloudNativePG 1.31 or later, because a failover can lose acknowledged writes without the promotion gate. Upgrade CloudNativePG first. See docs/operations/kubernetes.md#prepare-cloudnativepg" -}}
   {{- end -}}
 {{- end -}}
 {{- end }}

@@ -49,11 +49,11 @@
   {{- if .clientSecret }}{{ $_ := set $variables "CAIRN_SSO_CLIENT_SECRET_FILE" "/etc/cairn/sso/client-secret" }}{{ end -}}
   {{- if .caSecret }}{{ $_ := set $variables "CAIRN_SSO_CA_FILE" "/etc/cairn/sso/ca.crt" }}{{ end -}}
 {{- end -}}
-{{- if include "cairn.hasWitness" $root -}}
+{{- if include "cairn.hasDatabase" $root -}}
   {{- $_ := set $variables "CAIRN_CLOUDNATIVEPG_CLUSTER" (printf "%s/%s" $root.Release.Namespace (include "cairn.databaseName" $root)) -}}
   {{- $_ := set $variables "CAIRN_CLOUDNATIVEPG_CREDENTIALS" "/etc/cairn/kubernetes" -}}
+  {{- $_ := set $variables "CAIRN_CLOUDNATIVEPG_EARLY_FAILOVER" "true" -}}
 {{- end -}}
-{{- if include "cairn.hasEarlyFailover" $root }}{{ $_ := set $variables "CAIRN_CLOUDNATIVEPG_EARLY_FAILOVER" "true" }}{{ end -}}
 {{- if .zone -}}
   {{- $_ := set $variables "CAIRN_KUBERNETES_NAMESPACE" $root.Release.Namespace -}}
   {{- $_ := set $variables "CAIRN_KUBERNETES_CREDENTIALS" "/etc/cairn/kubernetes" -}}

@@ -6,7 +6,7 @@ container without a limit gets the LimitRange's default, and a request above the
 {{- $values := .Values -}}
 {{- $catalog := $values.clusters.cloudNativePG -}}
 {{- $containers := dict "gateway.resources" $values.gateway.resources -}}
-{{- if or $values.operator.enabled (include "cairn.generatedSecrets" .) }}{{ $_ := set $containers "operator.resources" $values.operator.resources }}{{ end -}}
+{{- if or $values.operator.enabled (include "cairn.generatedSecrets" .) (include "cairn.runsCheckHook" .) }}{{ $_ := set $containers "operator.resources" $values.operator.resources }}{{ end -}}
 {{- if ($values.cosi).enabled }}{{ $_ := set $containers "cosi.resources" $values.cosi.resources }}{{ end -}}
 {{- if include "cairn.hasSeaweedfs" . }}{{ $_ := set $containers "clusters.seaweedfs.resources" $values.clusters.seaweedfs.resources }}{{ end -}}
 {{- $ranges := (lookup "v1" "LimitRange" .Release.Namespace "").items -}}

@@ -15,16 +15,65 @@
 {{- toJson $zones -}}
 {{- end }}
 
-{{- /* Whether each PostgreSQL instance needs a datacentre of its own, instead of only a node. */ -}}
-{{- define "cairn.spreadsCatalog" -}}
-{{- $isLabelled := true -}}
-{{- range .Values.clusters.zones }}{{ if not .topologyZone }}{{ $isLabelled = false }}{{ end }}{{ end -}}
-{{- if or $isLabelled (include "cairn.placement" . | fromJson).catalog }}yes{{ end -}}
+{{- /* Whether each zone and each PostgreSQL instance needs a datacentre of its own (ADR 121). */ -}}
+{{- define "cairn.separatesDatacentres" -}}
+{{- if and (eq .Values.mode "clusters") (eq (include "cairn.antiAffinity" .) "required") (ge (int (.Values.clusters.datacentres | default 3)) 3) }}yes{{ end -}}
+{{- end }}
+
+{{- /* The label of the nodes by which the PostgreSQL instances keep apart. */ -}}
+{{- define "cairn.failureDomain" -}}
+{{ ternary "kubernetes.io/hostname" "topology.kubernetes.io/zone" (empty (include "cairn.separatesDatacentres" .)) }}
+{{- end }}
+
+{{- /* Whether the scheduler chooses the datacentre of a zone that must have its own. */ -}}
+{{- define "cairn.schedulerPlacesZones" -}}
+{{- if include "cairn.separatesDatacentres" . -}}
+  {{- range include "cairn.placedZones" . | fromJsonArray }}{{ if not (or .topologyZone .masters) }}yes{{ end }}{{ end -}}
+{{- end -}}
+{{- end }}
+
+{{- define "cairn.checkDatacentres" -}}
+{{- if include "cairn.separatesDatacentres" . -}}
+  {{- $advice := "If the store has fewer than three datacentres, state their number in clusters.datacentres" -}}
+  {{- $named := dict -}}
+  {{- range $zone := include "cairn.placedZones" . | fromJsonArray -}}
+    {{- if .topologyZone -}}
+      {{- with get $named .topologyZone -}}
+        {{- fail (printf "clusters.zones: %s would share %s with %s. Choose another topologyZone. %s" $zone.name $zone.topologyZone . $advice) -}}
+      {{- end -}}
+      {{- $_ := set $named .topologyZone .name -}}
+    {{- else if and .masters (include "cairn.hasSeaweedfs" $) -}}
+      {{- fail (printf "clusters.zones: set the topologyZone of %s to the datacentre of its SeaweedFS, so that the other zones avoid it. %s" .name $advice) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
 {{- end }}
 
 {{- /*
-What the chart has chosen, as JSON: the datacentres of the `zones` by name, and whether to spread the `catalog`. Only a new store gets
-a choice. Later renderings read it from the record, because volumes cannot follow a change of the nodes. It is empty without lookups.
+Adds to an `affinity` the rules for a pod of a `zone` that has no topologyZone. Also takes `root` and `component`. A gateway follows
+its zone's SeaweedFS, and never the reverse, because a gateway could draw SeaweedFS away from its volumes.
+*/ -}}
+{{- define "cairn.separateZone" -}}
+{{- if and (include "cairn.separatesDatacentres" .root) (not .zone.topologyZone) (not .zone.masters) -}}
+  {{- $servers := include "cairn.selector" (dict "root" .root "component" "seaweedfs") | fromYaml -}}
+  {{- $fields := dict "podAffinity" "In" -}}
+  {{- if eq .component "seaweedfs" -}}
+    {{- $_ := set $fields "podAntiAffinity" "NotIn" -}}
+    {{- $named := list -}}
+    {{- range include "cairn.placedZones" .root | fromJsonArray }}{{ $named = append $named .topologyZone }}{{ end -}}
+    {{- include "cairn.requireDatacentre" (dict "affinity" .affinity "except" (compact $named)) -}}
+  {{- end -}}
+  {{- range $field, $operator := $fields -}}
+    {{- $peers := dict "matchLabels" $servers "matchExpressions" (list (dict "key" "cairn/zone" "operator" $operator "values" (list $.zone.name))) -}}
+    {{- $terms := list (dict "topologyKey" "topology.kubernetes.io/zone" "labelSelector" $peers) -}}
+    {{- include "cairn.addTerms" (dict "affinity" $.affinity "field" $field "kind" "requiredDuringSchedulingIgnoredDuringExecution" "terms" $terms) -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
+{{- /*
+What the chart has chosen, as JSON: the datacentres of the `zones` by name. Only a new store gets a choice. Later renderings read it
+from the record, because volumes cannot follow a change of the nodes. It is empty without lookups, and the scheduler then chooses.
 The result is cached in the root, so that a rendering lists the Nodes once and all templates agree.
 */ -}}
 {{- define "cairn.placement" -}}
@@ -79,10 +128,10 @@ The result is cached in the root, so that a rendering lists the Nodes once and a
 {{- range .Values.clusters.zones -}}
   {{- if .topologyZone }}{{ $_ := set $chosen .name .topologyZone }}{{ else }}{{ $open = append $open . }}{{ end -}}
 {{- end -}}
-{{- if and $open (include "cairn.readsNodes" .) -}}
+{{- if and $open (include "cairn.separatesDatacentres" .) (include "cairn.readsNodes" .) -}}
   {{- $nodes := (lookup "v1" "Node" "" "").items -}}
   {{- $usable := dict -}}
-  {{- range list "gateway" "seaweedfs" "operator" -}}
+  {{- range list "gateway" "seaweedfs" -}}
     {{- $settings := include "cairn.podSettings" (dict "root" $ "component" .) | fromJson -}}
     {{- $_ := set $usable . (include "cairn.datacentresFor" (dict "nodes" $nodes "pod" (merge $settings $settings.affinity)) | fromJsonArray) -}}
   {{- end -}}
@@ -98,13 +147,6 @@ The result is cached in the root, so that a rendering lists the Nodes once and a
     {{- if and $free (not .masters) (not (hasKey $chosen .name)) }}{{ $_ := set $chosen .name (first $free) }}{{ $free = rest $free }}{{ end -}}
   {{- end -}}
   {{- if eq (len $chosen) (len .Values.clusters.zones) }}{{ $_ := set $placement "zones" $chosen }}{{ end -}}
-  {{- /* With the promotion gate, the operator's replicas need the same label as the instances. */ -}}
-  {{- if and (include "cairn.hasDatabase" .) (or $usable.operator (not .Values.operator.enabled)) -}}
-    {{- $settings := .Values.clusters.cloudNativePG -}}
-    {{- $spec := mergeOverwrite (include "cairn.databasePods" . | fromYaml) (deepCopy $settings.spec) -}}
-    {{- $datacentres := include "cairn.datacentresFor" (dict "nodes" $nodes "pod" ($spec.affinity | default dict)) | fromJsonArray -}}
-    {{- if ge (len $datacentres) (int ($spec.instances | default $settings.instances)) }}{{ $_ := set $placement "catalog" true }}{{ end -}}
-  {{- end -}}
 {{- end -}}
 {{- toJson $placement -}}
 {{- end }}
@@ -156,13 +198,16 @@ The datacentres in which one of the `nodes` accepts a `pod`, as a sorted JSON li
 {{- end -}}
 {{- end }}
 
-{{- /* Anti-affinity by a label ignores the nodes that lack it, so one of them could run all instances. Takes a Cluster's `affinity`. */ -}}
+{{- /*
+Limits an `affinity` to the nodes of a datacentre, `except` the listed ones. Anti-affinity by a label ignores the nodes that lack it,
+so one of them could run every pod.
+*/ -}}
 {{- define "cairn.requireDatacentre" -}}
 {{- $key := "requiredDuringSchedulingIgnoredDuringExecution" -}}
-{{- $rules := .nodeAffinity | default dict -}}
+{{- $required := list (dict "key" "topology.kubernetes.io/zone" "operator" "Exists") -}}
+{{- with .except }}{{ $required = append $required (dict "key" "topology.kubernetes.io/zone" "operator" "NotIn" "values" .) }}{{ end -}}
+{{- $rules := .affinity.nodeAffinity | default dict -}}
 {{- $terms := dig $key "nodeSelectorTerms" list $rules | default (list dict) -}}
-{{- range $terms -}}
-  {{- $_ := set . "matchExpressions" (append (.matchExpressions | default list) (dict "key" "topology.kubernetes.io/zone" "operator" "Exists")) -}}
-{{- end -}}
-{{- $_ := set . "nodeAffinity" (set $rules $key (dict "nodeSelectorTerms" $terms)) -}}
+{{- range $terms }}{{ $_ := set . "matchExpressions" (concat (.matchExpressions | default list) $required) }}{{ end -}}
+{{- $_ := set .affinity "nodeAffinity" (set $rules $key (dict "nodeSelectorTerms" $terms)) -}}
 {{- end }}

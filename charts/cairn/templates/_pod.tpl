@@ -10,7 +10,7 @@ anything else is replaced. Helper pods follow the nodes of the pods that they se
 {{- $sections := dict "gateway" $values.gateway "operator" $values.operator "cosi" $values.cosi "seaweedfs" $values.clusters.seaweedfs "catalog" $catalog "backup" ($catalog).backup -}}
 {{- $layers := list $values -}}
 {{- $database := list $catalog ($catalog.spec).affinity -}}
-{{- range get (dict "backup" $database "functions" $database "store-backup" (list $values.gateway) "secrets" (list $values.gateway)) .component | default list | compact -}}
+{{- range get (dict "backup" $database "functions" $database "store-backup" (list $values.gateway) "secrets" (list $values.gateway) "check" (list $values.gateway)) .component | default list | compact -}}
   {{- $layers = append $layers (pick . "nodeSelector" "tolerations") -}}
 {{- end -}}
 {{- $settings := dict "podSecurityContext" dict "securityContext" dict "affinity" dict -}}
@@ -42,21 +42,33 @@ annotations: {{- toYaml . | nindent 2 }}
 
 {{- /*
 The fields of a pod's spec for pulling, security and scheduling. Also takes the pod's `zone`, its `antiAffinity`, which the values
-can only add to, and its `spread` constraints, which they can replace.
+can only add to, and its `spread` constraints, of which they can replace all but the required ones.
 */ -}}
 {{- define "cairn.podSpec" -}}
 {{- $settings := include "cairn.podSettings" . | fromJson -}}
 {{- $spec := pick $settings "tolerations" "affinity" "priorityClassName" -}}
 {{- $_ := set $spec "imagePullSecrets" (include "cairn.pullSecrets" . | fromJsonArray) -}}
 {{- $_ := set $spec "securityContext" (mergeOverwrite (include "cairn.podSecurity" . | fromYaml) $settings.podSecurityContext) -}}
-{{- $_ := set $spec "topologySpreadConstraints" ($settings.topologySpreadConstraints | default .spread) -}}
+{{- $spread := $settings.topologySpreadConstraints | default .spread -}}
+{{- range $own := .spread -}}
+  {{- $isMissing := eq .whenUnsatisfiable "DoNotSchedule" -}}
+  {{- range $spread }}{{ if and (eq .topologyKey $own.topologyKey) (eq .whenUnsatisfiable $own.whenUnsatisfiable) }}{{ $isMissing = false }}{{ end }}{{ end -}}
+  {{- if $isMissing }}{{ $spread = append $spread $own }}{{ end -}}
+{{- end -}}
+{{- $_ := set $spec "topologySpreadConstraints" $spread -}}
 {{- $_ := set $spec "nodeSelector" (include "cairn.strings" (list $settings.nodeSelector) | fromYaml) -}}
 {{- with (.zone).topologyZone }}{{ $_ := set $spec.nodeSelector "topology.kubernetes.io/zone" . }}{{ end -}}
 {{- range $kind, $terms := .antiAffinity -}}
-  {{- $rules := $spec.affinity.podAntiAffinity | default dict -}}
-  {{- $_ := set $spec.affinity "podAntiAffinity" (set $rules $kind (concat $terms (get $rules $kind | default list))) -}}
+  {{- include "cairn.addTerms" (dict "affinity" $spec.affinity "field" "podAntiAffinity" "kind" $kind "terms" $terms) -}}
 {{- end -}}
+{{- if .zone }}{{ include "cairn.separateZone" (dict "root" .root "component" .component "zone" .zone "affinity" $spec.affinity) }}{{ end -}}
 {{- include "cairn.withoutEmpty" $spec -}}
+{{- end }}
+
+{{- /* Puts `terms` of one `kind` before the others in a `field` of an `affinity`. */ -}}
+{{- define "cairn.addTerms" -}}
+{{- $rules := get .affinity .field | default dict -}}
+{{- $_ := set .affinity .field (set $rules .kind (concat .terms (get $rules .kind | default list))) -}}
 {{- end }}
 
 {{- /* The same settings as fields of a CloudNativePG Cluster. Takes the root. */ -}}

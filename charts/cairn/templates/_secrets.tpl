@@ -42,22 +42,3 @@ cannot rely on the Secrets that it finds, because the garbage collector may be a
   {{- end -}}
 {{- end -}}
 {{- end }}
-
-{{- /* The hook's pod template. Takes `root`, its service account's `name` and the command's `arguments`. */ -}}
-{{- define "cairn.secretsPod" -}}
-{{- $pod := dict "root" .root "component" "secrets" "usesApi" true -}}
-metadata: {{- include "cairn.podMetadata" $pod | nindent 2 }}
-spec:
-  serviceAccountName: {{ .name }}
-  enableServiceLinks: false
-  restartPolicy: Never
-  {{- include "cairn.podSpec" $pod | nindent 2 }}
-  containers:
-    - name: secrets
-      image: {{ include "cairn.image" .root }}
-      imagePullPolicy: {{ .root.Values.image.pullPolicy }}
-      args: {{ toJson .arguments }}
-      terminationMessagePolicy: FallbackToLogsOnError
-      resources: {{- toYaml .root.Values.operator.resources | nindent 8 }}
-      securityContext: {{- include "cairn.containerSecurity" $pod | nindent 8 }}
-{{- end }}

@@ -1,4 +1,5 @@
 {{- if include "cairn.hasDatabase" . -}}
+{{- include "cairn.checkPromotionGate" . }}
 {{- include "cairn.checkCloudNativePG" . }}
 {{- include "cairn.checkRestore" . -}}
 # The catalog. A commit is acknowledged once two instances have it, and only an instance that has it can be promoted (P3).

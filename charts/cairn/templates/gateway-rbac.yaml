@@ -14,7 +14,7 @@ metadata:
   name: {{ $name }}
   {{- $metadata | nindent 2 }}
 rules:
-  {{- if include "cairn.hasWitness" . }}
+  {{- if include "cairn.hasDatabase" . }}
   # The Cluster's status tells the gateways which instance is the primary.
   - {apiGroups: [postgresql.cnpg.io], resources: [clusters], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [get]}
   # The votes for an early failover. Gateways that do not vote must still see those of the others.

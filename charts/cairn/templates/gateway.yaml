@@ -50,7 +50,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}
-  {{- $metadata | nindent 2 }}
+  {{- include "cairn.metadata" (dict "root" . "component" "gateway" "annotations" (dict "cairn/rules" (include "cairn.rules" .))) | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:

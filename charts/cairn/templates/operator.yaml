@@ -6,12 +6,13 @@
 {{- $spread := list -}}
 {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" -}}
   {{- $constraint := dict "maxSkew" 1 "topologyKey" . "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" (dict "matchLabels" (fromYaml $selector)) -}}
-  {{- /* With the gate, no failover completes without an operator, so its replicas must be as far apart as the catalog's instances. */ -}}
-  {{- if and (include "cairn.hasPromotionGate" $) (eq . (include "cairn.databaseDefaults" $ | fromYaml).affinity.topologyKey) -}}
+  {{- /* Old pods do not count during an upgrade, or all new ones could start in one zone. */ -}}
+  {{- $_ := set $constraint "matchLabelKeys" (list "pod-template-hash") -}}
+  {{- /* No failover completes without an operator, so its replicas must be as far apart as the catalog's instances. */ -}}
+  {{- if and (include "cairn.hasDatabase" $) (eq . (include "cairn.failureDomain" $)) -}}
     {{- $constraint = merge (dict "whenUnsatisfiable" "DoNotSchedule" "nodeTaintsPolicy" "Honor") $constraint -}}
   {{- end -}}
-  {{- /* Old pods do not count during an upgrade, or all new ones could start in one zone. */ -}}
-  {{- $spread = append $spread (set $constraint "matchLabelKeys" (list "pod-template-hash")) -}}
+  {{- $spread = append $spread $constraint -}}
 {{- end -}}
 {{- $_ := set $component "spread" $spread -}}
 {{- with .Values -}}
@@ -52,7 +53,7 @@ spec:
             {{- with include "cairn.issuer" $ }}
             - {name: CAIRN_SERVICE_ACCOUNT_ISSUER, value: {{ quote . }}}
             {{- end }}
-            {{- if include "cairn.hasEarlyFailover" $ }}
+            {{- if include "cairn.hasDatabase" $ }}
             - {name: CAIRN_EARLY_FAILOVER_CLUSTER, value: {{ include "cairn.databaseName" $ | quote }}}
             {{- end }}
             - name: POD_NAME

@@ -1,4 +1,4 @@
-{{- if include "cairn.hasPromotionGate" . }}
+{{- if include "cairn.hasDatabase" . }}
 {{- $name := printf "%s-promotion-gate" (include "cairn.name" .) -}}
 {{- $policy := printf "%s.%s" .Release.Namespace $name -}}
 {{- $metadata := include "cairn.metadata" (dict "root" . "component" "operator") -}}

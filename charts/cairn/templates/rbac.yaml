@@ -21,7 +21,7 @@ rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
   # Cleanup records for buckets whose namespace was deleted before the gateway could delete them.
   - {apiGroups: [""], resources: [configmaps], verbs: [get, list, create, delete]}
-  {{- if include "cairn.hasEarlyFailover" . }}
+  {{- if include "cairn.hasDatabase" . }}
   # Early failover. RBAC cannot select the catalog's pods by label, and their names are not known in advance.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ include "cairn.databaseName" . }}-failover], verbs: [update]}
   - {apiGroups: [postgresql.cnpg.io], resources: [clusters], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [get]}
@@ -63,7 +63,7 @@ rules:
   # At startup the operator checks that the CRD exists and that no other API server serves the group.
   - {apiGroups: [apiextensions.k8s.io], resources: [customresourcedefinitions], resourceNames: [buckets.{{ $group }}], verbs: [get]}
   - {apiGroups: [apiregistration.k8s.io], resources: [apiservices], resourceNames: [v1alpha1.{{ $group }}], verbs: [get]}
-  {{- if include "cairn.hasEarlyFailover" . }}
+  {{- if include "cairn.hasDatabase" . }}
   # The zones of CloudNativePG's operator, which may be in any namespace.
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list]}
   {{- end }}

@@ -22,6 +22,7 @@
   {{- if and (.Values.cosi).enabled (has "cosi" $names) }}
     {{- fail "clusters.zones: a zone named \"cosi\" would share its Deployment name with the COSI driver. Choose another name" }}
   {{- end }}
+  {{- include "cairn.checkDatacentres" . }}
   {{- $masters := list }}
   {{- range $zone := $zones }}
     {{- range .masters }}
@@ -50,7 +51,7 @@
     {{- end }}
   {{- end }}
   {{- if and .Values.clusters.postgresql.patroni.earlyFailover (not .Values.clusters.postgresql.patroni.etcd) }}
-    {{- fail "clusters.postgresql.patroni.earlyFailover needs clusters.postgresql.patroni.etcd. The chart's own database has clusters.cloudNativePG.earlyFailover" }}
+    {{- fail "clusters.postgresql.patroni.earlyFailover needs clusters.postgresql.patroni.etcd. The chart's own database always has early failover" }}
   {{- end }}
   {{- if and (include "cairn.hasDatabase" .) .Values.clusters.postgresql.patroni.etcd }}
     {{- fail "clusters.postgresql.patroni.etcd needs clusters.postgresql.connection: the chart's own database runs under CloudNativePG, not Patroni" }}

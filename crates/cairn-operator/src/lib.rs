@@ -19,7 +19,7 @@
 //!
 //! [`cosi`] is the driver for Kubernetes' own bucket API. It shares `provision` and [`Gateway`] with the operator.
 //!
-//! [`generated`] writes the Helm chart's own Secrets.
+//! [`generated`] writes the Helm chart's own Secrets, and [`preflight`] stops an unsafe installation or upgrade of the chart.
 
 pub mod bucket;
 mod client;
@@ -37,6 +37,7 @@ mod leader;
 pub mod manifest;
 pub mod metrics;
 mod operator;
+pub mod preflight;
 mod provision;
 pub mod quantity;
 mod reconcile;

@@ -104,6 +104,9 @@ pub enum Command {
     Crd(GroupOptions),
     /// Run the COSI driver, which provisions Kubernetes BucketClaims and BucketAccesses
     Cosi(CosiOptions),
+    /// Check that the Helm chart can be applied safely; the chart's hook runs it
+    #[command(hide = true)]
+    ChartCheck(crate::operator::chart_check::ChartCheckOptions),
     /// Generate the Helm chart's Secrets; the chart's hook runs it
     #[command(hide = true)]
     ChartSecrets(crate::operator::chart_secrets::ChartSecretsOptions),

@@ -95,6 +95,7 @@ pub fn run(commit: &str) -> ExitCode {
         Command::Operator(options) => operator::run(options),
         Command::Crd(options) => operator::print_definition(&options),
         Command::Cosi(options) => operator::cosi::run(options),
+        Command::ChartCheck(options) => operator::chart_check::run(options),
         Command::ChartSecrets(options) => operator::chart_secrets::run(options),
         Command::Completion(options) => options.run(Cli::command()).map_err(ServeError),
         Command::Man(options) => options.run(grammar::help::with_examples(Cli::command(), "")).map_err(ServeError),

@@ -1,4 +1,4 @@
-"""The default pods are admitted where a rendering cannot see the rules, and a rendering alone moves none."""
+"""The default pods are admitted where a rendering cannot see the rules."""
 
 import pytest
 import yaml
@@ -23,12 +23,6 @@ def test_the_default_mode_fits_a_cozystack_tenant_with_a_quota() -> None:
         for container in containers(pod):
             requests, limits = container["resources"]["requests"], {"cpu": "250m"} | container["resources"]["limits"]
             assert int(requests["cpu"].removesuffix("m")) <= int(limits["cpu"].removesuffix("m")) and "memory" in limits, name
-
-
-def test_without_lookups_no_datacentre_is_chosen() -> None:
-    resources = render(example("directories"), ARGO_CD, values={"mode": "clusters", "clusters": {"masterKeySecret": "key"}})
-    assert not any("nodeSelector" in pod["spec"] for pod in pods(resources).values())
-    assert catalog(resources)["affinity"] == {"podAntiAffinityType": "required", "topologyKey": "kubernetes.io/hostname"}
 
 
 def test_the_documented_checksum_settings_reach_every_client_of_the_backup() -> None:

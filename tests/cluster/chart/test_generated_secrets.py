@@ -28,8 +28,8 @@ def test_the_hook_reaches_only_the_secrets_that_it_generates(supplied: str | Non
     }
 
 
-def test_with_three_supplied_secrets_there_is_no_hook() -> None:
-    assert "helm.sh/hook" not in manifest(example("directories"), *(f"--set={key}=own" for key in SUPPLIED))
+def test_with_three_supplied_secrets_no_hook_generates_any() -> None:
+    assert "cairn-secrets" not in manifest(example("directories"), *(f"--set={key}=own" for key in SUPPLIED))
 
 
 def test_the_hook_keeps_the_secrets_of_an_older_chart_before_anything_is_pruned() -> None:

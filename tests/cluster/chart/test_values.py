@@ -95,7 +95,9 @@ def test_scheduling_values_keep_the_zones_apart() -> None:
     assert spec["nodeSelector"]["topology.kubernetes.io/zone"] == "europe-1b"
     assert spec["affinity"]["podAntiAffinity"][REQUIRED][0]["labelSelector"]["matchExpressions"][0]["values"] == ["gland"]
     assert catalog(resources)["affinity"]["podAntiAffinityType"] == "required"
-    assert all(pod["spec"]["topologySpreadConstraints"] == spread for pod in pods(resources).values())
+    constraints = {name: pod["spec"]["topologySpreadConstraints"] for name, pod in pods(resources).items()}
+    assert constraints["cairn-operator"].pop()["whenUnsatisfiable"] == "DoNotSchedule"
+    assert all(found == spread for found in constraints.values())
 
 
 def test_the_reporter_follows_the_clusters_spec() -> None:
@@ -202,23 +204,6 @@ def test_routes_take_their_settings(plain: dict[str, Resource], customized: dict
 def test_a_mistake_is_refused_with_its_cause(setting: str, cause: str) -> None:
     with pytest.raises(RefusedError, match=cause):
         render(example("trial"), f"--set={setting}")
-
-
-def test_only_the_promotion_gate_adds_a_policy_and_keeps_the_operators_apart() -> None:
-    def gate(*options: str) -> tuple[int, bool]:
-        resources = render(example("clusters"), *options).values()
-        policies = [resource for resource in resources if resource["kind"].startswith("ValidatingAdmissionPolicy")]
-        # An uninstallation must remove them.
-        assert not any("helm.sh/resource-policy" in policy["metadata"].get("annotations", {}) for policy in policies)
-        (operator,) = (it for it in resources if it["kind"] == "Deployment" and it["metadata"]["name"].endswith("-operator"))
-        return len(policies), "DoNotSchedule" in str(operator["spec"]["template"]["spec"]["topologySpreadConstraints"])
-
-    setting = "--set=clusters.cloudNativePG.promotionGate"
-    assert gate(f"{setting}=true") == (2, True)
-    assert gate(f"{setting}=false") == gate(ARGO_CD) == (0, False)
-    for obstacle in ["operator.replicas=1", "clusters.cloudNativePG.instances=5", "clusters.cloudNativePG.earlyFailover=false"]:
-        with pytest.raises(RefusedError, match="promotionGate needs"):
-            gate(f"{setting}=true", f"--set={obstacle}")
 
 
 def test_the_guides_values_render_the_same_resources_each_time(tmp_path: Path) -> None:

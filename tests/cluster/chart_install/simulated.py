@@ -1,4 +1,4 @@
-"""A real Kubernetes control plane on loopback. Its nodes are only objects, so no pod runs but that of the chart's hook."""
+"""A real Kubernetes control plane on loopback. Its nodes are only objects, so no pod runs but those of the chart's hooks."""
 
 import json
 import os
@@ -29,6 +29,7 @@ CONTROLLERS = [
 ]
 # All that a release needs besides its mode. Several releases cannot own the CRD, and old charts make a certificate slowly.
 REQUIRED = "image.repository=example/cairn,clusters.masterKeySecret=key,crd.install=false,admin.tlsSecret=admin"
+CHECK = "jobs --selector=app.kubernetes.io/component=check"
 
 Resource = dict[str, Any]
 
@@ -92,11 +93,12 @@ class ControlPlane(Sandbox):
 
 
 class Release:
-    """The release `cairn` in a new namespace."""
+    """The release `cairn` in a new namespace, on one node in each of three datacentres."""
 
     def __init__(self, plane: ControlPlane) -> None:
         self.plane, self.namespace = plane, f"test-{secrets.token_hex(4)}"
         self.kubectl(f"create namespace {self.namespace}")
+        self.set_nodes(*(node(name, name) for name in "abc"))
 
     def kubectl(self, arguments: str, *more: str, stdin: str = "") -> str:
         return self.plane.run("kubectl", f"--namespace={self.namespace}", *arguments.split(), *more, stdin=stdin)
@@ -128,6 +130,21 @@ class Release:
         common = [f"--namespace={self.namespace}", f"--set=mode=clusters,{REQUIRED}", "--values=-"]
         return self.plane.run("helm", command, "cairn", chart, *common, *options, stdin=text)
 
+    def sync(self, *options: str, values: Any = None) -> None:
+        """Does what Argo CD does: renders without lookups, and applies the manifests only if the check has passed."""
+        options = ("--api-versions=postgresql.cnpg.io/v1", "--kube-version=1.34.0", *options)
+        apply = "apply --server-side --force-conflicts --field-manager=helm --filename=-"
+        self.kubectl(f"delete {CHECK}")
+        self.kubectl(apply, stdin=self.helm("template", *options, "--show-only=templates/check.yaml", values=values))
+        outcome = "--output=jsonpath={.items[*].status.conditions[*].type}"
+        if "Success" not in eventually("the check has ended", lambda: self.kubectl(f"get {CHECK} {outcome}"), 60):
+            raise RefusedError(self.check_log())
+        self.kubectl(apply, stdin=self.helm("template", *options, "--no-hooks", values=values))
+
+    def check_log(self) -> str:
+        """Without a kubelet, Helm cannot show it."""
+        return (self.plane.directory / f".kube/{self.namespace}.cairn-check.log").read_text()
+
     def uninstall(self) -> None:
         self.plane.run("helm", "uninstall", "cairn", f"--namespace={self.namespace}")
 
@@ -135,7 +152,7 @@ class Release:
         """Waits until there are at least this many pods, and each has a node."""
 
         def pods() -> list[Resource]:
-            found = self.items("pods --selector=app.kubernetes.io/component!=secrets")
+            found = self.items("pods --selector=!job-name")
             return found if len(found) >= count and all(pod["spec"].get("nodeName") for pod in found) else []
 
         return eventually(f"{count} pods are scheduled in {self.namespace}", pods, 60, interval_max=1)
@@ -149,6 +166,6 @@ class Release:
         affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
         container = {"name": "postgres", "image": "none", "resources": cluster["spec"]["resources"]}
         spec = {"affinity": affinity | {"nodeAffinity": rules.get("nodeAffinity")}, "containers": [container]}
-        numbers = range(cluster["spec"]["instances"])
+        names = [f"cairn-catalog-{number}" for number in range(cluster["spec"]["instances"])]
         eventually("the namespace has its service account", lambda: self.kubectl("get serviceaccount default --ignore-not-found"))
-        self.create(*(resource("v1", "Pod", f"cairn-catalog-{number}", labels, spec=spec) for number in numbers))
+        self.create(*(resource("v1", "Pod", name, labels | {"cnpg.io/instanceName": name}, spec=spec) for name in names))

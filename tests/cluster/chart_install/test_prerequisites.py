@@ -2,17 +2,12 @@
 
 import json
 import re
-from collections.abc import Iterator
 
 import pytest
-from simulated import RELEASED, REPOSITORY, ZONES, RefusedError, Release, node, resource
-
-ACCEPT = "--set=clusters.cloudNativePG.acceptLostWrites=true"
-WEBHOOK = "cnpg-validating-webhook-configuration"
+from simulated import RELEASED, REPOSITORY, ZONES, RefusedError, Release, resource
 
 
 def test_a_limit_range_is_named_and_the_documented_values_fit_it(release: Release) -> None:
-    release.set_nodes(*(node(name, name) for name in "abc"))
     release.add_volumes()
     limits = [{"type": "Container", "default": {"cpu": "250m", "memory": "128Mi"}, "max": {"memory": "8Gi"}}]
     release.create(resource("v1", "LimitRange", "tenant", spec={"limits": limits}))
@@ -32,55 +27,50 @@ def test_a_limit_range_is_named_and_the_documented_values_fit_it(release: Releas
     release.scheduled_pods(17)
 
 
-@pytest.fixture
-def with_operator(release: Release) -> Iterator[Release]:
-    """The objects through which the chart finds CloudNativePG's operator, at version 1.30.2."""
-    service = {"namespace": release.namespace, "name": "webhook"}
-    hook = {
-        "name": "none.example.com",
-        "clientConfig": {"service": service},
-        "sideEffects": "None",
-        "admissionReviewVersions": ["v1"],
-    }
-    endpoints = [{"addresses": ["10.1.0.1"], "nodeName": "a", "targetRef": {"name": "manager"}}]
-    labels = {"kubernetes.io/service-name": "webhook"}
-    release.create(
-        resource("admissionregistration.k8s.io/v1", "ValidatingWebhookConfiguration", WEBHOOK, webhooks=[hook]),
-        resource("discovery.k8s.io/v1", "EndpointSlice", "webhook", labels, addressType="IPv4", endpoints=endpoints),
-        resource("v1", "ServiceAccount", "manager"),
-    )
-    spec = {"serviceAccountName": "manager", "containers": [{"name": "manager", "image": "example/cloudnative-pg:1.30.2"}]}
-    release.create(resource("v1", "Pod", "manager", spec=spec))
-    yield release
-    release.kubectl(f"delete validatingwebhookconfiguration {WEBHOOK}")
+def test_an_upgrade_waits_for_the_operator_of_cloudnativepg(release: Release) -> None:
+    release.helm("install", values=ZONES, chart=RELEASED)
+    release.kubectl("create service clusterip cairn-catalog-rw --tcp=5432")
+    release.kubectl("annotate service cairn-catalog-rw cnpg.io/operatorVersion=1.30.3")
+    with pytest.raises(RefusedError):
+        release.helm("upgrade", "--reuse-values")
+    assert "needs CloudNativePG 1.31" in release.check_log()
+    assert {one["metadata"]["generation"] for one in release.items("deployments,statefulsets,clusters")} == {1}
+    release.kubectl("annotate service cairn-catalog-rw --overwrite cnpg.io/operatorVersion=1.31.0")
+    release.helm("upgrade", "--reuse-values")
 
 
-def test_only_a_new_store_refuses_a_cloudnativepg_that_can_lose_writes(with_operator: Release) -> None:
-    release = with_operator
-    with pytest.raises(RefusedError, match=r"CloudNativePG 1\.30\.2, a failover can lose .*acceptLostWrites"):
-        release.helm("install")
-    release.kubectl("set image pod/manager manager=example/cloudnative-pg:1.30.3")
-    release.helm("install", "--dry-run=server")
-    release.kubectl("set image pod/manager manager=example/cloudnative-pg:1.30.2")
-    warning = "A FAILOVER CAN LOSE ACKNOWLEDGED WRITES"
-    assert warning in release.helm("install", ACCEPT)
-    assert warning in release.helm("upgrade", "--reset-values")
-    release.uninstall()
-    assert warning in release.helm("install")
-
-
-def test_the_crd_alone_reveals_a_version_before_1_30(release: Release) -> None:
+def test_the_crd_alone_reveals_a_version_before_1_31(release: Release) -> None:
     def change(old: str, new: str) -> None:
         fields = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties"
         patch = [{"op": "move", "from": f"{fields}/{old}", "path": f"{fields}/{new}"}]
         release.kubectl("patch crd clusters.postgresql.cnpg.io --type=json --patch", json.dumps(patch))
 
-    change("primaryLease", "hidden")
+    change("immediateShutdownTimeout", "hidden")
     try:
-        with pytest.raises(RefusedError, match=r"CloudNativePG before 1\.30, a failover can lose"):
-            release.helm("install", "--dry-run=server")
+        for attempt in (lambda: release.helm("install", "--dry-run=server"), release.sync):
+            with pytest.raises(RefusedError, match=r"needs CloudNativePG 1\.31"):
+                attempt()
     finally:
-        change("hidden", "primaryLease")
+        change("hidden", "immediateShutdownTimeout")
+
+
+def test_without_lookups_the_hook_refuses_changes_that_lose_data(release: Release) -> None:
+    key = "clusters.cloudNativePG"
+    backup = f"{key}.backup.destination=s3://backups,{key}.backup.credentialsSecret=key"
+    installed = f"--set=clusters.seaweedfs.volumeServers=2,{backup}"
+    image = f"{key}.spec.imageName=example/postgresql"
+    release.sync(installed, f"--set={image}:17")
+    status = {"status": {"phase": "Cluster in healthy state", "pgDataImageInfo": {"image": "any", "majorVersion": 17}}}
+    release.kubectl("patch cluster cairn-catalog --subresource=status --type=merge --patch", json.dumps(status))
+    for settings, causes in [
+        (f"clusters.seaweedfs.volumeServers=1,{image}:18", "(?s)volumeServers=2.*would overwrite the archived WAL"),
+        (f"{key}.name=other", '(?s)an empty catalog.*imageName to "example/postgresql:17"'),
+        ("image.tag=next", 'imageName to "example/postgresql:17"'),
+        (f"mode=directories,{key}.backup.destination=,{key}.backup.credentialsSecret=", "a store in the other mode"),
+    ]:
+        with pytest.raises(RefusedError, match=causes):
+            release.sync(installed, f"--set={settings}")
+    release.sync(installed, f"--set={image}:18,{key}.backup.serverNameSuffix=pg18")
 
 
 def test_a_new_catalog_needs_no_job_for_its_functions(release: Release) -> None:

@@ -50,7 +50,8 @@ def bring_up(arguments: argparse.Namespace) -> None:
         chart = REPOSITORY / f"crates/cairn-operator/fixtures/chart-{arguments.previous_version}.tgz"
         release.install(arguments.nodes > 1, chart, "previous")
     else:
-        release.install(arguments.nodes > 1, release.CHART, "current")
+        is_rendered = any(word.endswith("test_rendered") for word in arguments.command)
+        release.install(arguments.nodes > 1, release.CHART, "current", is_rendered)
     report("the release `cairn` is ready")
 
 

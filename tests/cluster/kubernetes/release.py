@@ -1,13 +1,14 @@
 """Installs CloudNativePG and the chart as the getting-started guide describes, and inspects the release."""
 
 import base64
+import json
 import re
 import secrets
 from pathlib import Path
 from typing import Any
 
 import images
-from commands import REPOSITORY, STATE, ZONES, get, is_ready, kubectl, marked_block, run, setting, shell, write
+from commands import NAMESPACE, REPOSITORY, STATE, ZONES, get, is_ready, kubectl, marked_block, run, setting, shell, write
 from harness import eventually
 
 CHART = REPOSITORY / "charts/cairn"
@@ -35,17 +36,29 @@ def install_cloudnativepg() -> None:
     kubectl("rollout status --namespace=cnpg-system deployment/cnpg-controller-manager --timeout=7m")
 
 
-def install(is_clustered: bool, chart: Path, tag: str) -> None:
+def install(is_clustered: bool, chart: Path, tag: str, is_rendered: bool = False) -> None:
     if is_clustered:
         install_cloudnativepg()
         key = write(STATE / "master-key", secrets.token_hex(32))
         kubectl(f"create secret generic cairn-master-key --from-file={key}")
     values = write(STATE / "values.json", THREE_NODES if is_clustered else ONE_NODE)
-    settings = f"image.tag={tag}"
-    if is_clustered and chart == CHART and images.cloudnativepg_version().startswith("1.30."):
-        settings += ",clusters.cloudNativePG.acceptLostWrites=true"
-    run("helm", "install", "cairn", chart, "--values", values, f"--set={settings}")
+    options = ["cairn", chart, "--values", values, f"--set=image.tag={tag}"]
+    if is_rendered:
+        # As in the guide, no zone names its datacentre.
+        apply_rendering(*options, f"--set-json=clusters.zones={json.dumps([{'name': zone} for zone in ZONES])}")
+    else:
+        run("helm", "install", *options)
     wait_until_ready(is_clustered)
+
+
+def apply_rendering(*options: str | Path) -> None:
+    """Applies the output of `helm template` as Argo CD does: each hook to its end, and then the rest."""
+    version = json.loads(kubectl("get --raw /version"))["gitVersion"]
+    for part in ("--show-only=templates/check.yaml", "--show-only=templates/secrets.yaml", "--no-hooks"):
+        manifest = run("helm", "template", *options, f"--namespace={NAMESPACE}", f"--kube-version={version}", part)
+        run("kubectl", "apply", "--server-side", "--filename=-", stdin=manifest)
+        if part != "--no-hooks":
+            kubectl("wait --for=condition=Complete jobs --all --timeout=5m")
 
 
 def wait_until_ready(is_clustered: bool = True) -> None:
@@ -65,9 +78,9 @@ def wait_until_ready(is_clustered: bool = True) -> None:
     eventually("all pods are ready", lambda: all(map(is_settled, get(f"{kinds} --all-namespaces")["items"])), 900)
 
 
-def decline_promotion_gate() -> None:
+def remove_promotion_gate() -> None:
     """Removes the policy, as a rollback does, and waits until the operator has deleted its record."""
-    run("helm", "upgrade", "cairn", CHART, "--reuse-values", "--set=clusters.cloudNativePG.promotionGate=false")
+    kubectl("delete validatingadmissionpolicybindings,validatingadmissionpolicies --selector=app.kubernetes.io/instance=cairn")
     eventually("the record is gone", lambda: "cairn/approval" not in get("lease/cairn-catalog")["metadata"]["annotations"], 60)
     wait_until_ready()
 

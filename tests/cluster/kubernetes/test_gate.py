@@ -6,7 +6,7 @@ from typing import Any
 
 import release
 from client import BUCKET
-from commands import WAIT_SECONDS, get, kubectl, report
+from commands import WAIT_SECONDS, ZONES, get, kubectl, report, run
 from harness import eventually
 from node import Node
 from scenario import (
@@ -122,6 +122,20 @@ class Gate(Scenario):
                 self.assertEqual(found["first_timeline"], first, "the chain of approvals is broken")
                 self.assertEqual((found["approved"]["server"], found["approved"]["timeline"]), (name(primary()), timeline()))
 
+    def test_rendered(self) -> None:
+        """For this test, the cluster starts with the output of `helm template`, so the scheduler places the zones."""
+        self.assertEqual(run("helm", "list", "--short").strip(), "", "Helm has installed the release")
+
+        def nodes(selector: str) -> list[str]:
+            return sorted({node_of(pod).name for pod in get(f"pods --selector={selector}")["items"]})
+
+        self.assertEqual(sorted(nodes(f"cairn/zone={zone}") for zone in ZONES), [[name] for name in ZONES])
+        self.assertEqual(nodes("cnpg.io/podRole=instance"), ZONES)
+        wait_until_healthy()
+        self.write("before-the-kill")
+        self.lose_primary(Node.kill, Node.start)
+        self.assert_readable("before-the-kill")
+
     def test_override(self) -> None:
         """Two instances are stopped, and the administrator promotes the third. Afterwards, the gate is turned off."""
         self.write("before-the-override")
@@ -141,7 +155,7 @@ class Gate(Scenario):
         self.assert_readable("before-the-override")
         self.write()
         self.assertTrue(catalog_status()["mayLack"], "an override needs a review (P5)")
-        release.decline_promotion_gate()
+        release.remove_promotion_gate()
         self.assertEqual(get("validatingadmissionpolicies")["items"], [])
         eventually("the gate is unavailable", lambda: catalog_status()["gate"]["state"] == "unavailable", 60)
         self.write()

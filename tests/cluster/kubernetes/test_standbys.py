@@ -137,13 +137,9 @@ class Standbys(Scenario):
         self.assertTrue(annotations()["cairn/lifted-fence"].endswith(name(winner)))
         self.assertGreater(sum(metric("cairn_catalog_standby_rewinds_total")), 0)
 
-    def test_diverged_on_1_30(self) -> None:
-        """This version leaves the standby running, so a gateway stops it."""
-        self.test_diverged()
-
     def test_held(self) -> None:
         """A standby that lacks a write is promoted. Its holder is kept, and the runbook brings the write back."""
-        release.decline_promotion_gate()
+        release.remove_promotion_gate()
         old = primary()
         behind, holder = standbys()
         before = timeline()

@@ -36,7 +36,7 @@ def instances() -> set[str]:
 def pod_settings() -> list[object]:
     """The fields of the Cluster that a newer chart may change, at the cost of a restart."""
     spec = get("clusters/cairn-catalog")["spec"]
-    return [spec["probes"], spec.get("env")]
+    return [spec["probes"], spec.get("env"), spec["affinity"]]
 
 
 @contextlib.contextmanager
@@ -101,6 +101,14 @@ class Upgrade(Restoring):
 
     def test_from_latest(self) -> None:
         self.upgrade_with_plugin()
+
+    def test_from_latest_on_1_30(self) -> None:
+        """The upgrade says why it waits, and the store keeps serving."""
+        old = instances()
+        with self.under_load("a refused upgrade"), self.assertRaisesRegex(CommandError, r"needs CloudNativePG 1\.31"):
+            run(*UPGRADE, "--set=image.tag=current")
+        self.write()
+        self.assertEqual(instances(), old)
 
     def test_from_0_6_0(self) -> None:
         self.upgrade_with_plugin()

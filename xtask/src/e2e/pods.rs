@@ -68,10 +68,9 @@ enum CloudNativePg {
 }
 
 impl CloudNativePg {
-    /// Releases of the chart before 0.5.0 were installed on the previous version.
+    /// The chart refuses the previous version, so only a test of that refusal runs it.
     fn of(scenario: &Scenario) -> Self {
-        let is_before_0_5_0 = ["from_0_1_0", "from_0_2_0", "from_0_3_0", "from_0_4_0"].contains(&scenario.name());
-        if is_before_0_5_0 || scenario.name().ends_with("_on_1_30") { Self::Previous } else { Self::Current }
+        if scenario.name().ends_with("_on_1_30") { Self::Previous } else { Self::Current }
     }
 
     /// Installs this version, and passes it to the command that starts a cluster.

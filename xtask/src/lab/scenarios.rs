@@ -38,9 +38,10 @@ impl Scenario {
         self.node.rsplit_once("::test_").map_or(&self.node, |(_, name)| name)
     }
 
-    /// The release that a scenario named `from_latest` or like `from_0_3_0` upgrades.
+    /// The release that a scenario named `from_latest` or like `from_0_3_0` upgrades. A suffix `_on_…` names its platform.
     pub fn release(&self) -> anyhow::Result<Option<&'static Release>> {
         let Some(version) = self.name().strip_prefix("from_") else { return Ok(None) };
+        let version = version.split_once("_on_").map_or(version, |(version, _)| version);
         let version = if version == "latest" { PREVIOUS.version.to_owned() } else { version.replace('_', ".") };
         let release = RELEASES.into_iter().find(|release| release.version == version);
         release.with_context(|| format!("there is no release {version}")).map(Some)

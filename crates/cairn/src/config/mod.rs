@@ -201,6 +201,7 @@ impl<'a> Resolver<'a> {
             | Command::Cluster(_)
             | Command::PromotionGate(_)
             | Command::Crd(_)
+            | Command::ChartCheck(_)
             | Command::ChartSecrets(_)
             | Command::Completion(_)
             | Command::Man(_) => {}

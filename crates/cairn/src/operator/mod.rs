@@ -1,5 +1,6 @@
 //! The commands `cairn operator`, `cairn crd` and `cairn cosi`. They wire [`cairn_operator`] to a gateway's admin API.
 
+pub mod chart_check;
 pub mod chart_secrets;
 pub mod cosi;
 mod monitoring;

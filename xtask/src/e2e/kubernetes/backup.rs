@@ -31,7 +31,7 @@ fn major_upgrade(fixture: &Fixture, suite: &mut Suite<'_, '_>, method: &str, ser
     let upgrade = |major: u8, suffix: &str| {
         format!(
             "helm upgrade --install cairn chart --namespace {namespace} --create-namespace --values chart/ci/routes-values.yaml \
-             --set crd.install=false,operator.enabled=false,{VALUES}.backup.method={method} \
+             --set crd.install=false,clusters.datacentres=1,{VALUES}.backup.method={method} \
              --set {VALUES}.spec.imageName=registry.example:5000/postgresql:{major}.1,{VALUES}.backup.serverNameSuffix={suffix}"
         )
     };
@@ -109,7 +109,8 @@ fn installation(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
     );
     fixture.shell(suite, &operator)?;
     let upgrade = format!(
-        "helm upgrade --install cairn chart --namespace {NAMESPACE} --values chart/ci/routes-values.yaml --set crd.install=false"
+        "helm upgrade --install cairn chart --namespace {NAMESPACE} --values chart/ci/routes-values.yaml \
+         --set crd.install=false,clusters.datacentres=1"
     );
     suite.fails_with(&mut fixture.command(suite, &upgrade), "lacks the Barman Cloud plugin")?;
     let sidecar = json!({ "spec": { "template": { "spec": { "initContainers": [{ "name": "barman-cloud", "image": "a" }] } } } });

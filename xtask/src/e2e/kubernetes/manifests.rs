@@ -320,15 +320,14 @@ fn options(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
         ("trial", "", [Some("bucket-owner-enforced"), Some("true"), None, None, None]),
         ("clusters", external, [Some("object-writer"), None, None, Some("https://keys.example"), Some("openid")]),
     ] {
-        let manifests =
-            Manifests::of_example(fixture, suite, example, &format!("clusters.cloudNativePG.witness=false,{settings}"))?;
+        let manifests = Manifests::of_example(fixture, suite, example, settings)?;
         let gateway = manifests.get("Deployment", "-geneva")?;
         let found = names.map(|name| variables(gateway).find(|variable| variable.0 == name).map(|variable| variable.1));
         ensure!(found == expected, "{example} with {settings:?}: {found:?}");
-        let rules = &manifests.get("Role", "-gateway")?["rules"];
-        expect(rules, "", json!([{ "apiGroups": ["discovery.k8s.io"], "resources": ["endpointslices"], "verbs": ["list"] }]))?;
     }
     let patroni = Manifests::of_example(fixture, suite, "existing", "clusters.postgresql.patroni.earlyFailover=true")?;
+    let rules = &patroni.get("Role", "-gateway")?["rules"];
+    expect(rules, "", json!([{ "apiGroups": ["discovery.k8s.io"], "resources": ["endpointslices"], "verbs": ["list"] }]))?;
     let config = patroni.get("ConfigMap", "")?["data"].to_string();
     ensure!(config.contains("\\nearly_failover = true"), "{config}");
     Ok(())
@@ -372,25 +371,22 @@ fn vault(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
 
 /// Renders the chart as `helm template` and Argo CD do. Argo CD passes the cluster's API versions.
 fn without_lookups(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
-    let argo_1_29 = "--api-versions postgresql.cnpg.io/v1,postgresql.cnpg.io/v1/Cluster";
-    let argo_1_30 = format!("{argo_1_29},postgresql.cnpg.io/v1/DatabaseRole");
     let catalog = r#"--set-json 'clusters.cloudNativePG.spec.imageCatalogRef={"apiGroup": "postgresql.cnpg.io", "kind": "ImageCatalog", "name": "own", "major": 17}'"#;
-    for (arguments, image, lease) in [
-        ("", Some(POSTGRESQL_IMAGE), Some(15)),
-        ("--is-upgrade", None, Some(15)),
-        (&argo_1_30, None, Some(15)),
-        (argo_1_29, None, None),
-        (catalog, None, Some(15)),
-        ("--set clusters.cloudNativePG.spec.bootstrap.recovery.backup.name=nightly", None, Some(15)),
-        ("--set clusters.cloudNativePG.spec.imageName=own:16,clusters.cloudNativePG.primaryLease=false", Some("own:16"), None),
+    for (arguments, image) in [
+        ("", Some(POSTGRESQL_IMAGE)),
+        ("--is-upgrade", None),
+        ("--api-versions postgresql.cnpg.io/v1,postgresql.cnpg.io/v1/Cluster", None),
+        (catalog, None),
+        ("--set clusters.cloudNativePG.spec.bootstrap.recovery.backup.name=nightly", None),
+        ("--set clusters.cloudNativePG.spec.imageName=own:16", Some("own:16")),
     ] {
         let values = format!("--values chart/ci/trial-values.yaml {arguments}");
         let manifests = Manifests::render(fixture, suite, &values)?;
         let cluster = manifests.get("Cluster", "-catalog")?;
         expect(cluster, "/spec/imageName", image).context(arguments.to_owned())?;
-        expect(cluster, "/spec/primaryLease/leaseDurationSeconds", lease).context(arguments.to_owned())?;
+        expect(cluster, "/spec/primaryLease/leaseDurationSeconds", 15).context(arguments.to_owned())?;
         expect(cluster, "/spec/postgresql/parameters/shared_buffers", Value::Null).context(arguments.to_owned())?;
-        expect(cluster, "/spec/probes/liveness/isolationCheck/enabled", true).context(arguments.to_owned())?;
+        expect(cluster, "/spec/probes/liveness/isolationCheck/enabled", false).context(arguments.to_owned())?;
     }
     let tested = POSTGRESQL_18.version().and_then(|version| version.split('.').next()).context("the tested version")?;
     ensure!(POSTGRESQL_IMAGE.contains(&format!(":{tested}.")), "the tests do not run the chart's major version of PostgreSQL");
@@ -423,14 +419,14 @@ fn cluster_overrides(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result
         let manifests = Manifests::of_example(fixture, suite, "trial", &format!("clusters.cloudNativePG.{setting}"))?;
         expect(manifests.get("Cluster", "-catalog")?, pointer, expected)?;
     }
-    let settings = "clusters.cloudNativePG.spec.bootstrap.initdb.secret.name=own-password,clusters.cloudNativePG.spec.certificates.serverCASecret=own-ca,clusters.cloudNativePG.spec.certificates.serverTLSSecret=own-tls";
+    let settings = "clusters.cloudNativePG.witness=true,clusters.cloudNativePG.spec.bootstrap.initdb.secret.name=own-password,clusters.cloudNativePG.spec.certificates.serverCASecret=own-ca,clusters.cloudNativePG.spec.certificates.serverTLSSecret=own-tls";
     let manifests = Manifests::of_example(fixture, suite, "trial", settings)?;
     let volumes = manifests.get("Deployment", "-geneva")?["spec"]["template"]["spec"]["volumes"].to_string();
     ensure!(volumes.contains("own-password") && volumes.contains("own-ca"), "{volumes}");
-    // The administrator's certificate lacks the name of the headless Service.
+    // The administrator has added the name of the headless Service to the certificate.
     expect(manifests.get("Cluster", "-catalog")?, "/spec/certificates/serverAltDNSNames", Value::Null)?;
     let config = manifests.get("ConfigMap", "")?["data"].to_string();
-    ensure!(config.contains("host=check-cairn-catalog-rw "), "{config}");
+    ensure!(config.contains("host=check-cairn-catalog-instances "), "{config}");
     let stopped = Manifests::of_example(fixture, suite, "directories", "gateway.replicas=0")?;
     expect(stopped.get("StatefulSet", "")?, "/spec/replicas", 0)
 }
@@ -444,7 +440,7 @@ fn is_documented(path: &str, schema: &Value, page: &str) -> anyhow::Result<()> {
         _ => {
             let description = schema["description"].as_str().with_context(|| format!("{path} has no description"))?;
             let row = page.lines().find(|line| line.starts_with(&format!("| `{path}` |")));
-            let is_listed = row.is_some_and(|row| row.contains(description) || description.starts_with("Former name"));
+            let is_listed = row.is_some_and(|row| row.contains(description) || description.starts_with("Former "));
             ensure!(is_listed || path == "global", "docs/reference/helm-values.md and the schema differ on {path}");
             return Ok(());
         }

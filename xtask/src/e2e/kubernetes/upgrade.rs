@@ -27,13 +27,13 @@ pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
         images(fixture, suite)
     })?;
     suite.check("the documented restore switches to a recovered catalog", |suite| restore(fixture, suite))?;
-    suite.check("a CloudNativePG without failoverQuorum is refused", |suite| {
-        // This makes the CRD look like that of 1.27. No later scenario uses it.
-        let path = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/postgresql/properties/synchronous";
-        let patch = json!([{ "op": "remove", "path": format!("{path}/properties/failoverQuorum") }]);
+    suite.check("a CloudNativePG before 1.31 is refused", |suite| {
+        // This makes the CRD look like that of 1.30. No later scenario uses it.
+        let path = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/immediateShutdownTimeout";
+        let patch = json!([{ "op": "remove", "path": path }]);
         fixture.shell(suite, &format!("kubectl patch crd clusters.postgresql.cnpg.io --type=json --patch '{patch}'"))?;
         let upgrade = format!("helm upgrade clusters chart --namespace {NAMESPACE} --reuse-values");
-        suite.fails_with(&mut fixture.command(suite, &upgrade), "CloudNativePG 1.28 or later")
+        suite.fails_with(&mut fixture.command(suite, &upgrade), "CloudNativePG 1.31 or later")
     })
 }
 

@@ -105,7 +105,8 @@ pub const STEPS: &[Step] = &[
         paths: &[
             "charts/",
             "crates/cairn-operator/src/generated.rs",
-            "crates/cairn/src/operator/chart_secrets.rs",
+            "crates/cairn-operator/src/preflight",
+            "crates/cairn/src/operator/chart_",
             "tests/cluster/chart_install/",
             "docs/how-to/kubernetes-platforms.md",
         ],
