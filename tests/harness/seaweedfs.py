@@ -70,9 +70,9 @@ class VolumeServer(Weed):
         self.master, self.slots = master, slots
         self.start()
 
-    def start(self) -> None:
+    def start(self, *more: str) -> None:
         options = [f"-mserver={self.master.address}", f"-dir={self.directory}", f"-max={self.slots}", "-preStopSeconds=0"]
-        self.spawn("volume", *options)
+        self.spawn("volume", *options, *more)
 
 
 class Cluster(Master):

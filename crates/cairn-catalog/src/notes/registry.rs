@@ -17,6 +17,8 @@ pub const IDENTITY: Kind = Kind::new("store", 1, Refuse, Retry(usize::MAX));
 pub const ORIGIN: Kind = Kind::new("origin", 1, Refuse, Retry(usize::MAX));
 /// When a gateway last served a PostgreSQL catalog, in seconds since the Unix epoch. It shows the length of an outage (P5).
 pub const LAST_SERVED: Note<u64> = Kind::new("last-served", 1, Discard, Yield).json();
+/// This empty note says that a gateway which writes to no unsupported volume server has started on the store.
+pub const VOLUME_SERVERS_CHECKED: Note<Bytes> = Kind::new("volume-servers-checked", 1, Discard, FirstWins).bytes();
 /// In the first database, the store IDs of the additional ones.
 pub const DATABASES: Kind = Kind::new("databases", 1, Refuse, Retry(usize::MAX));
 /// In an additional database, the store that it belongs to.

@@ -38,6 +38,7 @@ fn the_names_are_stable() {
     let disposable = [
         (LAST_BACKUP.kind, "backup"),
         (LAST_SERVED.kind, "last-served"),
+        (VOLUME_SERVERS_CHECKED.kind, "volume-servers-checked"),
         (RECONCILED_NAMES, "bucket-names-1"),
         (FOLLOWED_SETTINGS, "followed-settings-1"),
         (CENSUS, "census-1"),

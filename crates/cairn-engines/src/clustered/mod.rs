@@ -17,6 +17,7 @@ mod retired;
 pub mod settings;
 mod supervisor;
 mod takeover;
+mod volume_servers;
 mod wal_switch;
 
 pub use identity::record_master_key;
@@ -82,7 +83,11 @@ impl Engines {
             let database = &site.settings.database;
             let CheckedDatabase { catalog, store, incarnations } = site.check(database, None).await?;
             let mut first = site.start(database, catalog, store, watch::Sender::new(incarnations), None);
-            if let Err(error) = additional::open_all(&site, &mut first).await {
+            let opening = async {
+                additional::open_all(&site, &mut first).await?;
+                volume_servers::check_upgrade(&site.settings, &first).await
+            };
+            if let Err(error) = opening.await {
                 first.close().await;
                 return Err(error);
             }

@@ -28,7 +28,7 @@ use super::settings::{Cluster, Settings, SigningKeys};
 use super::timed_read::ContinuedReads;
 use super::token;
 use super::trust::Trust;
-use super::unsupported::{KindsInUse, UnsupportedServers};
+use super::unsupported::UnsupportedServers;
 use super::usage::UsageCache;
 use super::versions::Versions;
 use super::volumes::Volumes;
@@ -79,7 +79,6 @@ pub struct Core {
     pub grpc: Arc<GrpcClient>,
     pub versions: Versions,
     pub unsupported: UnsupportedServers,
-    pub kinds_in_use: KindsInUse,
     pub volumes: Volumes,
     /// The assignments on servers that the master chooses.
     pub assignments: Arc<Assignments>,
@@ -133,7 +132,6 @@ impl Core {
             assignments: Arc::new(Assignments::new(masters, settings.clone())),
             versions: Versions::new(cluster.skip_index_sync),
             unsupported: UnsupportedServers::default(),
-            kinds_in_use: cluster.kinds_in_use.reopened(store),
             scans: ZoneScans::default(),
             schedule: tokio::sync::Mutex::new(Schedule::new(settings.volumes_per_probe, first_counter)),
             usage_cache: UsageCache::default(),

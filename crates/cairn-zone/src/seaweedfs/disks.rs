@@ -13,7 +13,8 @@ use tokio::time::Instant;
 use super::assignments::{Assigned, Assignments};
 use super::balancer::{Balancer, Preparation, Readiness, most_ready};
 use super::core::Core;
-use super::masters::{AssignError, GROWTH_MIN, Room};
+use super::masters::{AssignError, GROWTH_MIN, Listing, Room};
+use super::record::ClusterRecord;
 use super::settings::Settings;
 use super::volume_of;
 use crate::ZoneError;
@@ -83,11 +84,25 @@ impl Core {
         guard
     }
 
-    /// The servers that are neither slow, failing nor being drained, best first.
+    /// Whether a server may get new chunks: it is neither being drained nor unsupported.
+    fn takes_chunks(&self, record: &ClusterRecord, server: &str) -> bool {
+        !record.draining.contains(server) && !self.unsupported.contains(server)
+    }
+
+    /// Why the zone can take no write, if unsupported servers leave too few others for the replicas of a volume.
+    pub fn lacks_supported_servers(&self, listing: &Listing) -> Option<String> {
+        let why = self.unsupported.first_among(&listing.servers)?;
+        let seen = self.record_cache.seen();
+        let usable = listing.servers.iter().filter(|server| self.takes_chunks(&seen.record, &server.http)).count();
+        let copies = listing.volumes.values().filter(|volume| !volume.read_only).map(|volume| volume.copies).min();
+        ((usable as u64) < copies.unwrap_or(1).max(1)).then_some(why)
+    }
+
+    /// The servers that take chunks and are neither slow nor failing, best first.
     fn ranked(&self, disks: &mut Disks) -> Vec<String> {
         let seen = self.record_cache.seen();
         let mut ranked = disks.balancer.ranked(Instant::now());
-        ranked.retain(|server| !seen.record.draining.contains(server) && !self.health.is_avoided(server));
+        ranked.retain(|server| self.takes_chunks(&seen.record, server) && !self.health.is_avoided(server));
         ranked
     }
 
@@ -97,7 +112,7 @@ impl Core {
         let mut disks = self.current_disks();
         let positions: HashMap<String, usize> = self.ranked(&mut disks).into_iter().zip(0..).collect();
         let mut all: Vec<String> =
-            disks.assignments.keys().filter(|server| !seen.record.draining.contains(*server)).cloned().collect();
+            disks.assignments.keys().filter(|server| self.takes_chunks(&seen.record, server)).cloned().collect();
         all.sort_by_cached_key(|server| (self.health.is_avoided(server), positions.get(server).copied().unwrap_or(usize::MAX)));
         all
     }

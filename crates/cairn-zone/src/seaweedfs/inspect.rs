@@ -17,11 +17,11 @@ use crate::ZoneError;
 const NOT_FOUND: u32 = 5;
 
 impl Core {
-    /// Why an unrecorded volume must not be adopted, or `None` if it may be.
+    /// Inspects the servers of a writable volume. Returns why it must take no write, or `None` if it may.
     pub async fn refusal(&self, volume: u32, servers: &[Server]) -> Result<Option<String>, ZoneError> {
         for server in servers {
-            if let Some(kind) = self.inspect(server, volume).await?.filter(|kind| !self.kinds_in_use.contains(*kind)) {
-                self.unsupported.record(self.zone.0, server, Finding { kind, volume, is_recorded: false });
+            if let Some(kind) = self.inspect(server, volume).await? {
+                self.unsupported.record(self.zone.0, server, Finding { kind, volume });
                 self.avoid_volume(volume);
                 return Ok(Some(kind.describe(server)));
             }
@@ -32,34 +32,33 @@ impl Core {
     /// Inspects each server that holds one of the `recorded` volumes or a refused one. Skips the servers for which `is_silent`
     /// holds. A server that does not respond keeps its finding as long as the master lists the finding's volume on that server.
     pub async fn inspect_servers(&self, listing: &Listing, recorded: &[u32], is_silent: impl Fn(&Server) -> bool) {
-        // For each server: the volume to inspect, and whether that volume is recorded.
+        // For each server: the volume to inspect.
         let mut samples = BTreeMap::new();
         self.unsupported.0.lock().retain(|server, finding| {
             let is_listed = listing.volumes.get(&finding.volume).is_some_and(|volume| volume.servers.contains(server));
             if is_listed {
-                samples.insert(server.clone(), (finding.volume, finding.is_recorded));
+                samples.insert(server.clone(), finding.volume);
             }
             is_listed
         });
         // Each server's sample should be its newest writable volume. The sort puts that volume last, so it replaces the others in
         // `samples`. Only a writable volume is sure to have the server's kind of index, and the newest is the least likely to
-        // have files from an earlier configuration.
+        // have files from an earlier configuration. A read-only volume must therefore not clear a finding.
         let mut volumes: Vec<_> = recorded.iter().filter_map(|number| Some((*number, listing.volumes.get(number)?))).collect();
         volumes.sort_by_key(|(number, volume)| (!volume.read_only, *number));
         for (number, volume) in volumes.into_iter().filter(|(_, volume)| !volume.erasure_coded) {
-            samples.extend(volume.servers.iter().map(|server| (server.clone(), (number, true))));
+            let servers = volume.servers.iter().filter(|server| !volume.read_only || !self.unsupported.contains(&server.http));
+            samples.extend(servers.map(|server| (server.clone(), number)));
         }
         samples.retain(|server, _| !is_silent(server));
-        join_all(samples.into_iter().map(|(server, (volume, is_recorded))| async move {
+        join_all(samples.into_iter().map(|(server, volume)| async move {
             match self.inspect(&server, volume).await {
-                Ok(Some(kind)) => self.unsupported.record(self.zone.0, &server, Finding { kind, volume, is_recorded }),
+                Ok(Some(kind)) => self.unsupported.record(self.zone.0, &server, Finding { kind, volume }),
                 Ok(None) => drop(self.unsupported.0.lock().remove(&server)),
                 Err(error) => tracing::debug!(%error, server = server.http, "cannot inspect a volume server"),
             }
         }))
         .await;
-        let kinds = self.unsupported.kinds_in_use();
-        self.kinds_in_use.0.lock().insert(self.store.0, kinds);
     }
 
     async fn inspect(&self, server: &Server, volume: u32) -> Result<Option<Kind>, ZoneError> {

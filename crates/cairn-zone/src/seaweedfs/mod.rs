@@ -73,7 +73,6 @@ pub use probe::ProbeResult;
 pub use quarantine::SEAL_MISSING;
 pub use settings::{Cluster, IndexSync, Settings, SigningKeys, Tls};
 pub use topology::{ListedServer, volume_servers};
-pub use unsupported::KindsInUse;
 pub use vacuum_reserve::VacuumReserve;
 pub use write::AttemptFailure;
 
@@ -191,7 +190,7 @@ impl SeaweedZone {
             .any(|volume| observed.state(&seen.record, *volume) == CopyState::Unverified)
     }
 
-    /// The cause and the remedy for each unsupported volume server that the zone uses or has refused. Does no I/O.
+    /// The cause and the remedy for each unsupported volume server that the zone has found. Does no I/O.
     #[must_use]
     pub fn unsupported_servers(&self) -> Vec<String> {
         self.core.unsupported.messages()

@@ -188,7 +188,9 @@ impl Core {
         if schedule.has_backlog() {
             self.probe_requested.notify_one();
         }
-        self.trust.set_verdict(Verdict::Own(began));
+        // The copy states stay as published, because unsupported servers still serve reads.
+        probed.unverified = self.lacks_supported_servers(&schedule.listing);
+        self.trust.set_verdict(probed.unverified.clone().map_or(Verdict::Own(began), Verdict::Not));
         Ok(probed)
     }
 

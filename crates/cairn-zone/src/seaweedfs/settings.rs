@@ -7,7 +7,6 @@ use std::time::Duration;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use super::unsupported::KindsInUse;
 use crate::disk_health::SLOW_AFTER;
 
 /// The configuration of one SeaweedFS cluster.
@@ -31,8 +30,6 @@ pub struct Cluster {
     pub grpc_tls: Option<Tls>,
     /// TLS for the volume servers' HTTP (`[https.volume]`).
     pub http_tls: Option<Tls>,
-    /// The unsupported kinds of volume server on which the zone already has data. Clones of this configuration share the value.
-    pub kinds_in_use: KindsInUse,
 }
 
 impl Cluster {
@@ -49,7 +46,6 @@ impl Cluster {
             keys: SigningKeys::default(),
             grpc_tls: None,
             http_tls: None,
-            kinds_in_use: KindsInUse::default(),
         }
     }
 }

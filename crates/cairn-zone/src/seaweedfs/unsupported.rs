@@ -1,13 +1,9 @@
 //! Tracks volume servers whose durability Cairn cannot vouch for (traps 26 and 27).
 //!
-//! A zone adopts no volume on such a server. The exception is a zone that already has recorded volumes on a server of that
-//! kind: earlier releases accepted these servers, and refusing them afterwards could stop all writes of a store. Such a zone
-//! keeps working and reports its servers. Reads and deletions are never refused.
+//! A zone writes no chunk to such a server, and keeps reading from it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use cairn_types::StoreId;
 use parking_lot::Mutex;
 
 use super::masters::Server;
@@ -39,25 +35,6 @@ impl Kind {
 pub struct Finding {
     pub kind: Kind,
     pub volume: u32,
-    /// Whether that volume is in the cluster record. Otherwise its adoption was refused.
-    pub is_recorded: bool,
-}
-
-/// The unsupported kinds of server on which a zone has data, by store ID. Each catalog database opens the zone under its own
-/// store ID. Clones share this state, so a database that is added later may use the servers that the other databases use.
-#[derive(Debug, Clone, Default)]
-pub struct KindsInUse(pub(super) Arc<Mutex<BTreeMap<u128, Vec<Kind>>>>);
-
-impl KindsInUse {
-    /// Forgets what an earlier incarnation of this store's zone used.
-    pub(super) fn reopened(&self, store: StoreId) -> Self {
-        self.0.lock().remove(&store.0);
-        self.clone()
-    }
-
-    pub(super) fn contains(&self, kind: Kind) -> bool {
-        self.0.lock().values().any(|kinds| kinds.contains(&kind))
-    }
 }
 
 /// The unsupported servers that this gateway knows of.
@@ -70,21 +47,21 @@ impl UnsupportedServers {
         self.0.lock().iter().map(|(server, finding)| finding.kind.describe(server)).collect()
     }
 
-    pub(super) fn kinds_in_use(&self) -> Vec<Kind> {
-        self.0.lock().values().filter(|finding| finding.is_recorded).map(|finding| finding.kind).collect()
+    /// Whether the server with this HTTP address is unsupported.
+    pub(super) fn contains(&self, address: &str) -> bool {
+        self.0.lock().keys().any(|server| server.http == address)
+    }
+
+    /// The message for the first of these servers that is unsupported.
+    pub(super) fn first_among(&self, servers: &[Server]) -> Option<String> {
+        let findings = self.0.lock();
+        servers.iter().find_map(|server| Some(findings.get(server)?.kind.describe(server)))
     }
 
     pub(super) fn record(&self, zone: u8, server: &Server, finding: Finding) {
         let before = self.0.lock().insert(server.clone(), finding);
-        // Only a new or changed finding is logged.
-        if before.is_some_and(|before| (before.kind, before.is_recorded) == (finding.kind, finding.is_recorded)) {
-            return;
-        }
-        let reason = finding.kind.describe(server);
-        if finding.is_recorded {
-            tracing::warn!(zone, reason, "the zone stores data on an unsupported volume server");
-        } else {
-            tracing::warn!(zone, reason, "not writing to an unsupported volume server");
+        if before.is_none_or(|before| before.kind != finding.kind) {
+            tracing::warn!(zone, reason = finding.kind.describe(server), "not writing to an unsupported volume server");
         }
     }
 }

@@ -3,7 +3,7 @@
 //! A volume takes a write only if all of these hold:
 //!
 //! - It is durably in the shared cluster record, and is neither quarantined nor declared lost.
-//! - None of its servers is being drained.
+//! - None of its servers is being drained, or is [unsupported](super::unsupported).
 //! - In a large zone, it has been announced, so that the sealing gateway watches it.
 //! - Each of its assigned servers has recently returned its latest seal, and has since neither failed a request nor closed a
 //!   connection.
@@ -72,6 +72,10 @@ impl Core {
             return Ok(failures);
         }
         let volume = assigned.volume;
+        if let Some(why) = self.unsupported.first_among(&assigned.servers) {
+            self.avoid_volume(volume);
+            return Err(ZoneError::Offline(why));
+        }
         let recorded = self.record_cache.seen();
         self.refuse_if_draining(&recorded.record, assigned).await?;
         if recorded.record.declared_lost.contains(&volume) {
@@ -122,6 +126,7 @@ impl Core {
         let known = recorded.record.volumes.get(&assigned.volume)?;
         if known.quarantine.is_some()
             || is_draining(&recorded.record, assigned)
+            || self.unsupported.first_among(&assigned.servers).is_some()
             || !self.record_cache.is_announced(assigned.volume)
         {
             return None;
@@ -156,6 +161,12 @@ impl Core {
                 return reject(why);
             }
             Fresh::Unknown(why) => return reject(why),
+        }
+        // A server that has failed may have restarted as another kind, and the next probe would be too late.
+        if !self.trust.has_no_new_failure(volume, &failures)
+            && let Some(why) = self.refusal(volume, servers).await?
+        {
+            return reject(why);
         }
         self.trust.trust(volume, failures.clone());
         Ok(failures)

@@ -1,7 +1,8 @@
 //! A real volume server with `-index=leveldb` (trap 26).
 
 use cairn_testkit::weed::{Plan, Weed};
-use cairn_testkit::zone_conformance::{Subject as _, chunk_id, delete, expect, payload, put};
+use cairn_testkit::zone_conformance::{Subject as _, chunk_id, expect, payload, put};
+use cairn_types::SessionId;
 use cairn_zone::seaweedfs::Cluster;
 
 use crate::zones::{TestZone, WAIT, settings};
@@ -13,21 +14,21 @@ fn restart_with(weed: &mut Weed, index: &str) {
     weed.start_volume_server(0);
 }
 
-/// Probes until the zone accepts writes and reports this many unsupported servers.
-async fn probe_until_serving(subject: &TestZone, unsupported: usize) {
+/// Probes until the zone accepts writes and reports no unsupported server.
+async fn probe_until_serving(subject: &TestZone) {
     let zone = subject.engine();
     WAIT.until("the zone serves", async || {
         let probed = zone.probe(true).await;
         let is_serving = probed.as_ref().is_ok_and(|probed| probed.unverified.is_none() && probed.unknown.is_empty());
         let servers = zone.unsupported_servers();
-        if is_serving && servers.len() == unsupported { Ok(()) } else { Err(format!("{probed:?}, {servers:?}")) }
+        if is_serving && servers.is_empty() { Ok(()) } else { Err(format!("{probed:?}, {servers:?}")) }
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: seaweedfs"]
-async fn a_leveldb_index_is_refused_for_a_new_zone_and_reported_for_one_with_data() {
+async fn a_server_with_a_leveldb_index_serves_reads_and_gets_no_write() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan::default());
     let existing = TestZone::new(Cluster::new(weed.masters()), settings()).await;
@@ -37,10 +38,16 @@ async fn a_leveldb_index_is_refused_for_a_new_zone_and_reported_for_one_with_dat
     assert!(existing.engine().unsupported_servers().is_empty());
 
     restart_with(&mut weed, "leveldb");
-    probe_until_serving(&existing, 1).await;
+    WAIT.until("the zone refuses the server", async || {
+        match existing.engine().probe(true).await.map(|probed| probed.unverified) {
+            Ok(Some(why)) if why.contains("-index=memory") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await;
     expect(&*zone, &locator, chunk_id(1), &bytes).await;
-    let later = put(&*zone, chunk_id(2), &bytes).await;
-    delete(&*zone, &locator, chunk_id(1)).await.expect("deleting");
+    let write = existing.engine().write_while(SessionId(1), chunk_id(2), vec![bytes.clone()], |_, _| false).await;
+    assert!(write.as_ref().is_err_and(|error| error.to_string().contains("-index=memory")), "{write:?}");
 
     let new = TestZone::new(Cluster::new(weed.masters()), settings()).await;
     let refusal = new.engine().probe(true).await.expect("a probe").unverified.expect("a refusal");
@@ -55,8 +62,9 @@ async fn a_leveldb_index_is_refused_for_a_new_zone_and_reported_for_one_with_dat
         }
     }
     restart_with(&mut weed, "memory");
-    probe_until_serving(&existing, 0).await;
-    expect(&*zone, &later, chunk_id(2), &bytes).await;
-    probe_until_serving(&new, 0).await;
+    probe_until_serving(&existing).await;
+    expect(&*zone, &locator, chunk_id(1), &bytes).await;
+    put(&*zone, chunk_id(2), &bytes).await;
+    probe_until_serving(&new).await;
     put(&*new.zone(), chunk_id(3), &bytes).await;
 }

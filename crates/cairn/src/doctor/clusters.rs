@@ -234,7 +234,7 @@ async fn cluster(opened: &SeaweedZone, zone: &ClusteredZone) -> Finding {
             Some(why) if !opened.unsupported_servers().is_empty() => Finding::problem(
                 "volumeServer",
                 format!("Zone {} (SeaweedFS at {}) has an unsupported server: {why}.", zone.name, zone.masters.join(", ")),
-                "Cairn refuses it, unless the zone already stores data on such a server. Then writes continue, but may not be durable.",
+                "Cairn reads from such a server, but writes nothing to it.",
                 "Change one zone at a time, and run `cairn admin zone wait` in between (docs/operations/zones.md).",
             ),
             Some(why) => Finding::problem(

@@ -37,38 +37,39 @@ async fn a_zone_without_data_on_an_unsupported_server_adopts_no_volume_on_one() 
     }
 }
 
-/// Earlier releases accepted these servers, so an upgrade must not stop such a zone.
 #[tokio::test]
-async fn a_zone_with_data_on_an_unsupported_server_keeps_working_and_reports_it() {
+async fn a_zone_with_data_on_an_unsupported_server_only_reads_until_it_is_converted() {
     for (kind, cause) in KINDS {
-        let fake = Fake::start().await;
-        let record = SharedRecord::default();
-        let placed = write(&open_with(&fake, Settings::default(), &record).await, 1).await.expect("writing");
+        let (fake, _, zone) = start(short_timeouts()).await;
+        let placed = write(&zone, 1).await.expect("writing");
         fake.run_as(kind);
-        let zone = open_with(&fake, Settings::default(), &record).await;
-        assert!(zone.unsupported_servers().concat().contains(cause), "{:?}", zone.unsupported_servers());
+        let refusal = probe(&zone).await.unverified.expect("a refusal");
+        assert!(refusal.contains(cause), "{refusal}");
+        assert_eq!(zone.unsupported_servers(), [refusal]);
+        assert_eq!(zone.disks(), [""; 0]);
+        fake.clear_log();
+        expect_no_write(&zone, 2).await;
+        assert_eq!(fake.logged("put "), [""; 0]);
         assert_eq!(zone.read(&placed.locator, id(1), 0, 4).await.expect("reading"), &b"some"[..]);
-        assign(&fake, &[&zone], 8);
-        write(&zone, 2).await.expect("writing to a new volume");
-        zone.delete(&[(placed.locator, id(1))]).await.remove(0).expect("deleting");
+
+        fake.run_as(ServerKind::Go);
+        assert_eq!(probe(&zone).await.unverified, None);
+        write(&zone, 2).await.expect("writing");
     }
 }
 
 #[tokio::test]
-async fn an_additional_database_may_use_only_the_kind_of_server_that_the_first_one_uses() {
-    let fake = Fake::start().await;
-    let record = SharedRecord::default();
-    open_with(&fake, Settings::default(), &record).await;
-    fake.run_as(ServerKind::LevelDb);
-    let cluster = Cluster::new(vec![fake.grpc.clone()]);
-    let first = opened_on(cluster.clone(), StoreId(1), Settings::default(), &record).await.expect("opening");
-    probe(&first).await;
-    for (number, kind, is_refused) in [(8, ServerKind::LevelDb, false), (9, ServerKind::Rust, true)] {
+async fn a_server_that_restarts_as_an_unsupported_kind_gets_no_write_before_the_next_probe() {
+    for (kind, cause) in KINDS {
+        let (fake, _, zone) = start(short_timeouts()).await;
+        write(&zone, 1).await.expect("writing");
         fake.run_as(kind);
-        fake.assign(number);
-        let added = opened_on(cluster.clone(), StoreId(number.into()), Settings::default(), &SharedRecord::default()).await;
-        let refusal = added.expect("opening").probe(true).await.expect("a probe").unverified;
-        assert_eq!(refusal.is_some(), is_refused, "{kind:?}: {refusal:?}");
+        let assigned = zone.core.assignments.current().expect("an assignment");
+        zone.core.record_failure(&assigned.servers[0]);
+        fake.clear_log();
+        expect_no_write(&zone, 2).await;
+        assert_eq!(fake.logged("put "), [""; 0]);
+        assert!(zone.unsupported_servers().concat().contains(cause), "{:?}", zone.unsupported_servers());
     }
 }
 
