@@ -4,6 +4,7 @@ import json
 import re
 
 import pytest
+from harness import eventually
 from simulated import RELEASED, REPOSITORY, ZONES, RefusedError, Release, resource
 
 
@@ -71,6 +72,18 @@ def test_without_lookups_the_hook_refuses_changes_that_lose_data(release: Releas
         with pytest.raises(RefusedError, match=causes):
             release.sync(installed, f"--set={settings}")
     release.sync(installed, f"--set={image}:18,{key}.backup.serverNameSuffix=pg18")
+
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    versions = [{"name": "v1", "served": True, "storage": True, "schema": schema}]
+    names = {"kind": "Backup", "plural": "backups"}
+    spec = {"group": "postgresql.cnpg.io", "scope": "Namespaced", "names": names, "versions": versions}
+    release.create(resource("apiextensions.k8s.io/v1", "CustomResourceDefinition", "backups.postgresql.cnpg.io", spec=spec))
+    eventually("the CRD is served", lambda: release.plane.shell("kubectl get backups").returncode == 0)
+    completed = {"spec": {"cluster": {"name": "cairn-catalog"}}, "status": {"phase": "completed"}}
+    release.create(resource("postgresql.cnpg.io/v1", "Backup", "nightly", **completed))
+    release.kubectl("delete cluster cairn-catalog")
+    with pytest.raises(RefusedError, match="cairn-catalog is gone"):
+        release.sync(installed, f"--set={image}:18")
 
 
 def test_a_new_catalog_needs_no_job_for_its_functions(release: Release) -> None:
