@@ -50,7 +50,7 @@ fn version(report: &ManagerReport) -> Finding {
             CHECK,
             format!("CloudNativePG {version} lacks the fix of the failover quorum."),
             MEANS,
-            "Upgrade CloudNativePG to 1.31, or to at least 1.30.3.",
+            "Upgrade CloudNativePG to 1.31.",
         ),
         None => Finding::warning(
             CHECK,

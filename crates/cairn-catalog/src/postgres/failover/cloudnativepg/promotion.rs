@@ -22,7 +22,7 @@ pub(super) const VIEW: &str = "cairn/gate";
 pub(super) const OVERRIDE: &str = "cairn/override";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-const NO_POLICY: &str = "the chart's admission policy is not installed. Set clusters.cloudNativePG.promotionGate=true";
+const NO_POLICY: &str = "the chart's admission policy is not installed. Upgrade or sync the release to create it";
 const HOW_TO_STOP: &str = "Turn off the instance's node, or stop the instance with `kubectl cnpg fencing on CLUSTER POD`.";
 const WITHOUT_GATE: &str =
     "Without the promotion gate, follow \"Promote a diverged standby\" in docs/operations/recover-kubernetes.md instead.";
