@@ -5,6 +5,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use cairn_catalog::postgres::gate::Record;
@@ -12,6 +13,10 @@ use cairn_catalog::postgres::gate::Record;
 use crate::cluster::Cluster;
 use crate::member::Member;
 use crate::new_copy;
+
+const RECEIVERS: &str = "SELECT application_name FROM pg_stat_replication WHERE state IN ('catchup', 'streaming')";
+/// The part of a WAL file's name that follows the timeline.
+const SEGMENT_DIGITS: Range<usize> = 8..24;
 
 fn marker_path(data: &Path) -> PathBuf {
     new_copy::beside(data, "rewinding")
@@ -28,15 +33,17 @@ pub fn mark(data: &Path) -> io::Result<File> {
 
 #[derive(Default)]
 pub struct Rejoining {
-    /// The rounds in which the server was down although it had a primary to follow. They need not be consecutive, because each
-    /// of Patroni's attempts runs a process for a moment. A round takes at least a second.
-    down_rounds: u64,
+    /// The rounds in which the server was down or stood still, although it had a primary to follow. They need not be consecutive,
+    /// because each of Patroni's attempts runs a process for a moment. A round takes at least a second.
+    stuck_rounds: u64,
+    /// The highest WAL segment that the server has replayed since its rewind.
+    segment: Option<String>,
 }
 
 impl Rejoining {
     pub async fn round(&mut self, member: &Member, cluster: &Cluster) -> Result<(), String> {
         let Some(data) = new_copy::data_directory(&member.config).filter(|data| marker_path(data).exists()) else {
-            self.down_rounds = 0;
+            *self = Self::default();
             return Ok(());
         };
         let Some(record) = cluster.record()? else { return unmark(data) };
@@ -49,8 +56,12 @@ impl Rejoining {
         {
             return Ok(());
         }
-        let Some(_lock) = lock_if_down(data) else { return Ok(()) };
-        self.down_rounds = 0;
+        let receivers = member.sql(cluster, &record.approved.server, &member.config.database, RECEIVERS).await?.concat();
+        *self = Self::default();
+        let Some(_lock) = lock(data) else { return Ok(()) };
+        if receivers.contains(&member.name) || Server::of(data) == Server::Busy {
+            return Ok(());
+        }
         let aside = new_copy::beside(data, &jiff::Timestamp::now().strftime("old-%Y%m%dT%H%M%SZ-rewind").to_string());
         check_disk(data).and_then(|()| new_copy::move_aside(data, &aside)).map_err(|error| {
             format!(
@@ -61,7 +72,7 @@ impl Rejoining {
         })?;
         tracing::warn!(
             directory = %aside.display(),
-            "PostgreSQL does not start after a rewind; moved the database aside for a new copy; delete it once the store is healthy"
+            "PostgreSQL does not start after a rewind; moved its data aside for a new copy; delete it once the store is healthy"
         );
         // A copy that does not help must not lead to another one.
         unmark(data)
@@ -69,13 +80,29 @@ impl Rejoining {
 
     fn is_stranded(&mut self, name: &str, data: &Path, cluster: &Cluster, record: &Record<String>) -> bool {
         // An excluded member gets its copy through `readmission`.
-        let is_copied_otherwise = record.excludes(&name.to_owned()) || cluster.member(name)["state"] == "creating replica";
-        if is_copied_otherwise || !new_copy::is_possible(name, cluster, record) {
-            self.down_rounds = 0;
-        } else if lock_if_down(data).is_some() {
-            self.down_rounds += 1;
+        let state = &cluster.member(name)["state"];
+        if record.excludes(&name.to_owned()) || state == "creating replica" || !new_copy::is_possible(name, cluster, record) {
+            *self = Self::default();
+        } else if lock(data).is_none() {
+            self.segment = None;
+        } else {
+            self.observe(Server::of(data), state == "running");
         }
-        self.down_rounds > 2 * cluster.ttl().as_secs()
+        self.stuck_rounds > 2 * cluster.ttl().as_secs()
+    }
+
+    /// Patroni itself rewinds a server again if it accepts connections.
+    fn observe(&mut self, server: Server, accepts_connections: bool) {
+        match server {
+            Server::Recovering(segment) if Some(&segment) > self.segment.as_ref() => {
+                if self.segment.replace(segment).is_some() {
+                    self.stuck_rounds = 0;
+                }
+            }
+            Server::Recovering(_) if accepts_connections => {}
+            Server::Recovering(_) | Server::Down => self.stuck_rounds += 1,
+            Server::Busy => {}
+        }
     }
 }
 
@@ -84,12 +111,45 @@ fn unmark(data: &Path) -> Result<(), String> {
     fs::remove_file(&path).map_err(|error| format!("cannot delete {}: {error}", path.display()))
 }
 
-/// Returns a lock that keeps rewinds from starting, if there is a database that neither PostgreSQL nor a rewind uses. A server
-/// that replays WAL accepts no connection, but it has a PID file.
-fn lock_if_down(data: &Path) -> Option<File> {
+/// Returns a lock that keeps rewinds from starting, unless one is running.
+fn lock(data: &Path) -> Option<File> {
     let marker = File::options().write(true).open(marker_path(data)).ok()?;
-    marker.try_lock().ok()?;
-    (data.join("global/pg_control").exists() && !data.join("postmaster.pid").exists()).then_some(marker)
+    marker.try_lock().ok().map(|()| marker)
+}
+
+#[derive(PartialEq, Eq)]
+enum Server {
+    Down,
+    /// It replays this WAL segment, or waits for it.
+    Recovering(String),
+    /// It does other work, or there is no database yet.
+    Busy,
+}
+
+impl Server {
+    fn of(data: &Path) -> Self {
+        match fs::read_to_string(data.join("postmaster.pid")) {
+            Ok(text) => text.lines().next().and_then(replayed_segment).map_or(Self::Busy, Self::Recovering),
+            Err(error) if error.kind() == io::ErrorKind::NotFound && data.join("global/pg_control").exists() => Self::Down,
+            Err(_) => Self::Busy,
+        }
+    }
+}
+
+/// A server that is not consistent yet accepts no connection, so only the title of its startup process shows its position.
+fn replayed_segment(postmaster: &str) -> Option<String> {
+    fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
+        let status = fs::read_to_string(process.path().join("stat")).ok()?;
+        let parent = status.rsplit_once(')')?.1.split_whitespace().nth(1)?;
+        let title = (parent == postmaster).then(|| fs::read_to_string(process.path().join("cmdline")))?.ok()?;
+        segment_in(&title).map(str::to_owned)
+    })
+}
+
+/// Omits the timeline, because a waiting server tries the segment of each timeline that it knows.
+fn segment_in(title: &str) -> Option<&str> {
+    let (_, name) = title.split_once("startup recovering ").or_else(|| title.split_once("startup waiting for "))?;
+    name.get(SEGMENT_DIGITS)
 }
 
 /// Fails unless a copy would fit beside the old directory, on the same disks.
@@ -143,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_not_stranded_while_it_is_rewound_or_replays_wal() {
+    fn a_server_is_not_stranded_while_it_is_rewound_or_busy() {
         let (_home, data) = home();
         let record = record("a", None);
         let rewind = mark(&data).unwrap();
@@ -152,6 +212,28 @@ mod tests {
         assert_eq!(stranded_in(&data, &[], &record), Some(5));
         fs::write(data.join("postmaster.pid"), "").unwrap();
         assert_eq!(stranded_in(&data, &[], &record), None);
+    }
+
+    #[test]
+    fn a_server_in_recovery_is_stuck_only_while_it_reaches_no_new_segment() {
+        let stuck_rounds = |segments: &str, accepts_connections| {
+            let mut rejoining = Rejoining::default();
+            for segment in segments.chars() {
+                rejoining.observe(Server::Recovering(segment.into()), accepts_connections);
+            }
+            rejoining.stuck_rounds
+        };
+        assert_eq!(stuck_rounds("1112223", false), 0);
+        assert_eq!(stuck_rounds("1222", false), 2);
+        assert_eq!(stuck_rounds("121212", false), 4);
+        assert_eq!(stuck_rounds("1222", true), 0);
+    }
+
+    #[test]
+    fn the_title_of_the_startup_process_has_the_segment() {
+        assert_eq!(segment_in("postgres: cairn: startup recovering 000000010000000000000006\0"), Some("0000000000000006"));
+        assert_eq!(segment_in("postgres: cairn: startup waiting for 000000020000000000000006\0"), Some("0000000000000006"));
+        assert_eq!(segment_in("postgres: cairn: checkpointer \0"), None);
     }
 
     #[test]

@@ -11,8 +11,8 @@ use crate::cluster::is_on;
 pub struct Document(Value);
 
 impl Document {
-    /// Merges the files of a directory in the order of their names, as Patroni does. With `strict_booleans`, an unquoted word such
-    /// as `no` or `off` is text. Otherwise it is a Boolean, as in Patroni.
+    /// Merges the files of a directory in the order of their names, as Patroni does. With `strict_booleans`, an unquoted word
+    /// such as `no` or `off` is text. Otherwise it is a Boolean, as in Patroni.
     pub fn read(path: &Path, strict_booleans: bool) -> Result<Self, String> {
         let unreadable = |path: &Path, error: std::io::Error| {
             format!("cannot read {}: {error}. Name Patroni's configuration, and run as Patroni's user", path.display())
