@@ -263,7 +263,7 @@ pub(super) fn erasure_coding(coding: &cairn_admin_api::ErasureCoding) -> Finding
 /// The servers that a catalog database lacks, as the running gateway counts them.
 pub(super) fn quorums(status: &StoreStatus) -> impl Iterator<Item = Finding> {
     status.quorum_findings().into_iter().map(|found| {
-        let remedy = "Stop a zone only if `cairn admin zone can-stop` permits it.";
+        let remedy = "Stop a zone only if `cairn admin zone can-stop ZONE` permits it.";
         Finding::warning("catalogServers", found, "The loss of a datacentre may stop the store.", remedy)
     })
 }
