@@ -18,6 +18,7 @@ pub mod scenarios;
 pub mod stack;
 mod status;
 mod suite;
+mod wal_disk;
 pub mod wire;
 
 use std::io::Write as _;

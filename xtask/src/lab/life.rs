@@ -19,7 +19,7 @@ use super::component::{Component, Home, ProcessState};
 use super::guard::Guard;
 use super::plan::{Name, Place, Zone, ports};
 use super::stack::{self, Programs, Shape, Stack, balancer, etcd, gate, gateway, patroni, seaweedfs};
-use super::{component, database, http, namespaces};
+use super::{component, database, http, namespaces, wal_disk};
 use crate::{clock, wait};
 
 /// The file that describes a lab.
@@ -267,6 +267,7 @@ pub fn remove(name: &Name) -> anyhow::Result<Removed> {
     // A process that was just entering its namespace escaped the first pass.
     killed.append(&mut kill_all(name)?);
     removed.processes = killed.len();
+    wal_disk::unmount(name)?;
     let directory = name.directory();
     match std::fs::remove_dir_all(&directory) {
         Ok(()) => removed.directory = true,

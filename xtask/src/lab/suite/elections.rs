@@ -87,7 +87,7 @@ impl Suite<'_, '_> {
         .no_request_failed()
     }
 
-    fn superuser_sql(&self, zone: Zone, statement: &str) -> anyhow::Result<String> {
+    pub(super) fn superuser_sql(&self, zone: Zone, statement: &str) -> anyhow::Result<String> {
         let timeout = Duration::from_secs(STATEMENT_SECONDS_MAX);
         let login = database::Login { user: patroni::ADMINISTRATOR, database: patroni::USER };
         database::run(self.name()?, Place::Zone(zone), Target::Member(zone), login, statement, timeout)

@@ -1,5 +1,6 @@
 //! Random sequences of faults under load. At most one datacentre is lost at a time, but the previous one may still be recovering.
 
+mod gate_faults;
 mod schedule;
 
 use std::path::Path;
@@ -22,6 +23,10 @@ use crate::{clock, wait};
 const SEED: &str = "CAIRN_SEED";
 const FAULTS: &str = "CAIRN_TEST_FAULTS";
 const DEFAULT_SEED: u64 = 1;
+/// The scratch directory in which the clients report each gateway's last service.
+const PROGRESS: &str = "progress";
+const STANDBYS: &str =
+    "SELECT count(DISTINCT application_name) FROM pg_stat_replication WHERE state = 'streaming' AND sync_state = 'quorum'";
 /// The time from the end of a fault until clients must be served again.
 const SERVICE_SECONDS_MAX: u32 = 90;
 /// A fault ends after this time even without its milestone. No election is possible while another datacentre is recovering.
@@ -45,27 +50,30 @@ impl Suite<'_, '_> {
         ensure!(count > 0, "{FAULTS} must be at least 1");
         let replay = format!("{SEED}={seed} {FAULTS}={count}");
         self.context.say(&replay)?;
+        self.run_schedule("random_faults", &schedule::generate(seed, count)).context(replay)
+    }
+
+    pub fn gate_faults(&mut self) -> anyhow::Result<()> {
+        self.run_schedule("gate_faults", &schedule::of_gate(variable(SEED, DEFAULT_SEED)?))
+    }
+
+    fn run_schedule(&mut self, scenario: &str, steps: &[Step]) -> anyhow::Result<()> {
         let shape = Shape { round_trip_ms: ROUND_TRIP_MS, ..Shape::default() };
         self.in_new_lab("seed", shape, &Programs::of(self.context), |suite| {
-            let progress = suite.scratch("progress")?;
+            let progress = suite.scratch(PROGRESS)?;
             std::fs::create_dir(&progress)?;
             let mut clients = suite.continuity_client(0)?;
             clients.env("CAIRN_TEST_PROGRESS", &progress);
-            clients.env("CAIRN_TEST_SECONDS_MAX", (RECOVERY_SECONDS_MAX * u64::try_from(count)?).to_string());
+            clients.env("CAIRN_TEST_SECONDS_MAX", (RECOVERY_SECONDS_MAX * u64::try_from(steps.len())?).to_string());
             suite.disturb_clients(clients, |suite, _| {
-                suite.follow(&schedule::generate(seed, count), &progress)?;
-                wait::until("both standbys stream", RECOVERY_SECONDS_MAX, || {
-                    suite.copy_after_failed_rewind()?;
-                    suite.lab()?.has_quorum()
-                })
-                .map(drop)
+                suite.follow(steps, &progress)?;
+                suite.wait_for_standbys().map(drop)
             })?;
             suite.gate_protects()?;
             suite.audit()?;
             // A slow recovery needs an explanation even if it met the deadline.
-            suite.keep_logs("random_faults")
+            suite.keep_logs(scenario)
         })
-        .context(replay)
     }
 
     fn follow(&mut self, steps: &[Step], progress: &Path) -> anyhow::Result<()> {
@@ -75,7 +83,7 @@ impl Suite<'_, '_> {
         for (number, step) in (1..).zip(steps) {
             let began = clock::now();
             self.context.say(&format!("fault {number} at {:.1}: {step:?}", clock::seconds_since_1970()))?;
-            let zone = self.inject(step.event).with_context(|| format!("fault {number} cannot be injected"))?;
+            let zone = self.inject(step.event).with_context(|| format!("fault {number} has failed"))?;
             self.lab()?.heal(zone)?;
             let ended = clock::seconds_since_1970();
             self.context.say(&format!("       {}: ended after {}", zone.name(), seconds(began.elapsed())))?;
@@ -122,20 +130,17 @@ impl Suite<'_, '_> {
         Ok(())
     }
 
-    /// `pg_rewind` leaves an unusable directory if it loses its source. On hosts, `cairn-upkeep` then copies the
-    /// database (ADR 54).
-    fn copy_after_failed_rewind(&mut self) -> anyhow::Result<()> {
-        let members = database::members(self.name()?)?;
-        let works = |zone: Zone| members.iter().any(|member| member.zone == zone && (member.leads() || member.follows()));
-        let Some(zone) = Zone::ALL.into_iter().find(|zone| !works(*zone) && zone.others().all(works)) else { return Ok(()) };
-        let manager = self.lab()?.component(zone, patroni::NAME).context("the lab has no Patroni")?;
-        let log = std::fs::read_to_string(manager.log(self.name()?))?;
-        let last = log.lines().rfind(|line| line.contains("pg_rewind exit code") || line.contains("Removing data directory"));
-        if last.is_some_and(|line| line.ends_with("code=1")) {
-            self.context.say(&format!("       {}: pg_rewind failed, so the database is copied again", zone.name()))?;
-            self.patronictl(&["reinit", "--force", "cairn", zone.name()])?;
-        }
-        Ok(())
+    /// Waits until both standbys stream, and returns the primary's datacentre.
+    fn wait_for_standbys(&mut self) -> anyhow::Result<Zone> {
+        wait::until("both standbys stream", RECOVERY_SECONDS_MAX, || {
+            self.restart_exited()?;
+            self.lab()?.has_quorum()?;
+            // A member's key outlives its server, so Patroni's list can be outdated.
+            let count = self.superuser_sql(database::primary(self.name()?)?, STANDBYS)?;
+            ensure!(count == "2", "the primary has {count} of 2 standbys");
+            Ok(())
+        })?;
+        self.primary()
     }
 
     /// Returns the faulty datacentre when the fault is due to end.
@@ -184,6 +189,10 @@ impl Suite<'_, '_> {
                 sleep(lasts);
                 Ok(approved)
             }
+            Event::FullWalDisk { standby } => self.fill_wal_disk(standby),
+            Event::HungHook { standby } => self.hang_hook(standby),
+            Event::DeadWatchers => self.kill_watchers(),
+            Event::InterruptedRewind => self.interrupt_rewind(),
         }
     }
 
@@ -218,7 +227,6 @@ impl Suite<'_, '_> {
         Ok(())
     }
 
-    /// Patroni refuses a switchover until it has a healthy candidate. patronictl also exits with 0 then.
     fn start_switchover(&self, old: Zone, standby: usize, lag: Duration) -> anyhow::Result<Running> {
         let members = database::members(self.name()?)?;
         let candidate = members.iter().filter(|member| member.follows()).cycle().nth(standby);
@@ -227,6 +235,11 @@ impl Suite<'_, '_> {
             self.slow(old, candidate, ports::POSTGRESQL, lag.as_millis().try_into()?)?;
             sleep(lag);
         }
+        self.request_switchover(old, candidate)
+    }
+
+    /// Patroni refuses a switchover until it has a healthy candidate. patronictl also exits with 0 then.
+    fn request_switchover(&self, old: Zone, candidate: Zone) -> anyhow::Result<Running> {
         let mut command =
             self.patronictl_command(&["switchover", "--force", "--leader", old.name(), "--candidate", candidate.name()])?;
         Running::start(&mut command, Streams::to_log(&self.context.log)?)

@@ -198,9 +198,14 @@ pub const SUITES: &[(&str, &[Scenario])] = &[
     ),
     (
         "lab-sequences",
-        &[own("random_faults", "random sequences of faults lose no write, and service returns unaided", |suite| {
-            suite.random_faults()
-        })],
+        &[
+            own("gate_faults", "a full WAL disk, a hung hook, dead watchers and an interrupted rewind lose no write", |suite| {
+                suite.gate_faults()
+            }),
+            own("random_faults", "random sequences of faults lose no write, and service returns unaided", |suite| {
+                suite.random_faults()
+            }),
+        ],
     ),
     (
         "lab-load",

@@ -110,11 +110,12 @@ pub const STEPS: &[Step] = &[
             "packaging/hosts/holds_lock.py",
             "xtask/src/lab/suite/elections.rs",
             "xtask/src/lab/suite/sequences",
+            "xtask/src/lab/wal_disk.rs",
             "tests/cluster/lab/continuity.py",
         ],
         load: Load::Exclusive,
-        seconds: 180,
-        cpu_seconds: 100,
+        seconds: 900,
+        cpu_seconds: 500,
         ..LAB
     },
     Step {

@@ -6,7 +6,7 @@ use crate::e2e::tree::Random;
 use crate::lab::suite::gateways::Fault;
 
 /// A sequence has each kind of fault once.
-pub const SEQUENCE_LENGTH: usize = 9;
+pub const SEQUENCE_LENGTH: usize = 13;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
@@ -52,6 +52,18 @@ pub enum Event {
         standby: usize,
         lasts: Duration,
     },
+    /// A switchover names a standby whose WAL disk is full.
+    FullWalDisk {
+        standby: usize,
+    },
+    /// A switchover names a standby whose `pre_promote` hook hangs.
+    HungHook {
+        standby: usize,
+    },
+    /// All watchers are killed, and then the primary's datacentre.
+    DeadWatchers,
+    /// The primary's datacentre is killed, and `pg_rewind` dies after its return.
+    InterruptedRewind,
 }
 
 /// A point in a failover.
@@ -63,7 +75,7 @@ pub enum Milestone {
     Promotion,
 }
 
-/// What the next fault waits for. It never waits for a standby to rejoin, or for repair.
+/// What the next fault waits for. Only the gate's faults also wait for both standbys, and none waits for repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     /// Patroni has a primary, which may not have taken a write yet.
@@ -83,11 +95,16 @@ pub fn generate(seed: u64, count: usize) -> Vec<Step> {
     steps
 }
 
+/// Only the gate's faults, each once.
+pub fn of_gate(seed: u64) -> [Step; 4] {
+    Generator(Random(seed)).gate_events().map(|event| Step { event, next: Next::AllGateways })
+}
+
 struct Generator(Random);
 
 impl Generator {
     fn sequence(&mut self) -> Vec<Step> {
-        let mut events: [Event; SEQUENCE_LENGTH] = [
+        let mut events = [
             self.outage(Fault::Kill),
             self.outage(Fault::Hang),
             self.outage(Fault::Cut),
@@ -99,11 +116,11 @@ impl Generator {
             Event::DeathAfterApproval { standby: self.standby(), lasts: self.milliseconds(0, 4000) },
         ];
         events.sort_by_cached_key(|_| self.0.next());
-        let mut steps = Vec::new();
+        let mut steps: Vec<Step> = Vec::new();
         let mut next = Next::AllGateways;
         for event in events {
             // Three faults without a pause could by themselves outlast the first one's deadline.
-            next = if steps.len() + 1 == SEQUENCE_LENGTH {
+            next = if steps.len() + 1 == events.len() {
                 Next::AllGateways
             } else if next != Next::Primary && self.one_in(3) {
                 Next::Primary
@@ -112,7 +129,23 @@ impl Generator {
             };
             steps.push(Step { event, next });
         }
+        for event in self.gate_events() {
+            // These faults are long, so the previous one's deadline must have been met before they start.
+            let is_served = |index: &usize| steps[..*index].last().is_none_or(|before| before.next != Next::Primary);
+            let positions: Vec<usize> = (0..steps.len()).filter(is_served).collect();
+            let position = positions[self.0.next() as usize % positions.len()];
+            steps.insert(position, Step { event, next: Next::OneGateway(self.milliseconds(0, 4000)) });
+        }
         steps
+    }
+
+    fn gate_events(&mut self) -> [Event; 4] {
+        [
+            Event::FullWalDisk { standby: self.standby() },
+            Event::HungHook { standby: self.standby() },
+            Event::DeadWatchers,
+            Event::InterruptedRewind,
+        ]
     }
 
     fn outage(&mut self, fault: Fault) -> Event {
@@ -139,8 +172,10 @@ impl Generator {
 
 #[cfg(test)]
 mod tests {
+    use std::mem::discriminant;
+
     use super::super::DEFAULT_SEED;
-    use super::{Event, Milestone, Next, SEQUENCE_LENGTH, generate};
+    use super::{Event, Milestone, Next, SEQUENCE_LENGTH, generate, of_gate};
 
     #[test]
     fn a_seed_replays_its_faults_and_every_schedule_ends_with_all_gateways() {
@@ -149,6 +184,20 @@ mod tests {
             assert_eq!(short[..7], generate(seed, 30)[..7]);
             assert_eq!(short[7].next, Next::AllGateways);
             assert_ne!(short, generate(seed + 1, 8));
+        }
+    }
+
+    #[test]
+    fn every_sequence_has_each_fault_of_the_gate_once_and_only_after_service() {
+        for seed in 0..20 {
+            for sequence in generate(seed, 3 * SEQUENCE_LENGTH).chunks(SEQUENCE_LENGTH) {
+                assert_eq!(sequence[SEQUENCE_LENGTH - 1].next, Next::AllGateways);
+                for kind in of_gate(seed).map(|step| discriminant(&step.event)) {
+                    assert_eq!(sequence.iter().filter(|step| discriminant(&step.event) == kind).count(), 1);
+                    let previous = sequence.iter().take_while(|step| discriminant(&step.event) != kind).last();
+                    assert!(previous.is_none_or(|step| step.next != Next::Primary));
+                }
+            }
         }
     }
 
