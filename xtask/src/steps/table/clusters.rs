@@ -114,8 +114,8 @@ pub const STEPS: &[Step] = &[
             "tests/cluster/lab/continuity.py",
         ],
         load: Load::Exclusive,
-        seconds: 900,
-        cpu_seconds: 500,
+        seconds: 700,
+        cpu_seconds: 650,
         ..LAB
     },
     Step {

@@ -157,6 +157,11 @@ impl Suite<'_, '_> {
         let other_primary = || -> anyhow::Result<Zone> {
             let primary = database::primary(self.name()?)?;
             if primary == candidate {
+                // Patroni calls the holder of the leader lock the primary while its hook still runs.
+                ensure!(
+                    self.superuser_sql(candidate, "SELECT pg_is_in_recovery()")? == "f",
+                    "the candidate holds the leader lock"
+                );
                 return Err(wait::fatal(anyhow!("{} was promoted despite its fault", candidate.name())));
             }
             Ok(primary)
