@@ -164,7 +164,7 @@ class Upgrade(Restoring):
         with self.under_load("helm upgrade"):
             self.assertIn(warning, run(*UPGRADE, "--set=image.tag=current"))
             if pod_settings() != settings:
-                eventually("CloudNativePG has applied the new settings", lambda: not old & instances(), WAIT_SECONDS)
+                eventually("CloudNativePG has replaced every pod", lambda: len(instances() - old) == len(old), WAIT_SECONDS)
                 old = instances()
             release.wait_until_ready()
             admin("upgrade finalize")
