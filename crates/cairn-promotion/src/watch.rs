@@ -1,5 +1,5 @@
-//! The *watcher*, which runs on each member all the time. It does what no hook can: Patroni runs no hook for a primary that
-//! resumes, nor while no member wants the leader lock, and a hook can hang. The watcher also publishes what it sees to etcd, as
+//! The *watcher*, which runs on each member all the time, and does what a hook cannot. A hook can hang. Patroni also runs no hook
+//! when a primary resumes, or while no member tries to take the leader lock. The watcher publishes its observations to etcd, as
 //! its *view*. It approves no candidate.
 
 use std::collections::BTreeMap;
