@@ -1,4 +1,4 @@
--- Lets the gateways repair the standbys (ADRs 65 and 80). Run it as postgres in the database cairn. It can run again.
+-- Lets Cairn examine and repair the standbys (ADRs 65, 80, 123). Run it as postgres in the database cairn. It can run again.
 DROP SCHEMA IF EXISTS cloudnativepg CASCADE;
 CREATE SCHEMA cloudnativepg;
 
@@ -71,6 +71,19 @@ BEGIN
     END IF;
     EXECUTE format('COPY (SELECT WHERE false) TO PROGRAM %L', 'rm standby.signal && kill -INT ' || postmaster);
     RETURN true;
+END
+$body$;
+
+-- Whether the volume has room for the two WAL segments that a promotion can need. It writes nothing.
+CREATE FUNCTION cloudnativepg.has_wal_space() RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = error AS $body$
+BEGIN
+    EXECUTE format('COPY (SELECT WHERE false) TO PROGRAM %L', format(
+        'set -- $(stat -f -c "%%a %%S" pg_wal/); [ $# != 2 ] || [ $(($1 * $2)) -ge %s ]',
+        2 * pg_size_bytes(current_setting('wal_segment_size'))));
+    RETURN true;
+EXCEPTION WHEN external_routine_exception THEN
+    RETURN false;
 END
 $body$;
 

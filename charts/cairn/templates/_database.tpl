@@ -30,6 +30,21 @@ cannot add that Service's name to a certificate that the administrator supplies.
 {{- end -}}
 {{- end }}
 
+{{- /* An existing PostgreSQL needs a witness for the gate's record, or the declaration that it has no gate. */ -}}
+{{- define "cairn.checkFailover" -}}
+{{- $key := "clusters.postgresql" -}}
+{{- $given := include "cairn.environment" . | fromYaml -}}
+{{- $isExternal := eq ($given.CAIRN_POSTGRESQL_FAILOVER | default .Values.clusters.postgresql.failover | toString) "external" -}}
+{{- $hasWitness := or .Values.clusters.postgresql.patroni.etcd $given.CAIRN_PATRONI_ETCD $given.CAIRN_CLOUDNATIVEPG_CLUSTER -}}
+{{- if include "cairn.hasDatabase" . -}}
+  {{- if $isExternal -}}
+    {{- fail (printf "%s.failover=external needs %s.connection: the chart's own database always has the promotion gate. Remove the value" $key $key) -}}
+  {{- end -}}
+{{- else if not (or $isExternal $hasWitness (eq (toString $given.CAIRN_POSTGRESQL_REPLICATION) "waived")) -}}
+  {{- fail (printf "the PostgreSQL in %s.connection has no promotion gate, so a failover could lose acknowledged writes. Under Patroni, install the gate and set %s.patroni.etcd. If someone else is responsible for its failover, set %s.failover=external. See docs/how-to/manual-setup.md" $key $key $key) -}}
+{{- end -}}
+{{- end }}
+
 {{- /*
 Why the control plane may not survive the loss of a zone, or nothing. Reading Nodes needs cluster-wide permissions, and a managed
 control plane has none.
@@ -178,6 +193,8 @@ probes:
   # The operator fails over only from an unready pod, and standbys reach only a ready primary.
   readiness: {periodSeconds: 2, failureThreshold: 5}
 smartShutdownTimeout: 0
+# This is the default. A CloudNativePG before 1.31 lacks the field, so the API server refuses this Cluster even if no hook runs.
+immediateShutdownTimeout: 30
 {{- if not .spec.primaryLease }}
 # The Lease must outlast the grace period above by 5 s. An early failover does not wait for it, and a switchover polls it.
 primaryLease: {leaseDurationSeconds: 15, renewDeadlineSeconds: 10, retryPeriodSeconds: 1}

@@ -5,7 +5,7 @@
 {{- $cluster := include "cairn.databaseName" . -}}
 {{- $replication := dig "certificates" "replicationTLSSecret" (printf "%s-replication" $cluster) .Values.clusters.cloudNativePG.spec -}}
 # An instance must hold the Cluster's Lease before it is promoted, or starts as a primary. Without Cairn's record in that Lease, the
-# policy admits every holder.
+# policy admits no election: only the holder, and the current primary that Cairn's operator names (ADR 123).
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -21,11 +21,13 @@ spec:
   variables:
     - {name: record, expression: "object.metadata.?annotations[?'cairn/approval'].orValue('')"}
     - {name: holder, expression: "object.?spec.?holderIdentity.orValue('')"}
+    - {name: oldHolder, expression: "oldObject.?spec.?holderIdentity.orValue('')"}
+    - {name: primary, expression: "object.metadata.?annotations[?'cairn/primary'].orValue('')"}
   validations:
     # CEL cannot parse JSON. The operator finds out by a dry run that this expression fits its records.
     - expression: >-
-        variables.record == '' || variables.holder == '' ||
-        variables.record.contains('"approved":{"server":"' + variables.holder + '"')
+        variables.holder == '' || (variables.record == '' ? variables.holder in [variables.oldHolder, variables.primary] :
+        variables.record.contains('"approved":{"server":"' + variables.holder + '"'))
       message: the promotion gate has not approved this instance
       reason: Forbidden
 ---

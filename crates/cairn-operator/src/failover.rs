@@ -153,7 +153,6 @@ impl Failover {
     async fn release_lease(&self, fenced: &str) -> Result<(), kube::Error> {
         let lease = match self.leases.get_opt(&self.cluster).await {
             Ok(Some(lease)) => lease,
-            // CloudNativePG has no Lease before 1.30.
             Ok(None) => return Ok(()),
             // An older chart grants no access to the Lease. The successor then waits for it to expire.
             Err(kube::Error::Api(status)) if status.code == 403 => return Ok(()),

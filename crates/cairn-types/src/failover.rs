@@ -19,8 +19,8 @@ const QUORUM: usize = 2;
 const VERSION: &str = "cairn/cloudnativepg-version";
 const ZONES: &str = "cairn/cloudnativepg-zones";
 const BLOCKED: &str = "cairn/cloudnativepg-blocked";
-/// The first releases of CloudNativePG that publish the failover quorum only after the standbys have caught up.
-const QUORUM_FIXED: [[u32; 3]; 2] = [[1, 30, 3], [1, 31, 0]];
+/// The first CloudNativePG whose primary Lease supports the promotion gate.
+pub const CLOUDNATIVEPG_MIN: &str = "1.31";
 
 /// Returns the name of the ConfigMap that holds a Cluster's record.
 pub fn config_map_name(cluster: &str) -> String {
@@ -161,15 +161,13 @@ impl ManagerReport {
         }
     }
 
-    /// Whether this version can elect a standby that lacks acknowledged commits.
-    pub fn lacks_quorum_fix(&self) -> Option<bool> {
-        let version = self.version.as_deref()?.trim_start_matches('v');
-        let (release, suffix) = version.split_once('-').unwrap_or((version, ""));
-        let numbers: Vec<u32> = release.split('.').map(|number| number.parse().ok()).collect::<Option<_>>()?;
-        let numbers: [u32; 3] = numbers.try_into().ok()?;
-        // A release candidate of the first fixed release of a branch may precede the fix.
-        let is_candidate = suffix.starts_with("rc") && QUORUM_FIXED.contains(&numbers);
-        Some(numbers < QUORUM_FIXED[0] || is_candidate)
+    /// Whether this version precedes [`CLOUDNATIVEPG_MIN`].
+    pub fn is_too_old(&self) -> Option<bool> {
+        let series = |version: &str| -> Option<(u32, u32)> {
+            let mut numbers = version.trim_start_matches('v').split('.');
+            Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+        };
+        Some(series(self.version.as_deref()?)? < series(CLOUDNATIVEPG_MIN)?)
     }
 
     /// Whether the loss of one zone can stop every replica of CloudNativePG's operator.
@@ -187,18 +185,16 @@ mod tests {
         let mut annotations = BTreeMap::new();
         ManagerReport { version: None, zones: Some(1), is_blocked: Some(true) }.write(&mut annotations);
         assert_eq!(ManagerReport::read(&annotations).is_in_one_zone(), Some(true));
-        for (version, lacks_fix) in [
-            ("1.28.2", Some(true)),
-            ("1.30.2", Some(true)),
-            ("1.31.0-rc2", Some(true)),
-            ("1.30.3", Some(false)),
-            ("1.30.10", Some(false)),
+        for (version, is_too_old) in [
+            ("1.4.0", Some(true)),
+            ("1.30.10", Some(true)),
             ("v1.31.0-ubi9", Some(false)),
+            ("2.0.0", Some(false)),
             ("main", None),
         ] {
             let report = ManagerReport { version: Some(version.to_owned()), ..ManagerReport::default() };
             report.write(&mut annotations);
-            assert_eq!((report.lacks_quorum_fix(), ManagerReport::read(&annotations)), (lacks_fix, report), "{version}");
+            assert_eq!((report.is_too_old(), ManagerReport::read(&annotations)), (is_too_old, report), "{version}");
         }
     }
 

@@ -65,6 +65,12 @@ impl CloudNativePgOptions {
         if early_failover && own_zone.is_none() {
             return Err(invalid("cloudnativepg.early_failover needs own_zone, because each zone has one vote"));
         }
+        if !early_failover && database.needs_gate() {
+            return Err(invalid(
+                "the promotion gate needs cloudnativepg.early_failover and Cairn's operator, as the Helm chart sets them up. If \
+                 someone else is responsible for the Cluster's failover, set postgresql.failover to external",
+            ));
+        }
         let voting_zone = if early_failover { own_zone.map(|zone| zone.as_str().to_ascii_lowercase()) } else { None };
         let settings = CloudNativePgSettings { cluster, api_server, credentials, voting_zone };
         let witness = CloudNativePg::new(&settings, database.clone());

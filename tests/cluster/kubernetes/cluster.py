@@ -48,10 +48,11 @@ def bring_up(arguments: argparse.Namespace) -> None:
     report("installing the chart")
     if arguments.previous:
         chart = REPOSITORY / f"crates/cairn-operator/fixtures/chart-{arguments.previous_version}.tgz"
-        release.install(arguments.nodes > 1, chart, "previous")
+        is_ungated = any("test_from_latest" in word for word in arguments.command)
+        release.install(arguments.nodes > 1, chart, "previous", *[release.without_gate()] * is_ungated)
     else:
         is_rendered = any(word.endswith("test_rendered") for word in arguments.command)
-        release.install(arguments.nodes > 1, release.CHART, "current", is_rendered)
+        release.install(arguments.nodes > 1, release.CHART, "current", is_rendered=is_rendered)
     report("the release `cairn` is ready")
 
 

@@ -13,6 +13,7 @@ from harness import eventually
 
 CHART = REPOSITORY / "charts/cairn"
 GATEWAYS = "app.kubernetes.io/component=gateway"
+ISOLATION_CHECK = "spec.probes.liveness.isolationCheck.enabled"
 SMALL = {"requests": {"cpu": "100m", "memory": "128Mi"}}
 ONE_NODE = {"image": {"repository": images.CAIRN, "pullPolicy": "Never"}, "gateway": {"replicas": 1, "resources": SMALL}}
 THREE_NODES = ONE_NODE | {
@@ -26,6 +27,12 @@ THREE_NODES = ONE_NODE | {
 }
 
 
+def without_gate() -> str:
+    """The option with which chart 0.7.0 renders what Argo CD got from it: no gate, and the isolation check."""
+    key = "clusters.cloudNativePG"
+    return f"--set={key}.promotionGate=false,{key}.{ISOLATION_CHECK}=true,{key}.acceptLostWrites=true"
+
+
 def install_cloudnativepg() -> None:
     """Applies the release manifest with the local image, and prepares it as documented."""
     manifest = (setting("CLOUDNATIVEPG") / f"cnpg-{images.cloudnativepg_version()}.yaml").read_text()
@@ -36,13 +43,13 @@ def install_cloudnativepg() -> None:
     kubectl("rollout status --namespace=cnpg-system deployment/cnpg-controller-manager --timeout=7m")
 
 
-def install(is_clustered: bool, chart: Path, tag: str, is_rendered: bool = False) -> None:
+def install(is_clustered: bool, chart: Path, tag: str, *more: str, is_rendered: bool = False) -> None:
     if is_clustered:
         install_cloudnativepg()
         key = write(STATE / "master-key", secrets.token_hex(32))
         kubectl(f"create secret generic cairn-master-key --from-file={key}")
     values = write(STATE / "values.json", THREE_NODES if is_clustered else ONE_NODE)
-    options = ["cairn", chart, "--values", values, f"--set=image.tag={tag}"]
+    options = ["cairn", chart, "--values", values, f"--set=image.tag={tag}", *more]
     if is_rendered:
         # As in the guide, no zone names its datacentre.
         apply_rendering(*options, f"--set-json=clusters.zones={json.dumps([{'name': zone} for zone in ZONES])}")
@@ -76,13 +83,6 @@ def wait_until_ready(is_clustered: bool = True) -> None:
 
     kinds = "nodes,pods,deployments,statefulsets" + (",clusters" if is_clustered else "")
     eventually("all pods are ready", lambda: all(map(is_settled, get(f"{kinds} --all-namespaces")["items"])), 900)
-
-
-def remove_promotion_gate() -> None:
-    """Removes the policy, as a rollback does, and waits until the operator has deleted its record."""
-    kubectl("delete validatingadmissionpolicybindings,validatingadmissionpolicies --selector=app.kubernetes.io/instance=cairn")
-    eventually("the record is gone", lambda: "cairn/approval" not in get("lease/cairn-catalog")["metadata"]["annotations"], 60)
-    wait_until_ready()
 
 
 def secret(name: str) -> dict[str, str]:

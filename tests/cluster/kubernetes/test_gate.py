@@ -5,8 +5,9 @@ from collections.abc import Callable
 from typing import Any
 
 import release
+import zone_tls
 from client import BUCKET
-from commands import WAIT_SECONDS, ZONES, get, kubectl, report, run
+from commands import CONTROL_PLANE, WAIT_SECONDS, ZONES, get, kubectl, report, run
 from harness import eventually
 from node import Node
 from scenario import (
@@ -23,7 +24,7 @@ from scenario import (
     timeline,
 )
 from test_failover import FAILOVER_MAX, FAILOVER_WITH_LEADER_MAX
-from test_standbys import GUIDE, cluster_status, name, send, standbys, wait_until_all_follow, without_replication
+from test_standbys import GUIDE, blocked, cluster_status, metric, name, send, standbys, wait_until_all_follow, without_replication
 
 POSTMASTER = '$(head -1 "$PGDATA/postmaster.pid")'
 
@@ -132,12 +133,65 @@ class Gate(Scenario):
         self.assertEqual(sorted(nodes(f"cairn/zone={zone}") for zone in ZONES), [[name] for name in ZONES])
         self.assertEqual(nodes("cnpg.io/podRole=instance"), ZONES)
         wait_until_healthy()
+        zone_tls.check_servers()
         self.write("before-the-kill")
         self.lose_primary(Node.kill, Node.start)
         self.assert_readable("before-the-kill")
 
+    def stall_candidate(self) -> None:
+        """The approved instance cannot reach the API server, so it never learns that it is the target."""
+        (stalled, other), before = standbys(), record()
+        with blocked(stalled, CONTROL_PLANE, 6443):
+            set_target(stalled, "Switchover in progress")
+            eventually("it is approved", lambda: record()["approved"]["server"] == name(stalled), 60)
+            eventually("the other standby is the primary", lambda: name(primary()) == name(other), 120)
+            self.write()
+        wait_until_healthy()
+        self.assertEqual((record()["first_timeline"], timeline()), (before["first_timeline"], before["approved"]["timeline"] + 1))
+
+    def fill_candidate(self) -> None:
+        """The nodes share a file system, so the test replaces the SQL function that measures it."""
+        (full, other), function = standbys(), "FUNCTION cloudnativepg.has_wal_space"
+        self.assertEqual(psql(full, "SELECT cloudnativepg.has_wal_space()"), "t")
+        answer = f"CREATE {function}() RETURNS boolean RETURN inet_server_addr() <> '{full['status']['podIP']}'"
+        psql(primary(), f"ALTER {function} RENAME TO measure", answer)
+        wait_until_all_follow()
+        set_target(full, "Switchover in progress")
+        eventually("the other standby is the primary", lambda: name(primary()) == name(other), 90)
+        self.write()
+        psql(primary(), f"DROP {function}", "ALTER FUNCTION cloudnativepg.measure RENAME TO has_wal_space")
+
+    def lose_record(self, pod: Any) -> None:
+        """The record is lost together with this instance's node."""
+        node, key = node_of(pod), f"before-the-loss-of-{name(pod)}"
+        self.write(key)
+        node.kill()
+        try:
+            kubectl("annotate lease/cairn-catalog cairn/approval-")
+            self.assertIn(name(pod), eventually("there is a new record", record, 180)["excluded"])
+            eventually("another node has the primary", lambda: node_of(primary()) != node, 120)
+            self.write()
+            self.assert_readable(key)
+        finally:
+            node.start()
+        eventually("no instance is excluded", lambda: record()["excluded"] == [None, None], WAIT_SECONDS)
+
+    def test_recoveries(self) -> None:
+        """Two healthy datacentres are enough, whatever happens to the candidate or to the record."""
+        checks = {
+            "stalled candidate": self.stall_candidate,
+            "full candidate": self.fill_candidate,
+            "lost record and standby": lambda: self.lose_record(standbys()[0]),
+            "lost record and primary": lambda: self.lose_record(primary()),
+        }
+        for title, check in checks.items():
+            with self.subTest(title):
+                wait_until_healthy()
+                report(title)
+                check()
+
     def test_override(self) -> None:
-        """Two instances are stopped, and the administrator promotes the third. Afterwards, the gate is turned off."""
+        """Two instances are stopped, and the administrator promotes the third. Afterwards, the policy is deleted."""
         self.write("before-the-override")
         wait_until_healthy()
         chosen, stopped = (name(pod) for pod in standbys())
@@ -155,7 +209,7 @@ class Gate(Scenario):
         self.assert_readable("before-the-override")
         self.write()
         self.assertTrue(catalog_status()["mayLack"], "an override needs a review (P5)")
-        release.remove_promotion_gate()
-        self.assertEqual(get("validatingadmissionpolicies")["items"], [])
-        eventually("the gate is unavailable", lambda: catalog_status()["gate"]["state"] == "unavailable", 60)
+        kubectl("delete validatingadmissionpolicybindings --selector=app.kubernetes.io/instance=cairn")
+        eventually("no gateway has a lease", lambda: metric("cairn_catalog_has_primary") == [0, 0, 0], 60)
+        run("helm", "upgrade", "cairn", release.CHART, "--reuse-values")
         self.write()

@@ -1,28 +1,23 @@
-"""A PostgreSQL standby cannot follow the primary (P12, P13)."""
+"""A PostgreSQL standby cannot follow the primary (P13)."""
 
 import contextlib
-import json
 import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import release
-from client import BUCKET
 from commands import WAIT_SECONDS, get, kubectl, report, run
-from harness import CommandError, eventually
+from harness import eventually
 from scenario import (
     Phase,
     Scenario,
-    admin,
     announce_fault,
-    documented,
     failover_record,
     node_of,
     node_of_primary_alone,
     primary,
     psql,
-    set_target,
     timeline,
 )
 
@@ -81,18 +76,23 @@ def wait_until_all_follow() -> None:
 
 
 @contextlib.contextmanager
-def without_replication(standby: Any, source: Any) -> Iterator[None]:
-    """The standby's node resets its connections to one instance."""
-    iptables = "nsenter", "--net", f"--target={node_of(standby).pid}", "iptables", "--wait"
-    rule = f"FORWARD -s {standby['status']['podIP']} -d {source['status']['podIP']} -p tcp --dport 5432"
-    arguments = f"{rule} -j REJECT --reject-with tcp-reset".split()
+def blocked(pod: Any, address: str, port: int) -> Iterator[None]:
+    """The pod's node resets the pod's connections to this port."""
+    iptables = "nsenter", "--net", f"--target={node_of(pod).pid}", "iptables", "--wait"
+    arguments = f"FORWARD -s {pod['status']['podIP']} -d {address} -p tcp --dport {port} -j REJECT --reject-with tcp-reset".split()
     run(*iptables, "--insert", *arguments)
     try:
-        query = f"SELECT count(*) FROM pg_stat_replication WHERE application_name = '{name(standby)}'"
-        eventually("the stream has ended", lambda: psql(source, query) == "0", 30)
         yield
     finally:
         run(*iptables, "--delete", *arguments)
+
+
+@contextlib.contextmanager
+def without_replication(standby: Any, source: Any) -> Iterator[None]:
+    with blocked(standby, source["status"]["podIP"], 5432):
+        query = f"SELECT count(*) FROM pg_stat_replication WHERE application_name = '{name(standby)}'"
+        eventually("the stream has ended", lambda: psql(source, query) == "0", 30)
+        yield
 
 
 class Standbys(Scenario):
@@ -136,49 +136,6 @@ class Standbys(Scenario):
         eventually("the fence is gone", lambda: not failover_record(), WAIT_SECONDS)
         self.assertTrue(annotations()["cairn/lifted-fence"].endswith(name(winner)))
         self.assertGreater(sum(metric("cairn_catalog_standby_rewinds_total")), 0)
-
-    def test_held(self) -> None:
-        """A standby that lacks a write is promoted. Its holder is kept, and the runbook brings the write back."""
-        release.remove_promotion_gate()
-        old = primary()
-        behind, holder = standbys()
-        before = timeline()
-        key = f"only-on-the-holder-{before}"
-        with without_replication(behind, old):
-            # The write must not reach an archive. A clean shutdown waits for the archiver.
-            send(old, "STOP", process(old, "archiver"))
-            self.write(key)
-            position = psql(old, "SELECT pg_current_wal_flush_lsn()")
-            eventually(
-                "the holder has replayed its WAL",
-                lambda: psql(holder, f"SELECT pg_last_wal_replay_lsn() >= '{position}'") == "t",
-                30,
-            )
-            # CloudNativePG stops the holder once it has learned of the fork, which can precede the gateways' comparison.
-            recovery = process(holder, "startup")
-            send(holder, "STOP", recovery)
-            set_target(behind, "Failing over")
-            send(old, "QUIT", '$(head -1 "$PGDATA/postmaster.pid")')
-            eventually("the server is promoted", lambda: name(primary()) == name(behind), 90)
-        eventually("the server is held", lambda: psql(behind, "SELECT cairn.is_held()") == "t", 60)
-        send(holder, "CONT", recovery)
-        eventually("the holder has stopped", lambda: not (wal_directory(holder).parent / "postmaster.pid").exists(), 60)
-        eventually("the old primary is rewound", lambda: psql(old, "SELECT cairn.is_held()") == "t", 120)
-        eventually("the standby is reported", lambda: metric('cairn_catalog_stuck_standbys{state="kept"}') == [1, 1, 1], 60)
-        with self.assertRaisesRegex(CommandError, rf"{holder['status']['podIP']}\).*has acknowledged changes"):
-            admin("catalog status")
-        started = time.time()
-        documented(GUIDE, "start a fenced standby", f"POD={name(holder)}")
-        documented(GUIDE, "promote the holder", f"POD={name(holder)}")
-        eventually("every gateway has a lease", lambda: metric("cairn_catalog_has_primary") == [1, 1, 1], 120)
-        self.write()
-        report(f"measured: a write succeeded {time.time() - started:.0f} s after the runbook began")
-        self.assertEqual(self.s3.get_object(Bucket=BUCKET, Key=key)["Body"].read(), bytes(40_000))
-        self.assertEqual(int(psql(holder, "SELECT cairn.timeline()")), before + 2)
-        # The third instance has followed the held primary.
-        documented(GUIDE, "replace a standby", f"POD={name(old)}")
-        wait_until_all_follow()
-        self.assertFalse(json.loads(admin("--json catalog status"))["mayLack"], "the catalog awaits review (P5)")
 
     def test_lost_slot(self) -> None:
         key = "clusters.cloudNativePG.spec.postgresql.parameters"

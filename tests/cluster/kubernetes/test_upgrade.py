@@ -12,15 +12,20 @@ import backups
 import images
 import pytest
 import release
+import zone_tls
 from client import BUCKET
-from commands import REPOSITORY, WAIT_SECONDS, ZONES, get, kubectl, report, run
+from commands import NAMESPACE, REPOSITORY, STATE, WAIT_SECONDS, ZONES, get, is_ready, kubectl, report, run, write
 from harness import CommandError, eventually
 from node import Node
 from restoring import Restoring
 from scenario import admin, documented, node_of, node_other_than, primary, psql, switch_over
+from test_gate import catalog_status, record
+from test_standbys import name, standbys
 
 UPGRADE = "helm", "upgrade", "cairn", release.CHART, "--reuse-values"
 VALUES = "clusters.cloudNativePG"
+# Takes back what `release.without_gate` has set, apart from the gate itself.
+SAFE = f"{VALUES}.acceptLostWrites=false,{VALUES}.{release.ISOLATION_CHECK}=false"
 
 
 def released_chart() -> Path:
@@ -31,6 +36,24 @@ def released_chart() -> Path:
 
 def instances() -> set[str]:
     return {pod["metadata"]["uid"] for pod in get("pods --selector=cnpg.io/podRole=instance")["items"]}
+
+
+def gateway_names() -> set[str]:
+    return {name(pod) for pod in get(f"pods --selector={release.GATEWAYS}")["items"]}
+
+
+def new_gateways(old: set[str]) -> set[str]:
+    """Empty until there is one in each zone."""
+    new = gateway_names() - old
+    return new if len(new) == len(ZONES) else set()
+
+
+def apply_unchecked(*options: str) -> None:
+    """Upgrades as `helm template | kubectl apply` does, so that neither a lookup nor a hook can stop it."""
+    values = write(STATE / "installed.json", run("helm", "get", "values", "cairn", "--output=json"))
+    rendering = "--no-hooks", "--is-upgrade", f"--namespace={NAMESPACE}", "--kube-version=1.34.0", f"--values={values}"
+    manifest = run("helm", "template", "cairn", release.CHART, *rendering, *options)
+    run("kubectl", "apply", "--server-side", "--force-conflicts", "--field-manager=helm", "--filename=-", stdin=manifest)
 
 
 def pod_settings() -> list[object]:
@@ -100,15 +123,37 @@ class Upgrade(Restoring):
         self.assertFalse(json.loads(admin("--json catalog status"))["mayLack"], "the catalog awaits review (P5)")
 
     def test_from_latest(self) -> None:
-        self.upgrade_with_plugin()
+        """The store starts without the gate, and the upgrade restarts PostgreSQL while the operator creates the first record."""
+        # As in a release that began before the gate existed, `auto` leaves it off.
+        run("helm", "upgrade", "cairn", released_chart(), "--reuse-values", f"--set={VALUES}.promotionGate=auto")
+        self.assertEqual((get("validatingadmissionpolicies")["items"], record()), ([], None))
+        self.upgrade_with_plugin(f"--set={SAFE}")
+        self.assertEqual(record()["excluded"], [None, None])
+        eventually("the gate protects the store", lambda: catalog_status()["gate"]["state"] == "protected", 60)
+        with self.under_load("the changeover to TLS"):
+            zone_tls.change_over()
 
     def test_from_latest_on_1_30(self) -> None:
-        """The upgrade says why it waits, and the store keeps serving."""
-        old = instances()
-        with self.under_load("a refused upgrade"), self.assertRaisesRegex(CommandError, r"needs CloudNativePG 1\.31"):
-            run(*UPGRADE, "--set=image.tag=current")
-        self.write()
-        self.assertEqual(instances(), old)
+        """The upgrade says why it waits, and the store keeps serving. That holds even if no check runs before it."""
+        old, settings, gateways = instances(), pod_settings(), gateway_names()
+        options = f"--set=image.tag=current,{VALUES}.promotionGate=true,{SAFE}"
+        with self.under_load("a refused upgrade"):
+            with self.assertRaisesRegex(CommandError, r"needs CloudNativePG 1\.31"):
+                run(*UPGRADE, options)
+            self.assertEqual(gateway_names(), gateways)
+            with self.assertRaisesRegex(CommandError, "immediateShutdownTimeout"):
+                apply_unchecked(options)
+            for pod in eventually("each zone has a new gateway", lambda: new_gateways(gateways), 120):
+                eventually(
+                    f"{pod} says why it waits", lambda pod=pod: "needs CloudNativePG 1.31" in kubectl(f"logs {pod}"), WAIT_SECONDS
+                )
+            self.write()
+            self.assertEqual({pod for pod in gateway_names() if is_ready(get(f"pod/{pod}"))}, gateways)
+            with self.assertRaisesRegex(CommandError, "has not approved this instance"):
+                claim = json.dumps({"spec": {"holderIdentity": name(standbys()[0])}})
+                kubectl("patch lease/cairn-catalog --dry-run=server --type=merge --patch", claim)
+            kubectl(f"rollout undo deployments --selector={release.GATEWAYS}")
+        self.assertEqual((instances(), pod_settings(), record()), (old, settings, None))
 
     def test_from_0_6_0(self) -> None:
         self.upgrade_with_plugin()
@@ -118,14 +163,14 @@ class Upgrade(Restoring):
         self.assertEqual(psql(primary(), "SELECT count(*) FROM pg_proc WHERE proname = 'request_rewind'"), "0")
         self.upgrade_with_plugin()
 
-    def upgrade_with_plugin(self) -> None:
+    def upgrade_with_plugin(self, *options: str) -> None:
         """The plugin's backup continues after the upgrade, which creates the SQL functions."""
         backups.install_plugin()
         backups.configure(released_chart(), method="plugin", image=images.BARMAN_CLOUD)
         backups.wait_for_sidecars()
         backups.wait_until_restorable("the backup is configured")
         with postgresql_starts() as starts:
-            self.upgrade("backed up to s3://")
+            self.upgrade("backed up to s3://", *options)
             kubectl("wait --for=condition=Complete job --selector=app.kubernetes.io/component=functions --timeout=5m")
             backups.wait_until_restorable("the upgrade")
             release.wait_until_ready()
@@ -159,15 +204,15 @@ class Upgrade(Restoring):
         pages = self.s3.get_paginator("list_objects_v2").paginate(Bucket=BUCKET)
         return {entry["Key"]: entry["ETag"] for page in pages for entry in page["Contents"]}
 
-    def upgrade(self, warning: str) -> None:
+    def upgrade(self, warning: str, *options: str) -> None:
         old, settings = instances(), pod_settings()
         with self.under_load("helm upgrade"):
-            self.assertIn(warning, run(*UPGRADE, "--set=image.tag=current"))
+            self.assertIn(warning, run(*UPGRADE, "--set=image.tag=current", *options))
             if pod_settings() != settings:
                 eventually("CloudNativePG has replaced every pod", lambda: len(instances() - old) == len(old), WAIT_SECONDS)
                 old = instances()
             release.wait_until_ready()
-            admin("upgrade finalize")
+            admin("upgrade finalize-format --apply")
             self.write()
         self.assertEqual(instances(), old, "PostgreSQL was restarted without need")
 

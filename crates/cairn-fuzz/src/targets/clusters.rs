@@ -42,7 +42,7 @@ fn manager_report(input: &[u8]) {
     let pairs = text.lines().filter_map(|line| line.split_once('='));
     let mut annotations = pairs.map(|(name, value)| (format!("cairn/cloudnativepg-{name}"), value.to_owned())).collect();
     let report = ManagerReport::read(&annotations);
-    assert!(report.lacks_quorum_fix().is_none() || report.version.is_some());
+    assert!(report.is_too_old().is_none() || report.version.is_some());
     report.write(&mut annotations);
     assert_eq!(ManagerReport::read(&annotations), report);
 }

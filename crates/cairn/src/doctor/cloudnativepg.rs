@@ -1,7 +1,7 @@
 //! Checks whether CloudNativePG can replace a lost primary, and can do so without losing writes (ADR 65).
 
 use cairn_catalog::postgres::{CloudNativePgState, PostgresSettings};
-use cairn_types::failover::ManagerReport;
+use cairn_types::failover::{CLOUDNATIVEPG_MIN, ManagerReport};
 
 use super::finding::Finding;
 
@@ -42,15 +42,15 @@ fn findings(state: &CloudNativePgState) -> Vec<Finding> {
 
 fn version(report: &ManagerReport) -> Finding {
     const CHECK: &str = "cloudNativePgVersion";
-    const MEANS: &str = "Before 1.30.3, a failover can promote a standby that lacks acknowledged writes.";
+    const MEANS: &str = "An older version cannot have the promotion gate, so a failover could lose acknowledged writes.";
     let version = report.version.as_deref().unwrap_or_default();
-    match report.lacks_quorum_fix() {
-        Some(false) => Finding::good(CHECK, format!("CloudNativePG {version} has the fix of the failover quorum.")),
+    match report.is_too_old() {
+        Some(false) => Finding::good(CHECK, format!("CloudNativePG {version} is supported.")),
         Some(true) => Finding::problem(
             CHECK,
-            format!("CloudNativePG {version} lacks the fix of the failover quorum."),
+            format!("CloudNativePG has version {version}, and Cairn needs {CLOUDNATIVEPG_MIN} or later."),
             MEANS,
-            "Upgrade CloudNativePG to 1.31.",
+            "Upgrade CloudNativePG.",
         ),
         None => Finding::warning(
             CHECK,
@@ -88,7 +88,7 @@ mod tests {
             can_repair_standbys: Some(is_sound),
         };
         assert_eq!(levels(state("1.31.0", 2, true)), [Good, Good]);
-        assert_eq!(levels(state("1.28.2", 1, false)), [Problem, Warning, Problem, Warning, Warning]);
+        assert_eq!(levels(state("1.30.3", 1, false)), [Problem, Warning, Problem, Warning, Warning]);
         assert_eq!(levels(CloudNativePgState::default()), [Warning, Warning]);
     }
 }

@@ -114,9 +114,9 @@ mod tests {
 
     #[test]
     fn the_operator_agrees_with_the_table_on_cloudnativepg() {
-        for version in ["1.28.2", "1.30.2", "1.30.3", "1.31.0"] {
+        for version in ["1.30.3", "1.31.0"] {
             let report = ManagerReport { version: Some(version.to_owned()), ..ManagerReport::default() };
-            assert_eq!(report.lacks_quorum_fix(), Some(objection("CloudNativePG", version, "").is_some()), "{version}");
+            assert_eq!(report.is_too_old(), Some(objection("CloudNativePG", version, "").is_some()), "{version}");
         }
     }
 }

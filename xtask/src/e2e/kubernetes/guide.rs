@@ -21,8 +21,6 @@ const NEED_PODS: &[&str] = &[
     "upgrade PostgreSQL",
     "drain a node",
     "replace a standby",
-    "start a fenced standby",
-    "promote the holder",
     "define the functions",
     "preview a disk's replacement",
     "replace a disk",

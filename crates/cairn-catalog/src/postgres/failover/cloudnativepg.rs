@@ -60,6 +60,7 @@ pub struct CloudNativePg {
     last: Mutex<Option<(Instant, ClusterStatus)>>,
     is_api_failing: AtomicBool,
     voting_zone: Option<String>,
+    needs_gate: bool,
     evidence: Mutex<Evidence>,
 }
 
@@ -68,6 +69,7 @@ impl CloudNativePg {
     pub fn new(settings: &CloudNativePgSettings, database: PostgresSettings) -> Result<Self, String> {
         Ok(Self {
             api: ClusterApi::new(settings)?,
+            needs_gate: database.needs_gate(),
             receivers: Receivers::new(database.clone()),
             rejoin: Rejoin::new(database),
             last: Mutex::default(),
@@ -135,9 +137,9 @@ impl CloudNativePg {
         if !self.obeys_gate() {
             return Ok(PrimaryLease::default());
         }
-        // Older charts do not permit the request, so a refusal normally counts as no Lease. Once this gateway has seen a record,
-        // a refusal is an error, because it does not mean that the record is gone.
-        let is_required = self.last.lock().as_ref().is_some_and(|(_, last)| last.lease.has_record());
+        // A gateway that needs no gate may lack the permission, so a refusal counts as no Lease. Once it has seen a record, a
+        // refusal is an error, because it does not mean that the record is gone.
+        let is_required = self.needs_gate || self.last.lock().as_ref().is_some_and(|(_, last)| last.lease.has_record());
         self.api.lease(is_required).await
     }
 

@@ -4,9 +4,9 @@
 //! promotion. Each write succeeds only if the record and the fence are unchanged since they were read, so replicas can race or
 //! crash at any step.
 //!
-//! The driver never withdraws an approval. A withdrawal needs a response from the approved instance, and the driver can then make
-//! that instance the `targetPrimary` instead.
+//! A candidate that cannot be promoted gives way to another instance (ADR 123).
 
+mod first;
 mod overrides;
 mod survey;
 mod upkeep;
@@ -23,12 +23,14 @@ use super::lease::PrimaryLease;
 use super::status::{ClusterStatus, PENDING};
 use crate::postgres::gate::{self, Decision, Observation, Record, Refusal};
 
-/// The pauses between two rounds: during an election, otherwise, and without a record.
+/// The pauses between two rounds: during an election, otherwise, and without a Lease.
 const ELECTION_INTERVAL: Duration = Duration::from_millis(200);
 const INTERVAL: Duration = Duration::from_millis(500);
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the gate waits for a silent server, before it replaces CloudNativePG's choice.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// How long an approved instance may take to begin its promotion.
+const TURN: Duration = Duration::from_secs(20);
 /// How often the same error is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -41,12 +43,14 @@ pub struct GateDriver {
 #[derive(Default)]
 struct Election {
     quiescence: Quiescence,
-    /// The candidate for which a response is missing, and since when.
+    /// The instance that the driver waits for, and since when.
     stalled: Option<(String, Instant)>,
+    /// Since when the approval in force has been unused.
+    unused: Option<Instant>,
 }
 
 impl Election {
-    /// Records that nothing can be decided about this candidate, and returns for how long that has been so.
+    /// Records that the driver waits for this instance, and returns for how long that has been so.
     fn note_stall(&mut self, candidate: &str) -> Duration {
         let since = match self.stalled.take() {
             Some((earlier, since)) if earlier == candidate => since,
@@ -79,25 +83,39 @@ impl GateDriver {
 
     /// Runs one round of the election, and returns the pause before the next round. The candidate is the `targetPrimary`.
     ///
-    /// - If the candidate is already approved, the driver removes the fence, unless an override is pending.
+    /// - If the candidate is already approved, the driver removes the fence, unless an override is pending. It withdraws an
+    ///   approval that stays unused.
     /// - Otherwise the driver first sets the fence. Later rounds survey the instances, and approve the candidate, wait, or make
     ///   another instance the `targetPrimary`.
     async fn elect(&self, election: &mut Election) -> Result<Duration, String> {
-        let lease = self.api.lease(false).await?;
-        let Some(record) = lease.record() else { return Ok(IDLE_INTERVAL) };
-        let status = self.api.status_within_lease().await?;
-        // The record does not apply to a Cluster that is new or does not suit the gate.
-        if status.current_primary.is_empty() || !status.suits_gate() {
+        let lease = self.api.lease(true).await?;
+        if !lease.exists() {
             return Ok(IDLE_INTERVAL);
+        }
+        let Some(record) = lease.record() else { return self.admit_primary(&lease).await.map(|()| INTERVAL) };
+        let status = self.api.status_within_lease().await?;
+        // The record is that of an earlier Cluster with this name.
+        if status.current_primary.is_empty() {
+            return Ok(INTERVAL);
         }
         let candidate = &status.target_primary;
         if *candidate == record.approved.server {
-            *election = Election::default();
-            if lease.fence().is_some() && self.pending_override().await?.is_none() {
-                self.change(&lease, |lease| lease.set_fence(false)).await?;
+            let withdrawn = lease.withdrawn(&status.current_primary);
+            let unused = withdrawn.is_some().then(|| election.unused.unwrap_or_else(Instant::now));
+            *election = Election { unused, ..Election::default() };
+            if lease.fence().is_some() {
+                if self.pending_override().await?.is_none() {
+                    self.change(&lease, |lease| lease.set_fence(false)).await?;
+                }
+            } else if let Some(withdrawn) = withdrawn
+                && unused.is_some_and(|since| since.elapsed() >= TURN)
+                && self.change(&lease, |lease| lease.withdraw(&withdrawn, candidate)).await?
+            {
+                tracing::warn!(pod = candidate, "withdrew the approval of an instance that has not begun its promotion");
             }
             return Ok(if lease.holder().is_some() { INTERVAL } else { ELECTION_INTERVAL });
         }
+        election.unused = None;
         let Some(fence) = lease.fence() else {
             self.change(&lease, |lease| lease.set_fence(true)).await?;
             return Ok(Duration::ZERO);
@@ -113,19 +131,25 @@ impl GateDriver {
         let survey = self.survey(&status, Some(candidate)).await?;
         let is_fenced = election.quiescence.observe(fence, &survey, 2) || is_voted;
         let observation = Observation { candidate, is_fenced, has_standing_permits: true, reports: &survey.reports };
-        let successor = match gate::decide(record, &observation) {
+        // With other replication, two servers prove nothing.
+        let decision =
+            if status.suits_gate() { gate::decide(record, &observation) } else { Decision::Refuse(Refusal::NoSecondServer) };
+        let successor = match decision {
             Decision::Approve(approved) => {
-                if self.change(&lease, |lease| lease.approve(&approved)).await? {
-                    tracing::info!(pod = candidate, timeline = approved.approved.timeline, "approved a promotion");
-                }
-                return Ok(ELECTION_INTERVAL);
+                let Some(successor) = self.successor(&lease, record, &status, &survey).await else {
+                    if self.change(&lease, |lease| lease.approve(&approved)).await? {
+                        tracing::info!(pod = candidate, timeline = approved.approved.timeline, "approved a promotion");
+                    }
+                    return Ok(ELECTION_INTERVAL);
+                };
+                successor
             }
             Decision::Refuse(Refusal::NotFenced) if survey.standbys().count() >= 2 => {
                 election.stalled = None;
                 return Ok(ELECTION_INTERVAL);
             }
             Decision::Refuse(Refusal::Behind(server) | Refusal::WrongTimeline(server)) => server,
-            // A standing permit causes no restart and no withdrawal.
+            // `decide` restarts nothing and withdraws nothing under a standing permit.
             Decision::Keep | Decision::Restart(_) | Decision::Withdraw(_) | Decision::Refuse(_) => {
                 if election.note_stall(candidate) < PATIENCE {
                     return Ok(INTERVAL);
@@ -138,6 +162,34 @@ impl GateDriver {
             tracing::warn!(refused = candidate, successor, "refused a promotion, and replaced the targetPrimary");
         }
         Ok(ELECTION_INTERVAL)
+    }
+
+    /// The instance to which an approvable `targetPrimary` gives way, because it has missed its turn or its volume is full. That
+    /// is the other standby if the gate would approve it, and otherwise the old primary. The choice proves nothing.
+    async fn successor(
+        &self,
+        lease: &PrimaryLease,
+        record: &Record<String>,
+        status: &ClusterStatus,
+        survey: &Survey,
+    ) -> Option<String> {
+        let candidate = &status.target_primary;
+        let is_full = self.lacks_wal_space(status, survey, candidate).await;
+        if is_full {
+            tracing::warn!(pod = candidate, "the candidate has no room for WAL. Enlarge its volume");
+        } else if lease.failed() != Some(candidate) {
+            return None;
+        }
+        for rival in survey.standbys().map(|report| &report.server).filter(|rival| *rival != candidate) {
+            let observation =
+                Observation { candidate: rival, is_fenced: true, has_standing_permits: true, reports: &survey.reports };
+            if matches!(gate::decide(record, &observation), Decision::Approve(_))
+                && !self.lacks_wal_space(status, survey, rival).await
+            {
+                return Some(rival.clone());
+            }
+        }
+        (is_full || survey.active.contains(&record.approved.server)).then(|| fallback(record, status, survey).clone())
     }
 
     /// Changes the Lease. Returns false if its record or its fence has changed since `read`.

@@ -3,7 +3,6 @@
 use std::future::ready;
 use std::time::Duration;
 
-use cairn_types::StoreFormat;
 use cairn_types::failover::{CompletePrimary, FailoverRecord, Timeline};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -183,9 +182,5 @@ impl EarlyFailover for CloudNativePg {
     fn withdraw(&self) -> BoxFuture<'_, ()> {
         self.evidence.lock().is_vote_logged = false;
         Box::pin(ready(()))
-    }
-
-    fn format_min(&self) -> StoreFormat {
-        StoreFormat::V3
     }
 }

@@ -12,7 +12,12 @@ const RECORD: &str = "cairn/approval";
 const FENCE: &str = "cairn/fence";
 /// The UIDs of the claims that the excluded instances had at the override.
 const EXCLUDED_CLAIMS: &str = "cairn/excluded-claims";
-/// From CloudNativePG 1.31 on, the primary writes its position here with each renewal.
+/// While there is no record, the only instance that the admission policy lets take the Lease.
+const PRIMARY: &str = "cairn/primary";
+/// The instance whose unused approval was withdrawn. It is removed with the fence.
+const FAILED: &str = "cairn/failed";
+/// The primary writes its position here with each renewal. A standby writes a marker here before each `pg_ctl promote`, with a
+/// compare-and-swap that requires it to hold the Lease.
 const POSITION: &str = "cnpg.io/position";
 
 /// The default stands for a Lease that does not exist.
@@ -39,6 +44,10 @@ impl PrimaryLease {
         self.resource["metadata"]["resourceVersion"].as_str().unwrap_or_default()
     }
 
+    pub(super) fn exists(&self) -> bool {
+        !self.version().is_empty()
+    }
+
     pub(super) fn holder(&self) -> Option<&str> {
         self.resource["spec"]["holderIdentity"].as_str().filter(|holder| !holder.is_empty())
     }
@@ -63,15 +72,33 @@ impl PrimaryLease {
     }
 
     pub(super) fn fence(&self) -> Option<&str> {
-        if self.record().is_some() { self.annotation(FENCE) } else { None }
+        self.annotation(FENCE)
+    }
+
+    pub(super) fn admitted_primary(&self) -> Option<&str> {
+        self.annotation(PRIMARY)
+    }
+
+    pub(super) fn failed(&self) -> Option<&str> {
+        self.annotation(FAILED)
+    }
+
+    /// The record that a withdrawal would restore, if the approved instance has not begun its promotion (ADR 123).
+    ///
+    /// An approval removes the position, so a Lease without one has no marker. The restored approval must be that of the
+    /// `current_primary`, because a standby that the record names could promote itself.
+    pub(super) fn withdrawn(&self, current_primary: &str) -> Option<Record<String>> {
+        let record = self.record().filter(|record| record.approved.server != current_primary)?;
+        let withdrawn = record.withdrawn().filter(|withdrawn| withdrawn.approved.server == current_primary)?;
+        self.annotation(POSITION).is_none().then_some(withdrawn)
     }
 
     /// Fails if no gateway may take a lease on this server. Returns whether every lease had ended before its promotion.
     pub(super) fn admit(&self, primary: ServerInstance) -> Result<bool, String> {
-        let Some(record) = self.record() else { return Ok(false) };
         if self.fence().is_some() {
             return Err("Cairn's operator has fenced the primary for an election".to_owned());
         }
+        let Some(record) = self.record() else { return Ok(false) };
         if (primary.system, primary.timeline) != (record.system, record.approved.timeline) {
             return Err(format!("the promotion gate has not approved timeline {}", primary.timeline));
         }
@@ -83,7 +110,8 @@ impl PrimaryLease {
         let is_gate_unchanged = self.stored == earlier.stored && self.annotation(FENCE) == earlier.annotation(FENCE);
         let is_same_lease = self.resource["metadata"]["uid"] == earlier.resource["metadata"]["uid"];
         let is_same_acquisition = self.resource["spec"]["acquireTime"] == earlier.resource["spec"]["acquireTime"];
-        is_gate_unchanged && is_same_lease && (self.has_record() || is_same_acquisition)
+        let is_marker_unchanged = self.annotation(POSITION).is_some() == earlier.annotation(POSITION).is_some();
+        is_gate_unchanged && is_same_lease && is_marker_unchanged && (self.has_record() || is_same_acquisition)
     }
 
     pub(super) fn is_excluded_claim(&self, uid: &str) -> bool {
@@ -96,10 +124,16 @@ impl PrimaryLease {
 
     pub(super) fn set_fence(&mut self, is_fenced: bool) {
         self.annotate(FENCE, is_fenced.then(|| self.version().to_owned()));
+        self.annotate(FAILED, None);
+    }
+
+    pub(super) fn admit_primary(&mut self, instance: &str) {
+        self.annotate(PRIMARY, Some(instance.to_owned()));
     }
 
     pub(super) fn set_record(&mut self, record: Option<&Record<String>>) {
         self.annotate(RECORD, record.and_then(|record| serde_json::to_string(record).ok()));
+        self.annotate(PRIMARY, None);
         if record.is_none_or(|record| record.excluded.iter().all(Option::is_none)) {
             self.annotate(EXCLUDED_CLAIMS, None);
         }
@@ -115,6 +149,15 @@ impl PrimaryLease {
         self.set_record(Some(record));
         self.set_fence(false);
         self.annotate(POSITION, None);
+        self.set_holder("");
+    }
+
+    /// Restores the record from [`Self::withdrawn`], and fences it for another election. The `failed` instance loses the Lease,
+    /// and the policy refuses it from now on, so it can no longer write its marker.
+    pub(super) fn withdraw(&mut self, withdrawn: &Record<String>, failed: &str) {
+        self.set_record(Some(withdrawn));
+        self.set_fence(true);
+        self.annotate(FAILED, Some(failed.to_owned()));
         self.set_holder("");
     }
 
@@ -143,7 +186,7 @@ mod tests {
 
     fn record(server: &str, timeline: i64) -> Record<String> {
         let approved = Approval { server: server.to_owned(), timeline, permit: Permit::Standing };
-        Record { system: 7, first_timeline: 1, approved, previous: None, excluded: [None, None] }
+        Record { system: 7, first_timeline: 1, approved, previous: None, excluded: [None, None], is_proved: false }
     }
 
     /// The record approves `db-1` for timeline 1.
@@ -174,11 +217,43 @@ mod tests {
         assert_eq!((lease.admit(primary(2)), lease.holder(), lease.timeline()), (Ok(true), None, None));
     }
 
+    /// P14
+    #[test]
+    fn a_fence_holds_without_a_record() {
+        let mut lease = lease("db-1", 1);
+        lease.set_record(None);
+        lease.admit_primary("db-1");
+        lease.set_fence(true);
+        assert!(lease.admit(primary(1)).is_err());
+        lease.approve(&record("db-2", 2));
+        assert_eq!((lease.admitted_primary(), lease.admit(primary(2))), (None, Ok(true)));
+    }
+
+    /// P14
+    #[test]
+    fn an_approval_is_withdrawn_only_before_its_instance_has_marked_the_promotion() {
+        let mut lease = lease("db-1", 1);
+        lease.approve(&Record { previous: Some(record("db-1", 1).approved), ..record("db-2", 2) });
+        lease.set_holder("db-2");
+        assert_eq!([lease.withdrawn("db-2"), lease.withdrawn("db-3")], [None, None]);
+        let withdrawn = lease.withdrawn("db-1").unwrap();
+        assert_eq!(withdrawn, record("db-1", 1));
+
+        let mut marked = lease.clone();
+        marked.annotate(POSITION, Some(json!({ "state": "promoting", "pod": "db-2" }).to_string()));
+        assert!(marked.withdrawn("db-1").is_none() && !marked.continues(&lease));
+
+        lease.withdraw(&withdrawn, "db-2");
+        assert_eq!((lease.record(), lease.holder(), lease.failed()), (Some(&withdrawn), None, Some("db-2")));
+        assert!(lease.admit(primary(1)).is_err());
+        lease.set_fence(false);
+        assert_eq!((lease.failed(), lease.admit(primary(1))), (None, Ok(false)));
+    }
+
     #[test]
     fn a_record_that_has_missed_a_promotion_does_not_count() {
         assert!(lease("db-1", 1).record().is_some() && lease("", 1).record().is_some());
-        for mut outdated in [lease("db-2", 1), lease("db-1", 3), lease("", 2)] {
-            outdated.set_fence(true);
+        for outdated in [lease("db-2", 1), lease("db-1", 3), lease("", 2)] {
             assert!(outdated.has_record() && outdated.record().is_none());
             assert_eq!(outdated.admit(primary(3)), Ok(false));
         }

@@ -22,10 +22,8 @@ pub(super) const VIEW: &str = "cairn/gate";
 pub(super) const OVERRIDE: &str = "cairn/override";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-const NO_POLICY: &str = "the chart's admission policy is not installed. Upgrade or sync the release to create it";
+const NO_REPORT: &str = "Cairn's operator has not created the record of approvals. Check that its pods run, and read their logs";
 const HOW_TO_STOP: &str = "Turn off the instance's node, or stop the instance with `kubectl cnpg fencing on CLUSTER POD`.";
-const WITHOUT_GATE: &str =
-    "Without the promotion gate, follow \"Promote a diverged standby\" in docs/operations/recover-kubernetes.md instead.";
 
 impl StoredRecord {
     pub(super) fn message<Message: DeserializeOwned>(&self, name: &str) -> Option<Message> {
@@ -58,10 +56,7 @@ impl CloudNativePg {
         let view = view.unwrap_or_default();
         let mut blocked = view.problem.map(|reason| Blocked { reason, waits_for: view.waits_for });
         let Some(record) = lease.record() else {
-            return Ok(match blocked {
-                Some(blocked) => GateState::Off(blocked.reason),
-                None => GateState::Unsupported(NO_POLICY.to_owned()),
-            });
+            return Ok(GateState::Off(blocked.map_or_else(|| NO_REPORT.to_owned(), |blocked| blocked.reason)));
         };
         // If Cairn's operator is not running, it reports no problem. The gateway therefore checks for itself whether
         // CloudNativePG wants to promote a server that is not approved.
@@ -89,7 +84,7 @@ impl CloudNativePg {
         let record = status.lease.record().cloned();
         let view = view.unwrap_or_default();
         Ok(Situation {
-            how_to_stop: if record.is_some() { HOW_TO_STOP } else { WITHOUT_GATE },
+            how_to_stop: HOW_TO_STOP,
             record,
             leader: Some(status.current_primary).filter(|name| !name.is_empty()),
             waits_for: view.waits_for,
@@ -99,9 +94,6 @@ impl CloudNativePg {
     }
 
     pub(super) async fn request_override(&self, situation: &Situation, server: &str) -> Result<(), String> {
-        if situation.record.is_none() {
-            return Err(WITHOUT_GATE.to_owned());
-        }
         let request = Request::new(situation, server).ok_or("the Cluster does not have exactly three instances")?;
         let deadline = Instant::now() + WAIT_MAX;
         let mut outcome = Err("Cairn's operator has not executed the request. Check that it runs, and read its log".to_owned());
@@ -130,7 +122,10 @@ impl CloudNativePg {
     async fn follow_request(&self, request: &Request) -> Result<Option<Result<(), String>>, String> {
         let stored = self.record().await?.ok_or("the operator has not created the ConfigMap for the votes")?;
         let lease = self.lease().await?;
-        if lease.record().is_some_and(|record| *record != request.record && is_overridden_for(record, &request.server)) {
+        if lease
+            .record()
+            .is_some_and(|record| Some(record) != request.record.as_ref() && is_overridden_for(record, &request.server))
+        {
             return Ok(Some(Ok(())));
         }
         match stored.message::<Request>(OVERRIDE) {

@@ -144,7 +144,7 @@ impl ClusterStatus {
         self.instances().into_iter().filter(|(name, _)| *name != self.current_primary).collect()
     }
 
-    /// The timelines of the standbys that CloudNativePG has stopped because they diverged. It does that from version 1.31 on.
+    /// The timelines of the standbys that CloudNativePG has stopped because they diverged.
     pub(super) fn parked(&self) -> BTreeMap<String, i64> {
         let parked = self.diverged_instances.iter().filter(|(_, divergence)| divergence.parked);
         parked.map(|(name, divergence)| (name.clone(), divergence.timeline)).collect()

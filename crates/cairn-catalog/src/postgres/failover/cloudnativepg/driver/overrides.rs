@@ -1,10 +1,11 @@
-//! Executes an administrator's override, and readmits the excluded instances once they have new volumes.
+//! Executes an administrator's override, and readmits the excluded instances.
 
 use super::super::lease::PrimaryLease;
 use super::super::promotion::OVERRIDE;
 use super::super::status::ClusterStatus;
 use super::GateDriver;
 use super::survey::Quiescence;
+use crate::postgres::failover::approvals::excludes_any;
 use crate::postgres::gate::{self, Decision, Observation, Record, Refusal};
 use crate::postgres::promote::{Request, now};
 
@@ -14,18 +15,17 @@ impl GateDriver {
         Ok(request.filter(|request| request.refusal.is_none()))
     }
 
-    /// Takes one step of the pending override, if there is one. The election's loop keeps the fence while the request is pending.
+    /// Takes one step of the pending override. The election's loop keeps the fence while the request is pending.
     pub(super) async fn execute_override(
         &self,
         lease: &PrimaryLease,
-        record: &Record<String>,
+        request: Request,
         status: &ClusterStatus,
         quiescence: &mut Quiescence,
     ) -> Result<(), String> {
-        let Some(request) = self.pending_override().await? else { return Ok(()) };
         let candidate = &request.server;
         let survey = self.survey(status, None).await?;
-        if let Err(refusal) = request.check(record, &survey.reports, now()) {
+        if let Err(refusal) = request.check(lease.record(), &survey.reports, now()) {
             return self.refuse(&request, refusal).await;
         }
         let Some(fence) = lease.fence() else { return self.change(lease, |lease| lease.set_fence(true)).await.map(drop) };
@@ -62,16 +62,32 @@ impl GateDriver {
     }
 
     /// Readmits each excluded instance whose old volume claim is gone. That is safe because CloudNativePG fills a new claim with
-    /// a copy of the primary, which holds the Lease and so is approved.
-    pub(super) async fn readmit(&self, lease: &PrimaryLease, record: &Record<String>) -> Result<(), String> {
+    /// a copy of the primary, which holds the Lease and so is approved. Unless an override has excluded it, an instance also
+    /// counts again once it follows that primary.
+    pub(super) async fn readmit(
+        &self,
+        lease: &PrimaryLease,
+        record: &Record<String>,
+        status: &ClusterStatus,
+    ) -> Result<(), String> {
         let mut readmitted = record.clone();
         for server in record.excluded.iter().flatten() {
-            if self.claim(server).await?.is_none_or(|uid| !lease.is_excluded_claim(&uid)) {
+            // Only an override records the claims.
+            if self.claim(server).await?.is_none_or(|uid| record.is_overridden() && !lease.is_excluded_claim(&uid)) {
                 readmitted.readmit(server);
             }
         }
+        let primary = &record.approved.server;
+        if record.is_proved && excludes_any(&readmitted) && lease.holder() == Some(primary) {
+            let survey = self.survey(status, None).await?;
+            let has_returned = survey.receiving.iter().any(|server| readmitted.excludes(server));
+            if has_returned && survey.report(primary).is_some() {
+                let followers = self.followers(status, &survey, primary).await?;
+                readmitted = readmitted.with_followers(&survey.reports, &followers).unwrap_or(readmitted);
+            }
+        }
         if readmitted != *record && self.change(lease, |lease| lease.set_record(Some(&readmitted))).await? {
-            tracing::info!("an instance that an override had excluded has lost its old volume, and counts again");
+            tracing::info!(still_excluded = ?readmitted.excluded, "an excluded instance counts again");
         }
         Ok(())
     }

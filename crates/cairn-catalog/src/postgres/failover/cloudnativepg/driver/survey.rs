@@ -21,7 +21,6 @@ use super::super::api::POSTGRESQL_PORT;
 use super::super::status::ClusterStatus;
 use super::GateDriver;
 use crate::postgres::decisions::Lsn;
-use crate::postgres::failure::describe;
 use crate::postgres::gate::{Incarnation, WalReport};
 use crate::postgres::settings::LEASE_DURATION;
 use crate::postgres::tls::TlsSettings;
@@ -32,7 +31,10 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const LEASE_MARGIN: Duration = Duration::from_millis(100);
 /// The view has a row from when a WAL receiver has connected until it exits.
 const RECEIVERS: &str = "SELECT pid FROM pg_stat_wal_receiver";
-const IS_SETTLED: &str = "SELECT NOT cairn.is_held() AND cairn.may_lack() = 0";
+/// The catalog's schema can have any name, and a new catalog has none.
+const HOLD_TABLES: &str = "SELECT oid::regclass FROM pg_class WHERE relname = 'holds' AND relkind = 'r'";
+/// The question only orders the candidates, so an election waits for it only briefly.
+const SPACE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Survey {
     started: Instant,
@@ -44,6 +46,7 @@ pub(super) struct Survey {
     pub active: BTreeSet<String>,
     /// The instances that have a connected WAL receiver.
     pub receiving: BTreeSet<String>,
+    addresses: BTreeMap<String, IpAddr>,
 }
 
 impl Survey {
@@ -123,8 +126,15 @@ impl GateDriver {
             })
             .collect();
         let active = pods.iter().filter(|(_, pod)| !pod.is_deleted).map(|(name, _)| name.clone()).collect();
-        let mut survey =
-            Survey { started, ended: started, reports: Vec::new(), silent: BTreeMap::new(), active, receiving: BTreeSet::new() };
+        let mut survey = Survey {
+            started,
+            ended: started,
+            reports: Vec::new(),
+            silent: BTreeMap::new(),
+            active,
+            receiving: BTreeSet::new(),
+            addresses: pods.iter().filter_map(|(name, pod)| Some((name.clone(), pod.address?))).collect(),
+        };
         while let Some((name, result)) = queries.next().await {
             match result {
                 Ok((report, is_receiving)) => {
@@ -143,21 +153,43 @@ impl GateDriver {
         Ok(Survey { ended: Instant::now(), ..survey })
     }
 
-    /// Whether this primary has neither a hold nor a pending review. Only the catalog's owner can find out.
-    pub(super) async fn is_settled(&self, status: &ClusterStatus, primary: IpAddr) -> Result<bool, String> {
+    /// Whether an earlier release has left an unaccepted hold in this instance's catalog.
+    pub(super) async fn is_held(&self, status: &ClusterStatus, survey: &Survey, instance: &str) -> Result<bool, String> {
+        let read = async {
+            let session = self.owner_session(status, survey, instance).await?;
+            for table in session.rows(HOLD_TABLES).await?.into_iter().flatten().flatten() {
+                if !session.rows(&format!("SELECT 1 FROM {table} WHERE NOT is_accepted")).await?.is_empty() {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        };
+        within(TIMEOUT, instance, read).await
+    }
+
+    /// See [`ReportSession::followers`]. CloudNativePG names each standby's connection after its pod.
+    pub(super) async fn followers(&self, status: &ClusterStatus, survey: &Survey, primary: &str) -> Result<Vec<String>, String> {
+        within(2 * TIMEOUT, primary, async { self.owner_session(status, survey, primary).await?.followers().await }).await
+    }
+
+    /// Whether the instance reports that a promotion would fill its volume. It would then never start again, and its approval
+    /// could not be withdrawn. Without a response, or without the SQL function, the instance gets its turn.
+    pub(super) async fn lacks_wal_space(&self, status: &ClusterStatus, survey: &Survey, instance: &str) -> bool {
+        let read = async {
+            self.owner_session(status, survey, instance).await?.rows("SELECT 1 WHERE NOT cloudnativepg.has_wal_space()").await
+        };
+        within(SPACE_TIMEOUT, instance, read).await.is_ok_and(|rows| !rows.is_empty())
+    }
+
+    /// Only the catalog's owner may read the catalog and the statistics of replication, and call the chart's functions.
+    async fn owner_session(&self, status: &ClusterStatus, survey: &Survey, instance: &str) -> Result<ReportSession, String> {
+        let address = survey.addresses.get(instance).ok_or("it has no running pod")?;
         let secret = status.owner_secret.clone().unwrap_or_else(|| format!("{}-app", self.api.name()));
         let ([password], tls) = futures::try_join!(self.secret(&secret, ["password"]), self.tls(status))?;
         let mut config = Config::new();
-        config.host(self.host()).hostaddr(primary).port(POSTGRESQL_PORT).ssl_mode(SslMode::Require);
+        config.host(self.host()).hostaddr(*address).port(POSTGRESQL_PORT).ssl_mode(SslMode::Require);
         config.user("cairn").password(password).dbname("cairn");
-        let read = async {
-            let (client, connection) = config.connect(tls).await?;
-            // The connection ends when the client is dropped.
-            let (row, _) = futures::join!(async move { client.query_typed_one(IS_SETTLED, &[]).await }, connection);
-            row?.try_get(0)
-        };
-        let result = timeout(TIMEOUT, read).await.map_err(|_| "the primary does not respond")?;
-        result.map_err(|error| format!("cannot read the catalog: {}", describe(&error)))
+        ReportSession::connect_ordinary(&config, tls).await
     }
 
     /// A name in the certificate of every instance.
@@ -188,6 +220,11 @@ impl GateDriver {
         }
         Ok(values.map(Option::unwrap_or_default))
     }
+}
+
+async fn within<T>(limit: Duration, instance: &str, read: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    let result = timeout(limit, read).await.unwrap_or_else(|_| Err("it does not respond".to_owned()));
+    result.map_err(|error| format!("Cairn's operator cannot query {instance}: {error}"))
 }
 
 fn identity(certificate: &[u8], key: &[u8], config: &ClientConfig) -> Option<SingleCertAndKey> {
@@ -229,6 +266,7 @@ mod tests {
             silent: BTreeMap::new(),
             active: BTreeSet::new(),
             receiving: receiving.iter().map(|name| (*name).to_owned()).collect(),
+            addresses: BTreeMap::new(),
         }
     }
 

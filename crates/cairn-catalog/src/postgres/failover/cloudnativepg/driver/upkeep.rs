@@ -1,4 +1,4 @@
-//! Creates the record, deletes one that no longer applies, and publishes why there is no record or no approval.
+//! Keeps the record: has it created, deletes one that no longer applies, and publishes why there is no record or no approval.
 
 use std::time::Duration;
 
@@ -7,9 +7,9 @@ use tokio::time::{Instant, sleep};
 use super::super::lease::PrimaryLease;
 use super::super::promotion::VIEW;
 use super::super::status::ClusterStatus;
+use super::first::UNSUITED;
 use super::survey::{Quiescence, Survey};
-use super::{Errors, GateDriver, PATIENCE};
-use crate::postgres::failover::approvals::excludes_any;
+use super::{Election, Errors, GateDriver, PATIENCE};
 use crate::postgres::gate::{self, Approval, Decision, Observation, Permit, Record, Refusal};
 use crate::postgres::gate_view::GateView;
 use crate::postgres::promote::now;
@@ -20,6 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const POLICY_INTERVAL: Duration = Duration::from_secs(10);
 /// The message of the chart's policy. Kubernetes identifies a denial by nothing else, so it must never change.
 const DENIAL: &str = "the promotion gate has not approved this instance";
+const NO_POLICY: &str = "the chart's admission policy is not in force. Upgrade or sync the release to create it";
 
 /// What one replica remembers between two rounds.
 #[derive(Default)]
@@ -31,7 +32,10 @@ struct Upkeep {
     had_policy: Option<bool>,
     /// The version of the Lease, and when the approved instance was last seen to renew it.
     renewed: Option<(String, Instant)>,
+    /// The proof for an override.
     quiescence: Quiescence,
+    /// The progress towards a first record.
+    first: Election,
 }
 
 impl Upkeep {
@@ -49,11 +53,6 @@ impl Upkeep {
     }
 }
 
-fn first_record(system: i64, server: &str, timeline: i64) -> Record<String> {
-    let approved = Approval { server: server.to_owned(), timeline, permit: Permit::Standing };
-    Record { system, first_timeline: timeline, approved, previous: None, excluded: [None, None] }
-}
-
 impl GateDriver {
     /// Never returns.
     pub(super) async fn maintain_record(&self) {
@@ -66,10 +65,10 @@ impl GateDriver {
     }
 
     async fn upkeep(&self, upkeep: &mut Upkeep) -> Result<(), String> {
-        let lease = self.api.lease(false).await?;
-        let lease_exists = !lease.version().is_empty();
-        if !lease_exists {
-            return Ok(());
+        let lease = self.api.lease(true).await?;
+        if !lease.exists() {
+            let reason = self.check_version().await.err().unwrap_or_else(|| "CloudNativePG has not created its Lease".to_owned());
+            return self.publish(Some(problem(reason))).await;
         }
         if upkeep.tested.is_none_or(|tested| tested.elapsed() >= POLICY_INTERVAL) {
             let Some(has_policy) = self.has_policy(&lease).await? else { return Ok(()) };
@@ -79,27 +78,36 @@ impl GateDriver {
         }
         if upkeep.has_policy == Some(false) {
             self.delete_record(&lease, "the admission policy is not in force").await?;
-            return self.publish(None).await;
+            return self.publish(Some(problem(NO_POLICY.to_owned()))).await;
         }
         let status = self.api.status_within_lease().await?;
-        let view = match lease.record() {
+        match lease.record() {
             None if lease.has_record() => return self.delete_record(&lease, "it has missed a promotion").await,
-            None if upkeep.had_policy != Some(true) => Some(problem("the admission policy has just been installed".to_owned())),
-            None => self.create_record(&lease, &status).await.err().map(problem),
-            Some(_) if status.current_primary.is_empty() => return self.delete_record(&lease, "the Cluster is new").await,
-            // An excluded instance must not win an election without the gate.
-            Some(record) if !status.suits_gate() && !excludes_any(record) => {
-                return self.delete_record(&lease, "the Cluster's replication has changed").await;
+            None if upkeep.had_policy != Some(true) => {
+                return self.publish(Some(problem("the admission policy has just been installed".to_owned()))).await;
             }
+            Some(_) if status.current_primary.is_empty() => return self.delete_record(&lease, "the Cluster is new").await,
             Some(record) if status.system().is_some_and(|system| system != record.system) => {
                 return self.delete_record(&lease, "it has another system identifier").await;
             }
-            Some(record) => {
-                self.execute_override(&lease, record, &status, &mut upkeep.quiescence).await?;
-                self.readmit(&lease, record).await?;
-                let has_primary = upkeep.observe_renewal(&lease, &status) < PATIENCE;
-                if has_primary { None } else { self.explain_outage(record, &status).await }
+            _ => {}
+        }
+        if let Some(request) = self.pending_override().await? {
+            return self.execute_override(&lease, request, &status, &mut upkeep.quiescence).await;
+        }
+        let view = if let Some(record) = lease.record() {
+            upkeep.first = Election::default();
+            self.readmit(&lease, record, &status).await?;
+            let has_primary = upkeep.observe_renewal(&lease, &status) < PATIENCE;
+            if !status.suits_gate() {
+                Some(problem(UNSUITED.to_owned()))
+            } else if has_primary {
+                None
+            } else {
+                self.explain_outage(record, &status).await
             }
+        } else {
+            self.create_record(&lease, &status, &mut upkeep.first).await.err().map(problem)
         };
         self.publish(view).await
     }
@@ -116,7 +124,9 @@ impl GateDriver {
     /// no permission to read the policy. `None` if the Lease has just changed.
     async fn has_policy(&self, lease: &PrimaryLease) -> Result<Option<bool>, String> {
         let mut wrong = lease.clone();
-        wrong.set_record(Some(&first_record(0, "approved", 1)));
+        let approved = Approval { server: "approved".to_owned(), timeline: 1, permit: Permit::Standing };
+        let record = Record { system: 0, first_timeline: 1, approved, previous: None, excluded: [None, None], is_proved: false };
+        wrong.set_record(Some(&record));
         wrong.set_holder("unapproved");
         match self.api.try_lease(&wrong).await {
             // The API server has admitted an unapproved holder.
@@ -129,41 +139,7 @@ impl GateDriver {
 
     async fn delete_record(&self, lease: &PrimaryLease, reason: &str) -> Result<(), String> {
         if lease.has_record() && self.change(lease, |lease| lease.set_record(None)).await? {
-            tracing::warn!(reason, "deleted the record of the promotion gate, which turns the gate off");
-        }
-        Ok(())
-    }
-
-    /// Creates the record, with the current primary as the approved instance. No other instance can be promoted while that
-    /// primary keeps the Lease. Fails with the reason why the gate must stay off.
-    async fn create_record(&self, lease: &PrimaryLease, status: &ClusterStatus) -> Result<(), String> {
-        if !status.suits_gate() {
-            return Err("the Cluster must have three instances, and the chart's postgresql.synchronous".to_owned());
-        }
-        let name = &status.current_primary;
-        let address = match status.settled_primary() {
-            Some(address) if lease.holder() == Some(name) => address,
-            _ => return Err("the Cluster has no primary".to_owned()),
-        };
-        let timeline = lease.timeline().ok_or("the gate needs CloudNativePG 1.31 or later")?;
-        let survey = self.survey(status, None).await?;
-        if let Some((server, error)) = survey.silent.first_key_value() {
-            return Err(format!("Cairn's operator cannot query {server}: {error}"));
-        }
-        let system = survey.report(name).filter(|report| report.is_primary).ok_or("the Cluster has no primary")?.system;
-        let do_both_standbys_stream = survey.reports.len() == 3 && survey.receiving.len() == 2;
-        let are_all_on_timeline = survey
-            .reports
-            .iter()
-            .all(|report| report.system == system && report.timeline == timeline && report.newest_timeline == timeline);
-        if !do_both_standbys_stream || !are_all_on_timeline {
-            return Err("both standbys must stream the primary's timeline first".to_owned());
-        }
-        if !self.is_settled(status, address).await? {
-            return Err("the primary is held, or the catalog awaits review".to_owned());
-        }
-        if self.change(lease, |lease| lease.set_record(Some(&first_record(system, name, timeline)))).await? {
-            tracing::info!(pod = name, timeline, "created the record of the promotion gate, which turns the gate on");
+            tracing::warn!(reason, "deleted the record of the promotion gate; writes wait for a new one");
         }
         Ok(())
     }
