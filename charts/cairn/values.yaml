@@ -177,8 +177,8 @@ clusters:
   keepTcpWindows: false
   # The SeaweedFS clusters that the chart runs.
   seaweedfs:
-    # SeaweedFS image. The start script and the probes need the BusyBox tools of the official image. Use 4.19 or
-    # later, because an older master can reuse a volume number after a restart.
+    # SeaweedFS image. The start script and the probes need the BusyBox tools and curl of the official image. Use
+    # 4.22 or later, because an older server does not reload renewed certificates.
     image: docker.io/chrislusf/seaweedfs:4.48
     # Volume servers per zone. It can never be lowered.
     volumeServers: 1
@@ -196,6 +196,9 @@ clusters:
     # Connection string of an existing PostgreSQL, such as `host=db user=cairn dbname=cairn`. If empty, the chart
     # creates a CloudNativePG Cluster.
     connection: ""
+    # `gated` needs the promotion gate on the existing PostgreSQL, and `patroni.etcd`. `external` declares that someone
+    # else is responsible for its failover, which can then lose acknowledged writes.
+    failover: gated
     # Secret with `password` for the existing PostgreSQL.
     passwordSecret: ""
     # Secret with `ca.crt`, the CA certificate that verifies the existing PostgreSQL.
@@ -249,8 +252,9 @@ clusters:
     # Continuous backup of the catalog to an S3 bucket outside this store (docs/how-to/restore-on-kubernetes.md).
     backup:
       # `plugin` uses the Barman Cloud plugin, which you install first. `barmanObjectStore` uses the support that is
-      # built into CloudNativePG up to 1.31. A change restarts PostgreSQL.
-      method: barmanObjectStore
+      # built into CloudNativePG up to 1.31. `auto` is `plugin`, unless the store already has the built-in backup. Under
+      # Argo CD and `helm template`, write `plugin`. A change restarts PostgreSQL.
+      method: auto
       # The plugin's sidecar image, in which the backup reporter runs with `method: plugin`.
       image: ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.16.0
       # Merged over the backup reporter's resources: requests of 10m CPU and 96Mi, and a limit of 512Mi.
@@ -324,7 +328,7 @@ admin:
 
 # The operator, which reconciles Bucket resources.
 operator:
-  # Whether to run the operator. The chart's catalog needs it, with at least 2 replicas.
+  # Whether to run the operator. The chart's SeaweedFS needs it, and its catalog needs at least 2 replicas.
   enabled: true
   # Operator pods. One is the leader and the others stand by.
   replicas: 2
@@ -510,8 +514,7 @@ metrics:
     # Labels by which Grafana's sidecar finds the ConfigMap. Defaults to `grafana_dashboard=1`.
     labels: {}
 
-# NetworkPolicies for the admin API, the metrics and SeaweedFS. SeaweedFS does not authenticate clients, so every pod
-# can access it if the network plugin ignores these policies.
+# NetworkPolicies for the admin API, the metrics and SeaweedFS.
 networkPolicy:
   # Whether to create the policies. Must be true if the chart runs SeaweedFS.
   enabled: true
@@ -519,5 +522,3 @@ networkPolicy:
   adminFrom: []
   # NetworkPolicy peers that may read the metrics. Defaults to the pods of the release's namespace.
   metricsFrom: []
-  # Allows SeaweedFS in a Cozystack tenant's namespace, where other pods can reach it despite these policies.
-  acceptCozystackTenant: false

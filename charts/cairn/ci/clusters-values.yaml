@@ -25,6 +25,7 @@ clusters:
   cloudNativePG:
     storageClass: local
     backup:
+      method: barmanObjectStore  # of an older store; routes-values.yaml has the plugin
       destination: s3://backups/cairn
       endpoint: https://backups.example
       region: europe-2

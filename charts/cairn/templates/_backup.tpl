@@ -5,7 +5,7 @@ the same files to the same directory, so either restores the backups of the othe
 
 {{- /* clusters.cloudNativePG.backup, with the defaults that an upgrade with --reuse-values lacks. */ -}}
 {{- define "cairn.backup" -}}
-{{- $defaults := dict "schedule" "0 2 * * *" "retention" "14d" "image" "ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.16.0" -}}
+{{- $defaults := dict "method" "auto" "schedule" "0 2 * * *" "retention" "14d" "image" "ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.16.0" -}}
 {{- $_ := set $defaults "resources" (dict "requests" (dict "cpu" "10m" "memory" "96Mi") "limits" (dict "memory" "512Mi")) -}}
 {{- $backup := merge (deepCopy (.Values.clusters.cloudNativePG.backup | default dict)) $defaults -}}
 {{- toYaml (set $backup "destination" (regexReplaceAll "/+$" ($backup.destination | default "") "")) -}}
@@ -16,9 +16,39 @@ the same files to the same directory, so either restores the backups of the othe
 {{- with include "cairn.backup" . | fromYaml }}{{ if and .destination (not .suspend) }}yes{{ end }}{{ end -}}
 {{- end }}
 
+{{- /* Whether `auto` must choose the backup's method without lookups. The hook then refuses a store without the built-in backup. */ -}}
+{{- define "cairn.assumesBuiltInBackup" -}}
+{{- with include "cairn.backup" . | fromYaml -}}
+  {{- if and .destination (eq .method "auto") (not (lookup "apps/v1" "Deployment" $.Release.Namespace "")) }}yes{{ end -}}
+{{- end -}}
+{{- end }}
+
+{{- /*
+The method of the chart's backup, if it has one. `auto` is the plugin, unless the store already has the built-in backup. The reporter
+records the method, because a suspended or lost Cluster does not show it.
+*/ -}}
+{{- define "cairn.backupMethod" -}}
+{{- $backup := include "cairn.backup" . | fromYaml -}}
+{{- if not $backup.destination -}}
+{{- else if ne $backup.method "auto" -}}
+{{ $backup.method }}
+{{- else if include "cairn.assumesBuiltInBackup" . -}}
+barmanObjectStore
+{{- else -}}
+  {{- $reporter := lookup "apps/v1" "Deployment" .Release.Namespace (printf "%s-backup-reporter" (include "cairn.name" .)) -}}
+  {{- with dig "metadata" "annotations" "cairn/backup-method" "" $reporter -}}
+{{ . }}
+  {{- else -}}
+    {{- $spec := dig "spec" dict (include "cairn.existingDatabase" . | fromJson) -}}
+    {{- $isBuiltIn := or ($spec.backup).barmanObjectStore (and $reporter (not (contains "barman-cloud" (toJson $spec.plugins)))) -}}
+{{ ternary "plugin" "barmanObjectStore" (not $isBuiltIn) }}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
 {{- /* The name of the plugin, if the chart's backup uses it. */ -}}
 {{- define "cairn.backupPlugin" -}}
-{{- with include "cairn.backup" . | fromYaml }}{{ if and .destination (eq (.method | default "") "plugin") }}barman-cloud.cloudnative-pg.io{{ end }}{{ end -}}
+{{- if eq (include "cairn.backupMethod" .) "plugin" }}barman-cloud.cloudnative-pg.io{{ end -}}
 {{- end }}
 
 {{- /* The Cluster whose backups a new Cluster restores, if any. */ -}}
@@ -216,14 +246,14 @@ cannot see the operator, which needs cluster-wide permissions.
 {{- $apis := .Capabilities.APIVersions -}}
 {{- $lacksCrd := and ($apis.Has "postgresql.cnpg.io/v1") (not ($apis.Has "barmancloud.cnpg.io/v1")) -}}
 {{- if or $lacksCrd (eq (include "cairn.pluginInstallation" .) "none") -}}
-  {{- fail "clusters.cloudNativePG.backup.method is plugin, but CloudNativePG lacks the Barman Cloud plugin, so the catalog could not fail over. See docs/how-to/restore-on-kubernetes.md#install-the-plugin" -}}
+  {{- fail "CloudNativePG lacks the Barman Cloud plugin, which clusters.cloudNativePG.backup needs, so the catalog could not fail over. Install the plugin first. See docs/how-to/restore-on-kubernetes.md#install-the-plugin" -}}
 {{- end -}}
 {{- include "cairn.checkPluginRestores" . -}}
 {{- end }}
 
-{{- /* From 1.31 on, CloudNativePG restores in an instance's pod, which the plugin supports from 0.15.0 on. */ -}}
+{{- /* CloudNativePG restores in an instance's pod, which the plugin supports from 0.15.0 on. */ -}}
 {{- define "cairn.checkPluginRestores" -}}
-{{- if and (include "cairn.restoreSource" .) (hasKey (include "cairn.clusterFields" . | fromJson) "immediateShutdownTimeout") -}}
+{{- if and (include "cairn.restoreSource" .) (include "cairn.clusterFields" . | fromJson) -}}
   {{- if not (lookup "postgresql.cnpg.io/v1" "Cluster" .Release.Namespace (include "cairn.databaseName" .)) -}}
     {{- range (lookup "apps/v1" "Deployment" "" "").items -}}
       {{- /* Backup reporters run the sidecar's image too. */ -}}

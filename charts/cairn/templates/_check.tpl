@@ -52,6 +52,7 @@ catalog:
   image: {{ $spec.imageName | default $spec.imageCatalogRef | toJson }}
   namesImage: {{ not (empty (or $given.imageName $given.imageCatalogRef)) }}
   major: {{ include "cairn.majorVersion" $spec | default "null" }}
+  assumesBuiltInBackup: {{ not (empty (include "cairn.assumesBuiltInBackup" .)) }}
   archive: {{ include "cairn.serverNameOf" (dict "name" $name "spec" $spec) | default nil | toJson }}
 {{- end }}
 {{- end }}

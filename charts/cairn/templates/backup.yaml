@@ -18,8 +18,8 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}
-  # A restore needs the image after the Cluster is gone.
-  {{- include "cairn.metadata" (dict "root" . "component" "backup" "annotations" (dict "cairn/postgresql-image" (include "cairn.knownClusterImage" .))) | nindent 2 }}
+  # A restore needs the image and the method after the Cluster is gone.
+  {{- include "cairn.metadata" (dict "root" . "component" "backup" "annotations" (dict "cairn/postgresql-image" (include "cairn.knownClusterImage" .) "cairn/backup-method" (include "cairn.backupMethod" .))) | nindent 2 }}
 spec:
   replicas: 1
   selector:

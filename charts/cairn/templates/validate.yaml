@@ -47,7 +47,13 @@
       {{- fail "clusters.seaweedfs.volumeSizeLimitMB: the standard SeaweedFS build does not start above 30720. Lower it, or use an image tagged large_disk" }}
     {{- end }}
     {{- if not .Values.networkPolicy.enabled }}
-      {{- fail "networkPolicy.enabled must be true when the chart runs SeaweedFS, because SeaweedFS does not authenticate its clients" }}
+      {{- fail "networkPolicy.enabled must be true when the chart runs SeaweedFS, because the servers of an older chart authenticate no client until their restart" }}
+    {{- end }}
+    {{- if or (not .Values.operator.enabled) (lt (int .Values.operator.replicas) 1) }}
+      {{- fail "the chart's SeaweedFS needs the operator, which issues and renews its certificates: set operator.enabled=true, with at least one replica" }}
+    {{- end }}
+    {{- if regexMatch `seaweedfs:([0-3]\.[0-9]{2}|4\.([01][0-9]|2[01]))($|[_@])` $weed.image }}
+      {{- fail "clusters.seaweedfs.image: SeaweedFS before 4.22 does not reload renewed certificates. Use 4.22 or later" }}
     {{- end }}
   {{- end }}
   {{- if and .Values.clusters.postgresql.patroni.earlyFailover (not .Values.clusters.postgresql.patroni.etcd) }}
@@ -56,14 +62,10 @@
   {{- if and (include "cairn.hasDatabase" .) .Values.clusters.postgresql.patroni.etcd }}
     {{- fail "clusters.postgresql.patroni.etcd needs clusters.postgresql.connection: the chart's own database runs under CloudNativePG, not Patroni" }}
   {{- end }}
+  {{- include "cairn.checkFailover" . }}
   {{- with include "cairn.primaryWaitSeconds" . }}
     {{- if or (lt (int .) 10) (gt (int .) 600) }}{{ fail "clusters.postgresql.primaryWait must be between 10s and 10m" }}{{ end }}
   {{- end }}
-{{- end }}
-
-{{- /* An upgrade only warns, because a refusal would not close the port. */}}
-{{- if and .Release.IsInstall (include "cairn.hasOpenSeaweedfs" .) }}
-  {{- fail (printf "the namespace %s belongs to a Cozystack tenant, whose network policies admit other pods to SeaweedFS. SeaweedFS does not authenticate them, so they could delete every object. Install Cairn in a namespace of its own. See docs/how-to/kubernetes-platforms.md#cozystack" .Release.Namespace) }}
 {{- end }}
 
 {{- include "cairn.checkLimitRanges" . }}

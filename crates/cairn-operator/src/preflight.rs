@@ -45,6 +45,7 @@ struct Zone {
 /// The CloudNativePG Cluster.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent facts about the values")]
 struct Catalog {
     name: String,
     /// Whether a new Cluster would start without data.
@@ -56,6 +57,8 @@ struct Catalog {
     names_image: bool,
     /// The major version of PostgreSQL in that image.
     major: Option<u64>,
+    /// Whether the chart has rendered the built-in backup only because the store may already have it.
+    assumes_built_in_backup: bool,
     /// The directory to which the Cluster archives its WAL.
     archive: Option<String>,
 }

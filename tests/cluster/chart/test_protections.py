@@ -1,6 +1,7 @@
 """A rendering without access to the cluster has the promotion gate and three datacentres, or is refused."""
 
 import json
+import tomllib
 
 import pytest
 from rendering import ARGO_CD, RefusedError, Resource, catalog, example, pods, render
@@ -93,3 +94,20 @@ def test_a_release_with_existing_servers_gets_no_rule_and_no_cluster_wide_hook()
 def test_values_that_drop_a_protection_are_refused(setting: str, remedy: str) -> None:
     with pytest.raises(RefusedError, match=remedy):
         render(example("clusters"), f"--set={setting}")
+
+
+EXISTING_POSTGRESQL = "--set=clusters.postgresql.connection=host=db,clusters.postgresql.watchdog=true"
+
+
+def test_an_existing_postgresql_needs_the_gate_or_a_declaration() -> None:
+    with pytest.raises(RefusedError, match=r"has no promotion gate.*patroni\.etcd.*failover=external"):
+        render(GETTING_STARTED, EXISTING_POSTGRESQL)
+    with pytest.raises(RefusedError, match="own database always has the promotion gate"):
+        render(GETTING_STARTED, "--set=clusters.postgresql.failover=external")
+    for setting, failover in [
+        ("clusters.postgresql.failover=external", "external"),
+        ("clusters.postgresql.patroni.etcd={http://etcd:2379}", None),
+        ("gateway.environment.CAIRN_POSTGRESQL_REPLICATION=waived", None),
+    ]:
+        configuration = render(GETTING_STARTED, EXISTING_POSTGRESQL, f"--set={setting}")["ConfigMap/cairn-gateway"]["data"]["cairn.toml"]
+        assert tomllib.loads(configuration)["postgresql"].get("failover") == failover

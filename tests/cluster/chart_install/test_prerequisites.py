@@ -51,13 +51,16 @@ def test_the_crd_alone_reveals_a_version_before_1_31(release: Release) -> None:
         for attempt in (lambda: release.helm("install", "--dry-run=server"), release.sync):
             with pytest.raises(RefusedError, match=r"needs CloudNativePG 1\.31"):
                 attempt()
+        manifest = release.helm("template", "--kube-version=1.34.0", "--show-only=templates/database.yaml")
+        with pytest.raises(RefusedError, match="immediateShutdownTimeout"):
+            release.kubectl("apply --server-side --filename=-", stdin=manifest)
     finally:
         change("hidden", "immediateShutdownTimeout")
 
 
 def test_without_lookups_the_hook_refuses_changes_that_lose_data(release: Release) -> None:
     key = "clusters.cloudNativePG"
-    backup = f"{key}.backup.destination=s3://backups,{key}.backup.credentialsSecret=key"
+    backup = f"{key}.backup.destination=s3://backups,{key}.backup.credentialsSecret=key,{key}.backup.method=barmanObjectStore"
     installed = f"--set=clusters.seaweedfs.volumeServers=2,{backup}"
     image = f"{key}.spec.imageName=example/postgresql"
     release.sync(installed, f"--set={image}:17")
@@ -84,6 +87,44 @@ def test_without_lookups_the_hook_refuses_changes_that_lose_data(release: Releas
     release.kubectl("delete cluster cairn-catalog")
     with pytest.raises(RefusedError, match="cairn-catalog is gone"):
         release.sync(installed, f"--set={image}:18")
+
+
+def test_a_new_backup_uses_the_plugin_and_an_existing_one_keeps_its_method(release: Release) -> None:
+    key = "clusters.cloudNativePG.backup"
+    backup = f"--set={key}.destination=s3://backups,{key}.credentialsSecret=key,clusters.cloudNativePG.spec.imageName=postgresql:18"
+    with pytest.raises(RefusedError, match="lacks the Barman Cloud plugin"):
+        release.helm("install", backup, "--dry-run=server")
+    with pytest.raises(RefusedError, match=r"backup\.method=plugin"):
+        release.sync(backup, values=ZONES)
+    release.helm("install", backup, values=ZONES, chart=RELEASED)
+    for upgrade in (lambda *options, values: release.helm("upgrade", *options, values=values), release.sync):
+        upgrade(backup, f"--set={key}.suspend=true", values=ZONES)
+        upgrade(backup, values=ZONES)
+        (cluster,) = release.items("clusters")
+        assert "barmanObjectStore" in cluster["spec"]["backup"] and "plugins" not in cluster["spec"]
+
+
+def test_the_policy_admits_no_election_without_a_record(release: Release) -> None:
+    def admits(holder: str, annotations: dict[str, str]) -> bool:
+        patch = json.dumps({"metadata": {"annotations": annotations}, "spec": {"holderIdentity": holder}})
+        try:
+            release.kubectl("patch lease cairn-catalog --dry-run=server --type=merge --patch", patch)
+        except RefusedError as error:
+            assert "has not approved this instance" in str(error)
+            return False
+        return True
+
+    policy = release.helm("template", "--kube-version=1.34.0", "--show-only=templates/promotion-gate.yaml")
+    release.kubectl("create --filename=-", stdin=policy)
+    release.create(resource("coordination.k8s.io/v1", "Lease", "cairn-catalog", spec={"holderIdentity": "db-1"}))
+    eventually("the policy is in force", lambda: not admits("db-2", {}))
+    named = {"cairn/primary": "db-2"}
+    for annotations, admitted in [
+        ({}, ["", "db-1"]),
+        (named, ["", "db-1", "db-2"]),
+        (named | {"cairn/approval": '{"approved":{"server":"db-3"}}'}, ["", "db-3"]),
+    ]:
+        assert [holder for holder in ("", "db-1", "db-2", "db-3") if admits(holder, annotations)] == admitted
 
 
 def test_a_new_catalog_needs_no_job_for_its_functions(release: Release) -> None:

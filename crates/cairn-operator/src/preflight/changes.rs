@@ -1,12 +1,12 @@
 //! The changes of a release that would replace, overwrite or endanger its data. No I/O.
 
+use cairn_types::failover::{CLOUDNATIVEPG_MIN, ManagerReport};
 use serde_json::Value;
 
 use super::found::{Found, elements};
 use super::{Catalog, Plan};
 
-/// The first CloudNativePG whose primary Lease supports the promotion gate, and a field that it added to the Cluster.
-const CLOUDNATIVEPG_MIN: (u32, u32) = (1, 31);
+/// A field that the oldest supported CloudNativePG added to the Cluster.
 const FIELD_OF_MIN: &str = "immediateShutdownTimeout";
 /// The user of the chart's pods outside OpenShift.
 const USER: u64 = 65532;
@@ -19,6 +19,7 @@ pub(super) fn refusals(plan: &Plan, found: &Found) -> Vec<String> {
     let mut refusals = vec![mode(plan, found), directory(plan, found), volume_servers(plan, found), user(plan, found)];
     if let Some(catalog) = &plan.catalog {
         refusals.extend([cloudnativepg(found), switch(catalog, found), image(catalog, found), major_version(catalog, found)]);
+        refusals.push(backup_method(catalog, found));
     }
     refusals.into_iter().flatten().collect()
 }
@@ -71,15 +72,11 @@ fn user(plan: &Plan, found: &Found) -> Option<String> {
 fn cloudnativepg(found: &Found) -> Option<String> {
     let has_field = elements(&found.definition["spec"]["versions"])
         .any(|version| version["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"][FIELD_OF_MIN].is_object());
-    let running = found.service["metadata"]["annotations"]["cnpg.io/operatorVersion"].as_str().and_then(|version| {
-        let mut numbers = version.trim_start_matches('v').split('.').map(str::parse::<u32>);
-        Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
-    });
-    let (major, minor) = CLOUDNATIVEPG_MIN;
-    (!has_field || running.is_some_and(|version| version < CLOUDNATIVEPG_MIN)).then(|| {
+    let version = found.service["metadata"]["annotations"]["cnpg.io/operatorVersion"].as_str().map(str::to_owned);
+    (!has_field || ManagerReport { version, ..ManagerReport::default() }.is_too_old() == Some(true)).then(|| {
         format!(
-            "the catalog needs CloudNativePG {major}.{minor} or later, because a failover can lose acknowledged writes without the \
-             promotion gate. Install or upgrade CloudNativePG first. See docs/operations/kubernetes.md#prepare-cloudnativepg"
+            "the catalog needs CloudNativePG {CLOUDNATIVEPG_MIN} or later, because a failover can lose acknowledged writes without \
+             the promotion gate. Install or upgrade CloudNativePG first. See docs/operations/kubernetes.md#prepare-cloudnativepg"
         )
     })
 }
@@ -157,10 +154,31 @@ fn major_version(catalog: &Catalog, found: &Found) -> Option<String> {
     })
 }
 
+/// Only a store that already has CloudNativePG's deprecated built-in backup gets it without naming it. The backup reporter shows the
+/// method of a Cluster that is suspended or lost.
+fn backup_method(catalog: &Catalog, found: &Found) -> Option<String> {
+    let cluster = if found.cluster.is_null() { &found.replaced_cluster } else { &found.cluster };
+    let reporter = found.deployments.iter().find(|workload| label(workload, "app.kubernetes.io/component") == Some("backup"));
+    let is_built_in = match reporter.map(|reporter| reporter["metadata"]["annotations"]["cairn/backup-method"].as_str()) {
+        Some(Some(method)) => method != "plugin",
+        Some(None) => plugin(cluster).is_none(),
+        None => cluster["spec"]["backup"]["barmanObjectStore"].is_object(),
+    };
+    (catalog.assumes_built_in_backup && !is_built_in).then(|| {
+        format!(
+            "without access to the cluster, the chart cannot choose the method of the catalog's backup. Install the Barman Cloud \
+             plugin, and set clusters.cloudNativePG.backup.method=plugin. {RESTORE_GUIDE}"
+        )
+    })
+}
+
+fn plugin(cluster: &Value) -> Option<&Value> {
+    elements(&cluster["spec"]["plugins"]).find(|plugin| plugin["name"] == "barman-cloud.cloudnative-pg.io")
+}
+
 /// The directory that a Cluster names for Barman Cloud.
 fn archive(cluster: &Value) -> Option<&str> {
-    let plugin = elements(&cluster["spec"]["plugins"]).find(|plugin| plugin["name"] == "barman-cloud.cloudnative-pg.io");
-    plugin.map_or(&cluster["spec"]["backup"]["barmanObjectStore"], |plugin| &plugin["parameters"])["serverName"].as_str()
+    plugin(cluster).map_or(&cluster["spec"]["backup"]["barmanObjectStore"], |plugin| &plugin["parameters"])["serverName"].as_str()
 }
 
 #[cfg(test)]
@@ -197,6 +215,7 @@ mod tests {
             image: json!("pg:17"),
             names_image: false,
             major: Some(17),
+            assumes_built_in_backup: false,
             archive: Some("db".to_owned()),
         };
         (Plan { is_clustered: true, volume_servers: 2, ..Plan::default() }, catalog, found)
@@ -249,6 +268,30 @@ mod tests {
             expect(cause, |_, catalog, found| {
                 *catalog = Catalog { name: "new".to_owned(), is_empty, has_gateways, image: json!(image), ..Catalog::default() };
                 found.replaced_cluster = found.cluster.take();
+            });
+        }
+    }
+
+    #[test]
+    fn only_a_store_with_the_built_in_backup_gets_it_without_naming_it() {
+        let built_in = json!({ "backup": { "barmanObjectStore": {} } });
+        let with_plugin = json!({ "plugins": [{ "name": "barman-cloud.cloudnative-pg.io" }] });
+        for (spec, reporter, cause) in [
+            (json!({}), None, Some("method=plugin")),
+            (built_in, None, None),
+            (json!({}), Some(Value::Null), None),
+            (with_plugin, Some(Value::Null), Some("method=plugin")),
+            (json!({}), Some(json!("plugin")), Some("method=plugin")),
+            (json!({}), Some(json!("barmanObjectStore")), None),
+        ] {
+            expect(cause, |_, catalog, found| {
+                catalog.assumes_built_in_backup = true;
+                found.cluster["spec"] = spec;
+                found.deployments.extend(reporter.map(|method| {
+                    let mut reporter = workload(&json!({ "app.kubernetes.io/component": "backup" }), 1);
+                    reporter["metadata"] = json!({ "annotations": { "cairn/backup-method": method } });
+                    reporter
+                }));
             });
         }
     }
